@@ -41,6 +41,7 @@ func newClientPath(r *platform.Resources, c *cluster.Cluster, d *dataPath) *clie
 	if p.auth != nil {
 		authenticator = p.auth
 	}
+
 	p.engine = query.New(query.Options{
 		Coordinator:      d.coord,
 		Metadata:         d.catalog,
@@ -70,6 +71,7 @@ func newClientPath(r *platform.Resources, c *cluster.Cluster, d *dataPath) *clie
 	p.engine.Protect(r.Config.Guardrails.Protection)
 	p.engine.SetDenylist(r.Config.Denylist)
 	d.tables.Register(map[string]func() []system.Record{"system.prepared_statements": p.preparedStatements})
+
 	p.memory = r.Budget.Child("native transport", r.Config.InFlightBytesMax)
 	p.server = server.New(server.Options{
 		Engine:          p.engine,
@@ -97,9 +99,11 @@ func newClientPath(r *platform.Resources, c *cluster.Cluster, d *dataPath) *clie
 		DrainTimeout:    r.Settings.LongestRequest,
 		OnOverload:      func(o server.Overload) { r.Events.Overloaded(c.Node.Broadcast, o.Role, o.Table, o.Key) },
 	})
+
 	api := thrift.New(thrift.Options{Engine: p.engine, Metadata: d.catalog, Members: c.Members, Tracer: d.tracer,
 		Datacenter: c.Node.Datacenter, Snitch: r.Config.Snitch, Log: log,
 		ResultBytesMax: queryLimits(&r.Config).UnpagedBytesMax})
+
 	port := func(s *server.Server, number int, starts bool) lifecycle.Port {
 		address := net.JoinHostPort(r.Config.RPCAddress, strconv.Itoa(number))
 		return lifecycle.Port{Address: address, Server: s, StartsOff: !starts}
@@ -120,6 +124,7 @@ func newClientPath(r *platform.Resources, c *cluster.Cluster, d *dataPath) *clie
 		Now:          r.Now,
 		Log:          r.Log,
 	})
+
 	r.Settings.Subscribe(func(cfg *config.Config) {
 		p.server.SetLimits(clientLimits(cfg))
 		p.engine.Protect(cfg.Guardrails.Protection)

@@ -46,6 +46,7 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 	m, log := &maintenance{}, r.Loggers.For(liveconfig.LogRing)
 	m.backup = newBackup(r, c, d)
 	m.feeds = newFeeds(r, c, d, m.backup)
+
 	m.stream = stream.New(stream.Options{
 		Feeds:     m.feeds,
 		Scheduler: r.Scheduler,
@@ -58,6 +59,7 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 		Panics:    r.Panics,
 		Log:       log,
 	})
+
 	m.mover = movement.New(movement.Options{
 		Self:      c.ID(),
 		Metadata:  d.catalog,
@@ -78,6 +80,7 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 		Refusals:  r.Refusals,
 		Log:       log,
 	})
+
 	m.recovery = recovery.New(recovery.Options{
 		Self:         c.ID(),
 		Metadata:     d.catalog,
@@ -92,6 +95,7 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 		ScanInterval: func() time.Duration { return r.Settings.Config().SSTableScanInterval },
 	})
 	r.Settings.Subscribe(func(*config.Config) { d.events.damage.Raise() })
+
 	m.health = health.New(health.Options{
 		Node:     c.Node,
 		States:   d.catalog,
@@ -117,6 +121,7 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 		Log: r.Log,
 	})
 	r.Settings.Subscribe(func(*config.Config) { m.health.Advertise() }) // the disk usage thresholds may have changed
+
 	m.leases = lease.New(lease.Options{
 		Log:        r.Log,
 		Cluster:    c.Log,
@@ -128,6 +133,7 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 		Generation: c.Generation,
 		Now:        r.Now,
 	})
+
 	m.repairs = repair.New(repair.Options{
 		Scheduler:      r.Scheduler,
 		Self:           c.ID(),
@@ -160,8 +166,10 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 			SegmentPartitions: r.Thresholds.RepairSegmentPartitions,
 		},
 	})
+
 	m.views = views.New(d.viewOptions())
 	m.restorer = newRestorer(r, c, d, m)
+
 	d.events.Backup, d.events.feeds = m.backup, m.feeds
 	d.events.wired.Store(true)
 	return m

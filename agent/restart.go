@@ -83,12 +83,14 @@ func (a *Agent) checkUnchanged(ctx context.Context) error {
 	if err != nil {
 		return nil //nolint:nilerr // the installed build has accepted the file, so it has settings that are new
 	}
+
 	cfg := loaded.Config
 	next, err := cluster.NewSnitch(&platform.Resources{Env: a.r.Env, Config: cfg})
 	if err != nil {
 		return err
 	}
 	datacenter, rack := next.Location()
+
 	var errs []error
 	for _, s := range []struct {
 		name      string
@@ -104,11 +106,13 @@ func (a *Agent) checkUnchanged(ctx context.Context) error {
 			errs = append(errs, fmt.Errorf("%s cannot change from %v to %v", s.name, s.old, s.next))
 		}
 	}
+
 	if dir := cfg.DataDirectories[0]; dir != a.r.DataDir() &&
 		metalog.StoredHostID(a.r.FS, platform.MetadataDir(dir)) != a.cluster.ID() {
 		errs = append(errs, fmt.Errorf("the first of data_file_directories cannot change from %s to %s, which does "+
 			"not have this node's metadata", a.r.DataDir(), dir))
 	}
+
 	return errors.Join(append(errs, a.checkNewPorts(ctx, &cfg))...)
 }
 

@@ -61,18 +61,22 @@ func openStorage(r *platform.Resources, c *cluster.Member, opts store.Options, o
 		return s, err
 	}
 	opened.jobs = s.jobs
+
 	s.compactions = tableops.OpenHistory(r.PlainFS, r.DataDir()+"/compactions.history",
 		r.Loggers.For(liveconfig.LogCompaction))
 	s.events = &storeEvents{r: r, self: c.Node.Broadcast, jobs: s.jobs, compactions: s.compactions,
 		damage: recovery.NewSignal()}
+
 	state := c.Log.State()
 	opts.Listener, opts.Cluster = s.events, &storeCluster{member: c, events: s.events}
 	if s.store, err = store.Open(opts, state.Schema, uint64(state.Epoch)); err != nil {
 		return s, err
 	}
 	opened.store, opened.compactions = s.store, s.compactions
+
 	c.Clock.Hear(s.store.Archive.LastSecond())
 	c.Applied.Publish(state)
+
 	r.Settings.Subscribe(func(cfg *config.Config) {
 		s.store.Snapshots.SetBackups(cfg.IncrementalBackups)
 		s.store.SetColumnIndexBytes(columnIndexBytes(cfg))
@@ -97,16 +101,18 @@ func storeOptions(r *platform.Resources, c *cluster.Member) store.Options {
 	case config.SyncPeriodic:
 		log.Mode = commitlog.Periodic
 	}
+
 	throttle := func(ctx context.Context, bytes int64) error {
 		return cmp.Or(r.Settings.Compaction.Wait(ctx, bytes), r.Scheduler.PaceDisk(ctx, elastic.Compaction, bytes))
 	}
-	// Only an operator's limit applies to reclaiming. The default one could let the disk fill up.
+	// Reclaiming is throttled only by a limit that an operator has set. The default limit could let the disk fill up.
 	reclaimThrottle := func(ctx context.Context, bytes int64) error {
 		if r.Settings.Config().CompactionBytesPerSec != config.AutoRate {
 			return throttle(ctx, bytes)
 		}
 		return r.Scheduler.PaceDisk(ctx, elastic.Compaction, bytes)
 	}
+
 	return store.Options{
 		CompactionThrottle: throttle,
 		ReclaimThrottle:    reclaimThrottle,

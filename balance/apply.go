@@ -13,6 +13,7 @@ func Apply(r *Ring, g *Goal, s *Step) (*Ring, error) {
 			members.Nodes = append(members.Nodes, Node{ID: j.ID, DC: j.DC, Rack: j.Rack, Weight: WeightOne})
 		}
 	}
+
 	m := &Model{Ring: members, ByID: map[string]int{s.Node: members.NodeIndex(s.Node)}}
 	if m.ByID[s.Node] < 0 {
 		return nil, fmt.Errorf("balance: step %d: unknown node %s", s.N, s.Node)
@@ -21,11 +22,13 @@ func Apply(r *Ring, g *Goal, s *Step) (*Ring, error) {
 	if err != nil {
 		return nil, fmt.Errorf("balance: step %d: %w", s.N, err)
 	}
+
 	n := &members.Nodes[a.Node]
 	if a.Kind == LeaveNode {
 		members.Nodes = slices.Delete(members.Nodes, a.Node, a.Node+1)
 		return members, nil
 	}
+
 	for _, gone := range a.From {
 		at := slices.Index(n.Tokens, gone)
 		if at < 0 {

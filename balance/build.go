@@ -124,6 +124,7 @@ func (j *verifier) ranges(node int32) [][2]string {
 	if len(ends) == 0 {
 		return out
 	}
+
 	type arc struct{ left, right Position }
 	var arcs []arc
 	for i, right := range ends {
@@ -137,9 +138,12 @@ func (j *verifier) ranges(node int32) [][2]string {
 		}
 		arcs = append(arcs, arc{left, right})
 	}
+
+	// Merge the last arc with the first if they meet where the ring wraps around.
 	if n := len(arcs); n > 1 && arcs[n-1].right == arcs[0].left {
 		arcs[0].left, arcs = arcs[n-1].left, arcs[:n-1]
 	}
+
 	for _, a := range arcs {
 		out = append(out, [2]string{m.Ring.FormatToken(a.left), m.Ring.FormatToken(a.right)})
 	}

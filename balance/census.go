@@ -18,6 +18,7 @@ func (j *verifier) ownership(alive func(int) bool) (ownershipSnapshot, bool) {
 	circles := m.circles(j.goal.Mode, alive)
 	c := ownershipSnapshot{shares: make(map[string]Share, len(m.Ring.Nodes)), mode: resolved(circles)}
 	loads := r.Loads(&j.goal)
+
 	totals := make([]float64, len(m.DCs)) // of one replica
 	for dc := range totals {
 		for i, s := range m.spaces {
@@ -27,9 +28,11 @@ func (j *verifier) ownership(alive func(int) bool) (ownershipSnapshot, bool) {
 			}
 		}
 	}
+
 	if m.Ring.Sampled() {
 		c.bound, c.notes = m.limits(&j.goal, circles, loads)
 	}
+
 	primary := j.primaries()
 	for v := range m.Ring.Nodes {
 		if alive(v) {
@@ -40,6 +43,7 @@ func (j *verifier) ownership(alive func(int) bool) (ownershipSnapshot, bool) {
 			}
 		}
 	}
+
 	balanced := true
 	for i := range circles {
 		judged := circles[i].Judge(m, &j.goal, r.Tokens, loads)
@@ -51,6 +55,7 @@ func (j *verifier) ownership(alive func(int) bool) (ownershipSnapshot, bool) {
 			c.shares[m.Ring.Nodes[v].ID] = s
 		}
 	}
+
 	j.evenness(&c, loads, alive)
 	return c, balanced
 }

@@ -35,14 +35,17 @@ func (r *Ring) Check() error {
 	if len(r.Nodes) > NodesMax || len(r.Keyspaces) > keyspacesMax {
 		return fmt.Errorf("balance: more than %d nodes or %d keyspaces", NodesMax, keyspacesMax)
 	}
+
 	if err := r.checkNodes(); err != nil {
 		return err
 	}
+
 	for i := range r.Loads {
 		if err := r.Loads[i].check(r); err != nil {
 			return fmt.Errorf("balance: load of %s: %w", r.Loads[i].Name, err)
 		}
 	}
+
 	names := make(map[string]bool)
 	for i := range r.Keyspaces {
 		k := &r.Keyspaces[i]
@@ -77,6 +80,7 @@ func (r *Ring) checkNodes() error {
 			return fmt.Errorf("balance: node %s is listed twice", n.ID)
 		}
 		ids[n.ID] = true
+
 		for _, t := range n.Tokens {
 			if t.Big().Cmp(r.Circumference) >= 0 {
 				return fmt.Errorf("balance: node %s: token %s is out of range", n.ID, r.FormatToken(t))
@@ -87,6 +91,7 @@ func (r *Ring) checkNodes() error {
 			owner[t] = n.ID
 		}
 	}
+
 	if len(owner) > TokensMax {
 		return fmt.Errorf("balance: %d tokens, more than %d", len(owner), TokensMax)
 	}
@@ -116,11 +121,13 @@ func (k *Keyspace) check() error {
 	default:
 		return fmt.Errorf("unknown strategy %q", k.Strategy)
 	}
+
 	for _, rf := range factors {
 		if rf < 0 || rf > FactorMax {
 			return fmt.Errorf("replication factor %d is not between 0 and %d", rf, FactorMax)
 		}
 	}
+
 	for i := range k.Density {
 		if i > 0 && !k.Density[i-1].After.Less(k.Density[i].After) {
 			return errors.New("density: duplicate or unsorted token")

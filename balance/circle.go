@@ -26,6 +26,7 @@ func (m *Model) circles(mode string, alive func(node int) bool) []Circle {
 			domains = append(domains, dc)
 		}
 	}
+
 	for _, d := range domains {
 		members := map[int32][]int{}
 		var all []int
@@ -40,6 +41,7 @@ func (m *Model) circles(mode string, alive func(node int) bool) []Circle {
 		if len(all) == 0 {
 			continue
 		}
+
 		how := mode
 		if how == ModeAuto {
 			how = m.ModeOf(d, len(members), vnodes)
@@ -194,12 +196,14 @@ func (c *Circle) Judge(m *Model, g *Goal, tokens [][]Position, stored []Bytes) J
 	for _, v := range c.Nodes {
 		weights += m.Ring.Nodes[v].Weight.Value()
 	}
+
 	tol := g.Tolerance.Rat()
 	whole := c.Mode == ModeReplicated && c.Divides(m)
 	unit := new(big.Int).SetUint64(c.SlackUnit(m))
 	w := new(big.Int).SetUint64(weights)
 	token := new(big.Int).Mul(unit, w)
 	t := total.Big()
+
 	for _, v := range c.Nodes {
 		weight := new(big.Int).SetUint64(m.Ring.Nodes[v].Weight.Value())
 		// Shares are multiplied by the total weight w, which avoids a division and its rounding error.
@@ -213,10 +217,12 @@ func (c *Circle) Judge(m *Model, g *Goal, tokens [][]Position, stored []Bytes) J
 				j.worst, j.worstNode = math.Abs(f), v
 			}
 		}
+
 		off.Abs(off)
 		if off.Sign() == 0 || (!whole && off.Cmp(token) < 0) {
 			continue
 		}
+
 		limit := new(big.Int).Mul(ideal, tol.Num())
 		extra := new(big.Int).Mul(token, new(big.Int).SetUint64(g.Slack))
 		limit.Add(limit, extra.Mul(extra, tol.Denom()))

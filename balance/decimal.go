@@ -26,6 +26,7 @@ func (d Decimal) parse() (num *big.Int, scale int, err error) {
 	if text == "" {
 		return new(big.Int), 0, nil
 	}
+
 	if i := strings.IndexAny(text, "eE"); i >= 0 {
 		if exp, err = strconv.Atoi(text[i+1:]); err != nil || exp < -decimalMax || exp > decimalMax {
 			return nil, 0, fmt.Errorf("%q is not a number", string(d))
@@ -36,10 +37,12 @@ func (d Decimal) parse() (num *big.Int, scale int, err error) {
 		scale = len(text) - i - 1
 		text = text[:i] + text[i+1:]
 	}
+
 	num, ok := new(big.Int).SetString(text, 10)
 	if !ok || len(text) > decimalMax {
 		return nil, 0, fmt.Errorf("%q is not a number", string(d))
 	}
+
 	if scale -= exp; scale < 0 {
 		num.Mul(num, pow10(-scale))
 		scale = 0

@@ -113,9 +113,11 @@ func (g Goal) normalized(r *Ring) (Goal, error) {
 				strings.Join(f.words, ", "))
 		}
 	}
+
 	if g.Tolerance == "" {
 		g.Tolerance = "0"
 	}
+
 	one := big.NewRat(1, 1)
 	for what, d := range map[string]Decimal{"tolerance": g.Tolerance, "headroom": g.Headroom} {
 		if r := d.Rat(); r == nil || r.Sign() < 0 || r.Cmp(one) >= 0 {
@@ -133,15 +135,18 @@ func (g Goal) normalized(r *Ring) (Goal, error) {
 		return g, fmt.Errorf("balance: goal: max_byte_skew %q must be a fraction, such as 0.5 for 50%%",
 			string(g.ByteSkewMax))
 	}
+
 	if err := g.normalObjective(); err != nil {
 		return g, err
 	}
+
 	if g.Join == nil {
 		g.Join = []Join{}
 	}
 	if g.Leave == nil {
 		g.Leave = []string{}
 	}
+
 	if g.MovesMax < 0 || g.Frontier < 0 {
 		return g, fmt.Errorf("balance: goal: max_moves and frontier must not be negative")
 	}
@@ -198,6 +203,7 @@ func (g *Goal) applyTo(r *Ring) (*Ring, error) {
 			return nil, fmt.Errorf("balance: goal: %s cannot join: it is already in the ring", j.ID)
 		}
 	}
+
 	for i, id := range g.Leave {
 		at := out.NodeIndex(id)
 		if at < 0 || len(out.Nodes[at].Tokens) == 0 {
@@ -207,6 +213,7 @@ func (g *Goal) applyTo(r *Ring) (*Ring, error) {
 			return nil, fmt.Errorf("balance: goal: leaving node %s is listed twice", id)
 		}
 	}
+
 	for id, d := range g.Weights {
 		at := out.NodeIndex(id)
 		if at < 0 {

@@ -205,6 +205,7 @@ func (d *differ) diff(p *Placement, b, a *Layout, gone, came []Position, visit f
 	}
 	slices.SortFunc(d.ends, Position.Compare)
 	d.ends = slices.Compact(d.ends)
+
 	for _, right := range d.ends {
 		c := RangeChange{Place: p, Right: right, Left: d.m.leftOf(b, a, right)}
 		if len(b.Tokens) > 0 {
@@ -232,6 +233,7 @@ func (d *differ) addAffected(p *Placement, l, other *Layout, t Terms, at Positio
 	if !ok {
 		return
 	}
+
 	first := 0 // number of tokens before i whose walk reaches i
 	for first < len(l.Tokens)-1 {
 		j := i - first - 1
@@ -245,6 +247,7 @@ func (d *differ) addAffected(p *Placement, l, other *Layout, t Terms, at Positio
 		}
 		first++
 	}
+
 	for k := 0; k <= first; k++ {
 		d.ends = append(d.ends, l.Tokens[(i-k+len(l.Tokens))%len(l.Tokens)])
 	}
@@ -253,6 +256,7 @@ func (d *differ) addAffected(p *Placement, l, other *Layout, t Terms, at Positio
 	if first == len(l.Tokens)-1 {
 		span = d.m.Size // left equals at, so the span is the whole ring
 	}
+
 	k, ok := other.Index(at)
 	if !ok {
 		k--

@@ -193,13 +193,14 @@ func (m *Model) limits(g *Goal, circles []Circle, loads []Bytes) (bound float64,
 
 func (m *Model) weight(node int) float64 { return float64(m.Ring.Nodes[node].Weight.Value()) }
 
-// limitByReplicas compares the ideal share of each node and rack with the least and the most copies that it can store.
+// limitByReplicas compares the ideal share of each node and rack with the fewest and the most copies that it can store.
 func (m *Model) limitByReplicas(g *Goal, c *Circle, perWeight float64, worst *limit) {
 	racks := make([][]int, len(m.Racks))
 	for _, v := range c.Nodes {
 		racks[m.RackOf[v]] = append(racks[m.RackOf[v]], v)
 	}
 	racks = slices.DeleteFunc(racks, func(nodes []int) bool { return len(nodes) == 0 })
+
 	check := func(name string, nodes []int, wholeRack bool) {
 		var ideal, least, most float64
 		for _, v := range nodes {
@@ -209,6 +210,7 @@ func (m *Model) limitByReplicas(g *Goal, c *Circle, perWeight float64, worst *li
 			if !m.InDomain(nodes[0], p.Domain) {
 				continue
 			}
+
 			fewest, highest := 0, min(p.Factor, len(nodes))
 			if m.spans(c, p) {
 				fewest = max(0, min(p.Factor, len(c.Nodes))-len(c.Nodes)+len(nodes))
@@ -219,6 +221,7 @@ func (m *Model) limitByReplicas(g *Goal, c *Circle, perWeight float64, worst *li
 					fewest = max(fewest, 1)
 				}
 			}
+
 			size := p.Data[0].Total.Float()
 			if g.By == MeasureTraffic {
 				size = p.traffic.Total.Float()
@@ -228,6 +231,7 @@ func (m *Model) limitByReplicas(g *Goal, c *Circle, perWeight float64, worst *li
 		worst.raise(least/ideal-1, "replication gives %s at least %.2f times its share", name, least/ideal)
 		worst.raise(1-most/ideal, "replication gives %s at most %.2f times its share", name, most/ideal)
 	}
+
 	for _, v := range c.Nodes {
 		check(m.Ring.Nodes[v].ID, []int{v}, false)
 	}
@@ -250,6 +254,7 @@ func (m *Model) limitByPartitions(g *Goal, c *Circle, now *Replay, perWeight flo
 		largest = max(largest, ideal)
 		rest += ideal
 	}
+
 	var copies []float64
 	for _, p := range m.Places {
 		for _, s := range p.Load.Samples(g) {
@@ -268,9 +273,11 @@ func (m *Model) limitByPartitions(g *Goal, c *Circle, now *Replay, perWeight flo
 	}
 	slices.Sort(copies)
 	slices.Reverse(copies)
+
 	const cause = "a partition cannot be split"
 	for i, amount := range copies {
-		// Some node has many of the largest copies. And the nodes that have none, or few, must share the rest.
+		// Some node must hold several of the largest copies, and the nodes that hold none or few must share the
+		// remaining load.
 		n := len(c.Nodes)
 		worst.raise(float64(i/n+1)*amount/largest-1, cause)
 		rest -= amount

@@ -193,6 +193,7 @@ func (m *Model) addSpace(k *Keyspace) {
 		}
 		s.Cuts, s.density = append(s.Cuts, at), append(s.density, density)
 	}
+
 	for i := range s.Cuts {
 		s.cum = append(s.cum, s.Total)
 		end := m.Size
@@ -201,6 +202,7 @@ func (m *Model) addSpace(k *Keyspace) {
 		}
 		s.Total = s.Total.Add(bytesIn(end.Sub(s.Cuts[i]), s.density[i]))
 	}
+
 	m.spaces = append(m.spaces, s)
 	if shortStrategy(k.Strategy) == SimpleStrategy {
 		m.placeAt(AllDatacenters, k.RF, false, s)

@@ -114,10 +114,12 @@ func Parse(data []byte) (*Ring, error) {
 	if in.Schema != "" && in.Schema != RingSchema {
 		return nil, fmt.Errorf("balance: ring JSON: schema is %q, not %q", in.Schema, RingSchema)
 	}
+
 	r, err := in.emptyRing()
 	if err != nil {
 		return nil, err
 	}
+
 	for i := range in.Nodes {
 		n, err := in.Nodes[i].node(r)
 		if err != nil {
@@ -125,6 +127,7 @@ func Parse(data []byte) (*Ring, error) {
 		}
 		r.Nodes = append(r.Nodes, n)
 	}
+
 	for i := range in.Keyspaces {
 		k, err := in.Keyspaces[i].keyspace(r)
 		if err != nil {
@@ -132,6 +135,7 @@ func Parse(data []byte) (*Ring, error) {
 		}
 		r.Keyspaces = append(r.Keyspaces, k)
 	}
+
 	for _, l := range in.Loads {
 		sizes, sizesErr := r.parseSamples(l.Bytes)
 		traffic, trafficErr := r.parseSamples(l.Traffic)
@@ -140,6 +144,7 @@ func Parse(data []byte) (*Ring, error) {
 		}
 		r.Loads = append(r.Loads, Load{Name: l.Name, DC: l.DC, Factor: l.RF, Bytes: sizes, Traffic: traffic})
 	}
+
 	r.everyDC()
 	return r, r.Check()
 }
@@ -171,6 +176,7 @@ func (in *ringJSON) emptyRing() (*Ring, error) {
 		}
 		return NewRing(name)
 	}
+
 	r := &Ring{Partitioner: shortStrategy(in.Partitioner), Min: new(big.Int)}
 	var err error
 	if in.Min != "" {
@@ -181,6 +187,7 @@ func (in *ringJSON) emptyRing() (*Ring, error) {
 	if r.Circumference, err = number("circumference", in.Circumference); err != nil {
 		return nil, fmt.Errorf("balance: ring JSON: %w", err)
 	}
+
 	if err := r.checkShape(); err != nil {
 		return nil, err
 	}
@@ -303,6 +310,7 @@ func (r *Ring) MarshalJSON() ([]byte, error) {
 		}
 		out.Nodes = append(out.Nodes, j)
 	}
+
 	for _, k := range r.Keyspaces {
 		j := keyspaceJSON{Name: k.Name, Strategy: k.Strategy, DCs: k.DCs, PerToken: k.PerToken}
 		if len(k.DCs) == 0 {
@@ -314,10 +322,12 @@ func (r *Ring) MarshalJSON() ([]byte, error) {
 		}
 		out.Keyspaces = append(out.Keyspaces, j)
 	}
+
 	for _, l := range r.Loads {
 		out.Loads = append(out.Loads,
 			loadJSON{l.Name, l.DC, l.Factor, r.formatSamples(l.Bytes), r.formatSamples(l.Traffic)})
 	}
+
 	return json.Marshal(out)
 }
 

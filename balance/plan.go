@@ -162,6 +162,7 @@ func (m *Model) action(s *Step) (Action, error) {
 	if !ok {
 		return a, fmt.Errorf("unknown node %s", s.Node)
 	}
+
 	switch s.Op {
 	case OpMove, "":
 		a.Kind = MoveNode
@@ -176,6 +177,7 @@ func (m *Model) action(s *Step) (Action, error) {
 	default:
 		return a, fmt.Errorf("unknown operation %q", s.Op)
 	}
+
 	to := s.Tokens
 	if len(to) == 0 {
 		to = []string{s.To}
@@ -190,6 +192,7 @@ func (m *Model) action(s *Step) (Action, error) {
 		}
 		a.To = append(a.To, p)
 	}
+
 	if a.Kind != JoinNode {
 		if len(a.To) != 1 {
 			return a, fmt.Errorf("%s takes one token", s.Op)

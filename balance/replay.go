@@ -158,12 +158,14 @@ func (r *Replay) Apply(a Action, see func(RangeChange)) Effect {
 		r.mark[v] = 0
 	}
 	r.Touched = r.Touched[:0]
+
 	var e Effect
 	for id, d := range r.domains {
 		if r.m.InDomain(a.Node, id) {
 			d.next.apply(r.m, a)
 		}
 	}
+
 	for _, p := range r.places {
 		if !r.m.InDomain(a.Node, p.Domain) {
 			continue
@@ -176,6 +178,7 @@ func (r *Replay) Apply(a Action, see func(RangeChange)) Effect {
 			}
 		})
 	}
+
 	for id, d := range r.domains {
 		if r.m.InDomain(a.Node, id) {
 			d.now.apply(r.m, a)
@@ -185,6 +188,7 @@ func (r *Replay) Apply(a Action, see func(RangeChange)) Effect {
 	r.setTokens(a)
 	assert.Invariant(len(r.Tokens[a.Node]) == held+len(a.To)-len(a.From),
 		"balance: node %d releases a token that it does not hold", a.Node)
+
 	for _, v := range r.Touched {
 		r.Stored[v] = r.Stored[v].Add(r.Gain[v]).Sub(r.Loss[v])
 	}
@@ -259,6 +263,7 @@ func (r *Replay) Check(a Action) error {
 				r.m.Ring.Nodes[owner].ID)
 		}
 	}
+
 	held := len(r.Tokens[a.Node])
 	switch a.Kind {
 	case MoveNode:

@@ -54,10 +54,12 @@ func NewTask(r *Ring, g Goal) (*Task, error) {
 	if err := checkNodesReady(members, &goal); err != nil {
 		return nil, err
 	}
+
 	m, err := NewModel(members)
 	if err != nil {
 		return nil, err
 	}
+
 	w := &Task{Ring: r, Goal: goal, Model: m, Leaving: make([]bool, len(members.Nodes))}
 	for _, id := range goal.Leave {
 		w.Leaving[m.ByID[id]] = true
@@ -70,6 +72,7 @@ func NewTask(r *Ring, g Goal) (*Task, error) {
 	for i := range members.Nodes {
 		w.Vnodes = w.Vnodes || len(members.Nodes[i].Tokens) > 1
 	}
+
 	w.Circles = m.circles(goal.Mode, alive)
 	if len(w.Circles) == 0 {
 		return nil, &Impossible{Reason: "no node would be left in the ring"}
@@ -195,11 +198,13 @@ func (w *Task) Finish(acts []Action, q Quality) (*Plan, error) {
 			DiskFull: strings.HasPrefix(v.Reason, "disk:"),
 		}
 	}
+
 	p.Summary.Proof = q.Proof
 	if q.Proof != ProofHeuristic {
 		p.Summary.LowerBound = v.Bytes
 		return p, nil
 	}
+
 	bytes, bound := v.Bytes.Float(), 0.0
 	if q.Known {
 		unit, _ := Decimal("1e-" + fmt.Sprint(w.Model.Scale)).Rat().Float64()

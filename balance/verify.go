@@ -94,6 +94,7 @@ func newVerifier(p *Plan, r *Ring) (*verifier, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	stale := p.RingHash != "" && p.RingHash != r.Hash()
 	members, unfit := goal.applyTo(r)
 	if unfit != nil {
@@ -105,10 +106,12 @@ func newVerifier(p *Plan, r *Ring) (*verifier, error) {
 		goal.Weights = nil
 		members = r
 	}
+
 	m, err := NewModel(members)
 	if err != nil {
 		return nil, err
 	}
+
 	j := &verifier{
 		m:            m,
 		goal:         goal,
@@ -120,12 +123,14 @@ func newVerifier(p *Plan, r *Ring) (*verifier, error) {
 	j.start = slices.Clone(j.r.Stored)
 	j.dirty, j.joined = make([]bool, len(m.Ring.Nodes)), make([]bool, len(m.Ring.Nodes))
 	j.leftovers = NewLeftovers(j.r, &j.goal)
+
 	tokens := 0
 	for i := range m.Ring.Nodes {
 		tokens += len(m.Ring.Nodes[i].Tokens)
 	}
 	j.detail = tokens <= detailTokensMax
 	j.listRanges = tokens <= rangesTokensMax
+
 	if p.RingHash == "" {
 		j.v.Warnings = append(j.v.Warnings, "the plan has no ring hash: it may be stale")
 	} else if stale {
@@ -204,6 +209,7 @@ func (j *verifier) finish(p *Plan) {
 	claimed := p.Ownership.Stats.After.Worst + measurementError
 	closest := j.m.Ring.Sampled() && (j.building || j.v.Ownership.Stats.After.Worst <= claimed)
 	partial := j.goal.MovesMax > 0 || j.goal.BytesMax != "" || closest
+
 	if j.goal.MovesMax > 0 && j.v.Moves > j.goal.MovesMax {
 		j.fail(0, "%d moves exceed the limit of %d", j.v.Moves, j.goal.MovesMax)
 	}
@@ -214,6 +220,7 @@ func (j *verifier) finish(p *Plan) {
 		j.fail(0, "unbalanced end: %s deviates from its ideal share by %.4g%%", j.worstName(),
 			100*j.v.Ownership.Stats.After.Worst)
 	}
+
 	for _, join := range j.goal.Join {
 		if !j.owning(j.m.ByID[join.ID]) {
 			j.fail(0, "%s should join but does not", join.ID)
@@ -229,6 +236,7 @@ func (j *verifier) finish(p *Plan) {
 			j.fail(0, "missing cleanup: %s never cleans up what it lost", j.m.Ring.Nodes[node].ID)
 		}
 	}
+
 	if c := p.Claims; c != nil {
 		if c.Moves != nil && *c.Moves != j.v.Moves {
 			j.fail(0, "claims %d moves, has %d", *c.Moves, j.v.Moves)
@@ -269,18 +277,21 @@ func (j *verifier) step(n int, s *Step) bool {
 		}
 		return false
 	}
+
 	out := StepVerdict{N: n}
 	ranges := j.rangesBefore()
 	if j.goal.Cleanup == CleanupDeferred {
 		j.r.Try(a, func(c RangeChange) { j.checkReceivers(n, c) })
 	}
 	e := j.r.Apply(a, j.rangeVisitor(&out, s))
+
 	if j.building && ranges != nil {
 		s.Ranges = map[string]RangeDiff{}
 		for _, v := range e.touched {
 			s.Ranges[j.m.Ring.Nodes[v].ID] = RangeDiff{ranges[v], j.ranges(v)}
 		}
 	}
+
 	if a.Kind == MoveNode || a.Kind == MoveToken {
 		j.v.Moves++
 		d := Distance(a.From[0], a.To[0], j.m.Size)
@@ -289,11 +300,13 @@ func (j *verifier) step(n int, s *Step) bool {
 		}
 		j.distance = j.distance.Add(bytesIn(d, 1))
 	}
+
 	j.bytes = j.bytes.Add(e.Bytes)
 	out.Bytes = j.m.show(e.Bytes)
 	if s.Bytes != "" && !s.Bytes.same(out.Bytes) && !j.building {
 		j.v.Warnings = append(j.v.Warnings, fmt.Sprintf("step %d says %s bytes, streams %s", n, s.Bytes, out.Bytes))
 	}
+
 	j.disk(n, &out, e)
 	j.cleanup(n, s, a, &out, e)
 	j.v.Steps = append(j.v.Steps, out)
@@ -414,6 +427,7 @@ func (j *verifier) disk(n int, out *StepVerdict, e Effect) {
 		if j.detail {
 			out.Disk[node.ID] = j.m.show(held)
 		}
+
 		if held.cmp(j.start[v]) <= 0 {
 			continue
 		}
@@ -422,6 +436,7 @@ func (j *verifier) disk(n int, out *StepVerdict, e Effect) {
 			j.peak = extra
 			j.v.PeakDisk = &DiskPeak{node.ID, j.m.show(extra)}
 		}
+
 		if node.DiskFree == nil || !j.sized {
 			continue
 		}
@@ -464,9 +479,11 @@ func (j *verifier) cleanup(n int, s *Step, a Action, out *StepVerdict, e Effect)
 	}
 	slices.Sort(out.Cleanup)
 	slices.Sort(out.CleanupNeeded)
+
 	if j.building {
 		j.recordCleanups(s, out)
 	}
+
 	named := make(map[string]bool, len(s.Cleanup))
 	for _, id := range s.Cleanup {
 		v, ok := j.m.ByID[id]
@@ -477,9 +494,11 @@ func (j *verifier) cleanup(n int, s *Step, a Action, out *StepVerdict, e Effect)
 		named[id] = true
 		j.clean(int32(v))
 	}
+
 	if j.building && j.detail {
 		j.diskAfter(s, out)
 	}
+
 	must := out.Cleanup
 	switch j.goal.Cleanup {
 	case CleanupNeeded:

@@ -16,6 +16,7 @@ func (m *Model) warnings(g *Goal, stays func(node int) bool) (out []string) {
 	}
 	warnDisks(g, r, warn)
 	m.warnMembers(g, r, stays, warn)
+
 	nodes := make([]int, len(m.DCs))
 	rackNodes := make([]int, len(m.Racks))
 	total := 0
@@ -26,6 +27,7 @@ func (m *Model) warnings(g *Goal, stays func(node int) bool) (out []string) {
 			total++
 		}
 	}
+
 	for _, k := range r.Keyspaces {
 		for _, dc := range slices.Sorted(maps.Keys(k.DCs)) {
 			if !slices.Contains(m.DCs, dc) && k.DCs[dc] > 0 {
@@ -33,6 +35,7 @@ func (m *Model) warnings(g *Goal, stays func(node int) bool) (out []string) {
 			}
 		}
 	}
+
 	for _, p := range m.Places {
 		count, where := total, "the cluster"
 		if p.Domain != AllDatacenters {

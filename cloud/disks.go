@@ -58,6 +58,8 @@ func (s Disks) MountInstanceStore(ctx context.Context, parent string) (dirs []st
 		return nil, errors.New("this instance has no instance-store NVMe disk; choose an instance type that has " +
 			"one, or use --data")
 	}
+
+	// Inspect every disk before formatting any, so that nothing is changed if one of them has other content.
 	var blank []string
 	labeled := map[string]bool{}
 	for _, device := range devices {
@@ -70,6 +72,7 @@ func (s Disks) MountInstanceStore(ctx context.Context, parent string) (dirs []st
 			blank = append(blank, device)
 		}
 	}
+
 	// The kernel may number the devices differently after a reboot, so the labels decide the mount points.
 	for i := range devices {
 		label, dir := fmt.Sprint(labelPrefix, i), filepath.Join(parent, fmt.Sprint("nvme", i))

@@ -53,6 +53,7 @@ func NewInstance(o InstanceOptions) (*Instance, error) {
 	if u, err := url.Parse(o.URL); err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" {
 		return nil, fmt.Errorf("cloud: invalid metadata service URL %q; expected one like %s", o.URL, MetadataURL)
 	}
+
 	if o.Dial == nil {
 		o.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", address)
@@ -67,6 +68,7 @@ func NewInstance(o InstanceOptions) (*Instance, error) {
 			return o.Dial(ctx, address)
 		},
 	}
+
 	fallback := aws.FalseTernary
 	if o.Tokenless {
 		fallback = aws.TrueTernary

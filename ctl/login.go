@@ -178,16 +178,19 @@ func findCA(ctx context.Context, c *cli.Context, fingerprint string) ([]byte, er
 		}
 		return text, nil
 	}
+
 	chain, isTrusted, err := presented(ctx, c)
 	if err != nil || (isTrusted && fingerprint == "") {
 		return nil, err
 	}
+
 	want := strings.ReplaceAll(strings.TrimPrefix(strings.ToLower(fingerprint), "sha256:"), ":", "")
 	for _, cert := range chain {
 		if fingerprintOf(cert) == want {
 			return asPEM(cert), nil
 		}
 	}
+
 	top := fingerprintOf(chain[len(chain)-1])
 	if fingerprint != "" {
 		return nil, cli.Errorf("%s presents the fingerprint sha256:%s, not the one that you gave; check the address, "+

@@ -61,6 +61,7 @@ func roff(text string) string {
 func manual(cmd *cobra.Command, version string) string {
 	var out strings.Builder
 	section := func(name string) { fmt.Fprintf(&out, ".SH %s\n", name) }
+
 	fmt.Fprintf(&out, ".TH %q 1 \"\" %q \"Helenus\"\n", strings.ToUpper(pageName(cmd)), "Helenus "+version)
 	section("NAME")
 	fmt.Fprintf(&out, "%s \\- %s\n", roff(pageName(cmd)), roff(cmd.Short))
@@ -70,6 +71,7 @@ func manual(cmd *cobra.Command, version string) string {
 		section("DESCRIPTION")
 		fmt.Fprintln(&out, roff(cmd.Long))
 	}
+
 	flags := func(name string, set *pflag.FlagSet) {
 		if !set.HasAvailableFlags() {
 			return
@@ -85,6 +87,7 @@ func manual(cmd *cobra.Command, version string) string {
 	}
 	flags("OPTIONS", cmd.NonInheritedFlags())
 	flags("GLOBAL OPTIONS", cmd.InheritedFlags())
+
 	if cmd.HasAvailableSubCommands() {
 		section("COMMANDS")
 		for _, sub := range cmd.Commands() {

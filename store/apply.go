@@ -144,17 +144,20 @@ func (w *PendingWrite) appendToLog() error {
 	s := w.store
 	s.memtableSwitch.RLock()
 	defer s.memtableSwitch.RUnlock()
+
 	// Check again, since the write may have waited for memory. Doing so under the lock also ensures that no write gets
 	// past the last flush of Drain.
 	if err := s.health.refusal(w); err != nil {
 		return err
 	}
+
 	for i := range w.targets {
 		x := &w.targets[i]
 		if x.memtable = x.t.pinMemtable(); x.memtable == nil {
 			w.skipped = errDropped(x.t.id)
 		}
 	}
+
 	mutation := w.Mutation
 	if w.skipped != nil {
 		mutation = w.removeDropped()
@@ -162,10 +165,12 @@ func (w *PendingWrite) appendToLog() error {
 			return w.skipped
 		}
 	}
+
 	if s.opts.Workers > 1 && len(w.targets) > 0 {
 		x := &w.targets[0]
 		w.shard = x.memtable.memtable.ShardOf(s.opts.Partitioner.Prefix(x.key))
 	}
+
 	var err error
 	if w.durable { // The branch is written out because storing either method in a variable would allocate.
 		_, err = s.log.AppendDurable(w.ids, w, mutation)

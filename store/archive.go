@@ -71,12 +71,14 @@ func (t *table) base(ctx context.Context, flush bool) (b *Base, files []*sstable
 		return nil, nil, err
 	}
 	defer t.filesMutex.Unlock()
+
 	if f := s.WriteFailure(); f.Err != nil && !f.Temporary {
 		return nil, nil, f.Err // the SSTables that the next start finds may differ from those in use
 	}
 	if t.isClosed() {
 		return nil, nil, errDropped(t.id)
 	}
+
 	if flush {
 		defer s.Compactor.wake()
 		// A gap that is pending must get its time mark now, or it would lie after From.
@@ -87,22 +89,26 @@ func (t *table) base(ctx context.Context, flush bool) (b *Base, files []*sstable
 			return nil, nil, err
 		}
 	}
+
 	b = &Base{}
 	if b.At, b.Second, err = s.log.Seal(); err != nil {
 		return nil, nil, err
 	}
+
 	v := t.acquireView()
 	defer v.release()
-	// A restore counts each base backup as a replica that has all it acknowledged. The earlier one and the log may still
-	// have what was lost, and a new one would replace them.
+	// A restore treats each base backup as a replica that has every write it acknowledged. The previous base backup and
+	// the log may still have the lost writes, and a new base backup would replace them.
 	if !v.loss.IsZero() {
 		return nil, nil, &LossError{t.def.Load()}
 	}
-	// A table that gets no writes keeps its memtable for long, so the log may know a later position.
+
+	// A table that gets no writes keeps its memtable for a long time, so the log may know a later position.
 	b.From = v.memtables()[0].lower
 	if needed := s.log.NeededAfter(commitlog.TableID(t.id)); needed.Compare(b.From) > 0 {
 		b.From = slices.MinFunc([]commitlog.Position{needed, b.At}, commitlog.Position.Compare)
 	}
+
 	files, err = t.acquireFiles()
 	return b, files, err
 }

@@ -133,12 +133,15 @@ func (t *table) open(epoch uint64, unknown unknownGeneration) error {
 func (s *Store) SetSchema(sch *schema.Schema, epoch uint64) error {
 	s.schemaMutex.Lock()
 	defer s.schemaMutex.Unlock()
+
 	old := s.tables.Load()
 	if epoch <= old.epoch {
 		return nil
 	}
+
 	changed, dropped := old.compare(sch)
 	set := &tableSet{schema: sch, epoch: epoch, byID: maps.Clone(old.byID)}
+
 	// The manifests of the existing tables come first. Without them, the next start could not tell the SSTables of a
 	// truncated table from those of its next generation.
 	if !s.storesManifests {
@@ -146,6 +149,7 @@ func (s *Store) SetSchema(sch *schema.Schema, epoch uint64) error {
 			return err
 		}
 	}
+
 	fresh, err := s.openNew(changed, old, epoch)
 	if err != nil {
 		return err
@@ -154,6 +158,7 @@ func (s *Store) SetSchema(sch *schema.Schema, epoch uint64) error {
 		closeAll(fresh)
 		return err
 	}
+
 	for _, t := range fresh {
 		set.byID[t.id] = t
 	}
@@ -163,6 +168,7 @@ func (s *Store) SetSchema(sch *schema.Schema, epoch uint64) error {
 			return err
 		}
 	}
+
 	for _, t := range dropped {
 		delete(set.byID, t.id)
 		if next := sch.Current(t.def.Load().FirstID()); next != nil {
@@ -170,6 +176,7 @@ func (s *Store) SetSchema(sch *schema.Schema, epoch uint64) error {
 			set.byID[next.ID].inherit(t)
 		}
 	}
+
 	set.sorted = slices.DeleteFunc(slices.Concat(old.sorted, fresh), func(t *table) bool { return set.byID[t.id] != t })
 	slices.SortFunc(set.sorted, func(a, b *table) int { return slices.Compare(a.id[:], b.id[:]) })
 	s.tables.Store(set)
@@ -332,6 +339,7 @@ func (t *table) removeAllRows() error {
 	v := t.acquireView()
 	onlyMemory := len(v.files) == 0
 	v.release()
+
 	upTo := t.switchMemtable()
 	if !onlyMemory || t.keepsSnapshots() {
 		if err := t.flushInactiveLocked(); err != nil && !vfs.DiskFull(err) && !isUnflushable(err) {
@@ -340,9 +348,11 @@ func (t *table) removeAllRows() error {
 			t.warnOfPartialSnapshot(err)
 		}
 	}
+
 	if err := t.health.checkNotInDoubt(); err != nil {
 		return err
 	}
+
 	v = t.acquireView()
 	defer t.store.memory.wakeWriter()
 	defer v.release()
@@ -357,6 +367,7 @@ func (t *table) removeAllRows() error {
 			return err
 		}
 	}
+
 	if len(v.flushing) > 0 || t.undiscardedLog.Load() != nil {
 		for _, g := range v.flushing {
 			g.writers.Wait()
@@ -368,18 +379,22 @@ func (t *table) removeAllRows() error {
 			return err
 		}
 	}
+
 	if len(v.files) > 0 {
 		if err := t.removeFiles(v.files); err != nil {
 			return err
 		}
 	}
+
 	t.replaceView(func(v *view) *view { return &view{active: v.active} })
 	t.markFlushable()
-	// A read that began meanwhile has the removed rows and the active memtable. It would merge later writes with those
-	// rows, unless they go to another memtable.
+
+	// A read that began during the removal still sees the removed rows and the active memtable. Later writes must go to
+	// another memtable, or that read would merge them with the removed rows.
 	if err := t.flushLocked(); err != nil && !vfs.DiskFull(err) {
 		return err
 	}
+
 	if v.loss.IsZero() {
 		return nil
 	}

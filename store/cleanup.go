@@ -261,6 +261,7 @@ func (s *Store) RemoveRows(ctx context.Context, id schema.TableID, keep compact.
 	if err := t.flush(ctx); err != nil {
 		return sum, err
 	}
+
 	// Another compaction would move the rows into an SSTable that is not examined.
 	resume, err := t.pauseCompactions(ctx, false)
 	if err != nil {
@@ -268,6 +269,7 @@ func (s *Store) RemoveRows(ctx context.Context, id schema.TableID, keep compact.
 	}
 	defer resume()
 	defer s.Caches.rows.clear(t)
+
 	var chosen []sstable.Descriptor
 	for f := range s.readableFiles(id) {
 		found, err := t.hasRejectedRow(ctx, f, keep)
@@ -278,6 +280,7 @@ func (s *Store) RemoveRows(ctx context.Context, id schema.TableID, keep compact.
 			chosen = append(chosen, f.Descriptor())
 		}
 	}
+
 	for _, d := range chosen {
 		c, err := t.chooseCompaction(pickForRewrite(d, reasonCleanup, compact.KeepGarbage), true)
 		if err != nil {
@@ -286,6 +289,7 @@ func (s *Store) RemoveRows(ctx context.Context, id schema.TableID, keep compact.
 		if c == nil {
 			continue // it is corrupt
 		}
+
 		c.keepRow = keep
 		if err = c.run(ctx); errors.Is(err, sstable.ErrCorrupt) {
 			continue
@@ -293,10 +297,12 @@ func (s *Store) RemoveRows(ctx context.Context, id schema.TableID, keep compact.
 		if err != nil {
 			return sum, err
 		}
+
 		sum.Rewritten++
 		sum.Freed += c.bytes - c.written
 		sum.Written += c.written
 	}
+
 	if sum.Rewritten > 0 {
 		s.opts.Listener.Ingested(t.def.Load()) // a restore must not bring the rows back from the last base backup
 	}

@@ -103,6 +103,7 @@ func (t *table) pauseCompactions(ctx context.Context, all bool) (release func(),
 		}
 	}
 	t.mu.Unlock()
+
 	err = t.compactionMutex.LockContext(ctx)
 	t.mu.Lock()
 	if all {
@@ -110,6 +111,7 @@ func (t *table) pauseCompactions(ctx context.Context, all bool) (release func(),
 	}
 	running := slices.Clone(t.running)
 	t.mu.Unlock()
+
 	leave := func() {
 		t.mu.Lock()
 		t.pausers--
@@ -120,6 +122,7 @@ func (t *table) pauseCompactions(ctx context.Context, all bool) (release func(),
 		leave()
 		return nil, err
 	}
+
 	// A cancelled compaction may be past its last check and still commit. Returning before it has ended would let it
 	// replace SSTables that the caller is about to compact or remove.
 	for _, c := range running {
@@ -146,6 +149,7 @@ func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, erro
 	claimed, free := t.pauseCount, requested || t.pausers == 0
 	busy := t.busyLocked()
 	t.mu.Unlock()
+
 	// The purge horizon is read before the view. It advances when a transfer or a repair has added old rows, so an
 	// earlier view could lack rows that the newly purgeable tombstones shadow. An SSTable of those tombstones would
 	// then be dropped as fully expired, and the rows would come back.
@@ -157,13 +161,16 @@ func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, erro
 	}
 	// Release the view before the compaction runs. It pins memtables, and writers may be waiting for their memory.
 	defer v.release()
+
 	// This is checked after the view is acquired, because a flush sets it before it publishes its SSTables.
 	if !requested && t.undiscardedLog.Load() != nil {
 		return nil, nil
 	}
-	// It is read again afterwards. A load suspends purging before it adds SSTables, so the view may have loaded
-	// tombstones that the earlier horizon would purge before their rows have arrived.
+
+	// The purge horizon is read again after the view is acquired. A load suspends purging before it adds SSTables, so
+	// the view may have loaded tombstones that the earlier horizon would purge before their rows have arrived.
 	gcBefore = gcBefore.Min(t.gcBefore(def))
+
 	c := &compaction{
 		t:         t,
 		def:       def,
@@ -176,12 +183,14 @@ func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, erro
 	if c.options, err = t.compactionOptions(def); err != nil || !free {
 		return nil, err
 	}
+
 	infos := v.compactionInfos(c.gcBefore, busy)
 	c.dir = t.pickDir()
 	for first := true; ; first = false {
 		if c.task = pick(infos, c.state, c.options); c.task == nil {
 			return nil, nil
 		}
+
 		c.files = filesNamed(v.files, slices.Concat(c.task.Inputs, c.task.Expired))
 		c.bytes = compact.Bytes(c.files)
 		err := c.reserveSpace()
@@ -191,9 +200,11 @@ func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, erro
 		if !requested && first {
 			t.warnOfSpace(c.task, err)
 		}
+
 		if requested || (err == nil && t.store.Compactor.hasWorkerFor(c.bytes)) {
 			break
 		}
+
 		// Exclude the SSTables of this task and pick again, because a smaller task may fit. Expired SSTables do not wait
 		// for a merge that was chosen with them, because dropping them takes no space.
 		markBusy(infos, c.task.Inputs)
@@ -201,6 +212,7 @@ func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, erro
 			markBusy(infos, c.task.Expired)
 		}
 	}
+
 	if err := c.checkChoice(v.files); err != nil {
 		t.health.stopPurging()
 		return nil, err
@@ -302,6 +314,7 @@ func (c *compaction) run(ctx context.Context) error {
 	if c.task.Move {
 		return c.files[0].SetLevel(c.task.Level)
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	t.mu.Lock()
@@ -310,9 +323,11 @@ func (c *compaction) run(ctx context.Context) error {
 		cancel()
 	}
 	t.mu.Unlock()
+
 	if err := t.snapshotBeforeCompaction(); err != nil {
 		return err
 	}
+
 	started := s.opts.Now()
 	if err := c.runSteps(ctx); err != nil {
 		s.stats.AbortedCompactions.Add(1)
@@ -329,6 +344,7 @@ func (c *compaction) run(ctx context.Context) error {
 		}
 		return err
 	}
+
 	s.opts.Log.Info("compacted", "table", c.def.QualifiedName(), "reason", c.task.Reason, "files", len(c.files),
 		"took", s.opts.Now().Sub(started), "tombstones_kept", c.tombstonesKept())
 	if c.onLost != nil {
@@ -356,6 +372,7 @@ func (c *compaction) runSteps(ctx context.Context) error {
 				return err
 			}
 		}
+
 		inputs, splitAt := compact.NextStep(rest, c.spaceBytes)
 		job := c.job(def, inputs)
 		if first {
@@ -367,12 +384,14 @@ func (c *compaction) runSteps(ctx context.Context) error {
 			}
 			job.TxnID = c.t.newTxnID()
 		}
+
 		if splitAt != nil {
 			job.Borders = splitAt
 			job.MaxBytes = 0
 			job.Level = slices.MinFunc(inputs, byLevel).Level()
 			job.LevelOf = nil
 		}
+
 		outputs, err := c.runStep(ctx, job)
 		if err != nil {
 			return err

@@ -287,12 +287,14 @@ func (s *Store) Scrub(
 	if t == nil {
 		return sum, errDropped(id)
 	}
+
 	files, err := t.acquireFiles()
 	if err != nil {
 		return sum, err
 	}
 	defer t.releaseFiles(files)
 	defer s.Caches.rows.clear(t)
+
 	for _, f := range files {
 		if ctx.Err() != nil {
 			return sum, ctx.Err()
@@ -357,10 +359,12 @@ func (t *table) scrub(ctx context.Context, f *sstable.Table, sum *ScrubResult, d
 		return err
 	}
 	defer release()
+
 	c, err := t.chooseCompaction(pickFile(f.Descriptor(), reasonScrub), true)
 	if c == nil || err != nil { // c is nil if the SSTable was compacted in the meantime
 		return err
 	}
+
 	if !sum.noSnapshot {
 		err = s.Snapshots.catalog.TakeTimed(t.forSnapshot([]*sstable.Table{f}, s.opts.Cluster.Describe()),
 			snapshot.ScrubTag, s.opts.Now(), s.opts.AutoSnapshotTTL)
@@ -369,6 +373,7 @@ func (t *table) scrub(ctx context.Context, f *sstable.Table, sum *ScrubResult, d
 		c.unregister()
 		return err
 	}
+
 	lost := t.newLostPartitions(f)
 	c.onLost = func(key []byte, err error) error {
 		if vfs.ResourceExhausted(err) || (isReadError(err) && !dropsAtIOErrors) { // the partition may be intact
@@ -384,6 +389,7 @@ func (t *table) scrub(ctx context.Context, f *sstable.Table, sum *ScrubResult, d
 		return nil
 	}
 	c.beforeCommit = func() error { return t.recordDropped(f, lost.ranges) }
+
 	if err := c.run(ctx); err != nil {
 		return err
 	}
@@ -391,6 +397,7 @@ func (t *table) scrub(ctx context.Context, f *sstable.Table, sum *ScrubResult, d
 		s.Caches.rows.clear(t)
 		s.opts.Listener.Unlogged(c.def, nil)
 	}
+
 	s.opts.Log.Warn("scrub rewrote a corrupt SSTable", "table", c.def.QualifiedName(), "file", f.Path(),
 		"lost_partitions", lost.count, "lost_more", lost.isUnknown, "snapshot", !sum.noSnapshot)
 	sum.unserved = len(s.Loss(t.id).Missing) > 0

@@ -125,13 +125,16 @@ func (t *table) removeDropped(n *dropRecord) error {
 	defer t.pauseAllCompactions()()
 	t.filesMutex.Lock()
 	defer t.filesMutex.Unlock()
+
 	v, upTo := t.detachView()
 	if v == nil {
 		return nil
 	}
+
 	for _, g := range v.memtables() {
 		g.writers.Wait()
 	}
+
 	files, err := t.snapshotDropped(n, v, upTo)
 	if err == nil {
 		err = t.setAsideCopies(files, n)
@@ -142,16 +145,18 @@ func (t *table) removeDropped(n *dropRecord) error {
 	} else if len(files) > 0 {
 		err = t.removeFiles(files)
 	}
+
 	// If the metadata is rolled back, a replay would bring back rows whose tombstones were in the removed SSTables.
 	// After an error, discardRetiredLog tries again.
 	_ = t.store.log.DiscardSync(commitlog.TableID(t.id), upTo)
 	if err == nil {
 		err = t.handOverSequence()
 	}
-	// The manifest stays as long as its SSTables do, so that they are never taken for another table's.
+	// The manifest stays as long as its SSTables do, so that they are never mistaken for another table's.
 	if err == nil {
 		err = t.manifest.remove()
 	}
+
 	t.dropped.Store(true)
 	t.leaveDirectory()
 	t.store.hasher.RemoveSaved(t.dirs[0])
@@ -161,6 +166,7 @@ func (t *table) removeDropped(n *dropRecord) error {
 	err = errors.Join(err, t.finishRemovals())
 	err = errors.Join(err, t.removeDir())
 	t.store.memory.wakeWriter()
+
 	if err != nil {
 		return fmt.Errorf("store: drop %s: %w", t.def.Load().QualifiedName(), err)
 	}
@@ -174,17 +180,20 @@ const refusedPrefix = "refused-"
 // has not loaded, into the snapshot refused-<ms>. own are the SSTables that are about to be removed with the table.
 // It can be repeated after a crash.
 func (t *table) setAsideCopies(own []*sstable.Table, n *dropRecord) error {
-	// Without SSTables of its own, the drop may be finished already, and the copies be meant for the next generation.
-	// Those that were unlisted before the drop are not: they may be obsolete, and a refresh would bring their rows back.
+	// If the table has no SSTables of its own, the drop may have finished already, and the copies may be meant for the
+	// next generation. That does not hold for SSTables that were unlisted before the drop: they may be obsolete, and a
+	// refresh would bring their rows back.
 	if len(own) == 0 && (n.resumed || len(t.unlistedSSTables()) == 0) {
 		return nil
 	}
+
 	// The restore may include the table's own SSTables. A refresh would load the rest without their tombstones, so all
 	// are set aside together.
 	restored, err := t.sstablesBesides(own)
 	if err != nil || len(restored) == 0 {
 		return err
 	}
+
 	var kept []transfer.Location
 	for _, f := range own {
 		kept = append(kept, transfer.Location{Dir: f.Dir(), Descriptor: f.Descriptor()})
@@ -195,13 +204,15 @@ func (t *table) setAsideCopies(own []*sstable.Table, n *dropRecord) error {
 			return err
 		}
 	}
-	// The originals go only now that all links are durable, so that a crash cannot leave the operator without a
-	// complete copy.
+
+	// The originals are removed only now that all links are durable, so that a crash cannot leave the operator without
+	// a complete copy.
 	for _, x := range restored {
 		if err := transfer.Remove(t.store.opts.FS, x); err != nil {
 			return err
 		}
 	}
+
 	t.store.opts.Log.Error("a truncated or dropped table had SSTables that it had not loaded; they are now in a "+
 		"snapshot, together with its own; to restore them, copy them again",
 		"table", t.def.Load().QualifiedName(), "snapshot", tag)
@@ -222,6 +233,7 @@ func (t *table) snapshotDropped(n *dropRecord, v *view, upTo commitlog.Position)
 	if !t.keepsSnapshots() {
 		return files, nil
 	}
+
 	catalog, tag := t.store.Snapshots.catalog, snapshot.DroppedTag
 	if t.truncated {
 		tag = snapshot.TruncatedTag
@@ -231,6 +243,7 @@ func (t *table) snapshotDropped(n *dropRecord, v *view, upTo commitlog.Position)
 			return files, err
 		}
 	}
+
 	for _, g := range v.memtables() {
 		if g.memtable.IsEmpty() {
 			continue
@@ -246,6 +259,7 @@ func (t *table) snapshotDropped(n *dropRecord, v *view, upTo commitlog.Position)
 		}
 		files = append(files, written...)
 	}
+
 	if t.truncated && len(files) == 0 {
 		return nil, nil
 	}

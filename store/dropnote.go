@@ -216,11 +216,13 @@ func (d *pendingDrops) removeUnopened(directory *tableDirectory, id schema.Table
 			dirs = append(dirs, dir)
 		}
 	}
+
 	isOwn, isOthers := directory.manifests[id].lists, listedIn(directory.others(id))
 	isListed := func(x sstable.Descriptor) bool { return isOwn(x) || isOthers(x) }
 	if err := sstable.RecoverListed(o.FS, isListed, dirs...); err != nil {
 		return err
 	}
+
 	tableName, _, _ := strings.Cut(path.Base(directory.name), "-")
 	tag := fmt.Sprintf(snapshot.DroppedTag, millis, tableName)
 	for _, dir := range dirs {
@@ -242,11 +244,13 @@ func (d *pendingDrops) removeUnopened(directory *tableDirectory, id schema.Table
 				return err
 			}
 		}
+
 		if err := errors.Join(vfs.RemoveAll(o.FS, dir+"/"+transfer.DirName), removeTableDir(o.FS, dir)); err != nil {
 			return err
 		}
 	}
-	// The manifest goes last, because nothing else says whose SSTables these are.
+
+	// The manifest is removed last, because nothing else records which table these SSTables belong to.
 	for _, file := range o.manifestPaths(id) {
 		if err := o.removeManifestCopy(file); err != nil {
 			return err

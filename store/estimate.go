@@ -24,6 +24,7 @@ func (s *Store) Estimates(id schema.TableID, ranges []token.Range) []Estimate {
 		return out
 	}
 	defer v.release()
+
 	for i, r := range ranges {
 		var sizes, counted int64
 		// Only the sum is rounded. A range with less than half a partition in each SSTable would otherwise look empty,
@@ -38,6 +39,7 @@ func (s *Store) Estimates(id schema.TableID, ranges []token.Range) []Estimate {
 			sizes += h.Mean() * h.Total()
 			counted += h.Total()
 		}
+
 		out[i].Partitions = int64(partitions + 0.5)
 		if counted > 0 {
 			out[i].MeanBytes = sizes / counted

@@ -378,10 +378,12 @@ func (t *table) writeMemtableAs(
 	if upTo != (commitlog.Position{}) {
 		o.Intervals = []sstable.Interval{{Start: filePosition(g.lower), End: filePosition(upTo)}}
 	}
+
 	txn, err := sstable.Begin(s.opts.FS, o.Dir, sstable.OpFlush, t.transactionIDs.next(s))
 	if err != nil {
 		return nil, err
 	}
+
 	var written []*sstable.Table
 	outputs, err := t.writeParts(g, o, txn)
 	if err == nil {
@@ -396,6 +398,7 @@ func (t *table) writeMemtableAs(
 		t.releaseFiles(written)
 		return nil, errors.Join(err, txn.Abort())
 	}
+
 	err = txn.CommitBy(func() error { return t.manifest.addFlushed(written, t.flushedWith(g)) })
 	if err != nil && !errors.Is(err, sstable.ErrInDoubt) {
 		t.releaseFiles(written)
@@ -415,12 +418,14 @@ func (t *table) writeMemtableAs(
 	if len(written) == 0 {
 		return nil, nil
 	}
+
 	t.indexes.BuildForFlush(&g.entries, written)
 	var fileBytes int64
 	for _, file := range written {
 		t.indexes.Open(file)
 		fileBytes += file.Bytes()
 	}
+
 	s.opts.Log.Info("flushed", "table", o.Table.QualifiedName(), "partitions", stats.Partitions,
 		"memory_bytes", stats.Mapped, "file_bytes", fileBytes, "took", s.opts.Now().Sub(started))
 	return written, nil
@@ -442,7 +447,7 @@ func (t *table) refuseInDoubt(err error) {
 	t.store.health.refuseUntilRestart(err)
 }
 
-// writeParts writes the parts of a memtable side by side, and returns the SSTables that are not empty. o holds the
+// writeParts writes the parts of a memtable concurrently, and returns the SSTables that are not empty. o holds the
 // options for the whole memtable.
 //
 // All tables share FlushThreads slots for their writers. A small memtable needs no slot, because its writer takes
@@ -453,11 +458,13 @@ func (t *table) writeParts(g *tableMemtable, o sstable.WriterOptions, txn *sstab
 	for len(outputs) < parts {
 		outputs = append(outputs, sstable.Descriptor{Version: o.Descriptor.Version, ID: t.newID()})
 	}
+
 	for _, d := range outputs {
 		if err := txn.Add(d); err != nil {
 			return nil, err
 		}
 	}
+
 	var writers errgroup.Group
 	for i := range outputs {
 		o := o
@@ -468,6 +475,7 @@ func (t *table) writeParts(g *tableMemtable, o sstable.WriterOptions, txn *sstab
 				t.store.flusher.slots <- struct{}{}
 				defer func() { <-t.store.flusher.slots }()
 			}
+
 			var meta *sstable.Meta
 			t.store.opts.Scheduler.Run(elastic.Flush, func() { meta, err = sstable.Write(o, ps) })
 			if meta == nil {
@@ -476,6 +484,7 @@ func (t *table) writeParts(g *tableMemtable, o sstable.WriterOptions, txn *sstab
 			return err
 		})
 	}
+
 	err := writers.Wait()
 	return slices.DeleteFunc(outputs, func(d sstable.Descriptor) bool { return d == sstable.Descriptor{} }), err
 }

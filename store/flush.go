@@ -508,10 +508,12 @@ func (t *table) flushMemtable(g *tableMemtable) error {
 		}
 		t.adjustFlushParts(g.memtable.Bytes() + g.entries.Bytes())
 	}
+
 	if err = t.discardFlushedLog(g.upper, g); err != nil {
 		err = s.health.logError(err)
 		t.undiscardedLog.Store(new(g.upper))
 	}
+
 	t.replaceView(func(v *view) *view {
 		next := &view{active: v.active, files: slices.Concat(v.files, files)}
 		next.flushing = slices.DeleteFunc(slices.Clone(v.flushing),
@@ -525,6 +527,7 @@ func (t *table) flushMemtable(g *tableMemtable) error {
 			s.indexes.Wake()
 		}
 	}
+
 	if err != nil {
 		return fmt.Errorf("discard commit log records: %w", err)
 	}

@@ -206,6 +206,7 @@ func (fl *flusher) resumeWrites(ctx context.Context) {
 	if f == nil || !f.isTemporary() || s.log.Stalled() != nil {
 		return
 	}
+
 	for _, t := range s.sortedTables() {
 		if err := t.retryDiscardLog(ctx); err != nil {
 			s.health.handleResumeError(f, err)
@@ -222,11 +223,13 @@ func (fl *flusher) resumeWrites(ctx context.Context) {
 			return
 		}
 	}
+
 	s.memory.setStallDisabled(false)
 	if !s.health.failure.CompareAndSwap(f, nil) { // a permanent failure occurred meanwhile
 		s.memory.setStallDisabled(true)
 		return
 	}
+
 	switch {
 	case s.admission.isFull():
 	case f.full:

@@ -46,13 +46,15 @@ func (s *Store) ExportUnit(
 	if v == nil {
 		return nil, errDropped(id)
 	}
-	// The receiver would take the data for all that this replica has acknowledged.
+
+	// The receiver would assume that the data includes every write that this replica has acknowledged.
 	if v.loss.intersects(ranges) {
 		v.release()
 		return nil, &LossError{t.def.Load()}
 	}
 	files := v.refFiles()
 	v.release()
+
 	var through token.Token
 	var restBytes int64
 	if unitBytes > 0 {
@@ -64,6 +66,7 @@ func (s *Store) ExportUnit(
 	for _, r := range slices.Concat(rest, later) {
 		restBytes += sstable.EstimateBytes(files, r)
 	}
+
 	e, err := transfer.NewExport(ctx, t.forTransfer(), files, token.Subtract(ranges, rest))
 	if err == nil {
 		e.Through, e.RestBytes = through, restBytes
@@ -255,10 +258,12 @@ func (t *table) ingest(ctx context.Context, in *Incoming, sets []transfer.Locati
 		return err
 	}
 	defer func() { t.releaseFiles(fresh) }()
+
 	if err = t.filesMutex.LockContext(ctx); err != nil {
 		return errors.Join(err, txn.Abort())
 	}
 	defer t.filesMutex.Unlock()
+
 	if t.isClosed() {
 		err = errDropped(t.id)
 	}
@@ -279,6 +284,7 @@ func (t *table) ingest(ctx context.Context, in *Incoming, sets []transfer.Locati
 	if err != nil {
 		return errors.Join(err, txn.Abort())
 	}
+
 	// The Listener is notified before the commit, because these rows are in no commit log. A crash right after the
 	// commit would otherwise leave no record that the log is incomplete.
 	in.announceLocked()
@@ -286,6 +292,7 @@ func (t *table) ingest(ctx context.Context, in *Incoming, sets []transfer.Locati
 		s.opts.Listener.Unlogged(t.def.Load(), in.ranges)
 		defer s.opts.Listener.Unlogged(t.def.Load(), in.ranges)
 	}
+
 	if err = txn.CommitBy(func() error { return t.manifest.replace(fresh, nil) }); err == nil {
 		if err = txn.Release(); err != nil {
 			err = fmt.Errorf("%w: %w", sstable.ErrInDoubt, err)
@@ -299,11 +306,13 @@ func (t *table) ingest(ctx context.Context, in *Incoming, sets []transfer.Locati
 		}
 		return err
 	}
+
 	// The SSTables become visible only after the commit. Otherwise reads and repairs could rely on rows that a crash
 	// then rolls back.
 	t.replaceView(func(v *view) *view {
 		return &view{active: v.active, flushing: v.flushing, files: append(slices.Clone(v.files), fresh...)}
 	})
+
 	// Cached partitions lack the new rows and tombstones, and would keep serving the old data.
 	s.Caches.rows.clear(t)
 	s.Compactor.wake()
@@ -340,6 +349,7 @@ func (t *table) openInTransaction(
 	if txn, err = sstable.Begin(s.opts.FS, dirs[0], sstable.OpStream, t.newTxnID(), dirs[1:]...); err != nil {
 		return nil, nil, err
 	}
+
 	for _, x := range sets {
 		if err == nil {
 			err = txn.AddIn(x.Dir, x.Descriptor)
@@ -350,6 +360,7 @@ func (t *table) openInTransaction(
 		// Otherwise the next start could load some of them, such as a row without its tombstone.
 		err = in.staging.Link(dirs, sets)
 	}
+
 	for _, x := range sets {
 		if err != nil {
 			break
@@ -359,6 +370,7 @@ func (t *table) openInTransaction(
 			fresh = append(fresh, f)
 		}
 	}
+
 	if err != nil {
 		t.releaseFiles(fresh)
 		return nil, nil, errors.Join(err, txn.Abort())
@@ -374,6 +386,7 @@ func (s *Store) Import(ctx context.Context, id schema.TableID, dirs []string, o 
 	if t == nil {
 		return errDropped(id)
 	}
+
 	live, err := s.liveDirs()
 	if err != nil {
 		return fmt.Errorf("store: import into %s: %w", t.def.Load().QualifiedName(), err)
@@ -395,20 +408,24 @@ func (s *Store) Import(ctx context.Context, id schema.TableID, dirs []string, o 
 			return helenus.Invalid("Directory %s holds %s", dir, owner.describeLiveData())
 		}
 	}
+
 	// The SSTable that an incomplete snapshot lacks may have the tombstones for rows in the others, so importing the
 	// rest could resurrect those rows.
 	if err := snapshot.CheckComplete(s.opts.FS, dirs); err != nil {
 		return helenus.Invalid("Nothing was imported: %v", err)
 	}
+
 	// A snapshot may be the only backup, and the operator needs it again if the restore has to be repeated.
 	isSnapshot, err := snapshot.Includes(s.opts.FS, dirs)
 	if err != nil {
 		return helenus.Invalid("Nothing was imported: %v", err)
 	}
+
 	batches, err := s.listImport(dirs)
 	if err != nil {
 		return helenus.Invalid("Nothing was imported: %v", err)
 	}
+
 	// One directory may have the tombstones for rows in another. If they were admitted separately, the rows could be
 	// added or sent to other replicas without those tombstones.
 	err = t.importSSTables(ctx, batches, o.Copy || isSnapshot, o)
@@ -581,30 +598,35 @@ func (t *table) unknownSSTables(ctx context.Context) ([]transfer.Location, error
 	return t.sstablesBesides(files)
 }
 
-// sstablesBesides returns the SSTables in the table's directories that are an operator's. files are the table's own.
-// The caller holds filesMutex.
+// sstablesBesides returns the SSTables that an operator has placed in the table's directories. files are the table's
+// own SSTables. The caller holds filesMutex.
 func (t *table) sstablesBesides(files []*sstable.Table) ([]transfer.Location, error) {
 	// The store may be creating or removing an SSTable that is not among files, for this table or for another
-	// generation. A transaction log names it until a manifest does, and another log from before it leaves the manifest
-	// until it is deleted. The steps below follow that order, so one of them rules it out, however far it gets
-	// meanwhile. It would otherwise be taken for an operator's, and be imported or moved.
+	// generation. Such an SSTable is named by a transaction log until a manifest lists it, and by another log from
+	// before it leaves the manifest until it is deleted. The checks below follow that order, so one of them excludes
+	// the SSTable, however far it advances meanwhile. It would otherwise be mistaken for an operator's, and be imported
+	// or moved.
 	found, err := t.allSSTables()
 	if err != nil {
 		return nil, err
 	}
+
 	created, err := sstable.InTransaction(t.store.opts.FS, t.dirs...)
 	if err != nil {
 		return nil, err
 	}
+
 	isOthers := listedIn(t.directory.others(t.id)) // loading one of a retired generation would undo a TRUNCATE
 	removed, err := sstable.InTransaction(t.store.opts.FS, t.dirs...)
 	if err != nil {
 		return nil, err
 	}
+
 	left, err := t.allSSTables()
 	if err != nil {
 		return nil, err
 	}
+
 	return slices.DeleteFunc(found, func(x transfer.Location) bool {
 		ours := slices.ContainsFunc(files, func(f *sstable.Table) bool {
 			return f.Dir() == x.Dir && f.Descriptor() == x.Descriptor
@@ -640,6 +662,7 @@ func (t *table) importSSTables(
 	if len(sets) == 0 {
 		return nil
 	}
+
 	live, err := s.liveDirs()
 	if err == nil {
 		err = live.checkLinks(sets)
@@ -647,6 +670,7 @@ func (t *table) importSSTables(
 	if err != nil {
 		return err
 	}
+
 	in, err := s.NewIncoming(t.id, nil)
 	if err != nil {
 		return err
@@ -668,12 +692,14 @@ func (t *table) importSSTables(
 				"file", b.Sources[0].Descriptor.File(sstable.Data), "rows", hiddenRows)
 		}
 	}
+
 	ingest := func() error { return s.Ingest(ctx, in) }
 	if err == nil && o.Admit != nil {
 		err = o.Admit(in.staging, ingest)
 	} else if err == nil {
 		err = ingest()
 	}
+
 	// If Admit has sent the SSTables to their replicas, they are still staged.
 	if err != nil || !in.discarded {
 		err = errors.Join(err, in.Discard())
@@ -681,10 +707,12 @@ func (t *table) importSSTables(
 	if err != nil {
 		return err
 	}
+
 	s.opts.Log.Info("imported", "table", t.def.Load().QualifiedName(), "files", len(sets), "dir", sets[0].Dir)
 	if keep {
 		return nil
 	}
+
 	for _, x := range sets {
 		err = errors.Join(err, transfer.Remove(s.opts.FS, x))
 	}

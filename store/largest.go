@@ -13,7 +13,7 @@ import (
 // LargestPartitions returns up to count of a table's largest partitions, the largest first. A partition qualifies if it
 // has at least minBytes in one SSTable, and its size is the sum over all SSTables.
 //
-// The histograms tell which SSTables have the largest partitions, so at most count indexes are read, and each only
+// The histograms show which SSTables have the largest partitions, so at most count indexes are read, and each only
 // once.
 func (s *Store) LargestPartitions(
 	ctx context.Context, id schema.TableID, minBytes int64, count int,
@@ -27,10 +27,12 @@ func (s *Store) LargestPartitions(
 		return nil, err
 	}
 	defer t.releaseFiles(held)
+
 	files := slices.DeleteFunc(slices.Clone(held), func(f *sstable.Table) bool { return f.Corruption() != nil })
 	slices.SortStableFunc(files, func(a, b *sstable.Table) int {
 		return cmp.Compare(b.Meta().PartitionSizes.Max(), a.Meta().PartitionSizes.Max())
 	})
+
 	var out []sstable.PartitionSize
 	seen := map[string]bool{}
 	for _, f := range files[:min(count, len(files))] {

@@ -68,6 +68,7 @@ func (l liveDirs) checkLinks(sets []transfer.Location) error {
 			continue
 		}
 		listed[x.Dir] = true
+
 		dir, err := l.fs.Resolve(x.Dir)
 		if err != nil {
 			return err
@@ -76,6 +77,7 @@ func (l liveDirs) checkLinks(sets []transfer.Location) error {
 		if err != nil {
 			return err
 		}
+
 		for _, name := range names {
 			// Ignore a file that cannot be resolved. Either a compaction has removed it, or the import will report the
 			// error later.

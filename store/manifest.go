@@ -189,9 +189,9 @@ func (o *Options) hasManifests() bool {
 	return vfs.IsDir(o.FS, dirs[0]) || vfs.IsDir(o.FS, dirs[1])
 }
 
-// readManifest returns the newer intact copy of a manifest, and the paths of the copies that differ from it. If there is
-// none, the error is that of a copy on a bad sector, which may be readable later. Otherwise it wraps vfs.ErrCorrupt if
-// a copy is corrupt, and fs.ErrNotExist if both are missing.
+// readManifest returns the newer intact copy of a manifest, and the paths of the copies that differ from it. If no copy
+// is intact and one is on a bad sector, it returns that copy's error, because the copy may be readable later. Otherwise
+// the error wraps vfs.ErrCorrupt if a copy is corrupt, and fs.ErrNotExist if both are missing.
 func (o *Options) readManifest(id schema.TableID) (newest manifestFile, outdated []string, err error) {
 	paths := o.manifestPaths(id)
 	var bodies [2][]byte
@@ -212,6 +212,7 @@ func (o *Options) readManifest(id schema.TableID) (newest manifestFile, outdated
 		case err != nil:
 			return newest, nil, err
 		}
+
 		var file manifestFile
 		if err := codec.DecodeExact(bodies[i], &file); err != nil {
 			return newest, nil, fmt.Errorf("%s: %w", path, err)
@@ -220,9 +221,11 @@ func (o *Options) readManifest(id schema.TableID) (newest manifestFile, outdated
 			newest, newestBody = file, bodies[i]
 		}
 	}
+
 	if newestBody == nil {
 		return newest, nil, cmp.Or(badSector, unreadable)
 	}
+
 	for i, path := range paths {
 		if !bytes.Equal(bodies[i], newestBody) {
 			outdated = append(outdated, path)

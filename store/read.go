@@ -292,16 +292,19 @@ func (r *readState) getFromFiles(k row.Key) error {
 	if len(r.files) == 0 {
 		return nil
 	}
+
 	r.planFileSkipping(r.c.Table)
 	r.hash = sstable.HashKey(k.Bytes)
 	r.peeked = r.peeked[:0]
 	r.deferred = r.deferred[:0]
+
 	looked, upTo := 0, int64(math.MinInt64)
 	for _, file := range r.files {
 		extent := file.ExtentFor(&r.filter)
 		if extent.Misses(r.filter.Slices) {
 			continue
 		}
+
 		for ; looked < len(r.parts); looked++ {
 			// Merging the rows of a large deleted partition only to drop them can take longer than any timeout.
 			if d := r.parts[looked].Deletion(); !d.IsLive() {
@@ -316,11 +319,13 @@ func (r *readState) getFromFiles(k row.Key) error {
 			}
 			r.parts[looked], upTo = p, max(upTo, to)
 		}
+
 		// The comparison is strict, because a tombstone or a greater value with the same timestamp would still win. The
 		// loop may end here only because r.files is sorted by MaxTimestamp.
 		if upTo > file.Meta().MaxTimestamp {
 			break
 		}
+
 		if r.deferFile(file, extent, k) {
 			continue
 		}

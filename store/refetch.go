@@ -208,8 +208,8 @@ const (
 	quarantineShare = 32
 )
 
-// quarantine copies the old partitions in the Refetch's ranges into a snapshot that expires, if they are few enough. It
-// leaves out the SSTables in which they are unreadable.
+// quarantine copies the old partitions in the Refetch's ranges into an expiring snapshot, if they are small enough. It
+// skips the SSTables in which those partitions are unreadable.
 func (r *Refetch) quarantine(ctx context.Context) (err error) {
 	t, s := r.t, r.t.store
 	var exports []*transfer.Export
@@ -222,15 +222,18 @@ func (r *Refetch) quarantine(ctx context.Context) (err error) {
 			bytes += e.Size()
 		}
 	}
+
 	free, reserve, err := s.Space()
 	if err != nil || bytes > (free-reserve)/quarantineShare {
 		return err
 	}
+
 	in, err := s.NewIncoming(t.id, r.Ranges)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, in.Discard()) }()
+
 	for _, e := range exports {
 		for _, file := range e.Files {
 			if err := in.Copy(file); err != nil && !IsUnreadable(err) {
@@ -238,6 +241,7 @@ func (r *Refetch) quarantine(ctx context.Context) (err error) {
 			}
 		}
 	}
+
 	files, err := in.staging.Open()
 	if err != nil || len(files) == 0 {
 		return err

@@ -24,6 +24,7 @@ func (s *Store) replay() error {
 			return err
 		}
 	}
+
 	started := s.opts.Now()
 	r := newReplayer(s)
 	stats, err := s.log.Replay(r.replayRecord)
@@ -31,23 +32,27 @@ func (s *Store) replay() error {
 	if err != nil {
 		return fmt.Errorf("store: replay: %w", err)
 	}
+
 	if s.isLogUnneeded(&stats) {
 		stats.Corruptions, stats.Catalog = nil, ""
 	}
-	// So far, only updates that were set aside have been counted. Their loss is recorded before any record is discarded,
-	// because the next start would not find them again.
+
+	// At this point LogCorruptions counts only the updates that were set aside. Their loss is recorded before any
+	// record is discarded, because the next start would not find them again.
 	if s.stats.LogCorruptions.Load() > 0 {
 		s.flusher.flushAtStart = true // so that the next start does not find the same loss
 		if err := s.recordLostLog(); err != nil {
 			return err
 		}
 	}
+
 	r.warnOfLogCorruption(&stats)
 	for _, t := range s.sortedTables() {
 		t.view.Load().active.lower = cmp.Or(t.view.Load().active.lower, s.log.Appended())
 		if err := t.manifest.limitFlushed(s.log.Appended()); err != nil {
 			return fmt.Errorf("store: replay: %w", err)
 		}
+
 		if t.flushedInReplay == (commitlog.Position{}) {
 			continue
 		}
@@ -61,11 +66,13 @@ func (s *Store) replay() error {
 			return fmt.Errorf("store: replay: %w", err)
 		}
 	}
+
 	if stats.Records > 0 {
 		s.opts.Log.Info("replayed the commit log", "log_bytes", stats.Read, "records", stats.Records,
 			"bytes", stats.Bytes, "covered", stats.Covered,
 			"took", s.opts.Now().Sub(started))
 	}
+
 	s.measureUnflushable()
 	s.memory.wakeFlusher()
 	return nil
@@ -210,6 +217,7 @@ func (r *replayer) replayRecord(rec *commitlog.Record) error {
 			}
 			break
 		}
+
 		w, err := r.addUpdate(rec, number, update)
 		if err != nil {
 			return err
@@ -219,9 +227,11 @@ func (r *replayer) replayRecord(rec *commitlog.Record) error {
 			sent = true
 		}
 	}
+
 	if !sent {
 		return nil
 	}
+
 	// Flush only between records, so that the SSTable contains either all of a record's updates for its table or none.
 	if !r.diskFull && r.s.memory.mustStall() {
 		if err := r.waitForWorkers(); err != nil {

@@ -26,6 +26,7 @@ func (s *Store) Rewrite(ctx context.Context, id schema.TableID, o RewriteOptions
 	if t == nil {
 		return errDropped(id)
 	}
+
 	// Keep no references, so that each SSTable leaves the disk as soon as it is replaced.
 	type candidate struct {
 		id                  sstable.Descriptor
@@ -42,6 +43,7 @@ func (s *Store) Rewrite(ctx context.Context, id schema.TableID, o RewriteOptions
 		}
 	}
 	slices.SortStableFunc(chosen, func(a, b candidate) int { return cmp.Compare(a.maxTimestamp, b.maxTimestamp) })
+
 	reason := reasonRewrite
 	if o.Garbage != compact.KeepGarbage {
 		reason = "garbage collection"

@@ -164,6 +164,7 @@ func (r *readState) readAndCache(k row.Key, at cache.Key, gate *writeStripe) (p 
 	gate.mu.Lock()
 	begun, writing := gate.begun, gate.writing
 	gate.mu.Unlock()
+
 	// Load the definition and check the view only after reading the counters. If the read's view is no longer the
 	// current one, it may lack writes that completed earlier. The cached partition would then be stale, and no later
 	// write might evict it.
@@ -171,6 +172,7 @@ func (r *readState) readAndCache(k row.Key, at cache.Key, gate *writeStripe) (p 
 	if writing > 0 || !r.t.isCurrentView(r.v) {
 		return nil, false, nil
 	}
+
 	// The record serves later reads with any filter, so it must have all rows and columns, whatever this command
 	// selects.
 	whole := readState{t: r.t, v: r.v, mode: r.mode, pages: r.pages,
@@ -185,6 +187,7 @@ func (r *readState) readAndCache(k row.Key, at cache.Key, gate *writeStripe) (p 
 	if full == nil || err != nil {
 		return nil, true, err
 	}
+
 	record, fits := append(r.encoded[:0], 0), false
 	if static := full.StaticRow(); static == nil || static.Pieces == nil {
 		record, fits, err = memtable.AppendRecord(record[:0], def, &rowLimiter{full, cachedRowsMax(def)},
@@ -198,8 +201,9 @@ func (r *readState) readAndCache(k row.Key, at cache.Key, gate *writeStripe) (p 
 	if err = errors.Join(err, full.Close()); err != nil {
 		return nil, true, err
 	}
-	// A partial record would be taken for the whole partition. Only the marker for a partition that is too large is
-	// cached.
+
+	// A partial record would be mistaken for the whole partition. If the partition is too large, only a marker that
+	// says so is cached.
 	if !fits {
 		record = record[:1]
 	}
@@ -207,6 +211,7 @@ func (r *readState) readAndCache(k row.Key, at cache.Key, gate *writeStripe) (p 
 	if !fits {
 		return nil, false, nil
 	}
+
 	p, err = r.openCached(k, record, cache.Handle{})
 	return p, true, err
 }

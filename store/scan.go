@@ -51,11 +51,12 @@ func (x *checksumScan) table(ctx context.Context, t *table) error {
 	var bytes int64
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(file.SSTables)) {
-		// A time in the future is from a clock that was wrong.
+		// A time in the future was recorded by a clock that was wrong.
 		age := s.opts.Now().Sub(time.Unix(file.SSTables[name].Verified, 0)).Abs()
 		if interval := x.interval(); interval == 0 || age < interval || ctx.Err() != nil {
 			continue
 		}
+
 		read, err := x.verify(ctx, t, name)
 		if errors.Is(err, errNotDue) {
 			continue
@@ -64,6 +65,7 @@ func (x *checksumScan) table(ctx context.Context, t *table) error {
 			errs = append(errs, err)
 			continue
 		}
+
 		verified = append(verified, name)
 		bytes += read
 		if bytes >= scanRecordBytes {

@@ -49,6 +49,7 @@ func (sn *Snapshots) Take(ctx context.Context, tag string, ids []schema.TableID,
 	if err := snapshot.CheckTag(tag); err != nil {
 		return err
 	}
+
 	if !o.SkipFlush {
 		for _, id := range ids {
 			if t := s.table(id); t != nil {
@@ -59,12 +60,14 @@ func (sn *Snapshots) Take(ctx context.Context, tag string, ids []schema.TableID,
 		}
 		s.Compactor.wake()
 	}
+
 	var tables []snapshot.Table
 	cluster := s.opts.Cluster.Describe()
 	if err := sn.taking.LockContext(ctx); err != nil {
 		return err
 	}
 	defer sn.taking.Unlock()
+
 	for _, id := range ids {
 		t := s.table(id)
 		if t == nil {
@@ -74,6 +77,7 @@ func (sn *Snapshots) Take(ctx context.Context, tag string, ids []schema.TableID,
 		if v == nil {
 			continue
 		}
+
 		files, isComplete := v.refFiles(), v.loss.IsZero()
 		v.release()
 		defer t.releaseFiles(files)
@@ -83,6 +87,7 @@ func (sn *Snapshots) Take(ctx context.Context, tag string, ids []schema.TableID,
 		}
 		tables = append(tables, t.forSnapshot(files, cluster))
 	}
+
 	return sn.catalog.Take(ctx, tag, tables, o.TTL)
 }
 

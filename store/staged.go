@@ -45,10 +45,12 @@ func (s *Store) Load(update []byte) (err error) {
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrInvalidUpdate, err)
 	}
+
 	t := s.table(id)
 	if t == nil || !t.isStaged() {
 		return errDropped(id)
 	}
+
 	if waited, _ := s.memory.waitForSpace(time.Time{}); waited { // without a deadline it cannot fail
 		defer s.memory.wakeWriter()
 	}
@@ -58,6 +60,7 @@ func (s *Store) Load(update []byte) (err error) {
 	if err := s.admission.admit(AddsData, len(update)); err != nil {
 		return err
 	}
+
 	defer s.memory.wakeFlusher()
 	s.memtableSwitch.RLock()
 	defer s.memtableSwitch.RUnlock()
@@ -66,6 +69,7 @@ func (s *Store) Load(update []byte) (err error) {
 		return errDropped(id)
 	}
 	defer g.writers.Done()
+
 	if err := t.applyUpdate(g, update, t.store.now()); err != nil {
 		return fmt.Errorf("%w: %w", ErrInvalidUpdate, err)
 	}

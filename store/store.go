@@ -226,10 +226,12 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 	if opts.Second == nil {
 		opts.Second = func() (int64, uint32) { return opts.Now().Unix(), 0 }
 	}
+
 	opts.FlushThreads = cmp.Or(opts.FlushThreads, FlushThreads(opts.Workers))
 	// A writer's memory is mostly one component, so all writers together stay near an eighth of the node's memory.
 	writers := int64(opts.FlushThreads + max(1, opts.Compactors))
 	opts.limits.WriterBytes = max(opts.Budget.Limit()/8/writers, writerBytesMin)
+
 	s := &Store{opts: opts, began: time.Now(), openers: semaphore.NewWeighted(int64(opts.Openers))}
 	s.SetColumnIndexBytes(opts.ColumnIndexBytes)
 	s.flusher = flusher{store: s, slots: make(chan struct{}, opts.FlushThreads)}
@@ -245,6 +247,7 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 	s.Compactor = &Compactor{store: s, woken: make(chan struct{}, 1), workersMax: max(1, opts.Compactors)}
 	s.Compactor.reclaimer = &reclaimer{store: s}
 	s.Compactor.sampler = &sampler{store: s, woken: make(chan struct{}, 1)}
+
 	for _, dir := range append(opts.dataDirs(), opts.LogDir) {
 		if err := opts.FS.MkdirAll(dir); err != nil {
 			return nil, fmt.Errorf("store: create directory %s: %w", dir, err)
@@ -254,10 +257,12 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 	if err := s.dirs.claim(); err != nil {
 		return nil, errors.Join(fmt.Errorf("store: %w", err), s.dirs.unlock())
 	}
+
 	s.appliers.init(s)
 	s.keyReadPool.New = func() any { return new(keyRead) }
 	s.Caches = newCaches(&opts)
 	s.memory.init(opts.Budget.Child("memtables", budget.Unlimited), opts.MemtableBytes)
+
 	s.indexes = index.NewStorage(index.Options{
 		FS:             opts.FS,
 		Log:            opts.Log,
@@ -276,6 +281,7 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 		Builders:       func() int { return s.Compactor.workers() - 1 },
 		Building:       opts.Listener.Indexing,
 	})
+
 	s.hasher = &repairhash.Hasher{
 		FS:          opts.FS,
 		Log:         opts.Log,
@@ -286,15 +292,18 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 			PartitionBytesMin: cmp.Or(opts.SavedHashBytes, repairhash.DefaultLimits.PartitionBytesMin),
 		},
 	}
+
 	s.tables.Store(&tableSet{schema: sch, epoch: epoch, byID: map[schema.TableID]*table{}})
 	if err := s.openAll(); err != nil {
 		return nil, errors.Join(err, s.closeParts())
 	}
+
 	if opts.Reserve != nil {
 		opts.Reserve.OnDraw(s.health.failReserve)
 	}
 	s.health.refillReserve()
 	s.admission.update()
+
 	ctx, stop := context.WithCancel(context.Background())
 	s.stop = stop
 	s.startBackground(ctx)
@@ -308,6 +317,7 @@ func (s *Store) openAll() error {
 	if err := s.opts.syncManifests(); err != nil {
 		return err
 	}
+
 	if err := s.findRetiredManifests(s.tables.Load().schema); err != nil {
 		return err
 	}
@@ -317,6 +327,7 @@ func (s *Store) openAll() error {
 	if err := s.storeManifests(s.sortedTables()); err != nil {
 		return err
 	}
+
 	notes, err := s.drops.openDropped(s.tables.Load())
 	if err != nil {
 		return fmt.Errorf("store: look for unfinished drops: %w", err)
@@ -324,6 +335,7 @@ func (s *Store) openAll() error {
 	notes = append(notes, s.drops.openTruncated(s.tables.Load()))
 	s.drops.finishUnrecorded()
 	s.tables.Load().warnOfOrphanDirs(&s.opts)
+
 	lo := s.opts.CommitLog
 	lo.Refusals = s.opts.Refusals
 	lo.NoteSync = s.noteSync
@@ -337,6 +349,7 @@ func (s *Store) openAll() error {
 	if u, err := s.opts.FS.DiskUsage(s.opts.LogDir); err == nil { // the log reports a volume that fails
 		s.logVolume = u.Volume
 	}
+
 	s.Archive.trim()
 	if err := s.replay(); err != nil {
 		return err
@@ -344,6 +357,7 @@ func (s *Store) openAll() error {
 	if err := s.endDrain(); err != nil {
 		return err
 	}
+
 	s.LoadMeter.start()
 	s.drops.resume(notes)
 	return nil

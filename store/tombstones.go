@@ -75,6 +75,7 @@ func (s *Store) noteScan(c *row.Command, r HeavyRead, err error) {
 		}
 		r.Failed, r.TombstoneCount = true, many.Scanned
 	}
+
 	t := s.table(c.Table.ID)
 	if t == nil {
 		return
@@ -82,10 +83,12 @@ func (s *Store) noteScan(c *row.Command, r HeavyRead, err error) {
 	if r.Rows != 1 {
 		t.counters.rows.Record(int64(r.Rows))
 	}
+
 	if r.Tombstones == 0 {
 		return
 	}
 	t.counters.tombstones.Record(int64(r.Tombstones))
+
 	warnsAbove := math.MaxInt
 	if s.opts.TombstonesWarn != nil {
 		warnsAbove = s.opts.TombstonesWarn()
@@ -93,6 +96,7 @@ func (s *Store) noteScan(c *row.Command, r HeavyRead, err error) {
 	if !r.Failed && r.Tombstones <= warnsAbove {
 		return
 	}
+
 	r.At = s.opts.Now()
 	t.heavyReads.remember(r)
 	switch {
@@ -103,6 +107,7 @@ func (s *Store) noteScan(c *row.Command, r HeavyRead, err error) {
 	default:
 		return
 	}
+
 	if report, suppressed := t.heavyReads.note(r); report {
 		s.opts.Listener.HeavyRead(c, r, suppressed)
 	}
@@ -152,15 +157,18 @@ func (t *table) retention(gcBefore token.Times) (r Retention) {
 		return r
 	}
 	defer v.release()
+
 	options, _ := t.store.opts.compactionOptions(t.def.Load()) // Compactor.run logs this error
 	state := t.compactionState(v)
 	r.Retention = compact.RetentionOf(v.compactionInfos(gcBefore, nil), state, options)
 	r.FileBytes, r.Windowed = compact.Bytes(v.files), options.Strategy == compact.TimeWindow
+
 	for _, g := range v.memtables() {
 		m := g.memtable.Stats()
 		if m.Tombstones == 0 {
 			continue
 		}
+
 		end := max(min(m.MaxLocalDeletionTime, state.Now), m.OldestTombstone) + 1
 		// A memtable has no histogram, so assume that its tombstones were written at an even rate.
 		share := float64(gcBefore.Least(token.Whole())-m.OldestTombstone) / float64(end-m.OldestTombstone)
@@ -171,6 +179,7 @@ func (t *table) retention(gcBefore token.Times) (r Retention) {
 			r.Horizon = max(r.Horizon, end)
 		}
 	}
+
 	t.mu.Lock()
 	r.Receiving = len(t.purgeHolds) > 0
 	t.mu.Unlock()

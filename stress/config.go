@@ -102,6 +102,7 @@ func (c *Config) Check() error {
 	if err := checkLegs(c.Shape); err != nil {
 		return err
 	}
+
 	if c.Dial == nil {
 		c.Dial = dialTCP
 	}

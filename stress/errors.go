@@ -40,6 +40,7 @@ func kindOfError(err error) errorKind {
 	if errors.As(err, &m) {
 		return [...]errorKind{Lost: errLost, Stale: errStale, Corrupt: errCorrupt}[m.Kind]
 	}
+
 	var e *helenus.Error
 	if !errors.As(err, &e) {
 		return errConnection

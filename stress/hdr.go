@@ -35,6 +35,7 @@ func (c *Counts) HDR() string {
 			counts = binary.AppendVarint(counts, n)
 		}
 	}
+
 	b := binary.BigEndian.AppendUint32(nil, hdrCookie)
 	b = binary.BigEndian.AppendUint32(b, uint32(len(counts)))
 	b = binary.BigEndian.AppendUint32(b, 0) // normalizing index offset
@@ -42,6 +43,7 @@ func (c *Counts) HDR() string {
 	b = binary.BigEndian.AppendUint64(b, 1) // lowest discernible value
 	b = binary.BigEndian.AppendUint64(b, valueMax)
 	b = binary.BigEndian.AppendUint64(b, math.Float64bits(1))
+
 	var packed bytes.Buffer
 	w := zlib.NewWriter(&packed)
 	_, _ = w.Write(append(b, counts...)) // writing to a bytes.Buffer cannot fail

@@ -119,6 +119,7 @@ func Sum(parts []*Result) *Result {
 	if first.Schedule != nil {
 		sum.Schedule = &ScheduleResult{Rate: first.Schedule.Rate}
 	}
+
 	used := 0.0
 	for _, p := range parts {
 		sum.Seconds += p.Seconds
@@ -139,6 +140,7 @@ func Sum(parts []*Result) *Result {
 			sum.Schedule.NotStarted += p.Schedule.NotStarted
 		}
 	}
+
 	sum.complete()
 	if n := sum.Operations + sum.ErrorCount(); n > 0 {
 		sum.ClientCPU = used / float64(n)

@@ -98,9 +98,11 @@ func (c *Config) agree(ctx context.Context, first *client.Conn) (unreachable []s
 		defer func() { _ = conn.Close() }() // never fails
 		conns = append(conns, conn)
 	}
+
 	if len(conns) < 2 {
 		return unreachable, nil
 	}
+
 	for end := time.Now().Add(agreeMax); ; {
 		versions := map[string]string{}
 		for _, conn := range conns {
@@ -110,6 +112,7 @@ func (c *Config) agree(ctx context.Context, first *client.Conn) (unreachable []s
 			}
 			versions[version] = conn.Addr()
 		}
+
 		if len(versions) == 1 {
 			return unreachable, nil
 		}
@@ -210,6 +213,7 @@ func (r *run) connect(ctx context.Context) error {
 		if unreachable[n.address] != nil {
 			continue
 		}
+
 		conn, err := r.cfg.connect(ctx, n.address)
 		if err != nil {
 			unreachable[n.address] = err
@@ -218,11 +222,13 @@ func (r *run) connect(ctx context.Context) error {
 			}
 			return err
 		}
+
 		n.conn.Store(conn)
 		if err := r.cfg.Load.Prepare(ctx, conn, AllKinds); err != nil {
 			return err
 		}
 	}
+
 	r.routes.Store(&routes{addresses: r.cfg.Addresses, lanes: slices.Clone(r.lanes), ring: r.cfg.Ring})
 	if r.cfg.Driver != nil {
 		d, err := r.cfg.Driver(&r.cfg)
@@ -363,12 +369,14 @@ func (r *run) measure(ctx context.Context) *Result {
 	if length := r.schedule.length(); length > 0 {
 		r.end = min(r.end, int64(length))
 	}
+
 	if r.cfg.Begin != nil {
 		r.cfg.Begin()
 	}
 	used := processCPU()
 	r.began = time.Now()
 	stop := context.AfterFunc(ctx, func() { r.stopping.Store(true) })
+
 	ended := make(chan struct{})
 	var background sync.WaitGroup
 	background.Go(func() { r.reportIntervals(ended) })
@@ -388,6 +396,7 @@ func (r *run) measure(ctx context.Context) *Result {
 	if r.cfg.Discover != nil {
 		background.Go(func() { r.follow(ended, &background) })
 	}
+
 	r.pace(ctx)
 	ran := min(r.now(), r.end)
 	abandoned := r.drain(ctx)
@@ -396,11 +405,13 @@ func (r *run) measure(ctx context.Context) *Result {
 	if r.cfg.End != nil {
 		r.cfg.End()
 	}
+
 	close(ended)
 	background.Wait()
 	if abandoned > 0 {
 		r.close() // Closing the connections makes the outstanding requests fail.
 	}
+
 	res := r.result(ran, took, used)
 	res.Interrupted = !stop()
 	res.Abandoned = abandoned
@@ -420,6 +431,7 @@ func (r *run) pace(ctx context.Context) {
 			defer reduceTimerSlack()()
 		}
 	}
+
 	for started := 0; r.schedule.open() || started < r.slots; started++ {
 		s := r.take(ctx)
 		if s == nil {
@@ -430,6 +442,7 @@ func (r *run) pace(ctx context.Context) {
 			r.free <- s
 			return
 		}
+
 		switch s.start(number, intended, r.now()) {
 		case begun:
 		case noConnection:
@@ -548,6 +561,7 @@ func (r *run) reportIntervals(ended <-chan struct{}) {
 	if r.cfg.Progress == nil || r.cfg.Interval <= 0 {
 		return
 	}
+
 	ticker := time.NewTicker(r.cfg.Interval)
 	defer ticker.Stop()
 	before := r.total()
@@ -559,10 +573,12 @@ func (r *run) reportIntervals(ended <-chan struct{}) {
 			over = true
 		case <-ticker.C:
 		}
+
 		t, now := r.total(), r.now()
 		if over && !r.cfg.LastInterval {
 			return
 		}
+
 		i := Interval{
 			Elapsed:    time.Duration(now),
 			Span:       time.Duration(now - last),
@@ -576,12 +592,14 @@ func (r *run) reportIntervals(ended <-chan struct{}) {
 				i.Behind = due - min(due, r.next.Load())
 			}
 		}
+
 		i.All = t.all.since(&before.all)
 		for k := range t.kinds {
 			i.Kinds = append(i.Kinds, t.kinds[k].since(&before.kinds[k]))
 		}
 		i.Rate = float64(i.All.Operations) / (float64(now-last) / second)
 		i.Latency = i.All.Response.latency()
+
 		before, last = t, now
 		r.cfg.Progress(i)
 		if over {

@@ -327,6 +327,7 @@ func (a *Admin) serve(r *platform.Resources, c *cluster.Cluster, guard *auth.Gua
 	if err != nil {
 		return err
 	}
+
 	a.API, err = httpapi.New(httpapi.Options{
 		Registry:  r.Metrics,
 		Metrics:   r.Config.Metrics,

@@ -26,6 +26,7 @@ func (u *usage) read(_ context.Context, q report.KeyspaceRequest) (report.Usage,
 	if u.resources.Host == nil {
 		return report.Usage{}, report.Errorf(report.Unsupported, "This node cannot measure its machine.")
 	}
+
 	host := withElasticWork(u.resources.Host(u.cluster.Node.Broadcast.Addr()), u.resources.Scheduler)
 	out := report.Usage{
 		Machine:            host.BootID,
@@ -43,12 +44,14 @@ func (u *usage) read(_ context.Context, q report.KeyspaceRequest) (report.Usage,
 		ClientBytes:        int64(u.Server.Stats().Bytes.Load()),
 		CompactedBytes:     int64(u.Store.Stats().CompactedBytes.Load()),
 	}
+
 	for _, kind := range []store.CacheKind{store.BlockCache, store.KeyCache} {
 		s := u.Store.Caches.Stats(kind)
 		out.BlockLookups += int64(s.Hits + s.Misses)
 		out.BlockLoads += int64(s.Inserts)
 		out.BlockLoadBytes += int64(s.InsertedBytes)
 	}
+
 	u.Store.VisitCounters(func(t *schema.Table, n *store.Counters) {
 		reads := n.Reads.Histogram.Snapshot().Count + n.Ranges.Histogram.Snapshot().Count
 		if t.Keyspace == q.Keyspace {
@@ -57,6 +60,7 @@ func (u *usage) read(_ context.Context, q report.KeyspaceRequest) (report.Usage,
 			out.OtherRequests += reads + n.Writes.Histogram.Snapshot().Count
 		}
 	})
+
 	for _, s := range u.Store.TableStats() {
 		if s.Table.Keyspace == q.Keyspace {
 			out.SSTableBytes += s.FileBytes

@@ -128,6 +128,7 @@ func (u *uploader) archive(ctx context.Context) error {
 		return err
 	}
 	defer u.archiving.Unlock()
+
 	s, began := u.state(), time.Now()
 	w, err := u.connect(ctx)
 	if err == nil {
@@ -143,7 +144,9 @@ func (u *uploader) archive(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return err
 	}
+
 	u.stopIfDiverged(ctx, err)
+
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	switch {
@@ -214,6 +217,7 @@ func (u *uploader) archivePass(ctx context.Context, w *chain.Writer) error {
 	if err != nil {
 		return fmt.Errorf("seal the commit log: %w", err)
 	}
+
 	s, run := u.state(), w.Progress().Run
 	for full := true; ; {
 		batch, after, err := w.NewBatch(ctx, u.notBefore)
@@ -224,6 +228,7 @@ func (u *uploader) archivePass(ctx context.Context, w *chain.Writer) error {
 		if !full {
 			break
 		}
+
 		logged := map[schema.TableID]int64{}
 		err = u.opts.Store.Archive.Read(after, end, gapWhereDisabled(func(r *commitlog.Archived) error {
 			if r.Kind == commitlog.Mutation && !countUpdates(s, r.Payload, logged) {
@@ -234,15 +239,18 @@ func (u *uploader) archivePass(ctx context.Context, w *chain.Writer) error {
 		if full = errors.Is(err, chain.ErrFull); err != nil && !full {
 			return fmt.Errorf("read the commit log: %w", err)
 		}
+
 		if err := w.Append(ctx, batch, to); err != nil {
 			return err
 		}
+
 		u.mu.Lock()
 		for id, n := range logged {
 			u.logged[id] += n
 		}
 		u.mu.Unlock()
 	}
+
 	if run != (commitlog.Position{}) && run != w.Progress().Run {
 		u.opts.Log.Warn("the commit log archive has a gap; making new base backups", "url", u.url)
 	}

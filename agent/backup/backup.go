@@ -93,8 +93,8 @@ func includes(settings report.BackupSettings, n *meta.Node) bool {
 	return len(settings.Datacenters) == 0 || slices.Contains(settings.Datacenters, string(n.Datacenter))
 }
 
-// Applied must be called when the store has applied s, and before the node serves a request of that epoch. It notes s
-// in the commit log if a restore could depend on the change.
+// Applied must be called after the store has applied s, and before the node serves a request of that epoch. It records
+// s in the commit log if a restore could depend on the change.
 func (b *Backup) Applied(s *meta.State) {
 	b.noting.Lock()
 	defer b.noting.Unlock()
@@ -102,6 +102,7 @@ func (b *Backup) Applied(s *meta.State) {
 	if before != nil && before.Epoch >= s.Epoch {
 		return
 	}
+
 	limit := ArchiveBytes(s, b.opts.Self)
 	stops := limit == 0 && (before == nil || ArchiveBytes(before, b.opts.Self) > 0)
 	if retains := b.opts.Store.Archive.SetLimit(store.ForBackup, limit); retains && stops {
@@ -114,11 +115,13 @@ func (b *Backup) Applied(s *meta.State) {
 	case !before.SameRepairTimes(s): // they decide which Paxos rounds and logged batches a restore may apply
 		b.note(chain.NoteRepairs(before, s, restoreSettings(s)))
 	}
+
 	filled := b.filled
 	b.filled = nil
 	b.mu.Lock()
 	b.applied = s
 	b.mu.Unlock()
+
 	if limit == 0 || before == nil || (before.Schema == s.Schema && filled == nil) {
 		return
 	}

@@ -81,6 +81,7 @@ func (u *uploader) capture(ctx context.Context, id schema.TableID, how captureMo
 	} else if err != nil {
 		return nil, captureError{err}
 	}
+
 	p := &pendingBase{export: base.Export, captured: time.Now(), taken: how&taken != 0, left: base.Export.Size(),
 		Base: chain.Base{Table: id, From: base.From, At: base.At, Second: base.Second}}
 	key := chain.KeyOf(SettingsOf(s).Recipients)
@@ -94,14 +95,17 @@ func (u *uploader) capture(ctx context.Context, id schema.TableID, how captureMo
 		p.Files = append(p.Files, chain.File{ID: content, Size: f.Size(), Key: key, Span: span})
 		p.pinned = append(p.pinned, f)
 	}
-	// During a movement a table receives many streams. Only the newest base backup is worth its upload.
+
+	// During a movement a table receives many streams. Only the newest base backup is worth uploading.
 	u.release(func(old *pendingBase) bool { return old.Table == id && !old.taken })
+
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.pending = append(u.pending, p)
 	p.logged = u.logged[id]
-	// The cause is gone, as after ctl recover. The rest of the backoff would keep these SSTables pinned, and the error
-	// on display, for up to a quarter of an hour.
+
+	// The capture has succeeded, for example after ctl recover, so clear an earlier capture failure. Otherwise the
+	// remaining backoff would keep these SSTables pinned, and the error visible, for up to 15 minutes.
 	if errors.As(u.failures[id].err, new(captureError)) {
 		delete(u.failures, id)
 	}
@@ -125,8 +129,8 @@ func (u *uploader) release(match func(*pendingBase) bool) {
 	}
 }
 
-// captureChanged captures a base backup of each table right after rows have entered it outside the commit log. The
-// seconds from then on stay restorable, however long the upload takes.
+// captureChanged captures a base backup of each table right after rows have been added to it without going through the
+// commit log. Every later point in time then stays restorable, however long the upload takes.
 func (u *uploader) captureChanged(ctx context.Context) {
 	tick := time.NewTicker(10 * time.Second)
 	defer tick.Stop()
@@ -136,10 +140,12 @@ func (u *uploader) captureChanged(ctx context.Context) {
 			func(a, b schema.TableID) int { return slices.Compare(a[:], b[:]) })
 		clear(u.changed)
 		u.Backup.mu.Unlock()
+
 		if u.mustUnpin() {
 			ids = nil // these tables are due, and are captured when their turn comes
 			u.release(func(p *pendingBase) bool { return !p.taken })
 		}
+
 		for _, id := range ids {
 			p, err := u.capture(ctx, id, asIs)
 			if w := u.connected(); p != nil && w != nil && p.From.Compare(w.Progress().Run) < 0 {
@@ -150,6 +156,7 @@ func (u *uploader) captureChanged(ctx context.Context) {
 			}
 			signal(u.scan)
 		}
+
 		select {
 		case <-ctx.Done():
 			return
@@ -245,8 +252,8 @@ func (u *uploader) relist(ctx context.Context, w *chain.Writer) bool {
 	return err == nil
 }
 
-// uploadRound uploads base backups one at a time, and those from captureChanged first. A table that is due is captured
-// only when its turn comes, so that few SSTables are pinned. Finished base backups share manifests.
+// uploadRound uploads base backups one at a time, starting with those from captureChanged. A table that is due is
+// captured just before its upload, so that few SSTables are pinned. Finished base backups share manifests.
 func (u *uploader) uploadRound(ctx context.Context, w *chain.Writer, due []schema.TableID) {
 	var finished []*pendingBase
 	published := time.Now()
@@ -256,6 +263,7 @@ func (u *uploader) uploadRound(ctx context.Context, w *chain.Writer, due []schem
 		if p == nil && len(due) == 0 {
 			break
 		}
+
 		var id schema.TableID
 		if p != nil {
 			id = p.Table
@@ -263,6 +271,7 @@ func (u *uploader) uploadRound(ctx context.Context, w *chain.Writer, due []schem
 			id, due = due[0], due[1:]
 			p, err = u.captureDue(ctx, w, id)
 		}
+
 		if p != nil {
 			// Do not let small tables wait for the upload of a large one.
 			if p.export.Size() > manifestBytes || time.Since(published) > manifestInterval {
@@ -275,6 +284,7 @@ func (u *uploader) uploadRound(ctx context.Context, w *chain.Writer, due []schem
 				u.putBack(p, err)
 			}
 		}
+
 		if errors.Is(err, errPartial) {
 			signal(u.scan) // the table is due again, after the others have had their turn
 		} else if err != nil {
@@ -284,6 +294,7 @@ func (u *uploader) uploadRound(ctx context.Context, w *chain.Writer, due []schem
 			}
 		}
 	}
+
 	u.publish(ctx, w, finished)
 }
 
@@ -499,6 +510,7 @@ func (u *uploader) publish(ctx context.Context, w *chain.Writer, finished []*pen
 	if len(finished) == 0 {
 		return
 	}
+
 	var bases []chain.Base
 	for _, p := range finished {
 		bases = append(bases, p.Base)
@@ -508,6 +520,7 @@ func (u *uploader) publish(ctx context.Context, w *chain.Writer, finished []*pen
 		err = w.AppendBases(ctx, bases)
 		u.files.Unlock()
 	}
+
 	if err != nil {
 		var ids []schema.TableID
 		for _, p := range finished {
@@ -517,6 +530,7 @@ func (u *uploader) publish(ctx context.Context, w *chain.Writer, finished []*pen
 		u.failed(ctx, err, ids...)
 		return
 	}
+
 	u.release(func(p *pendingBase) bool {
 		if !slices.Contains(finished, p) {
 			return false

@@ -57,19 +57,21 @@ var errUnconfirmed = errors.New("waiting for other nodes to confirm that the bac
 // process also needs claims by all other members, or by a majority once a grace period is over. Two copies of a cluster
 // cannot both get a majority. An original that is still running needs none, but makes new claims in the grace period.
 //
-// An original that cannot reach the bucket makes none. So the claims that it does make say what it has seen of its
-// peers, and a process that has not uploaded for the grace period looks for a copy before it resumes. Each side claims
-// before it looks, so at least one of them finds the other.
+// An original that cannot reach the bucket makes no claims. To cover that case, each claim that it does make records
+// what it has seen of its peers, and a process that has not uploaded for the grace period looks for a copy before it
+// resumes. Each side claims before it looks, so at least one of them finds the other.
 func (u *uploader) admit(ctx context.Context, w *chain.Writer) error {
 	grace := seconds(SettingsOf(u.state()).ArchiveSeconds) + graceSlack
 	if u.admitted.Load() {
 		return u.resume(ctx, w, grace)
 	}
-	// Only the start of a process can be that of a copy.
+
+	// A copy can only appear when a process starts.
 	need := aMajority
 	if u.atStart && time.Since(u.began) < grace {
 		need = allMembers
 	}
+
 	began := time.Now()
 	// Check first, so that a clone takes no chain from an original that is running.
 	err := u.checkClaims(ctx, u.destination, need)
@@ -85,6 +87,7 @@ func (u *uploader) admit(ctx context.Context, w *chain.Writer) error {
 	if err == nil && need != allMembers {
 		err = u.checkClaims(ctx, u.destination, anyMembers)
 	}
+
 	if err == nil {
 		u.claimed.Store(&began)
 		u.admitted.Store(true)
@@ -171,17 +174,20 @@ func (all lastClaims) addTo(r report.BackupConfirm, host helenus.HostID) report.
 func (b *Backup) confirm(ctx context.Context, r report.BackupConfirm, last lastClaims, need confirmations) error {
 	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
+
 	s := b.opts.Metadata.State()
 	members := slices.DeleteFunc(slices.Clone(s.Nodes), func(n *meta.Node) bool { return !includes(SettingsOf(s), n) })
 	down := slices.IndexFunc(members, func(n *meta.Node) bool { return !b.opts.Members.Alive(n.HostID) })
 	if need == allMembers && down >= 0 {
 		return fmt.Errorf("%w: %s is down", errUnconfirmed, members[down].Broadcast.Addr())
 	}
+
 	results := make([]report.BackupConfirmed, len(members))
 	errs := b.each(ctx, members, func(ctx context.Context, i int, n operation.Node) (err error) {
 		results[i], err = operation.BackupConfirm.Ask(ctx, n, last.addTo(r, members[i].HostID))
 		return err
 	}, failDown)
+
 	surplus := map[helenus.Datacenter]int{} // members that have confirmed, less those that have not
 	for i, n := range members {
 		if results[i].Diverged {
@@ -192,6 +198,7 @@ func (b *Backup) confirm(ctx context.Context, r report.BackupConfirm, last lastC
 			surplus[n.Datacenter] += 2
 		}
 	}
+
 	majority := slices.ContainsFunc(members, func(n *meta.Node) bool { return surplus[n.Datacenter] > 0 })
 	enough := need == anyMembers || (need == aMajority && majority)
 	if err := cmp.Or(errs...); err != nil && !enough {
@@ -250,7 +257,8 @@ func (u *uploader) stopIfDiverged(ctx context.Context, err error) {
 	if !errors.Is(err, chain.ErrDiverged) {
 		return
 	}
-	// The cluster has run apart from the history since this process started, or since its last upload.
+
+	// The cluster has diverged from the history since this process started, or since its last upload.
 	found := report.BackupDivergence{Since: u.started}
 	if w := u.connected(); w != nil && u.admitted.Load() && w.Progress().Archived > found.Since.Unix() {
 		found.Since = *timeOf(w.Progress().Archived)
@@ -260,6 +268,7 @@ func (u *uploader) stopIfDiverged(ctx context.Context, err error) {
 		at.address = self.Broadcast.Addr().String()
 	}
 	found.Node = at.address
+
 	u.mu.Lock()
 	first := u.diverged == nil
 	u.diverged = cmp.Or(u.diverged, err)
@@ -268,6 +277,7 @@ func (u *uploader) stopIfDiverged(ctx context.Context, err error) {
 		u.opts.Log.Error("the backup has stopped after a rollback or a clone; see ctl backup status",
 			"url", u.url, "history", u.history, "error", err)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
 	// After a failure, the next pass over the commit log tries again.

@@ -88,6 +88,7 @@ func (b *Backup) check(ctx context.Context, settings report.BackupSettings, how 
 		found.missing = last.Missing
 		found.unrestorable = last.Restorable == nil
 	}
+
 	newest, held := found.newest, found.held
 	h := &report.BackupHealth{Checked: b.opts.Clock.Now().UTC().Truncate(time.Second), Restorable: timeOf(newest),
 		ObjectsSeen: timeOf(found.seen), Missing: found.missing}
@@ -467,6 +468,7 @@ func (b *Backup) Metrics() []metrics.Metric {
 		return func() (float64, bool) { return pick(b.node()), b.current() != nil }
 	}
 	counter := func(n *atomic.Int64) func() float64 { return func() float64 { return float64(n.Load()) } }
+
 	return []metrics.Metric{
 		gauge("backup_restorable_timestamp", "The newest Unix time to which the cluster can be restored; 0 if none.",
 			metrics.Seconds, func() (float64, bool) {

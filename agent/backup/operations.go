@@ -163,7 +163,7 @@ func (b *Backup) status(ctx context.Context, _ report.Empty) (report.BackupStatu
 // failingMax is how long ctl backup now waits for a node that reports a problem.
 const failingMax = time.Minute
 
-// now requests base backups of all tables, and waits until a time after them can be restored.
+// now requests base backups of all tables, and waits until a point in time after those backups is restorable.
 func (b *Backup) now(ctx context.Context, _ report.BackupJobRequest, p *job.Progress) error {
 	requested, _ := b.opts.Clock.Second()
 	requested++ // a base backup of this second could lack writes from before the command
@@ -176,6 +176,7 @@ func (b *Backup) now(ctx context.Context, _ report.BackupJobRequest, p *job.Prog
 		c.Requested = requested
 		return nil
 	})
+
 	p.Begin(0, "bytes")
 	var total int64
 	for worked := time.Now(); err == nil; {
@@ -185,6 +186,7 @@ func (b *Backup) now(ctx context.Context, _ report.BackupJobRequest, p *job.Prog
 		} else if settings.Diverged != nil {
 			return errDiverged(settings)
 		}
+
 		markers := b.replaceMarkers(ctx)
 		problem := cmp.Or(b.sync(ctx, syncTimeout), markers) // each pass also makes a node look for due base backups
 		pending := int64(0)
@@ -201,9 +203,11 @@ func (b *Backup) now(ctx context.Context, _ report.BackupJobRequest, p *job.Prog
 				newestBase = max(newestBase, n.OldestBase.Unix())
 			}
 		}
+
 		p.Grow(max(0, pending-total))
 		total = max(total, pending)
 		p.Set(total - pending)
+
 		if done {
 			h := b.check(ctx, settings, allObjects)
 			if h.Missing == "" && h.Restorable != nil && h.Restorable.Unix() > newestBase {
@@ -213,11 +217,13 @@ func (b *Backup) now(ctx context.Context, _ report.BackupJobRequest, p *job.Prog
 			}
 			problem = cmp.Or(problem, errors.New(cmp.Or(h.Problem, h.Missing, "too few nodes are up")))
 		}
+
 		if problem == nil {
 			worked = time.Now()
 		} else if time.Since(worked) > failingMax {
 			return fmt.Errorf("the base backup is incomplete, and the nodes keep trying: %w", problem)
 		}
+
 		if pending > 0 { // otherwise sync has set the pace
 			pause.For(ctx, 5*time.Second)
 		} else if problem != nil {
@@ -281,6 +287,7 @@ func (b *Backup) list(ctx context.Context, r report.BackupListRequest) (out repo
 	if err != nil {
 		return out, err
 	}
+
 	viewer := ViewerOf(SettingsOf(b.opts.Metadata.State()), url)
 	out = report.BackupList{URL: url, History: cmp.Or(r.History, viewer.History, all[len(all)-1].Number),
 		Dropped: []report.BackupDrop{}, Nodes: []report.BackupChain{}}
@@ -301,6 +308,7 @@ func (b *Backup) list(ctx context.Context, r report.BackupListRequest) (out repo
 	if catalog == nil {
 		return out, report.Errorf(report.Conflict, "the backup at %s has nothing in history %d", url, out.History)
 	}
+
 	drops, err := catalog.Drops(ctx)
 	if err != nil {
 		return out, report.AsConflict(err)
@@ -311,6 +319,7 @@ func (b *Backup) list(ctx context.Context, r report.BackupListRequest) (out repo
 				Time: *timeOf(d.Time), InUse: b.opts.Metadata.State().Schema.Find(t.Keyspace, t.Name) != nil})
 		}
 	}
+
 	summaries, err := catalog.Summaries(ctx)
 	if err != nil {
 		return out, report.AsConflict(err)
@@ -334,6 +343,7 @@ func (b *Backup) verify(ctx context.Context, r report.BackupVerifyRequest, p *jo
 	if err != nil {
 		return err
 	}
+
 	var problems []string
 	objects := 0
 	p.Begin(0, "bytes")
@@ -350,6 +360,7 @@ func (b *Backup) verify(ctx context.Context, r report.BackupVerifyRequest, p *jo
 		}
 		objects += count
 	}
+
 	if n := len(problems); n > 0 {
 		for _, problem := range problems {
 			b.opts.Log.Error("the backup is corrupt", "problem", problem)
@@ -359,6 +370,7 @@ func (b *Backup) verify(ctx context.Context, r report.BackupVerifyRequest, p *jo
 			"restore points need are reported until they are pruned", n,
 			strings.Join(problems[:min(n, 5)], "; "))
 	}
+
 	verb := map[bool]string{false: "are intact", true: "are present"}[r.Quick]
 	p.SetSummary(fmt.Sprintf("all %d objects %s", objects, verb))
 	return nil
@@ -368,10 +380,12 @@ func (b *Backup) verify(ctx context.Context, r report.BackupVerifyRequest, p *jo
 func (b *Backup) verifyHistory(
 	ctx context.Context, catalog *chain.Catalog, quick bool, p *job.Progress,
 ) (problems []string, count int, _ error) {
-	// Pruning meanwhile would look like lost objects. A read-only copy of a backup refuses the hold, and needs none.
+	// Take a hold, because concurrent pruning would look like lost objects. A read-only copy of a backup refuses the
+	// hold, but does not need one.
 	if hold := "verify-" + p.ID(); catalog.Hold(ctx, hold, 0, b.opts.Clock.Now()) == nil {
 		defer func() { _ = catalog.Release(context.WithoutCancel(ctx), hold) }() // it expires otherwise
 	}
+
 	for _, host := range catalog.Hosts() { // one at a time, because the names of all chains can take gigabytes
 		var objects []bucket.Object
 		s, err := catalog.Summarize(ctx, host, func(o bucket.Object) { objects = append(objects, o) })
@@ -388,7 +402,8 @@ func (b *Backup) verifyHistory(
 			problems = append(problems, corrupt...)
 		}
 	}
-	// The loss of a whole chain leaves no hole.
+
+	// A chain that is lost entirely leaves no hole for the checks above to find, so also try to plan a restore.
 	if _, err := catalog.Plan(ctx, chain.Query{}); errors.As(err, new(*chain.UnrestorableError)) {
 		problems = append(problems, err.Error())
 	} else if err != nil && !chain.IsLost(err) {

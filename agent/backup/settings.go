@@ -97,6 +97,7 @@ func validate(s *meta.State, next *report.BackupSettings) error {
 		return err
 	}
 	next.URL = u.String()
+
 	if _, err := bucket.ParseRecipients(next.Recipients); err != nil {
 		return err
 	}
@@ -105,6 +106,7 @@ func validate(s *meta.State, next *report.BackupSettings) error {
 			return fmt.Errorf("the cluster has no datacenter %q; ctl status lists them", dc)
 		}
 	}
+
 	switch {
 	case next.ArchiveSeconds < 1 || next.ArchiveSeconds > 3600:
 		return errors.New("the archive interval must be between 1s and 1h")
@@ -127,7 +129,9 @@ func (b *Backup) enable(ctx context.Context, c report.BackupChange) (next report
 	if next, err = changed(s, SettingsOf(s), c); err != nil {
 		return next, err
 	}
-	// Other changes must work while the bucket is full, because a shorter retention is one remedy for that.
+
+	// Probe the bucket only if necessary. Other changes must work while the bucket is full, because a shorter retention
+	// is one remedy for that.
 	old := SettingsOf(s)
 	history := next.History
 	began := int64(0)
@@ -142,6 +146,7 @@ func (b *Backup) enable(ctx context.Context, c report.BackupChange) (next report
 			return next, report.Errorf(report.Conflict, "cannot back up to %s: %v", next.URL, err)
 		}
 	}
+
 	err = b.record.Update(ctx, func(settings *report.BackupSettings, at *cursor) (err error) {
 		if destinationOf(*settings) != destinationOf(old) {
 			return errors.New("the backup's URL or history has changed meanwhile; see ctl backup status")
@@ -176,6 +181,7 @@ func (b *Backup) prepare(
 	if err != nil {
 		return 0, err
 	}
+
 	confirm := report.BackupConfirm{URL: next.URL, History: destinationOf(next).history}
 	const remedy = "choose another URL, or add --new-history"
 	last, err := b.lastClaims(ctx, destinationOf(next))
@@ -184,6 +190,7 @@ func (b *Backup) prepare(
 	} else if err != nil {
 		return 0, err
 	}
+
 	members := b.uploaders(next)
 	errs := b.each(ctx, members, func(ctx context.Context, i int, n operation.Node) error {
 		_, err := operation.BackupProbe.Ask(ctx, n, report.BackupProbe{URL: next.URL})

@@ -250,12 +250,14 @@ func (c *Clock) writeBounds() {
 		<-done
 		return
 	}
+
 	done := make(chan struct{})
 	c.raising = done
 	// If the machine's clock has just been set, update the offset first, so that the bounds are not based on a wrong
 	// time.
 	c.compareLocked()
 	c.mu.Unlock()
+
 	now := c.Now().UnixMicro()
 	stamps, ballots := c.stamps.nextBound(now), c.ballots.bound.Load()
 	// The ballot bound must never be lowered, so a wrong clock would leave it too high for good. To limit that risk,
@@ -266,15 +268,18 @@ func (c *Clock) writeBounds() {
 	if stamps < c.stamps.bound.Load() {
 		c.stamps.bound.Store(stamps)
 	}
+
 	err := c.save(stamps, ballots)
 	if failed := err != nil; c.failed.Swap(failed) != failed && failed {
 		c.log.Warn("cannot write the timestamp bound; after a crash with a wrong clock, new writes may lose",
 			"error", err)
 	}
+
 	// Raise the bounds in memory even if saving failed. Holding back timestamps would gain nothing, because the writes
 	// that use them need the same disk.
 	c.stamps.bound.Store(stamps)
 	c.ballots.bound.Store(ballots)
+
 	c.mu.Lock()
 	c.raising = nil
 	c.mu.Unlock()

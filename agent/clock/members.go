@@ -171,11 +171,13 @@ func (c *Clock) awaitSurvey() bool {
 func (c *Clock) choose(members []wire.Target, tick int) (out []wire.Target, s *survey) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.members = len(members)
 	c.samples = slices.DeleteFunc(c.samples, func(s sample) bool {
 		return !slices.ContainsFunc(members, func(t wire.Target) bool { return t.ID == s.id })
 	})
 	c.compareLocked()
+
 	all := c.requested != nil || slices.ContainsFunc(c.samples, func(s sample) bool { return !near(s.offset, 0) })
 	free, turns := samplesMax-len(c.samples), 0
 	if tick%period == 0 {
@@ -184,6 +186,7 @@ func (c *Clock) choose(members []wire.Target, tick int) (out []wire.Target, s *s
 	if !all {
 		free = min(free, queriesPerRound)
 	}
+
 	for i := range members {
 		to := members[(tick/period*queriesPerRound+i)%len(members)]
 		known := c.findLocked(to.ID) >= 0
@@ -195,6 +198,7 @@ func (c *Clock) choose(members []wire.Target, tick int) (out []wire.Target, s *s
 			}
 		}
 	}
+
 	if c.requested != nil {
 		s = &survey{done: c.requested}
 		s.open.Store(int32(len(out)) + 1)
@@ -301,7 +305,7 @@ func offsetsOf(samples []sample) []int64 {
 	return offsets
 }
 
-// compareLocked recomputes offset: the majority's time is used if the machine's clock is far from it.
+// compareLocked recomputes offset. The majority's time is used if the machine's clock is far from it.
 func (c *Clock) compareLocked() {
 	machine := c.checkStepLocked()
 	samples := c.votingSamplesLocked()
@@ -315,11 +319,13 @@ func (c *Clock) compareLocked() {
 	if near(offset, 0) {
 		offset = 0
 	}
+
 	c.offset.Store(offset)
 	c.noteJumpLocked(c.drift.Load() + offset)
 	if c.agreed {
 		c.stepBackLocked(machine + offset)
 	}
+
 	if near(offset, c.loggedOffset) && (offset == 0) == (c.loggedOffset == 0) {
 		return
 	}

@@ -45,6 +45,7 @@ func (m *Member) Connect(data *store.Store) (_ *Cluster, err error) {
 	if c.Generation, err = gossip.NextGeneration(r.FS, r.MetadataDir(), r.Now(), r.Log); err != nil {
 		return nil, err
 	}
+
 	seeds, _ := m.Seeds.Current()
 	prober := c.prober()
 	c.memberlist = prober == nil
@@ -70,6 +71,7 @@ func (m *Member) Connect(data *store.Store) (_ *Cluster, err error) {
 	}
 	m.Network.Dialer.UseGossip(c.Gossip)
 	m.Seeds.Follow(c)
+
 	opts := m.Network.WireOptions(m.Lineage)
 	opts.Locate = c.Gossip.Locate
 	opts.OtherProtocol = c.Gossip.Accept
@@ -77,6 +79,7 @@ func (m *Member) Connect(data *store.Store) (_ *Cluster, err error) {
 	if c.Wire, err = wire.New(opts); err != nil {
 		return nil, err
 	}
+
 	c.Relay = relay.New(c.Wire, r.Panics)
 	c.Members = members.New(members.Options{Cluster: m.Log, Gossip: c.Gossip, Relay: c.Relay, Own: r.Operations})
 	c.allocator = newAllocator(c)

@@ -86,6 +86,7 @@ func DescribeNode(r *platform.Resources, s *snitch.Snitch) (meta.Node, error) {
 		Secured:    r.Config.Secured(),
 		Level:      cmp.Or(r.FeatureLevel, meta.CurrentLevel),
 	}
+
 	for _, e := range []struct {
 		to      *helenus.Endpoint
 		name    string
@@ -102,6 +103,7 @@ func DescribeNode(r *platform.Resources, s *snitch.Snitch) (meta.Node, error) {
 		}
 		*e.to = netip.AddrPortFrom(addr, uint16(e.port))
 	}
+
 	if known := s.Broadcast(); known.IsValid() {
 		n.Broadcast = netip.AddrPortFrom(known, n.Broadcast.Port())
 		if !r.Config.HasBroadcastRPCAddress() { // as in Cassandra, so that clients in other regions reach the node

@@ -89,6 +89,7 @@ func guardrails(g *Guardrails) []*setting {
 		levels("write_consistency_levels_warned", &g.WritesWarned),
 		levels("write_consistency_levels_disallowed", &g.WritesRefused),
 	}
+
 	for _, t := range []struct {
 		name  string
 		field *[2]int
@@ -106,6 +107,7 @@ func guardrails(g *Guardrails) []*setting {
 		all = append(all, counted(t.name+"_warn_threshold", &t.field[0], 1<<30),
 			counted(t.name+"_fail_threshold", &t.field[1], 1<<30))
 	}
+
 	for _, t := range []struct {
 		name  string
 		field *[2]int
@@ -123,6 +125,7 @@ func guardrails(g *Guardrails) []*setting {
 		all = append(all, measured(t.name+"_warn_threshold", &t.field[0], t.units, t.scale),
 			measured(t.name+"_fail_threshold", &t.field[1], t.units, t.scale))
 	}
+
 	for _, s := range all {
 		switch s.name { // the thresholds that Cassandra 5.0 turned into guardrails
 		case "keyspaces_warn_threshold":
@@ -284,9 +287,11 @@ func defaultCompaction(field *map[string]string) *setting {
 		}
 		return nil
 	}}
+
 	s := parameterized("default_compaction",
 		&setting{name: "class_name", set: func(v value) error { return put("class", v) }}, parameters)
 	s.show = func() string { return strings.TrimSuffix(strings.TrimPrefix(fmt.Sprint(*field), "map["), "]") }
+
 	set := s.set
 	s.set = func(v value) error {
 		*field = map[string]string{}

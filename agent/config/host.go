@@ -118,6 +118,7 @@ func (l *loader) resolveAddresses() {
 		case source.Value != AddressAuto:
 			continue
 		}
+
 		if l.src.HostAddress == nil {
 			l.fail(source.From, "%s: this node has no network interfaces; use %s with an IP address", source.Name,
 				s.name)
@@ -127,6 +128,7 @@ func (l *loader) resolveAddresses() {
 			l.set(s.name, value{text: address.String()}, source.From)
 		}
 	}
+
 	if a, err := netip.ParseAddr(c.RPCAddress); InImage(l.src.Env) && err == nil && a.IsUnspecified() &&
 		c.BroadcastRPCAddress == "" {
 		l.set("broadcast_rpc_address", value{text: cmp.Or(c.BroadcastAddress, c.ListenAddress)}, "default")

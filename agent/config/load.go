@@ -207,6 +207,7 @@ func (l *loader) decideSync() {
 func (l *loader) check() {
 	c := &l.config
 	from := func(name string) string { return l.origins[name].From }
+
 	for _, dir := range []*string{&c.CommitLogDirectory, &c.HintsDirectory} {
 		*dir = withoutParents(*dir)
 	}
@@ -217,6 +218,7 @@ func (l *loader) check() {
 			l.fail(from("data_file_directories"), "data_file_directories lists %s twice", dir)
 		}
 	}
+
 	for _, name := range []string{"listen_address", "broadcast_address", "broadcast_rpc_address"} {
 		if a, err := netip.ParseAddr(l.origins[name].Value); err == nil && a.IsUnspecified() {
 			l.fail(from(name), "%s cannot be the wildcard address %s; use an address that other hosts can reach", name,
@@ -226,6 +228,7 @@ func (l *loader) check() {
 	if a, err := netip.ParseAddr(c.RPCAddress); err == nil && a.IsUnspecified() && c.BroadcastRPCAddress == "" {
 		l.fail(from("rpc_address"), "rpc_address %s is a wildcard address; set broadcast_rpc_address", a)
 	}
+
 	// Without an authenticator, anyone who can connect to the admin port has full control of the cluster.
 	admin, parseErr := netip.ParseAddr(c.AdminAddress)
 	adminIsLocal := c.AdminAddress == "localhost" || (parseErr == nil && admin.IsLoopback())
@@ -238,6 +241,7 @@ func (l *loader) check() {
 		l.fail(from("admin_socket"), "admin_socket must be auto, none, or an absolute path of at most %d bytes",
 			socketPathBytesMax)
 	}
+
 	if err := c.checkAuthenticator(); err != nil {
 		l.fail(from("authenticator"), "%v", err)
 	}
@@ -255,6 +259,7 @@ func (l *loader) check() {
 		l.notes = append(l.notes, "guardrails have no effect without PasswordAuthenticator: "+
 			"as in Cassandra, anonymous clients count as superusers")
 	}
+
 	l.checkManaged()
 	l.checkPorts()
 	if n := len(c.InitialToken); n > 0 && from("num_tokens") != "default" && n != c.NumTokens {
@@ -262,6 +267,7 @@ func (l *loader) check() {
 	} else if n > 0 {
 		c.NumTokens = n
 	}
+
 	if c.BroadcastAddress == "" {
 		c.BroadcastAddress = c.ListenAddress
 	}
@@ -271,6 +277,7 @@ func (l *loader) check() {
 	if len(c.Seeds) == 0 {
 		c.Seeds = []string{c.BroadcastAddress}
 	}
+
 	if c.messageBytesMax > 0 { // both settings limit a whole request here
 		c.FrameBytesMax = min(c.FrameBytesMax, c.messageBytesMax)
 	}

@@ -26,6 +26,7 @@ func policies(p *auth.Policy) []*setting {
 		keys = append(keys, number(kind.name+"_warn", &kind.field[0], "2", 0, policyLengthMax),
 			number(kind.name+"_fail", &kind.field[1], "1", 0, policyLengthMax))
 	}
+
 	passwords := mapping("password_policy", "", keys...)
 	set := passwords.set
 	passwords.set = func(v value) error {
@@ -34,6 +35,7 @@ func policies(p *auth.Policy) []*setting {
 		}
 		return p.Validate()
 	}
+
 	return []*setting{passwords, mapping("role_name_policy", "",
 		only("validator_class_name", "NoOpValidator"),
 		usesClass("generator_class_name", &p.MakesNames, "NoOpGenerator", "UUIDRoleNameGenerator"),

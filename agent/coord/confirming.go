@@ -39,6 +39,7 @@ func (c *confirmedMatches) Next() (row.Partition, error) {
 		if p == nil || err != nil {
 			return nil, err
 		}
+
 		c.part = confirmedPartition{c: c, from: p, at: p}
 		switch {
 		case c.found.MatchesInAllSources():
@@ -54,6 +55,7 @@ func (c *confirmedMatches) Next() (row.Partition, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		if c.part.again != nil {
 			// The static row and the partition deletion must come from the second read too. The first lacks those of
 			// the replicas that left the partition out.
@@ -135,6 +137,7 @@ func (p *confirmedPartition) confirmSome(u *row.Unfiltered) (err error) {
 		if len(some) == 0 {
 			return nil
 		}
+
 		// The rows arrived in the order of the read, but slices must be in clustering order. Replicas would skip rows
 		// otherwise.
 		if p.c.o.g.command.Filter.Reversed {

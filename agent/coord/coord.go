@@ -175,6 +175,7 @@ func New(opts Options) *Coordinator {
 	if opts.Log == nil {
 		c.opts.Log = slog.New(slog.DiscardHandler)
 	}
+
 	c.lwt = lwt.New(lwtCluster{peers{c}},
 		lwt.Options{
 			Self:             opts.Self,
@@ -203,6 +204,7 @@ func New(opts Options) *Coordinator {
 			Panics:     opts.Panics,
 			Log:        c.opts.Log,
 		})
+
 	c.writes.New = func() any { return &localWrite{c: c} }
 	c.reads.New = func() any { return &localRead{c: c} }
 	c.deadlines.began, c.deadlines.panics = time.Now(), opts.Panics

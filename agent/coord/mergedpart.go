@@ -123,7 +123,7 @@ func (x *replicatedRead) wait(begin func(signal chan struct{}) error) error {
 }
 
 // readMore issues a follow-up read in the middle of an iteration, and blocks until it completes. It contacts as many
-// replicas as the consistency level needs, unless the argument only names a single replica. If mayWait is false, the
+// replicas as the consistency level needs, or just the replica of only if that is not nil. If mayWait is false, the
 // current goroutine must not block, and readMore returns errMoreNeeded without sending anything.
 func (x *replicatedRead) readMore(c row.Command, mayWait bool, only *replicaCall) (*partRead, error) {
 	if !mayWait {
@@ -132,6 +132,7 @@ func (x *replicatedRead) readMore(c row.Command, mayWait bool, only *replicaCall
 	if err := x.r.Canceled(); err != nil {
 		return nil, err
 	}
+
 	g := x.c.newPartRead()
 	g.command = c
 	g.verb = replica.VerbReadLarge
@@ -139,6 +140,7 @@ func (x *replicatedRead) readMore(c row.Command, mayWait bool, only *replicaCall
 	if x.r.from != nil {
 		g.bytesMax = smallResponseBytes
 	}
+
 	full := true
 	if only != nil {
 		// There is no spare. The response continues one replica's input to the merge, so another replica's rows would
@@ -152,6 +154,7 @@ func (x *replicatedRead) readMore(c row.Command, mayWait bool, only *replicaCall
 		}
 		full = false
 	}
+
 	g.prepare(x, full)
 	err := x.wait(func(signal chan struct{}) error {
 		x.mu.Lock()
@@ -167,6 +170,7 @@ func (x *replicatedRead) readMore(c row.Command, mayWait bool, only *replicaCall
 		g.free()
 		return nil, err
 	}
+
 	x.noteSlow(g)
 	return g, nil
 }
@@ -479,6 +483,7 @@ func (p *replicaRowsPart) fetchMore() error {
 	c.Start = row.Bound{}
 	c.End = row.Bound{}
 	p.from.Resume(&c)
+
 	var g *partRead
 	var err error
 	if s.o.g.dataReplica >= 0 && s.o.g.contacts.blockFor > 1 {
@@ -499,6 +504,7 @@ func (p *replicaRowsPart) fetchMore() error {
 	if err != nil {
 		return err
 	}
+
 	p.free()
 	o := s.o.x.mergeResponses(g, s.o.mayWait)
 	if len(o.sources) > 1 {
@@ -506,6 +512,7 @@ func (p *replicaRowsPart) fetchMore() error {
 		p.at, err = o.ps.Next()
 		return err
 	}
+
 	p.extra = g
 	p.rows.Reset(g.replicaCalls[o.of[0]].data, &g.command, s.o.x.c.opts.Partitioner)
 	p.from = &p.rows

@@ -288,6 +288,7 @@ func (s *replicaCall) noteLocked(call *wire.Call, claimed bool) {
 		g.c.noteStale(v.reason, s.node, g.x.r.State)
 		return
 	}
+
 	m := call.Response.(*replica.ReadResponse)
 	if v.hasDigest = m.HasDigest; v.hasDigest {
 		v.digest = m.Digest
@@ -299,6 +300,7 @@ func (s *replicaCall) noteLocked(call *wire.Call, claimed bool) {
 	if !m.HasData {
 		return
 	}
+
 	if !claimed && g.c.opts.Memory != nil {
 		n := int64(len(m.Data))
 		if !g.c.opts.Memory.Charge(n) {
@@ -437,6 +439,7 @@ func (g *partRead) timerFired(send []*replicaCall) nextStep {
 	case !now.Before(g.deadline):
 		return g.endLocked(g.errNotEnough())
 	}
+
 	g.fireAt = g.deadline
 	g.watchLocked(now)
 	g.late = true
@@ -444,12 +447,14 @@ func (g *partRead) timerFired(send []*replicaCall) nextStep {
 	if !hasSpare && !g.lostSpares {
 		return nextStep{}
 	}
+
 	g.c.stats.Speculative.Add(1)
 	g.x.lat.retries.Add(1)
 	g.x.r.Trace.Event("Speculating read retry on another replica")
 	if !hasSpare {
 		return g.endLocked(errNoSpare)
 	}
+
 	dataIsHere := false
 	for i := range g.responses {
 		dataIsHere = dataIsHere || g.responses[i].hasData
@@ -500,6 +505,7 @@ func (g *partRead) errNotEnough() error {
 		}
 		e.DataPresent = e.DataPresent || v.hasData
 	}
+
 	e.Alive = received
 	switch {
 	case !replica.AnyReported(e.Failures):

@@ -68,6 +68,7 @@ func (a *rangeParts) next(to *contacts) (start, end row.Bound, ok bool, err erro
 	if err := a.chooseContacts(to, a.at); err != nil {
 		return start, end, false, err
 	}
+
 	a.lostSpares = false
 	for a.at < a.last {
 		// If the next range has too few live replicas, the read fails when it gets there.
@@ -86,6 +87,7 @@ func (a *rangeParts) next(to *contacts) (start, end row.Bound, ok bool, err erro
 		to.nodes = append(to.nodes[:0], a.scratch[1].nodes...)
 		a.at++
 	}
+
 	start = a.start
 	if a.at >= a.last {
 		end = a.end
@@ -95,6 +97,7 @@ func (a *rangeParts) next(to *contacts) (start, end row.Bound, ok bool, err erro
 		}
 		return start, end, true, nil
 	}
+
 	// A ring range includes the token at which it ends. The next part excludes that token, so its keys are read exactly
 	// once, and from their own replicas.
 	end = row.TokenBound(a.tokens[a.at], true)

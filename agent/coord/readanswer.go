@@ -32,6 +32,7 @@ func evaluateResponses(answers []replicaResponse, blockFor int, full bool) (stat
 	equal := true
 	speaker = -1
 	var sum *[16]byte
+
 	for i := range answers {
 		o := &answers[i]
 		// After a mismatch, a replica whose digest is outstanding is slow and needs another round trip. If it counted,
@@ -40,6 +41,7 @@ func evaluateResponses(answers []replicaResponse, blockFor int, full bool) (stat
 			waiting++
 			dataComes = dataComes || o.expectsData
 		}
+
 		// After a mismatch only data counts. A replica that has sent just a digest adds nothing to the merge, and may
 		// be the only one with the newest write.
 		if !o.hasData && (full || !o.hasDigest) {
@@ -54,6 +56,7 @@ func evaluateResponses(answers []replicaResponse, blockFor int, full bool) (stat
 			sum = &o.digest
 		}
 	}
+
 	switch {
 	case answered+waiting < blockFor:
 		return tooFew, -1

@@ -66,6 +66,7 @@ func (x *replicatedRead) sendRepairs(o *mergedPart) {
 		o.diff.ReleaseMemory()
 		return
 	}
+
 	r := &readRepair{c: x.c, x: x, epoch: x.r.State.Epoch, level: x.r.Consistency, blockFor: o.g.quorum,
 		trace: x.r.Trace}
 	for i := range o.sources {
@@ -77,6 +78,7 @@ func (x *replicatedRead) sendRepairs(o *mergedPart) {
 	if calls == nil {
 		return
 	}
+
 	o.diff.ReleaseMemory()
 	r.left = len(calls)
 	r.need = r.acksNeeded(len(o.sources), o.g.command.Table)
@@ -91,6 +93,7 @@ func (x *replicatedRead) sendRepairs(o *mergedPart) {
 		x.c.stats.BackgroundRepairs.Add(1)
 		r.x = nil
 	}
+
 	r.send(calls)
 }
 
@@ -209,6 +212,7 @@ func (r *readRepair) watch(o *mergedPart) []*repairCall {
 	if wait < 0 {
 		return nil
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	// A replica whose response was merged is already counted, and must not count again by acknowledging another
@@ -222,6 +226,7 @@ func (r *readRepair) watch(o *mergedPart) []*repairCall {
 	if len(r.others) == 0 {
 		return nil
 	}
+
 	if wait == 0 {
 		return r.speculateLocked()
 	}
@@ -281,11 +286,13 @@ func (c *repairCall) CallDone(call *wire.Call) {
 	})
 }
 
-// proceed sends the next mutation, or else counts the replica's outcome. failure is that of the last mutation.
+// proceed sends the next mutation, or else records the replica's outcome. failure is the error of the previous
+// mutation.
 func (c *repairCall) proceed(failure error) {
 	if failure == nil && c.sendNext() {
 		return
 	}
+
 	r := c.repair
 	r.mu.Lock()
 	x := r.x
@@ -301,12 +308,14 @@ func (c *repairCall) proceed(failure error) {
 			r.lat.Record(time.Since(c.sent))
 		}
 	}
+
 	switch reason := replica.ReasonOf(failure); reason {
 	case replica.ReasonStale:
 		r.stale = true
 	case replica.ReasonDiskFull:
 		r.full = append(r.full, helenus.Failure{From: c.node.Addr, Reason: reason})
 	}
+
 	var calls []*repairCall
 	if r.left < r.need {
 		calls = r.speculateLocked()
@@ -316,6 +325,7 @@ func (c *repairCall) proceed(failure error) {
 		r.send(calls)
 		return
 	}
+
 	// The rows have been read, but the read fails if too few replicas have acknowledged the repair. Returning them
 	// would allow a later read to return older data.
 	var err error
@@ -324,6 +334,7 @@ func (c *repairCall) proceed(failure error) {
 	} else if r.need > 0 {
 		err = r.errUnacknowledgedLocked()
 	}
+
 	r.x = nil
 	if r.timer != nil {
 		r.timer.Stop()

@@ -107,10 +107,10 @@ func (c *Coordinator) retryWrite(w *Write, err error) bool {
 }
 
 // moveTo gives a write newer metadata, in which some of its tables may be retired. It reports whether that ends the
-// write, and then sets w.Err.
+// write, in which case it sets w.Err.
 //
 // Only a statement's write continues in a table's next generation, because its client may have sent it after the
-// TRUNCATE. Any other write follows from data of the old generation, and would bring some of that back.
+// TRUNCATE. Any other write is derived from data of the old generation, and would resurrect some of that data.
 func (w *Write) moveTo(s *meta.State) (done bool) {
 	planned := w.State
 	w.State = s
@@ -118,6 +118,7 @@ func (w *Write) moveTo(s *meta.State) (done bool) {
 	if !hasRetired(s, w.Mutation) {
 		return false
 	}
+
 	switch {
 	case w.isClientWrite():
 		mutation, err := toSuccessors(s, planned, w.Mutation)
@@ -134,6 +135,7 @@ func (w *Write) moveTo(s *meta.State) (done bool) {
 	case w.Type == helenus.WriteCAS:
 		return true // the round was decided in the old generation, and so before the TRUNCATE
 	}
+
 	updates, err := row.Updates(w.Mutation)
 	if err == nil {
 		updates, w.Targets, err = targetsOf(s, updates)
@@ -142,6 +144,7 @@ func (w *Write) moveTo(s *meta.State) (done bool) {
 		w.Mutation = row.AppendMutation(nil, updates...)
 		return false
 	}
+
 	w.Err = err
 	if w.settled != nil {
 		w.settled(err == nil)
@@ -207,13 +210,14 @@ func (c *Coordinator) needsSpare(r *Read, err error) bool {
 	return down
 }
 
-// retryRead plans a read again if that can help, and returns false if err is final. It helps if the replicas have
-// changed. It also helps, once, if a range read lacked a spare replica; see rangeParts.keepSpares. A read
-// that lacked memory is started again when it has got it, or with smaller batches.
+// retryRead plans a read again if that can help, and returns false if err is final. A retry helps if the replicas have
+// changed. It also helps, once, if a range read lacked a spare replica; see rangeParts.keepSpares. A read that ran out
+// of memory is restarted once the memory is available, or with smaller batches.
 func (c *Coordinator) retryRead(r *Read, err error) bool {
 	if err == nil {
 		return false
 	}
+
 	if IsTooLarge(err) && c.retryLargeRow(r) {
 		return true
 	}
@@ -221,6 +225,7 @@ func (c *Coordinator) retryRead(r *Read, err error) bool {
 		c.background.Go(func() { c.awaitMemory(r) })
 		return true
 	}
+
 	// The replicas sent only a sample of an unselected collection, and the samples do not show whether any element is
 	// live. A guess could return a deleted row or omit a live one.
 	if errors.Is(err, row.ErrUndecided) && r.Command.SampleSize > 0 {
@@ -230,6 +235,7 @@ func (c *Coordinator) retryRead(r *Read, err error) bool {
 		c.startRead(r)
 		return true
 	}
+
 	// Replicas send unselected cells without their values, so those cannot be repaired. If they decide whether a row
 	// exists, the row could appear in one read and be missing from the next.
 	if r.Command.SelectForRepair(err) {
@@ -238,30 +244,35 @@ func (c *Coordinator) retryRead(r *Read, err error) bool {
 		c.startRead(r)
 		return true
 	}
+
 	if errors.Is(err, errPartitionDeleted) { // readMore ends the attempts at the deadline
 		r.Tombstones = 0
 		r.Trace.Event("Repeating the read: a partition was deleted meanwhile")
 		c.startRead(r)
 		return true
 	}
+
 	if errors.Is(err, errFollowUpFailed) {
 		r.keepSpares, r.Tombstones = true, 0
 		r.Trace.Event("Replanning the read: a replica cannot read the rest of its data")
 		c.startRead(r)
 		return true
 	}
+
 	if errors.Is(err, errBatchTooLarge) {
 		r.oneByOne, r.Tombstones = true, 0
 		r.Trace.Event("Replanning the read: its rows are too large to read several partitions at once")
 		c.startRead(r)
 		return true
 	}
+
 	if r.Command.Keys == nil && !r.keepSpares && c.needsSpare(r, err) {
 		r.keepSpares, r.Tombstones = true, 0
 		r.Trace.Event("Replanning the read: a replica is down or rejects writes")
 		c.startRead(r)
 		return true
 	}
+
 	// The other replicas may show that a quorum has the rows already; see readRepair.acksNeeded.
 	if !r.asksAll && hasFailure(err, replica.ReasonDiskFull) && r.Canceled() == nil {
 		r.asksAll = true
@@ -270,6 +281,7 @@ func (c *Coordinator) retryRead(r *Read, err error) bool {
 		c.startRead(r)
 		return true
 	}
+
 	if !c.isStale(err) {
 		return false
 	}

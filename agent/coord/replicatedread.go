@@ -108,12 +108,14 @@ func (c *Coordinator) readReplicas(r *Read) {
 		c.readLocally(r)
 		return
 	}
+
 	x, ok := c.unsentReads.Get().(*replicatedRead)
 	if !ok {
 		x = &replicatedRead{c: c}
 		x.acked.L = &x.mu
 	}
 	x.r, x.p = r, p
+
 	var err error
 	var here bool
 	switch {
@@ -123,6 +125,7 @@ func (c *Coordinator) readReplicas(r *Read) {
 	default:
 		here, err = x.planRange()
 	}
+
 	switch {
 	case err != nil:
 		x.recycleUnsent()
@@ -265,9 +268,10 @@ func (x *replicatedRead) hasEnough() bool {
 }
 
 // failure returns the first error of the parts that have completed since the previous call. If there is none, it adds
-// their row and tombstone counts to the read's totals. A part that lacked a spare is no error: it is dropped with the
-// parts after it, and the next batch starts at its range. So is a part in which replicas have lost different
-// partitions. It is cut between those, because each partition may still have enough replicas.
+// their row and tombstone counts to the read's totals. A part that lacked a spare is not an error: it is dropped with
+// the parts after it, and the next batch starts at its range. The same applies to a part in which replicas have lost
+// different partitions. That part is split between the lost partitions, because each partition may still have enough
+// replicas.
 func (x *replicatedRead) failure() error {
 	for _, g := range x.partReads[x.partsCounted:] {
 		x.noteSlow(g)
@@ -275,6 +279,7 @@ func (x *replicatedRead) failure() error {
 			x.rewindTo(x.partsCounted)
 			return nil
 		}
+
 		if g.err != nil {
 			cut, ok := g.beforeLastLoss()
 			// startBatch does not check the deadline until a part has succeeded.
@@ -285,6 +290,7 @@ func (x *replicatedRead) failure() error {
 			x.rangeParts.cutAt(cut)
 			return nil
 		}
+
 		if x.scanLat != nil && x.r.from == nil {
 			x.scanLat.Record(g.took())
 		}
@@ -418,6 +424,7 @@ func (x *replicatedRead) newPart(n int) (g *partRead, ok bool, err error) {
 	defer assert.Recover(&err)
 	g = x.c.newPartRead()
 	g.command = *x.r.Command
+
 	if from := x.r.from; from != nil {
 		g.verb = replica.VerbReadLarge
 		g.bytesMax = smallResponseBytes
@@ -426,6 +433,7 @@ func (x *replicatedRead) newPart(n int) (g *partRead, ok bool, err error) {
 		g.prepare(x, true)
 		return g, true, nil
 	}
+
 	if x.r.Command.TestedLate() {
 		g.command = x.r.Command.WithoutPredicates()
 	}
@@ -433,6 +441,7 @@ func (x *replicatedRead) newPart(n int) (g *partRead, ok bool, err error) {
 	if x.small {
 		g.verb, g.bytesMax = replica.VerbRead, smallResponseBytes
 	}
+
 	if x.r.Command.Keys == nil {
 		g.command.Start, g.command.End, ok, err = x.rangeParts.next(&g.contacts)
 	} else if len(x.keys) > 0 {
@@ -458,6 +467,7 @@ func (x *replicatedRead) newPart(n int) (g *partRead, ok bool, err error) {
 		g.discard()
 		return nil, false, err
 	}
+
 	// Without MultiReplica each replica applies all predicates, and a row is missed if its matching values are on
 	// different replicas. It must be set before prepare encodes the command.
 	g.command.MultiReplica = g.contacts.blockFor > 1

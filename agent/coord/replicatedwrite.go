@@ -121,6 +121,7 @@ func (c *Coordinator) writeToAll(w *Write) {
 		priority:        w.priority,
 		storedHere:      w.isStoredHere(),
 	}
+
 	if w.Err = op.planCopies(); w.Err != nil {
 		if w.settled != nil {
 			w.settled(false)
@@ -129,11 +130,13 @@ func (c *Coordinator) writeToAll(w *Write) {
 		w.Done.WriteDone(w)
 		return
 	}
+
 	w.sent = true
 	op.chooseForwarders()
 	if op.trace != nil {
 		op.traceCopies()
 	}
+
 	timeout := c.timeouts().Write
 	again := time.Duration(0)
 	switch {
@@ -143,6 +146,7 @@ func (c *Coordinator) writeToAll(w *Write) {
 		again = min(ownCopyWaitMax, timeout/2)
 	}
 	c.deadlines.watch(op, timeout, again)
+
 	op.hintDead()
 	op.outcome().finishOrRetry(c)
 	op.sendCopies(timeout)
@@ -259,12 +263,12 @@ func (op *replicatedWrite) expectResponses() {
 	}
 }
 
-// splitUpdates sets the payload of each copy. A replica of all partitions gets the mutation
-// as it is.
+// splitUpdates sets the payload of each copy. A node that replicates all of the partitions gets the mutation unchanged.
 func (op *replicatedWrite) splitUpdates() error {
 	if len(op.mutation) == 0 {
 		return helenus.Errorf(helenus.CodeServer, "coord: mutation is empty")
 	}
+
 	var updates [][]byte
 	for i := range op.copies {
 		x := &op.copies[i]
@@ -272,6 +276,7 @@ func (op *replicatedWrite) splitUpdates() error {
 			x.payload = op.mutation
 			continue
 		}
+
 		if len(updates) == 0 {
 			m := row.ReadMutation(op.mutation)
 			for update, ok := m.Next(); ok; update, ok = m.Next() {
@@ -282,6 +287,7 @@ func (op *replicatedWrite) splitUpdates() error {
 					len(updates), len(op.tallies), m.Err())
 			}
 		}
+
 		if x.payload = op.payloadOfEqualCopy(i); x.payload == nil {
 			mine := make([][]byte, 0, len(x.parts))
 			for _, part := range x.parts {
@@ -506,6 +512,7 @@ func (op *replicatedWrite) outcomeLocked() *Write {
 	if w == nil {
 		return nil
 	}
+
 	for i := range op.tallies {
 		if !op.tallies[i].isOutOfReach() {
 			continue
@@ -520,6 +527,7 @@ func (op *replicatedWrite) outcomeLocked() *Write {
 		op.w = nil
 		return w
 	}
+
 	for i := range op.tallies {
 		if !op.tallies[i].isReached() {
 			return nil
@@ -530,6 +538,7 @@ func (op *replicatedWrite) outcomeLocked() *Write {
 			return nil
 		}
 	}
+
 	w.Err = nil
 	op.w = nil
 	op.reached = true
@@ -537,8 +546,8 @@ func (op *replicatedWrite) outcomeLocked() *Write {
 }
 
 // failureLocked returns the client's error for a partition that cannot reach its consistency level. The error is a
-// timeout if any replica timed out, or if no replica reported a failure. As in Cassandra, an unreachable replica is no
-// failure: clients expect a timeout for a write that other replicas or a hint may still apply.
+// timeout if any replica timed out, or if no replica reported a failure. As in Cassandra, an unreachable replica does
+// not count as a failure: clients expect a timeout for a write that other replicas or a hint may still apply.
 func (op *replicatedWrite) failureLocked(part int) error {
 	var failures []helenus.Failure
 	late, overloaded := false, false
@@ -556,6 +565,7 @@ func (op *replicatedWrite) failureLocked(part int) error {
 			failures = append(failures, helenus.Failure{From: x.node.Endpoint, Reason: x.reason})
 		}
 	}
+
 	if op.w.laterBy > 0 {
 		return errNotLater
 	}

@@ -66,6 +66,7 @@ func (c *Coordinator) waitUntilTruncated(ctx context.Context, state *meta.State,
 	if p == nil {
 		return nil // it has been dropped meanwhile
 	}
+
 	ends, asked := make(chan *truncateCall, len(state.Nodes)), 0
 	for _, n := range p.Topology.Nodes() {
 		if !c.alive(n) {
@@ -81,6 +82,7 @@ func (c *Coordinator) waitUntilTruncated(ctx context.Context, state *meta.State,
 		}
 		c.opts.Wire.Call(target(n), &one.call)
 	}
+
 	done := map[helenus.HostID]bool{}
 	for range asked {
 		select {
@@ -97,6 +99,7 @@ func (c *Coordinator) waitUntilTruncated(ctx context.Context, state *meta.State,
 			return truncateTimeout(p, done)
 		}
 	}
+
 	if !p.InEveryQuorum(func(n *ring.Node) bool { return done[n.HostID] }) {
 		return truncateTimeout(p, done)
 	}

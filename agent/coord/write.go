@@ -56,9 +56,11 @@ func (c *Coordinator) startWrite(w *Write) {
 		w.Done.WriteDone(w)
 		return
 	}
+
 	if c.opts.Observer != nil && w.isClientWrite() {
 		c.opts.Observer.ClientWrite(w.State, w.Mutation)
 	}
+
 	w.Remote = len(w.Targets) > 0 && !contains(w.Targets[0].replicas, c.opts.Self)
 	alone := c.isOnlyReplica(w)
 	switch {
@@ -116,6 +118,7 @@ func (l *localWrite) WriteDone(*replica.LocalWrite) {
 	l.local.Mutation = nil
 	l.local.Err = nil
 	c.writes.Put(l)
+
 	if err != nil {
 		if w.laterBy = replica.MustBeLaterBy(replica.ReasonOf(err)); w.laterBy > 0 {
 			err = errNotLater
@@ -124,6 +127,7 @@ func (l *localWrite) WriteDone(*replica.LocalWrite) {
 	if c.retryWrite(w, err) {
 		return
 	}
+
 	if w.settled != nil {
 		w.settled(err == nil)
 	}
@@ -134,6 +138,7 @@ func (l *localWrite) WriteDone(*replica.LocalWrite) {
 		}
 		w.Err = writeError(err, w)
 	}
+
 	if !w.origin.isDerived() {
 		c.recordWrite(w)
 	}
@@ -142,6 +147,7 @@ func (l *localWrite) WriteDone(*replica.LocalWrite) {
 			w.Trace.Event(step)
 		}
 	}
+
 	w.Done.WriteDone(w)
 }
 

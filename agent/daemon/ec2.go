@@ -71,6 +71,7 @@ func (s *setup) onEC2(ctx context.Context, command string, args []string) error 
 		volume, err = parseVolume(text)
 		return err
 	})
+
 	if _, err := s.parse(f, args); err != nil {
 		return err
 	}
@@ -87,6 +88,7 @@ func (s *setup) onEC2(ctx context.Context, command string, args []string) error 
 	case s.file == "-":
 		return errors.New("--ec2 needs a FILE to write, because it also prepares the data directory")
 	}
+
 	instance, err := newCloud(*bucket, *region)
 	if err != nil {
 		return err
@@ -102,6 +104,7 @@ func (s *setup) onEC2(ctx context.Context, command string, args []string) error 
 	if err != nil {
 		return err
 	}
+
 	s.Address = self.Private.String()
 	s.datacenter = self.Region
 	s.rack = self.Zone
@@ -112,10 +115,12 @@ func (s *setup) onEC2(ctx context.Context, command string, args []string) error 
 	if volume != nil {
 		s.data, s.given["data"] = []string{volumeDir}, true
 	}
+
 	c, err := s.inspect()
 	if err != nil {
 		return err
 	}
+
 	newcomer := ec2.Newcomer{Cloud: aws, Cluster: s.cluster, Self: self, MayFound: command == "init", Volume: volume,
 		Waiting: s.reportWaiting()}
 	var entered ec2.Entered
@@ -130,6 +135,7 @@ func (s *setup) onEC2(ctx context.Context, command string, args []string) error 
 	if err != nil {
 		return err
 	}
+
 	running, err := s.finish(ctx, false)
 	if err == nil && entered.Founder {
 		s.printNextSteps(c, running)
@@ -174,11 +180,13 @@ func (s *setup) enter(ctx context.Context, newcomer ec2.Newcomer, n node, c *con
 		return ec2.Entered{}, fmt.Errorf("%s has the data of an earlier node, but not its key; terminate this "+
 			"instance, or run `helenus-agent join` with a token", n.store.DataDir)
 	}
+
 	// The member checks the connection's source address, and an instance can have several.
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: newcomer.Self.Private.AsSlice()}}
 	newcomer.Node = ca.Applicant{Store: n.store, Host: n.host, Now: s.now,
 		Address: netip.AddrPortFrom(newcomer.Self.Private, uint16(c.StoragePort)),
 		Dial:    func(ctx context.Context, to string) (net.Conn, error) { return dialer.DialContext(ctx, "tcp", to) }}
+
 	entered, err := newcomer.Enter(ctx)
 	switch {
 	case err != nil:
@@ -191,6 +199,7 @@ func (s *setup) enter(ctx context.Context, newcomer ec2.Newcomer, n node, c *con
 	default:
 		fmt.Fprintf(s.out, "Cluster %q has accepted this instance.\n", c.ClusterName)
 	}
+
 	s.shared, s.Seeds = entered.Settings, strings.Join(entered.Seeds, ",")
 	return entered, nil
 }

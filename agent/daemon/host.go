@@ -34,6 +34,7 @@ func hostAddress(name string, preferIPv6 bool) (netip.Addr, error) {
 		}
 		return netip.Addr{}, cmp.Or(err, fmt.Errorf("network interface %s has no IP address", name))
 	}
+
 	// These addresses are reserved for documentation, so only a default route leads to them.
 	for _, remote := range []string{"203.0.113.1:9", "[2001:db8::1]:9"} {
 		if source, err := sourceAddress(remote); err == nil {
@@ -42,6 +43,7 @@ func hostAddress(name string, preferIPv6 bool) (netip.Addr, error) {
 			}
 		}
 	}
+
 	all, err := net.InterfaceAddrs()
 	usable := usableAddresses(slices.DeleteFunc(all, func(a net.Addr) bool {
 		prefix, ok := a.(*net.IPNet)

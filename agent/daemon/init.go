@@ -46,6 +46,7 @@ func (s *setup) initialize(ctx context.Context, args []string) error {
 	if config.InImage(os.Environ()) {
 		s.Address = config.AddressAuto
 	}
+
 	if _, err := s.parse(f, args); err != nil {
 		return err
 	}
@@ -55,6 +56,7 @@ func (s *setup) initialize(ctx context.Context, args []string) error {
 	if *caFile != "" && (s.Insecure || s.file == "-") {
 		return errors.New("--ca cannot be combined with --insecure, or with - as FILE")
 	}
+
 	if s.file == "-" {
 		text, _, err := s.render()
 		if err == nil {
@@ -62,10 +64,12 @@ func (s *setup) initialize(ctx context.Context, args []string) error {
 		}
 		return err
 	}
+
 	c, err := s.inspect()
 	if err != nil {
 		return err
 	}
+
 	if s.Insecure {
 		fmt.Fprintln(s.out, "WARNING: this node is not secured. Any host that reaches it can join the cluster "+
 			"and read and change all data.")
@@ -75,12 +79,14 @@ func (s *setup) initialize(ctx context.Context, args []string) error {
 		_, err := s.finish(ctx, false)
 		return err
 	}
+
 	var authority []byte
 	if *caFile != "" {
 		if authority, err = os.ReadFile(*caFile); err != nil {
 			return fmt.Errorf("--ca: %w; it must be a PEM file that this user can read", err)
 		}
 	}
+
 	created := false
 	if err := s.prepare(c, func(n node) error {
 		if n.store.Belongs(n.host) {
@@ -103,12 +109,14 @@ func (s *setup) initialize(ctx context.Context, args []string) error {
 	}); err != nil {
 		return err
 	}
+
 	if created {
 		fmt.Fprintf(s.out, "Created cluster %q with its own CA. TLS, passwords and permissions are on.\n",
 			c.ClusterName)
 	} else {
 		fmt.Fprintf(s.out, "This node already belongs to cluster %q.\n", c.ClusterName)
 	}
+
 	running, err := s.finish(ctx, false)
 	if err == nil && created {
 		s.printNextSteps(c, running)

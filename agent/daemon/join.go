@@ -51,6 +51,7 @@ func (s *setup) join(ctx context.Context, args []string) error {
 	if s.file == "-" {
 		return errors.New("join needs a FILE to write, because it also prepares the data directory")
 	}
+
 	token, err := readToken(values[1])
 	if err != nil {
 		return err
@@ -62,6 +63,7 @@ func (s *setup) join(ctx context.Context, args []string) error {
 	if err = cmp.Or(err, s.resolveAddress()); err != nil {
 		return err
 	}
+
 	_, port, _ := net.SplitHostPort(member) // withPort has added it
 	s.shared = map[string]string{"storage_port": port}
 	c, err := s.inspect()
@@ -72,6 +74,7 @@ func (s *setup) join(ctx context.Context, args []string) error {
 	if err != nil {
 		return fmt.Errorf("--address: %w", err)
 	}
+
 	belonged := false
 	if err := s.prepare(c, func(n node) error {
 		belonged = n.store.Belongs(n.host)
@@ -88,6 +91,7 @@ func (s *setup) join(ctx context.Context, args []string) error {
 	}); err != nil {
 		return err
 	}
+
 	if belonged {
 		fmt.Fprintln(s.out, "This node already belongs to the cluster.")
 	} else {

@@ -86,14 +86,15 @@ func startService(ctx context.Context, restart bool) error {
 	return nil
 }
 
-// asServiceUser calls work. If this process is root and file configures the packaged service, dirs are given to the
-// service's user, and work runs as that user. It then can read only what the service can, its files have the right
-// owner, and a symbolic link that the user has planted cannot redirect root's writes.
+// asServiceUser calls work. If this process is root and file configures the packaged service, ownership of dirs is
+// given to the service's user, and work runs as that user. As a result, work can read only what the service can, its
+// files have the right owner, and a symbolic link that the user has planted cannot redirect root's writes.
 func asServiceUser(file string, dirs []string, work func() error) (err error) {
 	u, noUser := user.Lookup(serviceName)
 	if os.Geteuid() != 0 || !isServiceConfig(file) || noUser != nil {
 		return work()
 	}
+
 	names, err := u.GroupIds()
 	if err != nil {
 		return err
@@ -108,6 +109,7 @@ func asServiceUser(file string, dirs []string, work func() error) (err error) {
 	}
 	uid := ids[0]
 	gid := ids[1]
+
 	for _, dir := range dirs {
 		// The agent creates dir and its siblings, such as the hints directory, so it needs to own the parent. A parent
 		// that has other content, such as /mnt, is left alone; the error of work then says what is missing.
@@ -124,6 +126,7 @@ func asServiceUser(file string, dirs []string, work func() error) (err error) {
 			}
 		}
 	}
+
 	if err = asUser(uid, ids[1:], work); errors.Is(err, os.ErrPermission) {
 		err = fmt.Errorf("%w. The service runs as user %s, who must be able to read its files and must own its "+
 			"directories", err, serviceName)

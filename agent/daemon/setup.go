@@ -158,6 +158,7 @@ func (s *setup) render() (string, *config.Config, error) {
 	if ip, err := netip.ParseAddr(s.Address); err == nil && ip.Is4() {
 		address = s.Address // Scripts read it with grep and cut, and would keep the quotes.
 	}
+
 	values := map[string]string{
 		"cluster_name": strconv.Quote(s.cluster), "listen_address": address,
 		"rpc_address": address, "endpoint_snitch": gossipingSnitch,
@@ -178,11 +179,14 @@ func (s *setup) render() (string, *config.Config, error) {
 			"admin_address":             address,
 		})
 	}
+
+	// Later sources override earlier ones, so the values of --set take precedence.
 	maps.Copy(values, s.shared)
 	if s.snitch != "" {
 		values["endpoint_snitch"] = s.snitch
 	}
 	maps.Copy(values, s.set)
+
 	take := func(name string) string {
 		if name == "rpc_address" && s.set[name] == "" && s.set["rpc_interface"] != "" {
 			delete(values, name)
@@ -200,12 +204,14 @@ func (s *setup) render() (string, *config.Config, error) {
 	if err != nil {
 		return "", nil, err
 	}
+
 	var text strings.Builder
 	view := *s
 	view.Seeds = cmp.Or(s.Seeds, s.Address)
 	if err := t.Execute(&text, view); err != nil {
 		return "", nil, err
 	}
+
 	loaded, err := config.Load(config.Sources{FileName: "the new configuration", File: []byte(text.String()),
 		HostAddress: hostAddress})
 	if err != nil {
@@ -223,6 +229,7 @@ func (s *setup) inspect() (*config.Config, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	text, err := os.ReadFile(s.file)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -231,6 +238,7 @@ func (s *setup) inspect() (*config.Config, error) {
 	case err != nil:
 		return nil, fmt.Errorf("%w; run this command with sudo", err)
 	}
+
 	loaded, err := config.Load(config.Sources{FileName: s.file, File: text, HostAddress: hostAddress})
 	if err != nil {
 		return nil, fmt.Errorf("%s already exists and is invalid; correct or remove it: %w", s.file, err)
@@ -240,6 +248,7 @@ func (s *setup) inspect() (*config.Config, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	location, _ := os.ReadFile(s.locationFile()) // a missing file differs from any flag
 	lacks := func(line string) bool { return !slices.Contains(strings.Fields(string(location)), line) }
 	for _, c := range []struct {
@@ -261,6 +270,7 @@ func (s *setup) inspect() (*config.Config, error) {
 				s.file, c.what)
 		}
 	}
+
 	s.existing = have
 	return have, nil
 }
@@ -299,6 +309,7 @@ func (s *setup) prepare(c *config.Config, work func(node) error) error {
 	disk, data := vfs.NewReal(), c.DataDirectories[0]
 	n := node{store: ca.Store{FS: disk, DataDir: data}}
 	metadata := platform.MetadataDir(data)
+
 	var missing []string // the directories that this run may create, each before its parent
 	for _, dir := range directories(c) {
 		for existing := nearestExisting(dir); dir != existing; dir = filepath.Dir(dir) {
@@ -308,6 +319,7 @@ func (s *setup) prepare(c *config.Config, work func(node) error) error {
 	slices.SortFunc(missing, func(a, b string) int { return len(b) - len(a) })
 	own := slices.DeleteFunc([]string{n.store.Dir(), metadata, metadata + "_copy"},
 		func(dir string) bool { return nearestExisting(dir) == dir })
+
 	err := asServiceUser(s.file, directories(c), func() (err error) {
 		if err := checkDirectories(c); err != nil {
 			return fmt.Errorf("%w; run this command with sudo, and give --data an empty or new directory", err)
@@ -322,6 +334,7 @@ func (s *setup) prepare(c *config.Config, work func(node) error) error {
 		}
 		return work(n)
 	})
+
 	// work may have waited for hours, during which another run may have set the node up and started it.
 	if err == nil || errors.Is(err, ca.ErrUncertain) || metalog.IsUsed(disk, metadata) || n.store.Belongs(n.host) {
 		return err
@@ -351,6 +364,7 @@ func (s *setup) finish(ctx context.Context, restart bool) (running bool, err err
 		}
 		fmt.Fprintf(s.out, "Wrote %s.\n", s.file)
 	}
+
 	if !s.hasService() {
 		if s.file == imageConfigPath {
 			fmt.Fprintln(s.out, "Start the node by running the image with the same volume and address.")
@@ -359,6 +373,7 @@ func (s *setup) finish(ctx context.Context, restart bool) (running bool, err err
 		}
 		return false, nil
 	}
+
 	if err := writeDropIn(c); err != nil {
 		return false, err
 	}
@@ -366,6 +381,7 @@ func (s *setup) finish(ctx context.Context, restart bool) (running bool, err err
 		fmt.Fprintln(s.out, "Start the node with: sudo systemctl enable --now helenus")
 		return false, nil
 	}
+
 	fmt.Fprintln(s.out, "Starting the service. Follow its progress with: journalctl -u helenus -f")
 	return true, startService(ctx, restart)
 }

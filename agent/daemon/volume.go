@@ -54,6 +54,7 @@ func (s *setup) enterWithVolume(
 	if s.existing != nil {
 		return entered, nil // the configuration is written last
 	}
+
 	pending := node{store: ca.Store{FS: vfs.NewReal(), DataDir: pendingDir}}
 	if err := asServiceUser(s.file, nil, func() (err error) {
 		pending.host, err = metalog.HostID(pending.store.FS, platform.MetadataDir(pendingDir), rand.Reader)
@@ -64,6 +65,7 @@ func (s *setup) enterWithVolume(
 	}); err != nil {
 		return entered, err
 	}
+
 	store := ca.Store{FS: pending.store.FS, DataDir: c.DataDirectories[0]}
 	if v := entered.Inherited; v.ID == "" {
 		err = s.fillVolume(ctx, newcomer, pending, store)
@@ -74,6 +76,7 @@ func (s *setup) enterWithVolume(
 	if err != nil {
 		return entered, err
 	}
+
 	return entered, os.RemoveAll(pendingDir)
 }
 

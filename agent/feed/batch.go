@@ -137,12 +137,14 @@ func (b *batch) readChanges(changes []*change) error {
 		b.newRead(c.table, replicas).selectRange(b.deletions[c])
 		reads = append(reads, c.read)
 	}
+
 	slices.SortFunc(rows, func(x, y *change) int { return cmp.Or(b.comparePartitions(x, y), compareRows(x, y)) })
 	for len(rows) > 0 {
 		n := 1
 		for n < len(rows) && b.comparePartitions(rows[0], rows[n]) == 0 {
 			n++
 		}
+
 		replicas, err := b.chooseReplicas(rows[:n])
 		if err != nil {
 			return err
@@ -155,6 +157,7 @@ func (b *batch) readChanges(changes []*change) error {
 		r.selectRows(rows[:n])
 		rows = rows[n:]
 	}
+
 	if !b.limited {
 		return b.runAlone(reads[0])
 	}

@@ -173,6 +173,7 @@ func (x *splitter) addUpdate(t *schema.Table, update []byte) error {
 	if err := u.Reset(update, t, x.state.Partitioner); err != nil {
 		return err
 	}
+
 	if d := u.Deletion(); !d.IsLive() {
 		if len(t.Clustering) > 0 {
 			x.add(deletedRow(d, false), &span{})
@@ -184,6 +185,7 @@ func (x *splitter) addUpdate(t *schema.Table, update []byte) error {
 	if r := u.StaticRow(); r != nil {
 		x.addRow(r)
 	}
+
 	var last row.Marker
 	for {
 		item, err := u.Next()

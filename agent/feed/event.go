@@ -189,6 +189,7 @@ func (x *encoder) encode(e event, now time.Time) sink.Event {
 			Covers:  c.covers,
 		}
 	}
+
 	m := e.image
 	x.text = x.appendEnvelope(x.text[:0], e, version, now)
 	out := sink.Event{
@@ -200,6 +201,7 @@ func (x *encoder) encode(e event, now time.Time) sink.Event {
 		Key:     withSchema(m.layout.keySchema, m.key),
 		Value:   withSchema(m.layout.valueSchema, x.text),
 	}
+
 	if cap(x.text) > batchBytes {
 		x.text, x.change = nil, nil
 	}
@@ -245,18 +247,21 @@ func (x *encoder) appendSource(b []byte, e event, version string) []byte {
 	if s.part != "" {
 		b = types.AppendJSONString(append(b, `,"part":`...), s.part)
 	}
+
 	b = strconv.AppendInt(append(b, `,"lane":`...), int64(x.lane.Lane), 10)
 	b = strconv.AppendInt(append(b, `,"slot":`...), int64(e.image.slot), 10)
 	if at := e.image.position; at != nil {
 		b = append(append(append(b, `,"position":"`...), at...), '"')
 	}
 	b = types.AppendJSONString(append(b, `,"version":`...), version)
+
 	if c := e.change; c != nil {
 		b = hex.AppendEncode(append(b, `,"id":"`...), c.id[:])
 		b = strconv.AppendInt(append(b, `","ts_ms":`...), c.second*1000, 10)
 	} else if x.uniform {
 		b = append(b, `,"id":"","ts_ms":0`...)
 	}
+
 	if e.keyOnly || x.uniform {
 		b = strconv.AppendBool(append(b, `,"oversize":`...), e.keyOnly)
 	}

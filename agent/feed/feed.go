@@ -118,19 +118,21 @@ func RetentionBytes(s *meta.State, self helenus.HostID) int64 {
 	return newView(s, nil).retentionBytes(self)
 }
 
-// Applied must be called when the store has applied s, and before the node serves a request of that epoch. A new feed
+// Applied must be called after the store has applied s, and before the node serves a request of that epoch. A new feed
 // begins at this point of the commit log.
 func (f *Feeds) Applied(s *meta.State) {
 	before := f.view.Load()
 	if before != nil && before.Epoch >= s.Epoch {
 		return
 	}
+
 	v := newView(s, before)
 	defer f.view.Store(v)
 	local, old := v.feedsOn(f.opts.Self), f.allReporters()
 	if len(local)+len(old) == 0 && before != nil {
 		return
 	}
+
 	f.opts.Store.Archive.SetLimit(store.ForFeeds, v.retentionBytes(f.opts.Self))
 	var next []*reporter
 	for _, d := range local {
@@ -140,9 +142,11 @@ func (f *Feeds) Applied(s *meta.State) {
 		}
 		next = append(next, r)
 	}
+
 	f.mu.Lock()
 	f.reporters = next
 	f.mu.Unlock()
+
 	if !slices.Equal(old, next) {
 		f.saveCursors()
 	}

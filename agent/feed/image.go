@@ -100,7 +100,7 @@ type imageBuilder struct {
 	live  []row.Cell
 }
 
-// image returns what is live in a row at a Unix second.
+// image returns the parts of a row that are live at the Unix time now, in seconds.
 func (x *imageBuilder) image(all *tableLayouts, key []byte, r *row.Row, now int64) image {
 	t := all.rows.table
 	m := image{layout: &all.static, slot: all.slots.slotOf(key)}
@@ -111,10 +111,12 @@ func (x *imageBuilder) image(all *tableLayouts, key []byte, r *row.Row, now int6
 	if !r.Static && len(t.Clustering) > 0 {
 		m.position = positionOf(key, r.Clustering.Order)
 	}
+
 	x.text = appendKey(x.text[:0], m.layout.keys, x.parts)
 	columns := row.ColumnsOf(t, r.Static)
 	m.layout = m.layout.forKey(x.parts, columns)
 	m.key = bytes.Clone(x.text)
+
 	x.live = x.live[:0]
 	m.oldest = math.MaxInt64
 	if r.Liveness.IsLive(now) {
@@ -126,6 +128,7 @@ func (x *imageBuilder) image(all *tableLayouts, key []byte, r *row.Row, now int6
 			m.oldest = min(m.oldest, r.Cells[i].Timestamp)
 		}
 	}
+
 	if len(x.live) == 0 && !r.Liveness.IsLive(now) {
 		return m
 	}
@@ -133,6 +136,7 @@ func (x *imageBuilder) image(all *tableLayouts, key []byte, r *row.Row, now int6
 		m.after, m.unread = m.key, true
 		return m
 	}
+
 	b := x.text[:len(x.text)-1]
 	eachColumn(columns, x.live, func(c *schema.Column, cells []row.Cell) {
 		b = appendValue(appendName(b, c.Name), c.Type, valueOf(c, cells))
@@ -252,6 +256,7 @@ func expiryOf(columns []*schema.Column, live []row.Cell, marker row.Liveness, no
 	if last == row.NoDeletionTime && !slices.ContainsFunc(live, expires) {
 		return nil
 	}
+
 	b := append(appendExpiry([]byte(`{"row":`), last), `,"columns":{`...)
 	const noFields = `,"fields":{`
 	fields := []byte(noFields)
@@ -277,6 +282,7 @@ func expiryOf(columns []*schema.Column, live []row.Cell, marker row.Liveness, no
 			fields = append(fields, ']')
 		}
 	})
+
 	b = append(b, '}')
 	if len(fields) > len(noFields) {
 		b = append(append(b, fields...), '}')
@@ -334,6 +340,7 @@ func appendChange(b []byte, t *schema.Table, r *row.Row) []byte {
 	for i := range r.Cells {
 		at, ttl = max(at, r.Cells[i].Timestamp), max(ttl, r.Cells[i].WrittenTTL())
 	}
+
 	b = strconv.AppendInt(append(b, `{"timestamp":`...), at, 10)
 	if ttl > 0 {
 		b = strconv.AppendInt(appendName(b, "ttl"), int64(ttl), 10)
@@ -344,6 +351,7 @@ func appendChange(b []byte, t *schema.Table, r *row.Row) []byte {
 	if !r.Liveness.IsEmpty() {
 		b = append(b, `,"insert":true`...)
 	}
+
 	b = append(b, `,"columns":{`...)
 	eachColumn(row.ColumnsOf(t, r.Static), r.Cells, func(c *schema.Column, cells []row.Cell) {
 		cleared := slices.ContainsFunc(
@@ -368,6 +376,7 @@ func appendColumnChange(b []byte, c *schema.Column, cells []row.Cell, cleared bo
 	default:
 		return appendValue(b, c.Type, valueOf(c, cells))
 	}
+
 	b = append(b, '{')
 	if cleared {
 		b = append(b, `"clear":true`...)
@@ -376,6 +385,7 @@ func appendColumnChange(b []byte, c *schema.Column, cells []row.Cell, cleared bo
 	if len(added) > 0 {
 		b = c.Type.AppendJSON(appendName(b, "add"), valueOf(c, added))
 	}
+
 	if len(added) < len(cells) {
 		b = append(appendName(b, "remove"), '[')
 		for _, cell := range cells {

@@ -234,12 +234,14 @@ func (l *lane) publishReports(ctx context.Context, reports []*submission) error 
 		return err
 	}
 	s := v.State
+
 	idsMax := min(windowIDsMax, int(l.opts.Memory.Limit()/2/idBytes))
 	l.published.age(idsMax / max(1, len(l.allLanes())))
 	defer func() {
 		l.memory.changes.set(0)
 		l.memory.ids.set(idBytes * (len(l.published.young) + len(l.published.old)))
 	}()
+
 	x := splitter{tables: l.def.tablesIn(s), state: s, published: &l.published}
 	for _, r := range reports {
 		if err := x.addReport(r.from, r.updates); err != nil {
@@ -250,11 +252,12 @@ func (l *lane) publishReports(ctx context.Context, reports []*submission) error 
 	if err := l.requestScans(ctx, l.id.Feed, x.scans...); err != nil {
 		return err
 	}
+
 	for todo := x.changes; len(todo) > 0; {
 		batch := todo[:min(l.size.events, len(todo))]
 		err := l.publishBatch(ctx, s, batch)
-		// A failed request, or a failed read of one change, has halved the size already. A single change may have many
-		// pages, which must not all shrink to one row.
+		// A failed request, or a failed read of one change, has already halved the batch size. A single change may have
+		// many pages, which must not all shrink to one row.
 		if requestFailed := l.out == nil; err != nil && !requestFailed && len(batch) > 1 {
 			l.size.failed(len(batch))
 		}
@@ -263,6 +266,7 @@ func (l *lane) publishReports(ctx context.Context, reports []*submission) error 
 		} else if err != nil {
 			return err
 		}
+
 		todo = todo[len(batch):]
 		for _, c := range batch {
 			if c.applied {
@@ -272,6 +276,7 @@ func (l *lane) publishReports(ctx context.Context, reports []*submission) error 
 			}
 		}
 	}
+
 	l.counts.copies.Add(x.copies)
 	return nil
 }
@@ -391,6 +396,7 @@ func (l *lane) encode(events []event) (*payload, error) {
 			*e.mark = l.encoder.nextVersion()
 			continue
 		}
+
 		hugeChange := !l.def.NoChange && e.change != nil && e.change.expansion > l.def.expansionMax()
 		e.noChange = l.def.NoChange || hugeChange
 		one := l.encoder.encode(e, now)
@@ -410,6 +416,7 @@ func (l *lane) encode(events []event) (*payload, error) {
 				one = l.encoder.encode(e, now)
 			}
 		}
+
 		p.events, p.rows = append(p.events, one), append(p.rows, e.image)
 	}
 	return p, nil

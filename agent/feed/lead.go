@@ -140,7 +140,8 @@ func (l *leader) candidates(s *meta.State, d *feed) (out []*candidate) {
 	return out
 }
 
-// assignLanes gives each lane a publisher, evens out their numbers, and reports whether it has changed any (rule 4).
+// assignLanes gives each lane a publisher, balances the number of lanes per publisher, and reports whether it changed
+// any lane (rule 4).
 func (d *feed) assignLanes(candidates []*candidate) (changed bool) {
 	owners := make([]*candidate, len(d.lanes))
 	for i, l := range d.lanes {
@@ -148,6 +149,7 @@ func (d *feed) assignLanes(candidates []*candidate) (changed bool) {
 			owners[i].lanes++
 		}
 	}
+
 	for i, owner := range owners {
 		var best *candidate
 		for j := range candidates {
@@ -163,6 +165,7 @@ func (d *feed) assignLanes(candidates []*candidate) (changed bool) {
 		if best == nil {
 			continue
 		}
+
 		if owner != nil {
 			owner.lanes--
 		}

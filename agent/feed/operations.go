@@ -291,7 +291,8 @@ func (f *Feeds) add(s *meta.State, r *record, def definition) error {
 	return nil
 }
 
-// Adopt implements restore.Feeds. A feed whose datacenter this cluster lacks moves to that of this node.
+// Adopt implements restore.Feeds. A feed whose datacenter does not exist in this cluster moves to this node's
+// datacenter.
 func (f *Feeds) Adopt(ctx context.Context, from *meta.State, restored []*schema.Keyspace) error {
 	s := f.opts.Metadata.State()
 	self := s.Node(f.opts.Self)
@@ -301,6 +302,7 @@ func (f *Feeds) Adopt(ctx context.Context, from *meta.State, restored []*schema.
 	if err := f.adoptTopics(ctx, from); err != nil {
 		return err
 	}
+
 	return f.update(ctx, func(r *record) error {
 		result := job.ErrUnchanged
 		for _, d := range newView(from, nil).feeds {
@@ -308,6 +310,7 @@ func (f *Feeds) Adopt(ctx context.Context, from *meta.State, restored []*schema.
 			if d.isTail() || r.byName(d.Name) != nil || !slices.ContainsFunc(restored, follows) {
 				continue
 			}
+
 			err := cmp.Or(d.checkSettings(), checkLimits(d.Limits))
 			d.Paused = byRestore
 			if !d.hasNodes(s) {

@@ -376,6 +376,7 @@ func (r *pageReader) readPartition(p row.Partition) error {
 	} else if hasStatic := p.StaticRow() != nil || (deleted && len(t.Statics) > 0); hasStatic && !r.command.Continues(p.Key()) {
 		err = r.add(p, cmp.Or(p.StaticRow(), deletedRow(p.Deletion(), true)))
 	}
+
 	for empty := true; err == nil && !r.page.more; empty = false {
 		var item *row.Unfiltered
 		switch item, err = p.Next(); {

@@ -157,6 +157,7 @@ func (r *reporter) read() (err error) {
 			c.scans = append(c.scans, scanRequest{Reason: reasonGap})
 		}
 	}
+
 	if err == nil {
 		c.end = r.end
 	} else if !errors.Is(err, errFull) {
@@ -204,6 +205,7 @@ func (r *reporter) send(ctx context.Context, c *chunk) (err error) {
 	if d == nil {
 		return errNoFeed(r.created.Name)
 	}
+
 	now, _ := r.opts.Clock.Second()
 	var calls []*call[reportRequest, struct{}]
 	for i, updates := range c.updates {
@@ -222,6 +224,7 @@ func (r *reporter) send(ctx context.Context, c *chunk) (err error) {
 	if len(calls) == 0 {
 		return err
 	}
+
 	ctx, stop := r.whileTermsLast(ctx, d)
 	defer stop()
 	callAll(ctx, r.opts.Wire, verbReport, calls)

@@ -69,6 +69,7 @@ func (l *lane) continueScan(ctx context.Context) bool {
 			l.scanAt = time.Now().Add(time.Second)
 			return nil
 		}
+
 		s, state := v.State, v.lane(l.id)
 		if l.scan == nil || l.scan.isOutdatedEarly(state) {
 			l.beginScan(s, state)
@@ -80,6 +81,7 @@ func (l *lane) continueScan(ctx context.Context) bool {
 		if err != nil {
 			return fmt.Errorf("scan: %w", err)
 		}
+
 		l.scanned.Store(l.scan.percent(s.Partitioner, laneRanges(s.Partitioner, l.def.Lanes)[l.id.Lane], state.Due))
 		return l.saveScan(ctx)
 	})
@@ -194,11 +196,13 @@ func (b *batch) scanPage(x *scan, reason string) error {
 		begin := &control{Op: "scan_begin", Source: sourceOf(name), Reason: reason, covers: topicsOf(name)}
 		b.events = append(b.events, event{control: begin})
 	}
+
 	end := segmentEnd(b.state, t, x.start, whole.Right)
 	replicas, err := b.allReplicas(t, end)
 	if err != nil {
 		return err
 	}
+
 	r := b.newRead(t, replicas)
 	c := &r.command
 	c.Start = x.start
@@ -209,6 +213,7 @@ func (b *batch) scanPage(x *scan, reason string) error {
 	if err := b.runAlone(r); err != nil {
 		return err
 	}
+
 	b.addPage(r)
 	switch {
 	case r.page.more:

@@ -174,6 +174,7 @@ func (f *Feeds) Metrics() []metrics.Metric {
 				}
 			}}
 	}
+
 	return []metrics.Metric{
 		metric("feed_lag", "How far the changefeed is behind this node's commit log.", metrics.Seconds,
 			metrics.GaugeKind, func(r *reporter) int64 { return r.status().Shown.LagSeconds }),

@@ -81,11 +81,13 @@ func (l *lane) Claim(
 		} else if !c.changed {
 			return job.ErrUnchanged
 		}
+
 		for _, p := range c.predecessors {
 			if err := brokers.Fence(ctx, p); err != nil {
 				return err
 			}
 		}
+
 		if len(c.recreated) == 0 {
 			return nil
 		}
@@ -95,6 +97,7 @@ func (l *lane) Claim(
 	if err != nil {
 		return nil, fmt.Errorf("claim Kafka topics: %w", err)
 	}
+
 	for _, t := range topics {
 		if used := c.partitions[t.Name]; used < t.Partitions && l.id.Lane == 0 {
 			l.opts.Log.Warn("changefeed leaves added Kafka partitions unused, to keep each key in order",
@@ -112,12 +115,13 @@ type claim struct {
 	changed      bool
 }
 
-// claim gives some topics to a feed, unless another feed that exists has one of them.
+// claim assigns topics to a feed, unless another existing feed owns one of them.
 func (all *topicOwners) claim(v *view, self sink.Producers, topics []sink.Topic) (claim, error) {
 	c := claim{partitions: map[string]int{}}
 	if (topicOwner{Producers: self}).isDropped(v) {
 		return c, errNoFeed(self.Feed)
 	}
+
 	for _, t := range topics {
 		owner := all.ownerOf(t.Cluster, t.Name)
 		kept, known := owner.Topics[t.Name]
@@ -126,6 +130,7 @@ func (all *topicOwners) claim(v *view, self sink.Producers, topics []sink.Topic)
 			kept = ownedTopic{t.ID, t.Partitions}
 		}
 		c.partitions[t.Name] = kept.Partitions
+
 		switch {
 		case !known:
 		case owner.Producers == self && !isNew:
@@ -138,6 +143,7 @@ func (all *topicOwners) claim(v *view, self sink.Producers, topics []sink.Topic)
 		case !slices.Contains(c.predecessors, owner.Producers):
 			c.predecessors = append(c.predecessors, owner.Producers)
 		}
+
 		delete(owner.Topics, t.Name)
 		all.topicsOf(self, t.Cluster)[t.Name], c.changed = kept, true
 	}

@@ -11,17 +11,20 @@ import (
 	"helenus/internal/meta"
 )
 
-// updateFeed changes a feed's settings. Its cursors stay, so no change is lost, and few changes need a scan.
+// updateFeed changes a feed's settings. The feed keeps its cursors, so no change event is lost, and few updates need a
+// scan.
 func (f *Feeds) updateFeed(ctx context.Context, q report.FeedUpdate) (report.FeedSettings, error) {
 	v := f.view.Load()
 	before := v.byName(q.Name)
 	if before == nil || before.isTail() {
 		return report.FeedSettings{}, errNoFeed(q.Name)
 	}
+
 	next := f.updated(before.definition, q)
 	if err := f.validate(v.State, next); err != nil {
 		return report.FeedSettings{}, err
 	}
+
 	var warnings []string
 	if q.URL != "" || q.Credentials != nil {
 		var err error
@@ -29,24 +32,28 @@ func (f *Feeds) updateFeed(ctx context.Context, q report.FeedUpdate) (report.Fee
 			return report.FeedSettings{}, err
 		}
 	}
+
 	_, err := f.edit(ctx, q.Name, func(r *record, d *feed) error {
 		s := f.opts.Metadata.State()
 		next = f.updated(d.definition, q) // another operator may have changed it meanwhile
 		if err := f.validate(s, next); err != nil {
 			return err
 		}
-		// Whoever decides which rows go where is responsible for the feed, or an administrator could leave access behind in
-		// somebody else's name.
+
+		// Whoever decides which rows go where becomes responsible for the feed. Otherwise an administrator could leave
+		// access behind in somebody else's name.
 		if next.URL != d.URL || !slices.Equal(next.Tables, d.Tables) {
 			next.Creator = operation.CallerOf(ctx).Creator()
 		}
 		if next.URL != d.URL {
 			next.SinkID = r.nextTerm(f.opts.Clock.Now())
 		}
+
 		d.redefine(s, next)
 		definitions, _ := r.encode()
 		return checkRoom(definitions)
 	})
+
 	added := slices.DeleteFunc(
 		slices.Clone(q.Tables),
 		func(name string) bool { return slices.Contains(before.Tables, name) },
@@ -87,10 +94,11 @@ func (f *Feeds) updated(d definition, q report.FeedUpdate) definition {
 func (d *feed) redefine(s *meta.State, next definition) {
 	before := *d
 	d.definition, d.fingerprints = next, next.fingerprintsIn(s)
+
 	for i := range d.lanes {
 		l := &d.lanes[i]
-		// A checkpoint names tables by their index. And in another sink, its scan_end would cover rows that only the
-		// former one has.
+		// Discard the checkpoint, because it refers to tables by index. And if the sink has changed, the scan_end would
+		// cover rows that only the former sink has.
 		if !slices.Equal(before.Tables, d.Tables) || before.URL != d.URL {
 			l.Scan = nil
 		}
@@ -102,6 +110,7 @@ func (d *feed) redefine(s *meta.State, next definition) {
 		}
 		l.Due = due
 	}
+
 	for now, name := range d.Tables {
 		if was := slices.Index(before.Tables, name); was >= 0 {
 			d.fingerprints[now] = before.fingerprints[was] // or a change that is not recorded yet would get no scan
@@ -109,8 +118,9 @@ func (d *feed) redefine(s *meta.State, next definition) {
 			d.requestScan(s.Partitioner, scanRequest{Table: name, Reason: reasonAdded})
 		}
 	}
-	// A record's key includes the schema. So no later tombstone removes the records so far from a compacted topic, and
-	// without a scan_end a new consumer would keep their rows.
+
+	// A record's key includes the schema, so later tombstones do not remove the existing records from a compacted
+	// topic. Without a scan_end, a new consumer would keep their rows.
 	staysInKafka := sink.KindOf(before.URL) == sink.Kafka && sink.KindOf(d.URL) == sink.Kafka
 	if staysInKafka && before.NoSchema != d.NoSchema {
 		d.requestScan(s.Partitioner, scanRequest{Reason: reasonKeys})

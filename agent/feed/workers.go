@@ -38,6 +38,7 @@ func (w *workers) reconcile(ctx context.Context, s *meta.State) error {
 	if _, ok := w.opts.Backup.Identity(s); ok && s.Founded() {
 		w.checked.Store(true)
 	}
+
 	var wanted []worker
 	var lanes []*lane
 	for _, r := range w.allReporters() {
@@ -56,6 +57,7 @@ func (w *workers) reconcile(ctx context.Context, s *meta.State) error {
 			wanted, lanes = append(wanted, l), append(lanes, l)
 		}
 	})
+
 	w.mu.Lock()
 	w.lanes = lanes
 	w.mu.Unlock()
@@ -63,6 +65,7 @@ func (w *workers) reconcile(ctx context.Context, s *meta.State) error {
 	for _, l := range lanes {
 		signal(l.wake) // a scan or a resolved time may be due
 	}
+
 	if unclaimed {
 		if err := w.claim(ctx, s); err != nil {
 			return fmt.Errorf("claim the lanes of changefeeds: %w", err)

@@ -32,6 +32,7 @@ func (a *Admin) pendingHints(context.Context, report.Empty) (report.HintList, er
 		if f.Bytes == 0 && len(f.Missed) == 0 {
 			continue
 		}
+
 		one := report.PendingHints{
 			HostID:     f.Host.String(),
 			Liveness:   report.LivenessOf(a.Members.Alive(f.Host)),
@@ -47,6 +48,7 @@ func (a *Admin) pendingHints(context.Context, report.Empty) (report.HintList, er
 			one.Datacenter = string(n.Datacenter)
 			one.Rack = string(n.Rack)
 		}
+
 		for _, m := range f.Missed {
 			missed := report.MissedWrites{Since: m.Since}
 			if t := state.Schema.Table(m.Table); t != nil {
@@ -62,6 +64,7 @@ func (a *Admin) pendingHints(context.Context, report.Empty) (report.HintList, er
 		}
 		out.Hints = append(out.Hints, one)
 	}
+
 	slices.SortFunc(out.Hints, func(a, b report.PendingHints) int {
 		return cmp.Or(strings.Compare(a.Address, b.Address), a.Port-b.Port)
 	})

@@ -76,12 +76,14 @@ var errStopped = errors.New("stopped")
 // deliver sends the hints of a queue until none is due, the delivery is stopped, or it fails.
 func (h *Hints) deliver(ctx context.Context, q *queue) error {
 	d := &delivery{h: h, q: q, ended: make(chan struct{}, 1)}
+
 	h.mu.Lock()
 	q.yieldedAt = time.Time{}
 	if q.keptBytes == 0 { // a pass over kept hints takes many deliveries, and keeps its window
 		q.window = replica.Window{}
 	}
 	h.mu.Unlock()
+
 	defer d.logExpired()
 	defer d.close()
 	for ctx.Err() == nil && h.mayDeliver(q.host) {
@@ -97,7 +99,9 @@ func (h *Hints) deliver(ctx context.Context, q *queue) error {
 		case !isSent:
 			continue // unreadable hints were skipped
 		}
-		// Free the slot for other queues after a retry that has achieved nothing. The next delivery continues there.
+
+		// Free the slot for other queues after a retry that made no progress. The next delivery continues from that
+		// position.
 		isDone := func(a attempt) bool { return a.done }
 		if d.at.retry && len(d.attempts) > 0 && !slices.ContainsFunc(d.attempts, isDone) {
 			h.mu.Lock()
@@ -200,6 +204,7 @@ func (d *delivery) next() bool {
 	d.bytes = 0
 	d.sent = 0
 	d.need = 0
+
 	granted := d.grant
 	var pending span
 	for d.sent < d.q.window.Size() && d.bytes < h.opts.BatchBytes && d.refused == nil {
@@ -212,6 +217,7 @@ func (d *delivery) next() bool {
 		if r.offset == r.end {
 			break
 		}
+
 		rec, size, err := r.next()
 		if err != nil && r.offset > d.at.from {
 			break // Send the hints that have been read so far. The next call meets the error again.
@@ -225,6 +231,7 @@ func (d *delivery) next() bool {
 			d.close()
 			return false
 		}
+
 		a := attempt{record: rec, place: span{r.offset, r.offset + int64(size), pending.addressedIn}}
 		needed := d.prepare(&a, now)
 		if a.route == routeTarget {
@@ -234,6 +241,7 @@ func (d *delivery) next() bool {
 			}
 			granted -= len(a.mutation)
 		}
+
 		if a.route == routeTarget || a.route == routeHandOver {
 			d.sent++
 		}
@@ -289,6 +297,7 @@ func (d *delivery) deliverablePart(s *meta.State, rec record, now time.Time) (mu
 		h.markLocked(d.q, schema.TableID{}, now)
 		return nil, false
 	}
+
 	var kept [][]byte
 	count, rounds := 0, 0
 	m := row.ReadMutation(rec.mutation)
@@ -302,11 +311,13 @@ func (d *delivery) deliverablePart(s *meta.State, rec record, now time.Time) (mu
 		if t == nil {
 			continue
 		}
+
 		if isPaxosTable(t) {
 			kept = append(kept, update)
 			rounds++
 			continue
 		}
+
 		policy := s.PurgePolicy(t)
 		expired := !policy.WaitsForRepair() && rec.created+int64(rec.grace)*1000 < now.UnixMilli()
 		if expired || policy.Expired(rec.began(), now.UnixMilli()) {
@@ -318,12 +329,14 @@ func (d *delivery) deliverablePart(s *meta.State, rec record, now time.Time) (mu
 		}
 		kept = append(kept, update)
 	}
+
 	switch {
 	case m.Err() != nil || len(kept) == rounds:
 		return nil, false
 	case len(kept) < count:
 		rec.mutation = row.AppendMutation(nil, kept...)
 	}
+
 	still, _, err := replica.FilterLateWrite(s, rec.mutation, rec.began())
 	return still, replica.ReasonOf(err) == replica.ReasonRepair
 }
@@ -408,12 +421,15 @@ func (d *delivery) settle() {
 	now := h.opts.Now()
 	var kept []span
 	newlyRejected := map[string]string{} // the errors, by table name
+
 	h.mu.Lock()
-	// The hints have been deleted meanwhile. If their tables counted as kept, no pass would ever clear that.
+	// The hints may have been deleted in the meantime. If their tables were then counted as kept, no pass would ever
+	// clear that.
 	if !slices.Contains(d.q.segments, d.at.s) {
 		h.mu.Unlock()
 		return
 	}
+
 	for _, a := range d.attempts {
 		if a.done {
 			continue
@@ -429,10 +445,12 @@ func (d *delivery) settle() {
 			}
 		}
 	}
+
 	if d.q.settleLocked(d.at, d.reader.offset, kept, d.created, now) {
 		h.dirty = true
 	}
 	h.mu.Unlock()
+
 	for _, table := range slices.Sorted(maps.Keys(newlyRejected)) {
 		h.opts.Log.Warn("a node rejects hints; they are kept and sent again", "node", d.q.host.String(),
 			"table", table, "error", newlyRejected[table])

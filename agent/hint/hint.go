@@ -178,15 +178,18 @@ func (h *Hints) store(
 	if graces.count == 0 {
 		return false // its tables have been dropped
 	}
+
 	s := h.opts.Settings()
 	alive := h.alive(to)
 	now := h.opts.Now()
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	q := h.queueLocked(to)
 	if !alive && q.downSince == 0 {
 		q.downSince, h.dirty = now.UnixMilli(), true
 	}
+
 	r := record{began.Millis, began.Epoch, graces.least, mutation}
 	size := r.size()
 	kept := true
@@ -202,6 +205,7 @@ func (h *Hints) store(
 	default:
 		kept = h.appendPartsLocked(q, state, r, now)
 	}
+
 	if kept {
 		q.unwritten++
 	} else {
@@ -422,6 +426,7 @@ type MissedTable struct {
 // Hosts returns the state of all queues, sorted by host id.
 func (h *Hints) Hosts() []HostStats {
 	h.mu.Lock()
+
 	defer h.mu.Unlock()
 	out := make([]HostStats, 0, len(h.queues))
 	for _, q := range h.queues {
@@ -436,16 +441,19 @@ func (h *Hints) Hosts() []HostStats {
 		if q.oldest != 0 {
 			f.Newest = milli(q.newest)
 		}
+
 		for id, since := range q.missed {
 			f.Missed = append(f.Missed, MissedTable{id, milli(since), milli(q.lastMissedOf(id))})
 		}
 		slices.SortFunc(f.Missed, func(a, b MissedTable) int { return slices.Compare(a.Table[:], b.Table[:]) })
+
 		for id, t := range q.keptTables {
 			if t.rejectedSince != 0 {
 				f.Rejected = append(f.Rejected, RejectedTable{id, milli(t.rejectedSince), t.reason})
 			}
 		}
 		slices.SortFunc(f.Rejected, func(a, b RejectedTable) int { return slices.Compare(a.Table[:], b.Table[:]) })
+
 		out = append(out, f)
 	}
 	return out

@@ -203,6 +203,7 @@ func (q *queue) settleLocked(at position, to int64, kept []span, created int64, 
 	if !slices.Contains(q.segments, at.s) {
 		return false // the segment has been discarded meanwhile
 	}
+
 	removed := at.s.replace(at.from, to, kept)
 	if at.retry {
 		at.s.retried = to
@@ -222,6 +223,7 @@ func (q *queue) settleLocked(at position, to int64, kept []span, created int64, 
 			q.oldest = created
 		}
 	}
+
 	if q.keptBytes == 0 {
 		q.keptTables = nil
 	}

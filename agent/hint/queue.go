@@ -178,6 +178,7 @@ func (h *Hints) restoreQueue(q *queue) error {
 		q.offset = segmentHeader
 		return nil
 	}
+
 	if q.segments[0].number != noted {
 		q.offset = segmentHeader
 	}
@@ -190,6 +191,7 @@ func (h *Hints) restoreQueue(q *queue) error {
 		q.skipLocked()
 		return nil
 	}
+
 	q.resetPendingLocked()
 	q.oldest = h.opts.Now().UnixMilli() // if the first hint is unreadable
 	for created, err := range h.times(q.host, q.segments[0], q.offset) {
@@ -200,6 +202,7 @@ func (h *Hints) restoreQueue(q *queue) error {
 		break
 	}
 	q.waitingSince = q.oldest
+
 	for created, err := range h.times(q.host, q.segments[len(q.segments)-1], segmentHeader) {
 		if err != nil {
 			return err
@@ -270,9 +273,11 @@ func (h *Hints) flush(q *queue) {
 	q.unwritten = 0
 	discarded := !slices.Contains(q.segments, q.active)
 	h.mu.Unlock()
+
 	if discarded { // collect is about to remove the file
 		h.closeFile(q)
 	}
+
 	h.notesMu.Lock() // the state file would count a new segment as delivered until it is in q.segments
 	var err error
 	if len(buffer) > 0 {
@@ -283,8 +288,9 @@ func (h *Hints) flush(q *queue) {
 	} else {
 		h.stats.Refused.Add(count)
 	}
+
 	// A node that is handing off its hints may already have reported that it has none. It still passes this buffer on,
-	// but no write may be acknowledged on the strength of it.
+	// but no write may be acknowledged based on it.
 	kept := h.flushed(q, buffer, copies, skips, err) && !h.handsOff()
 	h.notesMu.Unlock()
 	for _, done := range waiting {
@@ -298,12 +304,14 @@ func (h *Hints) flushed(q *queue, buffer []byte, copies []span, skips int, err e
 	state := h.opts.States.State()
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	h.buffered -= int64(len(buffer))
 	earliest := q.earliestFlushing
 	q.earliestFlushing = meta.WriteStart{}
 	if cap(buffer) <= 2*wakeBytes {
 		q.spare = buffer[:0]
 	}
+
 	switch {
 	case q.skips != skips || len(buffer) == 0:
 		return false
@@ -322,6 +330,7 @@ func (h *Hints) flushed(q *queue, buffer []byte, copies []span, skips int, err e
 		}
 		return false
 	}
+
 	if len(q.segments) == 0 || q.segments[len(q.segments)-1] != q.active {
 		q.segments = append(q.segments, q.active)
 	}

@@ -21,6 +21,7 @@ func (h *Hints) Run(ctx context.Context, w wire.Caller) error {
 	if h.opts.Commit != nil { // The loop below can wait for the disk for longer than a repair lasts.
 		lowerer.Go(func() { h.lowerRepairs(ctx) })
 	}
+
 	tick := time.NewTicker(h.opts.Interval)
 	defer tick.Stop()
 	h.setRunning(true)
@@ -36,17 +37,20 @@ func (h *Hints) Run(ctx context.Context, w wire.Caller) error {
 		}
 		h.tryWriteNotes()
 		h.deliverAll(ctx, &readers)
+
 		select {
 		case <-ctx.Done():
 		case <-tick.C:
 		case <-h.wake:
 		}
 	}
+
 	readers.Wait()
 	lowerer.Wait()
 	h.mu.Lock()
 	h.ended = true
 	h.mu.Unlock()
+
 	h.each(h.flush)
 	h.each(h.collect)
 	h.setRunning(false)
@@ -130,6 +134,7 @@ func (h *Hints) clampTimes() {
 func (h *Hints) updateQueues() {
 	state := h.opts.States.State()
 	now := h.opts.Now().UnixMilli()
+
 	for _, n := range state.Nodes {
 		if n.HostID == h.opts.Self {
 			continue
@@ -146,9 +151,11 @@ func (h *Hints) updateQueues() {
 		}
 		h.mu.Unlock()
 	}
+
 	if !state.Founded() {
 		return
 	}
+
 	h.mu.Lock()
 	var gone []*queue
 	kept := h.queues[:0:0]
@@ -164,6 +171,7 @@ func (h *Hints) updateQueues() {
 	}
 	h.queues = kept
 	h.mu.Unlock()
+
 	for _, q := range gone {
 		h.opts.Log.Info("removed the hint queue of a node that has left", "node", q.host.String())
 		h.collect(q)

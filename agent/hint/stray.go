@@ -94,6 +94,7 @@ func (d *delivery) searchSegment(ctx context.Context, s *segment) error {
 	h.mu.Lock()
 	pending, size := slices.Clone(s.pending), s.size
 	h.mu.Unlock()
+
 	r, err := h.openReader(d.q.host, s, segmentHeader, size)
 	if mayOpenLater(err) {
 		return err
@@ -101,6 +102,7 @@ func (d *delivery) searchSegment(ctx context.Context, s *segment) error {
 		return nil //nolint:nilerr // its hints are lost
 	}
 	defer r.file.Close()
+
 	var strays []*attempt
 	bytes := 0
 	for rec, place := range r.readable(pending) {
@@ -110,6 +112,7 @@ func (d *delivery) searchSegment(ctx context.Context, s *segment) error {
 		if !isStray(d.state, d.q.host, rec.mutation) {
 			continue
 		}
+
 		a := &attempt{record: rec, place: place}
 		if needed := d.prepare(a, h.opts.Now()); !needed || a.route == routeTarget {
 			continue // its stray part is obsolete
@@ -118,6 +121,7 @@ func (d *delivery) searchSegment(ctx context.Context, s *segment) error {
 			return fmt.Errorf("hint: a hint for %s cannot be readdressed yet, because it waits for a repair or for "+
 				"newer metadata", d.q.host)
 		}
+
 		strays = append(strays, a)
 		if bytes += len(a.mutation); bytes >= h.opts.BatchBytes {
 			if err := d.moveStrays(ctx, s, strays); err != nil {

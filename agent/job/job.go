@@ -250,10 +250,12 @@ func Open(opts Options) (*Runner, error) {
 	r := &Runner{opts: opts, jobs: map[string]*entry{}, resumers: map[string]func(json.RawMessage) (work, error){},
 		levels: map[string]operation.Level{}}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
+
 	text, err := envelope.Read(r.opts.FS, r.name())
 	if errors.Is(err, fs.ErrNotExist) {
 		return r, nil
 	}
+
 	var f file
 	if err == nil {
 		err = json.Unmarshal(text, &f)
@@ -265,6 +267,7 @@ func Open(opts Options) (*Runner, error) {
 		}
 		return r, nil
 	}
+
 	for _, one := range f.Jobs {
 		if one.State == report.Running {
 			one.State, one.ETASeconds = report.Interrupted, nil

@@ -52,6 +52,7 @@ func (r Record[Request, Cursor]) Update(ctx context.Context, edit func(*Request,
 			cursor = *new(Cursor)
 			err = nil
 		}
+
 		if err == nil {
 			err = edit(&request, &cursor)
 		}
@@ -60,16 +61,19 @@ func (r Record[Request, Cursor]) Update(ctx context.Context, edit func(*Request,
 		} else if err != nil {
 			return err
 		}
+
 		requestJSON, requestErr := json.Marshal(request)
 		cursorJSON, cursorErr := json.Marshal(cursor)
 		if err := errors.Join(requestErr, cursorErr); err != nil {
 			return fmt.Errorf("cannot encode the %s job: %w", r.Kind, err)
 		}
+
 		next := meta.Job{Kind: r.Kind, Request: string(requestJSON), Cursor: string(cursorJSON)}
 		var change meta.Change = meta.SetJob{Job: next, Was: r.version(s)}
 		if r.Planned {
 			change = s.VotersChecked(s.Planned(change))
 		}
+
 		if _, err = r.Metadata.Commit(ctx, change); err == nil {
 			return nil
 		}

@@ -282,6 +282,7 @@ func (a *Loader) add(ctx context.Context, x *load, staged *transfer.Staging, ing
 	if err != nil {
 		return err
 	}
+
 	// The first upload is checked and recorded for the whole load, so that no later one is too old.
 	s := a.opts.Metadata.State()
 	if t := s.Schema.Find(x.keyspace, x.table); t != nil && x.announced != 0 {
@@ -289,6 +290,7 @@ func (a *Loader) add(ctx context.Context, x *load, staged *transfer.Staging, ing
 			age.MinTimestamp = min(age.MinTimestamp, x.announced)
 		}
 	}
+
 	// The checks come first, so that a load that is refused does not hold back purging.
 	to, err := a.route(ctx, x, staged, age)
 	if err != nil {
@@ -297,12 +299,14 @@ func (a *Loader) add(ctx context.Context, x *load, staged *transfer.Staging, ing
 	if err := a.beginLoad(ctx, x, to.def, age); err != nil {
 		return err
 	}
+
 	// Each replica waits for the epoch of the route before it adds anything, so that epoch must include the load.
 	if to.state != a.opts.Metadata.State() {
 		if to, err = a.route(ctx, x, staged, age); err != nil {
 			return err
 		}
 	}
+
 	keep := to.nodes == nil
 	if !keep {
 		if keep, err = a.distribute(ctx, to, staged); err != nil {
@@ -314,6 +318,7 @@ func (a *Loader) add(ctx context.Context, x *load, staged *transfer.Staging, ing
 			return err
 		}
 	}
+
 	// Another command may have ended the load meanwhile. Its grace period must begin after the SSTables were added, or a
 	// repair that has missed them could lift its cap.
 	return a.beginLoad(ctx, x, to.def, age)
@@ -420,7 +425,7 @@ func (a *Loader) distribute(ctx context.Context, to route, staged *transfer.Stag
 	return keep, group.Wait()
 }
 
-// send has a replica fetch an export, and closes that. It fails if the replica goes down.
+// send has a replica fetch an export, and then closes the export. It fails if the replica goes down.
 func (a *Loader) send(ctx context.Context, to, self *meta.Node, x *transfer.Export, r report.LoadFetchRequest) error {
 	// The client limits the rate of a load. The limit on all of this node's streaming is meant for its own share of a
 	// movement, and would be divided among the replicas of the whole cluster.
@@ -428,12 +433,15 @@ func (a *Loader) send(ctx context.Context, to, self *meta.Node, x *transfer.Expo
 	if to.Datacenter != self.Datacenter {
 		throttle = a.opts.Settings.InterDC.Wait
 	}
+
 	session, withdraw := a.opts.Stream.Offer(to.HostID, x, stream.Load, throttle)
 	defer withdraw()
+
 	node, err := a.opts.Members.Node(to.HostID.String())
 	if err != nil {
 		return err
 	}
+
 	asking, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
@@ -441,6 +449,7 @@ func (a *Loader) send(ctx context.Context, to, self *meta.Node, x *transfer.Expo
 		}
 		cancel()
 	}()
+
 	r.Session = session
 	switch _, err := operation.LoadFetch.Ask(asking, node, r); {
 	case err == nil:

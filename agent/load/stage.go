@@ -72,18 +72,20 @@ func (a *Loader) stage(ctx context.Context, r report.LoadStageRequest) (report.E
 	return report.Empty{}, nil
 }
 
-// stageChanges returns the changes of the metadata that carry out a request.
+// stageChanges returns the metadata changes that carry out a request.
 func (a *Loader) stageChanges(s *meta.State, r report.LoadStageRequest) (out []meta.Change, err error) {
 	job := meta.SetJob{Job: meta.Job{Kind: stageJob}}
 	if old := s.Job(stageJob); old != nil {
 		job.Was = old.Changed
 	}
+
 	staged := 0
 	for _, ks := range s.Schema.Staged {
 		if s.Staging.Job == stageJob {
 			staged += len(ks.Tables)
 		}
 	}
+
 	live, copies := make([]*schema.Table, len(r.Tables)), make([]*schema.Table, len(r.Tables))
 	for i, name := range r.Tables {
 		if live[i], err = a.importTable(name.Keyspace, name.Table); err != nil {
@@ -93,6 +95,7 @@ func (a *Loader) stageChanges(s *meta.State, r report.LoadStageRequest) (out []m
 			return nil, errNotStaged(live[i])
 		}
 	}
+
 	now := a.opts.Now().UnixMilli()
 	switch r.Action {
 	case report.StageCreate:

@@ -184,6 +184,7 @@ func splitAtShardBorders(r token.Range, count uint64) (out []token.Range) {
 // compare stores what the primary source lacks in the ranges of a step.
 func (m *Mover) compare(ctx context.Context, o copyParams, b *batch, s *step) (err error) {
 	defer assert.Recover(&err)
+
 	var stored atomic.Bool
 	keep := func(mutation []byte) error {
 		// The store's limit follows from the size of a segment, as does the default of max_mutation_size.
@@ -194,6 +195,7 @@ func (m *Mover) compare(ctx context.Context, o copyParams, b *batch, s *step) (e
 		stored.Store(true)
 		return m.opts.Replica.WriteFetched(o.planned, mutation, !o.skipViews)
 	}
+
 	hasViews := len(m.opts.Metadata.State().Schema.ViewsOf(b.table)) > 0
 	for _, c := range s.comparisons {
 		// A stale view row is removed by a replica that has both versions of its base row. If only a donor has the
@@ -204,12 +206,14 @@ func (m *Mover) compare(ctx context.Context, o copyParams, b *batch, s *step) (e
 			return err
 		}
 	}
+
 	if !stored.Load() && b.from.HostID != m.opts.Self {
 		return nil
 	}
+
 	// The ranges will be recorded as copied, so the rows must be as durable as streamed SSTables. That includes the
-	// rows that this node has shown as the primary source. The commit log is not enough, because a keyspace can do
-	// without it.
+	// rows that this node has supplied as the primary source. The commit log is not enough, because a keyspace can be
+	// configured not to use it.
 	return m.opts.Store.Flush(ctx, b.table.ID)
 }
 

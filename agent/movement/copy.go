@@ -33,10 +33,12 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 	if s.Movement == nil || s.Movement.Phase != meta.Copying || !slices.Contains(s.Movement.Waits, m.opts.Self) {
 		return nil
 	}
+
 	if err := m.copying.LockContext(ctx); err != nil {
 		return err
 	}
 	defer m.copying.Unlock()
+
 	// The release of a donor changes the sources. The next call resumes with them.
 	began, released := s.Movement.CopyEpoch(), len(s.Movement.Released)
 	ctx, cancel := m.contextWhile(ctx, func(now *meta.State) bool {
@@ -46,12 +48,15 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 		return runs && len(now.Movement.Released) == released && now.WritersEpoch == s.WritersEpoch
 	})
 	defer cancel()
+
 	m.progress.begin()
 	defer m.progress.end()
 	defer m.setWaiting(nil)
+
 	if err := m.renewCounterID(s); err != nil {
 		return err
 	}
+
 	m.opts.Log.Info("streaming for movement started", "movement", began)
 	left := m.remaining(&m.cursor, began, m.pieces(s))
 	resumed := !m.cursor.empty()
@@ -64,10 +69,11 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 		unflushed: map[origin]bool{},
 		report:    m.setWaiting,
 	}
+
 	for ; len(left) > 0 && ctx.Err() == nil; o.attempt++ {
 		var err error
 		known := len(o.damaged)
-		// an operator may declare more nodes lost at any time
+		// An operator may declare more nodes lost at any time.
 		o.lost = lostIn(m.opts.Metadata.State(), m.opts.Members.Alive)
 		if left, err = m.round(ctx, o, left); err != nil && ctx.Err() == nil {
 			m.opts.Log.Warn("streaming for movement failed, retrying", "movement", began, "copies", len(left),
@@ -79,10 +85,12 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 			pause.For(ctx, wait)
 		}
 	}
+
 	done := m.progress.done.Load() - m.progress.compared.Load()
 	if len(left) == 0 && !resumed {
 		m.received.Store(&Received{s.Movement.Began, done})
 	}
+
 	// The loop also ends on cancellation, with pieces left. Committing Copied then could switch reads to a replica that
 	// lacks data.
 	if ctx.Err() == nil && m.commit(ctx, meta.Copied{Movement: began, Host: m.opts.Self}) {
@@ -214,22 +222,26 @@ func (a *attempt) tableOf(p *part) *schema.Table { return a.pieces[p.piece].tabl
 
 // round makes one attempt to copy all pieces from the sources that are up, and returns the pieces that failed.
 func (m *Mover) round(ctx context.Context, o copyParams, pieces []piece) (left []piece, err error) {
-	// Just after a start, all peers look down. A plan made then would leave out the sources that it may do without,
-	// such as those of system keyspaces, and their ranges would count as copied.
+	// Just after startup, all peers appear to be down. A plan made then would leave out the optional sources, such as
+	// those of system keyspaces, and their ranges would count as copied.
 	m.opts.Members.AwaitPeers(ctx)
+
 	s := m.opts.Metadata.State()
 	pieces = slices.DeleteFunc(pieces, func(p piece) bool { return s.Retired(p.table.ID) }) // they need no source
 	// Unless the pieces are outdated, this attempt may follow the refetches so far.
 	if s.WritersEpoch <= o.planned {
 		o.planned = max(o.planned, s.Epoch)
 	}
+
 	m.locateDamage(ctx, s, o.damaged)
 	a := m.plan(o, pieces)
 	status := &roundStatus{report: o.report}
 	status.failed(a.err)
-	// The rounds of all sources come before any rows, so that every round that a source reports as applied is in the
-	// rows that are compared or streamed.
+
+	// The Paxos rounds of all sources are copied before any rows, so that every round that a source reports as applied
+	// is in the rows that are compared or streamed.
 	m.prepareSources(ctx, o, a)
+
 	type result struct {
 		*batch
 		err error
@@ -251,6 +263,7 @@ func (m *Mover) round(ctx context.Context, o copyParams, pieces []piece) (left [
 		}
 		report()
 	}
+
 	report()
 	for _, b := range a.batches(o) {
 		if running == fetchesMax {
@@ -262,6 +275,7 @@ func (m *Mover) round(ctx context.Context, o copyParams, pieces []piece) (left [
 	for running > 0 {
 		end()
 	}
+
 	for i, p := range pieces {
 		if a.failed[i] || a.partial[i] {
 			left = append(left, p)
@@ -333,6 +347,7 @@ func (m *Mover) prepareSources(ctx context.Context, o copyParams, a *attempt) {
 			byHost[n.HostID].parts = append(byHost[n.HostID].parts, p)
 		}
 	}
+
 	var g errgroup.Group
 	g.SetLimit(fetchesMax)
 	for _, s := range suppliers {
@@ -342,6 +357,7 @@ func (m *Mover) prepareSources(ctx context.Context, o copyParams, a *attempt) {
 		})
 	}
 	_ = g.Wait() // the failures are in suppliers
+
 	for _, s := range suppliers {
 		if s.err != nil {
 			a.err = errors.Join(a.err, s.err)
@@ -367,11 +383,13 @@ func (m *Mover) prepareSource(ctx context.Context, o copyParams, a *attempt, s *
 			compared[id] = append(compared[id], p)
 		}
 	}
+
 	if s.node.HostID != m.opts.Self {
 		if err := m.opts.Paxos.Fetch(ctx, targetOf(s.node), o.epoch, wanted); err != nil {
 			return err
 		}
 	}
+
 	for _, id := range tables {
 		if len(compared[id]) == 0 {
 			continue
@@ -420,17 +438,20 @@ func (m *Mover) fetch(ctx context.Context, o copyParams, b *batch, onProgress fu
 	// that repair would vouch for a tombstone that the other replicas lack.
 	ctx, stop := m.contextWhile(ctx, func(s *meta.State) bool { return s.RefetchEpoch(b.table.ID) <= o.planned })
 	defer stop()
+
 	// A comparison may store a tombstone for a row that is streamed later, or read a row that is deleted before it is
 	// stored. Neither tombstone may be purged in between.
 	if hold := m.opts.Store.HoldPurging(b.table.ID); hold != nil {
 		defer hold.Release()
 	}
+
 	steps := stepsOf(b.parts, stepUnits*m.opts.Streams.UnitBytes())
 	if b.from.HostID == m.opts.Self {
 		return job.Tables{Metadata: m.opts.Metadata}.One(ctx, b.table.ID, func() error {
 			return m.complete(ctx, o, b, steps, onProgress)
 		})
 	}
+
 	comparing, cancel := context.WithCancel(ctx)
 	ahead := &lookahead{
 		steps:   steps,
@@ -440,6 +461,7 @@ func (m *Mover) fetch(ctx context.Context, o copyParams, b *batch, onProgress fu
 		cancel()
 		_ = ahead.wait() // a comparison is left running only if the transfer has ended early
 	}()
+
 	var total, done, kept int64
 	c := stream.Copy{
 		From:        targetOf(b.from),
@@ -458,6 +480,7 @@ func (m *Mover) fetch(ctx context.Context, o copyParams, b *batch, onProgress fu
 			return o.cursor.add(b.table.ID, ranges)
 		},
 	}
+
 	err := m.transfer(ctx, c, func(n int64) {
 		total += n
 		m.progress.total.Add(n)
@@ -554,10 +577,12 @@ func sourcesAmong(c *ring.RangeFetch, lost, gives nodeSet) (out []*ring.Node, er
 				n.Endpoint.Addr())
 		}
 	}
+
 	chosen := func(n *ring.Node) bool { // this node's own copy counts
 		return n.HostID == c.To.HostID ||
 			slices.ContainsFunc(out, func(o *ring.Node) bool { return o.HostID == n.HostID })
 	}
+
 	// The predecessor is enough, because this node takes its place in every quorum. Any other single replica may lack a
 	// write that the predecessor has acknowledged.
 	if c.Predecessor != nil && gives(c.Predecessor.HostID) {
@@ -566,6 +591,7 @@ func sourcesAmong(c *ring.RangeFetch, lost, gives nodeSet) (out []*ring.Node, er
 		}
 		return out, nil
 	}
+
 	var missing []*ring.Node
 	for _, g := range c.From {
 		need := g.Count
@@ -585,12 +611,14 @@ func sourcesAmong(c *ring.RangeFetch, lost, gives nodeSet) (out []*ring.Node, er
 				"(replicas: %s)", g.Count, g.Count-need, strings.Join(addresses(g.Nodes), ", "))
 		}
 	}
+
 	if err == nil {
 		return out, nil
 	}
 	if c.Handover == nil {
 		return nil, err
 	}
+
 	// The preferred groups have too few live replicas. If nothing moves in a datacenter, replicas in other datacenters
 	// may replace its dead ones as sources. Add such replicas until every acknowledged write is on one of the sources.
 	for _, n := range c.Handover.From {

@@ -203,10 +203,12 @@ func (m *Mover) dropDeadJoiners(ctx context.Context, s *meta.State) error {
 		}
 	}
 	m.downSince = downSince
+
 	dead, err := m.opts.Members.Dead(ctx, overdue...)
 	if err != nil || len(dead) == 0 {
 		return err
 	}
+
 	if i := slices.IndexFunc(dead, s.WaitsToJoin); i >= 0 {
 		if err := m.Withdraw(ctx, dead[i]); err != nil {
 			return fmt.Errorf("remove the joining node %s, which is dead: %w", addressList(s, dead[i:i+1]), err)
@@ -214,6 +216,7 @@ func (m *Mover) dropDeadJoiners(ctx context.Context, s *meta.State) error {
 		m.opts.Log.Warn("removed a dead node whose join was aborted", "node", addressList(s, dead[i:i+1]))
 		return nil
 	}
+
 	// The abort may stream for hours first. If a node comes back meanwhile, the reason for the abort is gone, and the
 	// copies would leave out the writes that only that node has.
 	down, cancel := m.contextWhileDown(ctx, dead)
@@ -224,6 +227,7 @@ func (m *Mover) dropDeadJoiners(ctx context.Context, s *meta.State) error {
 		}
 		return fmt.Errorf("abort the join of %s, which is dead: %w", addressList(s, dead), err)
 	}
+
 	m.opts.Log.Warn("aborted a movement whose joining nodes are dead", "movement", s.Movement.Began,
 		"nodes", addressList(s, dead), "down_for", deadJoinTime)
 	return nil

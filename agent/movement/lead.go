@@ -87,6 +87,7 @@ func (m *Mover) beginReplication(ctx context.Context, s *meta.State) {
 	if len(s.Altered) == 0 || s != m.opts.Metadata.State() {
 		return // nothing to do, or admit has just begun a movement
 	}
+
 	var altered []string
 	for _, k := range s.Altered {
 		altered = append(altered, k.Keyspace)
@@ -98,12 +99,14 @@ func (m *Mover) beginReplication(ctx context.Context, s *meta.State) {
 		}
 		return m.space.CheckSpace(ctx, begun)
 	})
+
 	if len(begin) > 0 {
 		_, err = m.commitBegin(ctx, meta.BeginReplication{Keyspaces: begin})
 	} else {
 		// Pause before the next attempt, because the check queries other nodes.
 		defer pause.For(ctx, retryAfter)
 	}
+
 	reason := ""
 	if err != nil {
 		reason = err.Error()
@@ -125,6 +128,7 @@ func (m *Mover) finish(ctx context.Context, s *meta.State) {
 		c.nodes = map[helenus.HostID]bool{}
 		c.enough = time.Time{}
 	}
+
 	// After the end, writes go only to the final replicas. If a quorum of the others had not confirmed, it could still
 	// serve a read that was planned before the switch, and miss those writes.
 	missing := m.confirm(ctx, s, c.nodes)
@@ -137,12 +141,14 @@ func (m *Mover) finish(ctx context.Context, s *meta.State) {
 	if len(m.Returned(s)) > 0 {
 		return
 	}
+
 	if c.enough.IsZero() {
 		c.enough = time.Now()
 	}
 	if missing > 0 && time.Since(c.enough) < stragglerTime {
 		return
 	}
+
 	if _, err := m.opts.Metadata.Commit(
 		ctx,
 		meta.EndMovement{Movement: s.ReadersEpoch},
@@ -174,6 +180,7 @@ func (m *Mover) confirm(ctx context.Context, s *meta.State, confirmed map[helenu
 		id helenus.HostID
 		ok bool
 	}
+
 	responses := make(chan response, len(s.Nodes))
 	asked := 0
 	for _, n := range s.Nodes {
@@ -187,6 +194,7 @@ func (m *Mover) confirm(ctx context.Context, s *meta.State, confirmed map[helenu
 		w.call = wire.Call{Verb: replica.VerbConfirm, Request: &w.request, Timeout: confirmTimeout, Owner: w}
 		m.opts.Wire.Call(wire.Target{ID: n.HostID, Addr: n.Broadcast}, &w.call)
 	}
+
 	for range asked {
 		select {
 		case a := <-responses:

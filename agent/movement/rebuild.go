@@ -59,20 +59,24 @@ func (m *Mover) rebuild(ctx context.Context, r Rebuild, streamed map[string]bool
 			return false, ctx.Err()
 		}
 	}
+
 	if err := m.copying.LockContext(ctx); err != nil {
 		return false, err
 	}
 	defer m.copying.Unlock()
+
 	s := m.opts.Metadata.State()
 	pieces, err := m.rebuildPieces(s, r, streamed)
 	if err != nil {
 		return false, err
 	}
+
 	asked := ctx
 	ctx, cancel := m.contextWhile(ctx, func(now *meta.State) bool { return now.WritersEpoch == s.WritersEpoch })
 	defer cancel()
 	m.progress.begin()
 	defer m.progress.end()
+
 	// No report function is needed, because the rebuild's job reports its errors.
 	o := copyParams{epoch: s.Epoch, planned: s.Epoch, operation: stream.Rebuild, damaged: map[origin]damage{},
 		unflushed: map[origin]bool{}, report: func(error) {}}
@@ -80,6 +84,7 @@ func (m *Mover) rebuild(ctx context.Context, r Rebuild, streamed map[string]bool
 	if r.Job != "" {
 		o.cursor.name = m.opts.Cursor + "-again"
 	}
+
 	err = m.copyAll(ctx, o, m.remaining(o.cursor, s.WritersEpoch, pieces))
 	if err != nil && ctx.Err() != nil {
 		return asked.Err() == nil, asked.Err()
@@ -129,8 +134,9 @@ func (m *Mover) holds(s *meta.State, r schema.Replication) bool {
 	return err == nil && len(Owned(ring.NewPlacement(strategy, s.Topology), m.opts.Self)) > 0
 }
 
-// settle waits until the data of a keyspace with altered replication has moved, or that of all if keyspace is empty. It
-// returns the keyspaces that those changes bring to this node for the first time, which a rebuild need not copy again.
+// settle waits until the data of a keyspace with altered replication has moved. If keyspace is empty, it waits for all
+// such keyspaces. It returns the keyspaces that those changes bring to this node for the first time, which a rebuild
+// need not copy again.
 func (m *Mover) settle(ctx context.Context, keyspace string) (streamed map[string]bool, err error) {
 	streamed = map[string]bool{}
 	began := time.Now()
@@ -143,6 +149,7 @@ func (m *Mover) settle(ctx context.Context, keyspace string) (streamed map[strin
 		if len(waiting) == 0 {
 			return streamed, nil
 		}
+
 		if s != seen {
 			seen = s
 			m.noteNewKeyspaces(s, streamed)
@@ -152,6 +159,7 @@ func (m *Mover) settle(ctx context.Context, keyspace string) (streamed map[strin
 				return streamed, err
 			}
 		}
+
 		wait := time.NewTimer(pollInterval)
 		select {
 		case <-changed:
@@ -195,6 +203,7 @@ func (m *Mover) rebuildPieces(s *meta.State, r Rebuild, streamed map[string]bool
 			(r.Keyspace != "" && r.Keyspace != ks.Name) {
 			continue
 		}
+
 		copies := ring.FetchesToRebuild(p, m.opts.Self, r.From)
 		if r.Ranges != nil {
 			if copies = within(copies, r.Ranges); len(copies) == 0 && r.Keyspace != "" {
@@ -202,6 +211,7 @@ func (m *Mover) rebuildPieces(s *meta.State, r Rebuild, streamed map[string]bool
 					"ctl describering shows their replicas", ks.Name)
 			}
 		}
+
 		for i := range copies {
 			c := &copies[i]
 			if len(c.From) > 0 {
@@ -217,12 +227,14 @@ func (m *Mover) rebuildPieces(s *meta.State, r Rebuild, streamed map[string]bool
 					s.Partitioner.Format(c.Range.Left), s.Partitioner.Format(c.Range.Right), ks.Name)
 			}
 		}
+
 		if len(copies) > 0 && !slices.ContainsFunc(copies, func(c ring.RangeFetch) bool { return len(c.From) > 0 }) &&
 			hasTables(ks) {
 			m.opts.Log.Warn("skipping keyspace in rebuild, no source replica", "keyspace", ks.Name)
 			without = append(without, ks.Name)
 		}
 	}
+
 	if len(without) > 0 && r.Notify != nil {
 		r.Notify(fmt.Sprintf("Not rebuilt, because no other replica is an allowed source: %s.",
 			strings.Join(without, ", ")))

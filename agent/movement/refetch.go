@@ -192,8 +192,9 @@ type sizedRange struct {
 
 var errNoOtherReplica = errors.New("some of the ranges have no other replica")
 
-// chooseSlice returns the first of the ranges that have enough intact sources, as many as fit, and about their size.
-// Nothing is fetched in the unowned ranges, but a slice includes those in between, so that it can drop whole SSTables.
+// chooseSlice returns as many of the leading ranges with enough intact sources as fit, and their approximate size.
+// Nothing is fetched in the unowned ranges, but a slice includes the ones that lie between its ranges, so that it can
+// drop whole SSTables.
 func (x *refetch) chooseSlice(
 	ctx context.Context, ranges, unowned []token.Range,
 ) (slice []token.Range, bytes int64, err error) {
@@ -208,6 +209,7 @@ func (x *refetch) chooseSlice(
 	case len(available) == 0:
 		return unowned, 0, nil
 	}
+
 	if err := m.opts.Store.CheckSpaceFor(-x.params.creditBytes); err != nil {
 		return nil, 0, err
 	}
@@ -219,6 +221,7 @@ func (x *refetch) chooseSlice(
 	if available, err = x.divideFirst(ctx, available, limit); err != nil {
 		return nil, 0, err
 	}
+
 	var end token.Token // of the slice; the minimum token stands for the end of the ring
 	for i, r := range available {
 		if i > 0 && bytes+r.bytes > limit {
@@ -228,6 +231,7 @@ func (x *refetch) chooseSlice(
 		slice = append(slice, r.Range)
 		bytes += r.bytes
 	}
+
 	// A single range may exceed the limit only by its estimate. The streams check the real size.
 	return append(slice, token.Intersection(unowned, []token.Range{{Right: end}})...), min(bytes, limit), nil
 }

@@ -109,6 +109,7 @@ func (m *Mover) planSteps(s *meta.State, r Removal, wasDown nodeSet) (*RemovalPl
 		}
 		return &RemovalPlan{AtRisk: later.AtRisk, step: admit}, nil
 	}
+
 	p, rest := &RemovalPlan{}, s
 	usable := func(id helenus.HostID) bool { return m.opts.Members.Alive(id) || !wasDown(id) }
 	if s.Movement != nil {
@@ -124,11 +125,13 @@ func (m *Mover) planSteps(s *meta.State, r Removal, wasDown nodeSet) (*RemovalPl
 		}
 		p, rest = restarted, restarted.Begun.AfterMovement()
 	}
+
 	c, err := r.Change(rest, nil)
 	if c == nil || err != nil {
 		p.last = true
 		return p, err
 	}
+
 	begun, err := m.begin(rest, c)
 	if err != nil {
 		return nil, err
@@ -139,6 +142,7 @@ func (m *Mover) planSteps(s *meta.State, r Removal, wasDown nodeSet) (*RemovalPl
 			return nil, err
 		}
 	}
+
 	if p.Begun, err = m.possible(rest, c); err != nil {
 		return nil, err
 	}
@@ -160,12 +164,14 @@ func (p *RemovalPlan) endMovement(s *meta.State, usable nodeSet, r Removal) (_ *
 			return nil, err
 		}
 	}
+
 	p.Aborts = p.step != nil || phase == meta.Returning
 	p.Finishes = !p.Aborts
 	p.salvages = salvages(before, p.Aborts, usable)
 	if s.Movement == nil {
 		return s.AfterMovement(), nil
 	}
+
 	// Only the dead donors that the command names are released. Any other donor may have the only copy of a write at
 	// ONE, and the operator has not agreed to lose it.
 	dead := slices.DeleteFunc(slices.Clone(r.Hosts),
@@ -176,6 +182,7 @@ func (p *RemovalPlan) endMovement(s *meta.State, usable nodeSet, r Removal) (_ *
 			return nil, err
 		}
 	}
+
 	open := openGaps(s, usable, usable)
 	if len(open) > 0 && !r.LoseWrites {
 		return nil, errGaps(s, open, removeWith("ctl removenode"))
@@ -183,13 +190,15 @@ func (p *RemovalPlan) endMovement(s *meta.State, usable nodeSet, r Removal) (_ *
 	if len(open) > 0 && p.step == nil {
 		p.step = meta.AcceptLoss{Movement: began, Hosts: missingIn(s, open)}
 	}
-	// A bad block on another replica is no gap, but can stop the copy just the same; see intactSources.
+
+	// A bad block on another replica is not a gap, but it can stop the copy all the same; see intactSources.
 	undeclared := slices.DeleteFunc(slices.Clone(r.Hosts), func(id helenus.HostID) bool {
 		return usable(id) || s.Node(id) == nil || slices.Contains(s.Movement.Lost, id)
 	})
 	if r.LoseWrites && p.step == nil && phase == meta.Copying && len(undeclared) > 0 {
 		p.step = meta.AcceptLoss{Movement: began, Hosts: undeclared}
 	}
+
 	// The nodes that were declared lost earlier may be up now, but the movement will not wait for them if they fail
 	// again. Report the ranges that depend on them as at risk too.
 	counts := func(id helenus.HostID) bool { return usable(id) && !slices.Contains(s.Movement.Lost, id) }
@@ -255,12 +264,14 @@ func (m *Mover) Remove(ctx context.Context, r Removal) error {
 	if err != nil {
 		return err
 	}
+
 	for {
 		changed, s := m.opts.Metadata.Changed(), m.opts.Metadata.State()
 		p, err := m.planRemoval(s, r, among(dead))
 		if err != nil && !m.isTransient(s, err) {
 			return m.explainRefusal(s, dead, err)
 		}
+
 		var failed error
 		if err == nil {
 			var next *meta.State
@@ -269,6 +280,7 @@ func (m *Mover) Remove(ctx context.Context, r Removal) error {
 				return m.awaitRemoval(ctx, r, next)
 			}
 		}
+
 		select {
 		case <-changed:
 			// The metadata has changed, so plan again. If the step failed, the likely reason is that it was planned for
@@ -292,12 +304,14 @@ func (m *Mover) takeStep(ctx context.Context, s *meta.State, r Removal, p *Remov
 	if r.Announce != nil {
 		r.Announce(p)
 	}
+
 	if p.step == nil {
 		return s, nil
 	}
 	if s.Movement == nil {
 		return m.commitBegin(ctx, s.Planned(p.step))
 	}
+
 	// The copies must precede the step. Once the movement has ended, the nodes that give up a range delete it, even if
 	// they have the last copy of a write.
 	if p.Aborts || p.Finishes {
@@ -312,6 +326,7 @@ func (m *Mover) takeStep(ctx context.Context, s *meta.State, r Removal, p *Remov
 			return nil, err
 		}
 	}
+
 	return m.opts.Metadata.Commit(ctx, s.Planned(p.step))
 }
 

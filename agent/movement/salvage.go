@@ -43,6 +43,7 @@ func salvages(s *meta.State, abort bool, alive nodeSet) (out []salvage) {
 		if abort != (s.Movement.Phase == meta.Switched) {
 			from, to = to, from
 		}
+
 		for _, h := range ring.Handovers(from, to) {
 			x := salvage{
 				keyspace: ks.Name,
@@ -147,12 +148,14 @@ func (m *Mover) salvage(ctx context.Context, s *meta.State, list []salvage) erro
 			}
 		}
 	}
+
 	for _, r := range routes {
 		from := s.Node(r.from).Broadcast.Addr()
 		to := s.Node(r.to).Broadcast.Addr()
 		arcs := token.Normalize(ranges[r])
 		m.opts.Log.Info("copying data that may have no other live replica", "keyspace", r.keyspace, "from", from,
 			"to", to)
+
 		tables := s.Schema.Keyspaces[r.keyspace].SortedTables()
 		err := job.Tables{Metadata: m.opts.Metadata}.Each(ctx, tables, func(t *schema.Table) error {
 			intact := m.withoutMissing(ctx, s, origin{t.ID, r.from}, arcs)

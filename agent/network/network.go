@@ -74,8 +74,9 @@ func (n *Network) WireOptions(check wire.LineageCheck) wire.Options {
 		id.Key = gossip.KeyID(n.opts.Credentials.GossipKeyFile())
 		return id
 	}
-	// A request is charged twice while it is received. With less than this, a node could accept a cell that it can
-	// deliver to no other replica, not even by repair.
+
+	// A request is charged twice while it is received. With a smaller budget, a node could accept a cell that it cannot
+	// deliver to any other replica, not even by repair.
 	messageBytes := max(n.r.Config.InFlightBytesMax, 2*n.r.Config.MutationBytesMax)
 	return wire.Options{
 		Self:             wire.Target{ID: n.opts.Self.HostID, Addr: n.opts.Self.Broadcast},

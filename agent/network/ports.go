@@ -32,8 +32,8 @@ func (d *Ports) close() {
 }
 
 // Listen binds all ports before anything else starts, because a node that cannot serve must not become a member. It
-// releases the client port again: load balancers take a node that accepts connections for ready, so they must be
-// refused until the node serves. memberlist adds a UDP port.
+// releases the client port again: load balancers consider a node ready once it accepts connections, so connections must
+// be refused until the node serves. If memberlist is set, Listen also binds a UDP port.
 func (n *Network) Listen(ctx context.Context, memberlist bool) (d Ports, err error) {
 	var clients net.Listener
 	defer func() {
@@ -47,6 +47,7 @@ func (n *Network) Listen(ctx context.Context, memberlist bool) (d Ports, err err
 			err = helenus.Misconfigured(err)
 		}
 	}()
+
 	for _, l := range []struct {
 		to       *net.Listener
 		who      string
@@ -66,6 +67,7 @@ func (n *Network) Listen(ctx context.Context, memberlist bool) (d Ports, err err
 			return d, fmt.Errorf("agent: listen for %s (%s): %w", l.who, l.settings, err)
 		}
 	}
+
 	if c := &n.r.Config; c.StartRPC {
 		thrift, err := n.r.Net.Listen(ctx, net.JoinHostPort(c.RPCAddress, strconv.Itoa(c.RPCPort)))
 		if err != nil {
@@ -73,9 +75,11 @@ func (n *Network) Listen(ctx context.Context, memberlist bool) (d Ports, err err
 		}
 		_ = thrift.Close() // like the CQL port, it is only checked here
 	}
+
 	if err := n.openLocal(ctx, &d); err != nil {
 		return d, err
 	}
+
 	if !memberlist {
 		return d, nil
 	}

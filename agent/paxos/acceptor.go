@@ -164,6 +164,7 @@ func (s *prepareOp) promise() {
 		s.abandon()
 		return
 	}
+
 	if earlier, ok := s.at.promise(s.m.Ballot); !ok {
 		s.refuse(earlier)
 		return
@@ -171,14 +172,17 @@ func (s *prepareOp) promise() {
 	if s.m.mayWrite() {
 		s.at.noteWriter(s.m.Ballot)
 	}
+
 	// Advance the clock, so that plain writes that follow get a later timestamp than this round and are not rejected.
 	s.a.opts.Clock.Pass(s.m.Ballot.Micros())
+
 	// The bound on disk must cover the ballot before the response is sent. Otherwise this node could forget the promise
 	// in a restart and accept an earlier ballot, and two conflicting rounds would be decided.
 	if s.a.opts.Clock.Promise(s.m.Ballot.Micros()) && !s.mayBecomeSoleReplica() {
 		s.readAndRespond()
 		return
 	}
+
 	// A promise normally stays in memory. This one is written to system.paxos, either because the clock could not
 	// persist its bound on ballots, or because the partition may soon have a single replica.
 	promise := s.a.opts.Ledger.promise(s.command.Table.ID, s.command.Keys[0].Bytes, s.m.Ballot)
@@ -232,12 +236,14 @@ func (s *prepareOp) read(mode store.ReadMode) error {
 	if err := o.Ledger.read(o.Store, s.ledger, mode, &s.before); err != nil {
 		return err
 	}
+
 	for range readsMax {
 		// The promises in memory do not show a later round that has arrived only as a commit. Without this check, the
 		// coordinator would build its round on rows that come from a later one.
 		if s.refused() {
 			return nil
 		}
+
 		if err := s.readRows(mode); err != nil {
 			return err
 		}
@@ -245,6 +251,7 @@ func (s *prepareOp) read(mode store.ReadMode) error {
 		if err := s.markDeletedCells(mode); err != nil {
 			return err
 		}
+
 		if err := o.Ledger.read(o.Store, s.ledger, mode, &s.after); err != nil {
 			return err
 		}
@@ -253,6 +260,7 @@ func (s *prepareOp) read(mode store.ReadMode) error {
 		if !same {
 			s.before, s.after = s.after, s.before
 		}
+
 		if !s.memory.Cover(len(s.answer.Data) + len(s.before.update)) {
 			return budget.ErrNoMemory
 		}
@@ -316,6 +324,7 @@ func (s *prepareOp) readRows(mode store.ReadMode) error {
 			return err
 		}
 	}
+
 	c := s.command
 	policy := s.a.opts.States.State().PurgePolicy(c.Table)
 	err := s.readTrackingNewest(c, mode, func(seen *row.Newest) error {
@@ -329,6 +338,7 @@ func (s *prepareOp) readRows(mode store.ReadMode) error {
 			TombstonesMax:   s.a.opts.Replica.TombstonesMax(),
 		})
 	})
+
 	if errors.Is(err, budget.ErrNoMemory) {
 		return err
 	}
@@ -362,13 +372,14 @@ func (s *prepareOp) readTrackingNewest(c *row.Command, mode store.ReadMode, cons
 func (s *prepareOp) end(err error) {
 	if errors.Is(err, budget.ErrNoMemory) {
 		// The partition stays locked. That cannot deadlock, because no request has memory before it has its lock.
-		// What was read is dropped, because no reservation covers it during the wait.
+		// The data that was read is dropped, because no reservation covers it during the wait.
 		s.answer = row.Response{}
 		s.before = record{}
 		s.after = record{}
 		s.a.opts.Replica.AwaitMemory(s.q, &s.memory, s.readAndRespond, s.abandon)
 		return
 	}
+
 	s.q.Memory = s.memory.End()
 	if err != nil {
 		s.leave()
@@ -380,6 +391,7 @@ func (s *prepareOp) end(err error) {
 		s.refuse(s.reply.Ballot)
 		return
 	}
+
 	s.leave()
 	r := &s.before
 	id := s.command.Table.ID
@@ -394,6 +406,7 @@ func (s *prepareOp) end(err error) {
 		Tombstones: s.answer.WithinGrace(),
 		Data:       s.answer.Data,
 	}
+
 	// The stored update belongs to the accepted round. If a later round was committed here without its proposal, the
 	// coordinator would mistake this update for that round's, and could propose it in place of the real one.
 	if r.ballot() == r.accepted && !void {
@@ -401,13 +414,16 @@ func (s *prepareOp) end(err error) {
 		s.reply.Update = r.update
 		s.reply.Newest = s.newestWith(r.newest)
 	}
+
 	s.a.applyRepairs(&s.reply, id, key, r)
 	s.reply.MayBeCopy = s.reply.Open && s.a.mayBeCopy(r)
 	s.reply.Reopened = s.reply.Open && r.reopened >= r.ballot().Micros()
-	// A stored promise may be the only record of a writer's after a restart, or may have overwritten that record.
+	// After a restart, a stored promise may be the only record of a promise to a writer, or it may have overwritten
+	// that record.
 	if promised := max(s.writer, r.promised.Micros()); promised > s.reply.Ballot.Micros() {
 		s.reply.WriterPromise = promised
 	}
+
 	s.q.Reply(&s.reply)
 }
 

@@ -38,6 +38,7 @@ func (s *prepareOp) readFuture(mode store.ReadMode) ([]byte, error) {
 	if read.Limits.Rows > 0 {
 		read.Limits, read.Filter.Slices = row.Limits{}, nil
 	}
+
 	var updates [][]byte
 	for _, c := range []*row.Command{&read, s.written} {
 		if c == nil {
@@ -59,6 +60,7 @@ func (s *prepareOp) readFuture(mode store.ReadMode) ([]byte, error) {
 			return nil, err
 		}
 	}
+
 	if len(updates) == 0 {
 		return nil, nil
 	}

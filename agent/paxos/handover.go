@@ -372,6 +372,7 @@ func (a *Acceptor) decodeRecords(page *Records) (out []fetchedRecord, err error)
 	if err != nil {
 		return nil, err
 	}
+
 	l := a.opts.Ledger
 	var u row.Update
 	for _, update := range updates {
@@ -385,6 +386,7 @@ func (a *Acceptor) decodeRecords(page *Records) (out []fetchedRecord, err error)
 		if first == nil || first.Row == nil {
 			return nil, errors.New("the response has an update without a row")
 		}
+
 		var r record
 		if err := l.decodeRow(first.Row, &r); err != nil {
 			return nil, err

@@ -50,12 +50,12 @@ func (a *Acceptor) reapply(ctx context.Context, m *Range, until []byte, fetched 
 	return nil
 }
 
-// appliedUpdates returns about recordsBytes of the updates for reapply, from the partitions of m after one key and up to
-// another. Either key may be empty. last is the key at which to continue, or nil.
+// appliedUpdates returns about recordsBytes of the updates for reapply, from the partitions of m that follow the key
+// after, up to the key until. Either key may be empty. last is the key at which to continue, or nil.
 func (a *Acceptor) appliedUpdates(
 	m *Range, after, until []byte, source map[recordKey]Ballot,
 ) (updates [][]byte, last []byte, err error) {
-	// This node reports no rounds at all where it has lost some.
+	// This node reports no rounds at all for the ranges in which it has lost some.
 	ranges := a.withoutLost(token.Range{Left: m.Left, Right: m.Right})
 	if len(ranges) == 0 {
 		return nil, nil, nil
@@ -64,6 +64,7 @@ func (a *Acceptor) appliedUpdates(
 	if err != nil {
 		return nil, nil, err
 	}
+
 	s, now := a.opts.States.State(), a.opts.Clock.Now().Unix()
 	by := a.opts.Partitioner
 	end := row.Key{Prefix: by.Prefix(until), Bytes: until}
@@ -79,6 +80,7 @@ func (a *Acceptor) appliedUpdates(
 		if !wanted[id] || s.Retired(id) || r.open() || !r.applied.After(source[recordKey{id, string(key)}]) {
 			return true, nil
 		}
+
 		var update []byte
 		switch {
 		case r.hasCurrentUpdate(s, id, key, now):
@@ -88,6 +90,7 @@ func (a *Acceptor) appliedUpdates(
 		default:
 			return true, nil
 		}
+
 		updates = append(updates, update)
 		size += len(update)
 		if size >= recordsBytes {

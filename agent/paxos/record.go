@@ -151,6 +151,7 @@ func (l *Ledger) cell(cell *row.Cell, r *record) error {
 		}
 		return nil
 	}
+
 	ballot := func(to *Ballot) error {
 		if len(cell.Value) != len(to) {
 			return fmt.Errorf("paxos: invalid ballot of %d bytes in system.paxos", len(cell.Value))

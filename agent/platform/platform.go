@@ -67,24 +67,30 @@ func New(cfg config.Config, env Env) (*Resources, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	disks := &vfs.Watch{}
 	env.FS = disks.FS(vfs.Confine(env.FS), store.IsBulk)
 	machine := env.Machine(&cfg)
 	r := &Resources{Env: env, Config: liveconfig.Resolve(cfg, machine), Partitioner: partitioner, Started: env.Now(),
 		Logs: &history.Logs{}, Events: history.NewEvents(env.Now), Trouble: health.NewSignal(),
 		Disks: disks, Operations: &operation.Handlers{}, exit: make(chan error, 1)}
+
 	r.Loggers = liveconfig.NewLoggers(r.Logs.Tee(env.Log.Handler()))
 	r.Log = r.Loggers.For(liveconfig.LogRoot)
 	r.Settings = liveconfig.New(
 		liveconfig.Options{Config: r.Config, Origins: env.Origins, Machine: machine, Log: r.Log},
 	)
+
+	// Resolving the configuration again without the open file limit shows whether that limit has capped the
+	// connections.
 	machine.OpenFilesMax = 0
 	if most := r.Config.ConnectionsMax; most != liveconfig.Resolve(cfg, machine).ConnectionsMax {
 		r.Log.Warn("client connections are capped by the open file limit; raise it (ulimit -n, LimitNOFILE)",
 			"open_files_max", env.OpenFilesMax, "connections_max", most)
 	}
-	// The reserve is at least two commit log segments large: one segment to record a DROP or TRUNCATE, and the same
-	// amount for metadata, transaction logs and snapshot manifests.
+
+	// The reserve is at least the size of two commit log segments: one segment to record a DROP or TRUNCATE, and the
+	// same amount for metadata, transaction logs and snapshot manifests.
 	dirs := append(slices.Clone(r.Config.DataDirectories), r.Config.CommitLogDirectory)
 	r.Reserve = vfs.NewReserve(
 		env.FS,
@@ -93,6 +99,7 @@ func New(cfg config.Config, env Env) (*Resources, error) {
 		store.IsBulk,
 	)
 	r.PlainFS, r.FS = env.FS, r.Reserve.FS()
+
 	r.Panics = &assert.Panics{Log: r.Log}
 	r.Refusals = &assert.Refusals{Log: r.Log}
 	r.Budget = budget.New("node", r.Config.MemoryLimitBytes)

@@ -185,6 +185,7 @@ func (x *execution) endAudit(err *helenus.Error) {
 	if log == nil || (!a.on && !unauthorized) {
 		return
 	}
+
 	r := audit.Record{Type: audit.RequestFailure, User: x.auditUser(), Source: x.req.Session.Client}
 	if err != nil {
 		r.Error = errorKind(err.Code) // the message may quote bound values
@@ -192,6 +193,7 @@ func (x *execution) endAudit(err *helenus.Error) {
 	if unauthorized {
 		r.Type, r.Error = audit.UnauthorizedAttempt, err.Message
 	}
+
 	if unauthorized || !a.running {
 		if unauthorized || a.admitted {
 			e := x.rejectedEntry()
@@ -202,6 +204,7 @@ func (x *execution) endAudit(err *helenus.Error) {
 		}
 		return
 	}
+
 	if len(a.entries) > 1 {
 		x.engine.opts.Rand(a.batch[:])
 		r.Batch = a.batch
@@ -414,6 +417,7 @@ func classifyRoles(tree parse.Statement, keyspace string) auditEntry {
 		}
 		return a
 	}
+
 	switch s := tree.(type) {
 	case *parse.Role:
 		tree = s.WithoutPassword()

@@ -137,6 +137,7 @@ func (x *execution) batchItem(item *BatchItem) (*modifyPlan, error) {
 		x.usage.addTextItem(c.stmt, item.Text)
 		s, specs = c.stmt, c.Specs
 	}
+
 	plan, ok := s.(*modifyPlan)
 	if !ok {
 		return nil, helenus.Invalid("Invalid statement in batch: only UPDATE, INSERT and DELETE statements " +
@@ -167,6 +168,7 @@ func (m *modifyRun) startBatch(kind BatchKind) {
 		m.WriteDone(&Write{})
 		return
 	}
+
 	counters, err := checkBatch(kind, m.items, m.batchTimestamp != nil)
 	for i := 0; i < len(m.items) && err == nil; i++ {
 		if err = m.items[i].plan.checkCounterUsing(); err == nil {
@@ -177,12 +179,14 @@ func (m *modifyRun) startBatch(kind BatchKind) {
 		x.fail(err)
 		return
 	}
+
 	if slices.ContainsFunc(m.items, func(item modifyItem) bool { return item.plan.conditional() }) {
 		if err := m.startConditional(true); err != nil {
 			x.fail(err)
 		}
 		return
 	}
+
 	if counters {
 		m.kind = helenus.WriteCounter
 	}
@@ -193,6 +197,7 @@ func (m *modifyRun) startBatch(kind BatchKind) {
 	case helenus.LocalSerial:
 		*level = helenus.LocalQuorum
 	}
+
 	m.batch, m.batchKind = true, kind
 	x.micros() // pick the timestamp that all statements of the batch share
 	m.readLists()

@@ -74,6 +74,7 @@ func newCASPlan(plans []*modifyPlan, batch bool) *casPlan {
 			p.shown = append(p.shown, slot)
 		}
 	}
+
 	all := false
 	rows := false
 	statics := false
@@ -90,6 +91,7 @@ func newCASPlan(plans []*modifyPlan, batch bool) *casPlan {
 			}
 		}
 	}
+
 	switch {
 	case all:
 		for _, col := range t.AllColumns() {
@@ -105,12 +107,14 @@ func newCASPlan(plans []*modifyPlan, batch bool) *casPlan {
 			show(col)
 		}
 	}
+
 	p.writesStatics = statics
 	for _, col := range t.Statics {
 		if slices.Contains(looked, col) {
 			p.testedStatics = append(p.testedStatics, col)
 		}
 	}
+
 	p.applied = appliedMetadata(t, nil)
 	var columns []*schema.Column
 	for _, slot := range p.shown {
@@ -120,6 +124,7 @@ func newCASPlan(plans []*modifyPlan, batch bool) *casPlan {
 		p.hidden = append(p.hidden, unread && !slices.Contains(looked, col))
 	}
 	p.refused = appliedMetadata(t, columns)
+
 	p.selectColumns(plans, looked)
 	return p
 }

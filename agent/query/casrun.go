@@ -55,6 +55,7 @@ func (r *casRun) start() error {
 	if err := r.planCommand(); err != nil {
 		return err
 	}
+
 	p := &x.req.Params
 	// Check the commit level only if the serial level is valid. Otherwise the coordinator rejects the serial level, and
 	// that error takes precedence.
@@ -66,6 +67,7 @@ func (r *casRun) start() error {
 	if err := x.admitCommand(accessCAS, &r.command); err != nil {
 		return err
 	}
+
 	x.cas = CAS{
 		Command:     &r.command,
 		Written:     r.writtenCommand(),
@@ -108,10 +110,12 @@ func (r *casRun) planCommand() error {
 	if len(items) > 1 {
 		mixed = make(mixedConditions)
 	}
+
 	r.keys = r.keys[:0]
 	r.slices = r.slices[:0]
 	r.conditionSlices = r.conditionSlices[:0]
 	r.unreadSlices = r.unreadSlices[:0]
+
 	for i := range items {
 		p := r.modify.bind(i)
 		keys, err := p.where.keys(x)
@@ -125,6 +129,7 @@ func (r *casRun) planCommand() error {
 		case i == 0:
 			r.keys = append(r.keys, keys[0])
 		}
+
 		looks := p.namesRow() && (p.ifExists || p.ifNotExists || p.conditionsOnRows())
 		if !looks {
 			if err := mixed.add(p, nil); err != nil {
@@ -140,6 +145,7 @@ func (r *casRun) planCommand() error {
 			}
 			continue
 		}
+
 		from := len(r.slices)
 		if r.slices, err = p.where.rowSlices(x, r.slices); err != nil {
 			return err
@@ -151,6 +157,7 @@ func (r *casRun) planCommand() error {
 			}
 		}
 	}
+
 	r.command = row.Command{Table: t, Now: x.nowSeconds, Keys: r.keys, Memory: x.req.Memory}
 	if len(r.conditionSlices) == 0 && len(r.slices) == 0 {
 		r.slices = append(r.slices, row.Slice{})
@@ -171,6 +178,7 @@ func (m mixedConditions) add(p *modifyPlan, row []byte) error {
 	if m == nil { // it is not a batch
 		return nil
 	}
+
 	asks := ""
 	switch {
 	case p.ifExists:
@@ -180,6 +188,7 @@ func (m mixedConditions) add(p *modifyPlan, row []byte) error {
 	case len(p.conditions) == 0:
 		return nil
 	}
+
 	on := []string{string(row)}
 	if row != nil && asks == "" &&
 		slices.ContainsFunc(p.conditions, func(c condition) bool { return c.column.Kind == schema.Static }) {
@@ -323,6 +332,7 @@ func (r *casRun) writeResult(applied bool) error {
 		out.End(nil)
 		return nil
 	}
+
 	out.Begin(r.plan.refused, false, false)
 	for _, found := range rows {
 		out.Cell([]byte{0})

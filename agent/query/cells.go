@@ -390,6 +390,7 @@ func (m *modifyRun) changeCell(c *Change) error {
 			return err
 		}
 	}
+
 	cell := row.Cell{Flags: row.Tombstone, Timestamp: m.timestamp, LocalTime: m.now}
 	if c.Value != nil {
 		ttl := *cmp.Or(c.TTL, &t.Options.DefaultTTLSeconds)
@@ -403,6 +404,7 @@ func (m *modifyRun) changeCell(c *Change) error {
 			cell.LocalTime = m.now + int64(m.ttl)
 		}
 	}
+
 	if c.Column.Kind == schema.Static {
 		m.builder.BeginStatic()
 	} else {

@@ -263,6 +263,7 @@ func (c *check) contradicts(d *check) error {
 	if c.Left != d.Left || c.Function != d.Function {
 		return nil
 	}
+
 	name := "scalar"
 	if c.Function {
 		name = c.Left
@@ -270,6 +271,7 @@ func (c *check) contradicts(d *check) error {
 	if c.Value == nil || c.pattern != nil {
 		return helenus.Invalid("There are duplicate constraint definitions on column '%s'.", c.column.Name)
 	}
+
 	both := func(k *check) string { return k.column.Name + " " + k.Op.String() + " " + k.Value.Text }
 	lower := func(op parse.Operator) bool { return op == parse.Gt || op == parse.Ge }
 	sameBound := isSlice(c.Op) && isSlice(d.Op) && lower(c.Op) == lower(d.Op)
@@ -282,6 +284,7 @@ func (c *check) contradicts(d *check) error {
 	case c.Op == parse.Eq || d.Op == parse.Eq || sameBound:
 		return helenus.Invalid("Constraints combination of %s is not supported: %s, %s", name, both(c), both(d))
 	}
+
 	compared := c.length - d.length
 	if !c.Function {
 		compared = c.column.Type.Compare(c.want, d.want)

@@ -44,6 +44,7 @@ func (e *Engine) compileText(env *expr.Env, state *meta.State, keyspace, text st
 		return nil, helenus.Invalid("Too many markers(?). %d markers exceed the allowed maximum of %d", n,
 			math.MaxUint16)
 	}
+
 	c := &compiler{
 		engine:   e,
 		state:    state,
@@ -55,6 +56,7 @@ func (e *Engine) compileText(env *expr.Env, state *meta.State, keyspace, text st
 	for _, m := range tree.Markers() {
 		c.Specs[m.Index].Name = m.Name
 	}
+
 	c.stmt, err = c.plan(tree)
 	if late := env.Reserve(0); late != nil {
 		return nil, late // overload resolution takes any error for a mismatch of types
@@ -62,6 +64,7 @@ func (e *Engine) compileText(env *expr.Env, state *meta.State, keyspace, text st
 	if err != nil {
 		return nil, err
 	}
+
 	switch s := c.stmt.(type) {
 	case *selectPlan:
 		s.used = c.Used
@@ -72,6 +75,7 @@ func (e *Engine) compileText(env *expr.Env, state *meta.State, keyspace, text st
 			item.plan.used = c.Used
 		}
 	}
+
 	for i := range c.Specs {
 		if c.Specs[i].Type == nil {
 			return nil, helenus.Invalid("Cannot infer type for bind marker %d", i+1)

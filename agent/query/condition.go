@@ -43,6 +43,7 @@ func (c *compiler) condition(p *modifyPlan, in *parse.Condition) (condition, err
 	if col.Kind == schema.PartitionKey || col.Kind == schema.Clustering {
 		return condition{}, helenus.Invalid("PRIMARY KEY column '%s' cannot have IF conditions", col.Name)
 	}
+
 	out := condition{column: col, typ: col.Type, op: in.Op, field: -1}
 	to := expr.SpecOf(p.table, col)
 	switch {
@@ -54,12 +55,14 @@ func (c *compiler) condition(p *modifyPlan, in *parse.Condition) (condition, err
 	if err != nil {
 		return out, err
 	}
+
 	if what := expr.Durations(out.typ); what != "" && isSlice(in.Op) {
 		if out.typ.Kind == types.Duration {
 			return out, helenus.Invalid("Slice conditions ( %s ) are not supported on durations", operatorText(in.Op))
 		}
 		return out, helenus.Invalid("Slice conditions are not supported on %s", what)
 	}
+
 	switch in.Op {
 	case parse.In:
 		ch, err := c.inChoice(&parse.Relation{Op: parse.In, Value: in.Value, Values: in.Values}, to)
@@ -70,6 +73,7 @@ func (c *compiler) condition(p *modifyPlan, in *parse.Condition) (condition, err
 			return out, err
 		}
 	}
+
 	v, err := c.Term(in.Value, to)
 	out.values = []expr.Expr{v}
 	return out, err
@@ -133,6 +137,7 @@ func (c *condition) subject(x *execution, got []byte) ([]byte, error) {
 	if c.key == nil {
 		return got, nil
 	}
+
 	k, err := c.key.Eval(&x.Env, nil)
 	what := [...]string{"map", "list"}[boolIndex(c.column.Type.Kind == types.List)]
 	switch {
@@ -145,6 +150,7 @@ func (c *condition) subject(x *execution, got []byte) ([]byte, error) {
 	case what == "map":
 		return row.MapValue(c.column.Type, got, k.Bytes), nil
 	}
+
 	i := int(int32(binary.BigEndian.Uint32(k.Bytes)))
 	if i < 0 {
 		return nil, helenus.Invalid("Invalid negative list index %d", i)
@@ -189,6 +195,7 @@ func (c *condition) wants(x *execution) ([][]byte, error) {
 		}
 		out = append(out, elems...)
 	}
+
 	for _, e := range c.values {
 		v, err := e.Eval(&x.Env, nil)
 		switch {

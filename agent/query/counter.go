@@ -33,6 +33,7 @@ func (o *addToCounter) apply(x *execution, m *modifyRun) error {
 		if v.Unset {
 			continue
 		}
+
 		n, ok := types.ReadBigInt(v.Bytes)
 		if !ok {
 			return helenus.Invalid("Invalid null value for counter increment")
@@ -46,6 +47,7 @@ func (o *addToCounter) apply(x *execution, m *modifyRun) error {
 		}
 		sum, some = sum+n, true
 	}
+
 	if !some {
 		return nil
 	}

@@ -76,14 +76,17 @@ func (d *definition) execute(x *execution) {
 	if d.Defaults != nil {
 		change = withProperties(change, d.Defaults)
 	}
+
 	if err := x.auditDrop(d.drop); err != nil {
 		x.fail(err)
 		return
 	}
+
 	decided := change
 	if replaces := d.Function != "" && d.Function.Exists(x.state); !replaces {
 		decided = x.owned(change)
 	}
+
 	before := x.state
 	if err := meta.CheckProposal(before, decided); err != nil { // first, because Apply writes out types in full
 		x.runInBackground(func() { x.fail(err) }) // see auditChange
@@ -94,21 +97,25 @@ func (d *definition) execute(x *execution) {
 		x.runInBackground(func() { x.finishWithoutEffect(change, err) })
 		return
 	}
+
 	if g := x.engine.opts.Auth; g != nil && g.Authorizes() && d.Missing(before) { // its permission is still unchecked
 		if err := x.checkPermission(d.Permission(before)); err != nil {
 			x.runInBackground(func() { x.fail(err) })
 			return
 		}
 	}
+
 	warnings, err := x.guardSchema(decided, next, &d.Event)
 	if err != nil {
 		x.fail(err)
 		return
 	}
+
 	proposal := x.authorized(decided)
 	if d.AttachesUserMask { // even a superuser relies on the absence of other roles' overloads
 		proposal = before.Authorized(decided)
 	}
+
 	x.runInBackground(func() {
 		after, err := x.commit(proposal)
 		if meta.AccessChanged(err) {
@@ -121,6 +128,7 @@ func (d *definition) execute(x *execution) {
 			x.fail(err)
 			return
 		}
+
 		r := &x.req.Result
 		if len(ddl.Diff(before.Schema, after.Schema)) == 0 && after.Epoch == before.Epoch {
 			r.Kind = ResultVoid // IF [NOT] EXISTS had nothing to do
@@ -252,6 +260,7 @@ func (s roleStatement) execute(x *execution) {
 		x.fail(anonymous())
 		return
 	}
+
 	finish := func(rows roles.Rows, err error) {
 		switch {
 		case err != nil:
@@ -262,17 +271,20 @@ func (s roleStatement) execute(x *execution) {
 			noOperation{}.execute(x)
 		}
 	}
+
 	rows, pending, err := s.Run(x.roleSession())
 	if pending == nil {
 		finish(rows, err)
 		return
 	}
+
 	audited := classify(s.tree, x.audit.keyspace)
 	audited.scope = cmp.Or(audited.scope, pending.Role()) // a generated name is not in the statement
 	if err := x.checkAllowance(audited); err != nil && !pending.RemovesAccess() {
 		x.fail(err)
 		return
 	}
+
 	x.auditChange(audited)
 	x.runInBackground(func() {
 		finish(pending.Commit(func(c meta.Change) (*meta.State, error) { return s.commit(x, x.owned(c)) }))

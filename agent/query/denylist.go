@@ -62,6 +62,7 @@ func (p *modifyPlan) denylistChange(x *execution) (c meta.EditDenylist, err erro
 	if deletesRange || p.conditional() || p.ttl != nil || p.timestamp != nil || p.verb == verbUpdate {
 		return c, errDenylistStatement
 	}
+
 	partitions, err := p.where.keys(x)
 	if err != nil {
 		return c, err
@@ -69,6 +70,7 @@ func (p *modifyPlan) denylistChange(x *execution) (c meta.EditDenylist, err erro
 	if len(partitions) != 1 {
 		return c, errDenylistStatement
 	}
+
 	names := types.SplitKey(nil, partitions[0].Bytes, len(p.table.PartitionKey))
 	c = meta.EditDenylist{
 		Keyspace: string(names[0]),
@@ -78,6 +80,7 @@ func (p *modifyPlan) denylistChange(x *execution) (c meta.EditDenylist, err erro
 	if c.Clear {
 		return c, nil
 	}
+
 	rows, err := p.where.combinations(x, p.where.prefix)
 	keys := &c.Add
 	if p.verb == verbDelete {

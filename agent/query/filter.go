@@ -52,6 +52,7 @@ func (p *selectPlan) bindFilters(x *execution, out []row.Predicate) ([]row.Predi
 			}
 			b.Element = k.Bytes
 		}
+
 		var err error
 		if b.Values, err = f.wanted(x); err != nil {
 			return nil, err
@@ -63,6 +64,7 @@ func (p *selectPlan) bindFilters(x *execution, out []row.Predicate) ([]row.Predi
 		}
 		out = append(out, b)
 	}
+
 	if len(out) > 0 {
 		lead := p.leadingFilter
 		out[0], out[lead] = out[lead], out[0]

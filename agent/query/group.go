@@ -29,6 +29,7 @@ func (c *compiler) groupBy(p *selectPlan, s *parse.Select) error {
 	if len(s.GroupBy) == 0 {
 		return nil
 	}
+
 	key := slices.Concat(p.Table.PartitionKey, p.Table.Clustering)
 	next := 0
 	for _, e := range s.GroupBy {
@@ -39,6 +40,7 @@ func (c *compiler) groupBy(p *selectPlan, s *parse.Select) error {
 		if err != nil {
 			return err
 		}
+
 		for ; next < len(key) && key[next] != col; next++ {
 			if !p.where.pinned(key[next]) {
 				return errGroupOrder()
@@ -49,6 +51,7 @@ func (c *compiler) groupBy(p *selectPlan, s *parse.Select) error {
 		}
 		next++
 	}
+
 	if next < len(p.Table.PartitionKey) {
 		return helenus.Invalid("Group by is not supported on only a part of the partition key")
 	}
@@ -89,6 +92,7 @@ func (c *compiler) groupColumn(p *selectPlan, e parse.Expr) (*schema.Column, err
 		}
 		return col, err
 	}
+
 	name, args := expr.Calls(e)
 	if _, isCast := e.(*parse.Cast); name == "" || isCast {
 		return nil, helenus.Invalid("Group by is currently only supported on the columns of the PRIMARY KEY, got %s",
@@ -98,12 +102,14 @@ func (c *compiler) groupColumn(p *selectPlan, e parse.Expr) (*schema.Column, err
 		return nil, helenus.Invalid("Aggregate functions are not supported within the GROUP BY clause, got: %s",
 			expr.FunctionText(name))
 	}
+
 	alone := &expr.Selection{Table: p.Table}
 	in := &expr.Scope{Table: p.Table, Of: alone}
 	by, _, err := c.Typed(e, nil, in)
 	if err != nil {
 		return nil, err
 	}
+
 	f, _ := c.Resolve(e, nil, in)
 	switch {
 	case len(alone.Columns) == 0:
@@ -122,6 +128,7 @@ func (c *compiler) groupColumn(p *selectPlan, e parse.Expr) (*schema.Column, err
 		return nil, helenus.Invalid("Only monotonic functions are supported in the GROUP BY clause. Got: %s ",
 			partlyApplied(f, name, args))
 	}
+
 	p.group.by = &groupFunction{by: by, slot: p.Slot(alone.Columns[0])}
 	return alone.Columns[0], nil
 }
@@ -187,6 +194,7 @@ func (r *selectRun) addToGroup(x *execution) error {
 	if err != nil {
 		return err
 	}
+
 	if begins {
 		if err := r.writeGroup(x); err != nil || r.isFull() {
 			return err
@@ -195,8 +203,8 @@ func (r *selectRun) addToGroup(x *execution) error {
 			g.over = true
 			return nil
 		}
-		// The page ends before the position moves to this row, so the next page starts with it. In the other order, the
-		// new group would lose its first row.
+		// The page ends before the position moves to this row, so the next page starts with it. Otherwise, the new
+		// group would lose its first row.
 		if r.pageFull(x) {
 			r.hasNextPage = true
 			return nil
@@ -205,11 +213,13 @@ func (r *selectRun) addToGroup(x *execution) error {
 			return err
 		}
 	}
+
 	for i := range g.Aggregates {
 		if err := g.Aggregates[i].Row(&x.Env, &r.view); err != nil {
 			return err
 		}
 	}
+
 	if r.pageRows > 0 {
 		r.notePagePosition()
 	}

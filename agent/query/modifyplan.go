@@ -117,6 +117,7 @@ func (c *compiler) planInsert(s *parse.Insert) (statement, error) {
 	if hasCounters(p.table) {
 		return nil, helenus.Invalid("INSERT statements are not allowed on counter tables, use UPDATE instead")
 	}
+
 	columns, values := s.Columns, s.Values
 	if s.JSON != nil {
 		if columns, values, err = c.JSONColumns(p.table, s); err != nil {
@@ -126,6 +127,7 @@ func (c *compiler) planInsert(s *parse.Insert) (statement, error) {
 	if len(columns) != len(values) {
 		return nil, helenus.Invalid("Unmatched column names/values")
 	}
+
 	var relations []parse.Relation
 	seen := make(map[string]bool)
 	clustering := len(p.table.Clustering) == 0
@@ -148,10 +150,12 @@ func (c *compiler) planInsert(s *parse.Insert) (statement, error) {
 			return nil, err
 		}
 	}
+
 	p.ifNotExists = s.IfNotExists
 	if p.where, err = c.analyse(p.table, relations); err != nil {
 		return nil, err
 	}
+
 	// An INSERT that sets only the partition key and static columns creates no row.
 	p.makesRow = clustering || len(p.staticOperations) == 0
 	if p.table.Compact == schema.Sparse && len(p.rowOperations)+len(p.staticOperations) == 0 {
@@ -160,6 +164,7 @@ func (c *compiler) planInsert(s *parse.Insert) (statement, error) {
 	if err := p.checks.required(p.verb, func(col *schema.Column) bool { return seen[col.Name] }); err != nil {
 		return nil, err
 	}
+
 	p.compactValue()
 	return c.finishModify(p, p.makesRow || len(p.rowOperations) > 0)
 }
@@ -192,6 +197,7 @@ func (c *compiler) planUpdate(s *parse.Update) (statement, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	p.ifExists = s.IfExists
 	if err := withoutContains(p.verb, s.Where); err != nil {
 		return nil, err
@@ -199,6 +205,7 @@ func (c *compiler) planUpdate(s *parse.Update) (statement, error) {
 	if p.conditions, err = c.conditions(p, s.Conditions); err != nil {
 		return nil, err
 	}
+
 	for i := range s.Assignments {
 		a := &s.Assignments[i]
 		col, err := c.Column(p.table, a.Column)
@@ -212,12 +219,14 @@ func (c *compiler) planUpdate(s *parse.Update) (statement, error) {
 			return nil, err
 		}
 	}
+
 	set := func(col *schema.Column) bool {
 		return slices.ContainsFunc(s.Assignments, func(a parse.Assignment) bool { return a.Column == col.Name })
 	}
 	if err := p.checks.required(p.verb, set); err != nil {
 		return nil, err
 	}
+
 	if p.where, err = c.analyse(p.table, s.Where); err != nil {
 		return nil, err
 	}
@@ -229,6 +238,7 @@ func (c *compiler) planDelete(s *parse.Delete) (statement, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	p.ifExists = s.IfExists
 	if err := withoutContains(p.verb, s.Where); err != nil {
 		return nil, err
@@ -236,6 +246,7 @@ func (c *compiler) planDelete(s *parse.Delete) (statement, error) {
 	if p.conditions, err = c.conditions(p, s.Conditions); err != nil {
 		return nil, err
 	}
+
 	p.removesRows = len(s.Columns) == 0
 	for i := range s.Columns {
 		d := &s.Columns[i]
@@ -251,6 +262,7 @@ func (c *compiler) planDelete(s *parse.Delete) (statement, error) {
 			return nil, err
 		}
 	}
+
 	if p.where, err = c.analyse(p.table, s.Where); err != nil {
 		return nil, err
 	}
@@ -286,6 +298,7 @@ func (c *compiler) finishModify(p *modifyPlan, whole bool) (statement, error) {
 	if !w.wholeKey() {
 		return nil, helenus.Invalid("Some partition key parts are missing: %s", missing(w.table.PartitionKey, w.key))
 	}
+
 	whole = whole || (len(p.staticOperations) == 0 && p.verb == verbUpdate)
 	if !whole && len(p.staticOperations) > 0 &&
 		slices.ContainsFunc(w.table.Clustering, func(col *schema.Column) bool { return w.restrictionOf(col) != free }) {
@@ -295,6 +308,7 @@ func (c *compiler) finishModify(p *modifyPlan, whole bool) (statement, error) {
 	if err := w.checkGaps(false); err != nil && (!whole || p.verb == verbDelete) {
 		return nil, err
 	}
+
 	switch {
 	case whole && p.verb != verbDelete:
 		if len(w.tupleSlices) > 0 || w.excludes() ||
@@ -313,6 +327,7 @@ func (c *compiler) finishModify(p *modifyPlan, whole bool) (statement, error) {
 	case whole && w.prefix < len(w.clustering) && !p.conditional():
 		return nil, helenus.Invalid("Range deletions are not supported for specific columns")
 	}
+
 	p.counters = hasCounters(p.table)
 	switch {
 	case p.counters && len(p.conditions) > 0:
@@ -320,6 +335,7 @@ func (c *compiler) finishModify(p *modifyPlan, whole bool) (statement, error) {
 	case p.counters && p.conditional():
 		return nil, helenus.Invalid("Conditional updates are not supported on counter tables")
 	}
+
 	if p.conditional() {
 		if err := c.finishConditional(p); err != nil {
 			return nil, err
@@ -370,6 +386,7 @@ func (c *compiler) operation(p *modifyPlan, col *schema.Column, a *parse.Assignm
 	case parse.SetField:
 		return c.setField(p, col, a, to)
 	}
+
 	if a.Op == parse.Prepend && (col.Type.Kind != types.List || !col.IsComplex()) {
 		kind := "non"
 		if col.Type.Kind == types.List {
@@ -390,6 +407,7 @@ func (c *compiler) operation(p *modifyPlan, col *schema.Column, a *parse.Assignm
 		return helenus.Invalid("Invalid operation (%s = %s %s %s) for non counter column %s", col.Name, col.Name,
 			sign(a.Op), c.Text(a.Value), col.Name)
 	}
+
 	if a.Op == parse.Subtract && col.Type.Kind == types.Map {
 		if _, ok := a.Value.(*parse.MapLit); ok {
 			//nolint:misspell // Cassandra's own spelling
@@ -401,6 +419,7 @@ func (c *compiler) operation(p *modifyPlan, col *schema.Column, a *parse.Assignm
 	if set, ok := a.Value.(*parse.SetLit); ok && len(set.Elems) > 0 && to.Type.Kind == types.Map {
 		return helenus.Invalid("Value for a map addition has to be a map, but was: '%s'", c.Text(a.Value))
 	}
+
 	v, err := c.Term(a.Value, to)
 	if err != nil {
 		return err

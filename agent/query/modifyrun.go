@@ -89,6 +89,7 @@ func (p *modifyPlan) start(x *execution) {
 		p.editDenylist(x)
 		return
 	}
+
 	m := x.modify(helenus.WriteSimple)
 	if p.counters {
 		m.kind = helenus.WriteCounter
@@ -98,12 +99,14 @@ func (p *modifyPlan) start(x *execution) {
 		x.fail(err)
 		return
 	}
+
 	if p.conditional() {
 		if err := m.startConditional(false); err != nil {
 			x.fail(err)
 		}
 		return
 	}
+
 	if err := p.counterLevel(x.req.Params.Consistency); err != nil {
 		x.fail(err)
 		return
@@ -112,6 +115,7 @@ func (p *modifyPlan) start(x *execution) {
 		x.fail(helenus.Invalid("You must use conditional updates for serializable writes"))
 		return
 	}
+
 	m.readLists()
 }
 
@@ -464,11 +468,13 @@ func (m *modifyRun) evaluate(x *execution, p *modifyPlan) error {
 	if err := x.checkPastNow(p.table); err != nil {
 		return err
 	}
+
 	m.plan, m.now = p, x.nowSeconds
 	x.usage.Counts.Deletes += count(p.verb == verbDelete)
 	if err := m.evaluateTimes(x, p); err != nil {
 		return err
 	}
+
 	keys, err := p.where.keys(x)
 	if err != nil {
 		return err
@@ -481,6 +487,7 @@ func (m *modifyRun) evaluate(x *execution, p *modifyPlan) error {
 			return err
 		}
 	}
+
 	for _, k := range keys {
 		if p.checks != nil {
 			if err := p.checks.testKey(&m.x.Meter, p.table.PartitionKey,
@@ -526,10 +533,12 @@ func (m *modifyRun) evaluateTimes(x *execution, p *modifyPlan) error {
 		m.usesNodeTimestamp = m.usesNodeTimestamp || (m.timestamp == x.timestamp && !x.req.Params.HasTimestamp &&
 			!p.counters)
 	}
+
 	m.ttl = p.table.Options.DefaultTTLSeconds
 	if p.ttl == nil {
 		return m.limitExpiry(x, p, "default ttl")
 	}
+
 	v, err := p.ttl.Eval(&x.Env, nil)
 	if err != nil {
 		return err
@@ -627,6 +636,7 @@ func (m *modifyRun) row(x *execution, p *modifyPlan, components [][]byte) error 
 	if err := p.checks.testKey(&m.x.Meter, p.table.Clustering, components); err != nil {
 		return err
 	}
+
 	m.builder.BeginRow(components...)
 	addsLastingRow := p.verb != verbDelete && m.ttl == 0 && len(components) > 0
 	if addsLastingRow && m.itemIndex == 0 {
@@ -636,6 +646,7 @@ func (m *modifyRun) row(x *execution, p *modifyPlan, components [][]byte) error 
 		_, c := row.AppendClustering(nil, p.table, components)
 		m.order = c.Order
 	}
+
 	if p.makesRow && p.table.Compact == schema.NotCompact {
 		l := row.Liveness{Timestamp: m.timestamp, LocalTime: row.NoDeletionTime}
 		if m.ttl > 0 {
@@ -643,11 +654,13 @@ func (m *modifyRun) row(x *execution, p *modifyPlan, components [][]byte) error 
 		}
 		m.builder.Liveness(l)
 	}
+
 	for _, op := range p.rowOperations {
 		if err := op.apply(x, m); err != nil {
 			return err
 		}
 	}
+
 	m.builder.EndRow()
 	return m.checkInput(x)
 }
@@ -663,6 +676,7 @@ func (m *modifyRun) deleteRows(x *execution, p *modifyPlan) error {
 	if m.conditional != nil {
 		wide.Timestamp--
 	}
+
 	switch {
 	case !w.restrictsRows():
 		m.builder.DeletePartition(wide)
@@ -682,6 +696,7 @@ func (m *modifyRun) deleteRows(x *execution, p *modifyPlan) error {
 		}
 		return nil
 	}
+
 	if err := checkWideDeletion(wide); err != nil {
 		return err
 	}
@@ -710,11 +725,13 @@ func (m *modifyRun) warnBatch(x *execution) error {
 	if m.changesOnePartition() {
 		return nil
 	}
+
 	l := &x.engine.opts.Limits
 	size := len(m.buf)
 	if size > l.BatchFailBytes {
 		return helenus.Invalid("Batch too large")
 	}
+
 	var tables []string
 	for i := range m.items {
 		if name := m.items[i].plan.table.QualifiedName(); !slices.Contains(tables, name) {
@@ -726,6 +743,7 @@ func (m *modifyRun) warnBatch(x *execution) error {
 		x.warn(fmt.Sprintf("Batch for %s is of size %d, exceeding specified threshold of %d by %d.", names, size,
 			l.BatchWarnBytes, size-l.BatchWarnBytes))
 	}
+
 	if m.kind == helenus.WriteBatch || m.builder.Len() <= l.UnloggedBatchWarn {
 		return nil
 	}

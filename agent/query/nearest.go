@@ -42,6 +42,7 @@ func (c *compiler) nearest(p *selectPlan, s *parse.Select) (bool, error) {
 	if i < 0 {
 		return false, nil
 	}
+
 	col, err := c.Column(p.Table, s.OrderBy[i].Column)
 	if err != nil {
 		return true, err
@@ -57,10 +58,12 @@ func (c *compiler) nearest(p *selectPlan, s *parse.Select) (bool, error) {
 		return true, helenus.Invalid("SELECT DISTINCT with WHERE clause only supports restriction by partition key " +
 			"and/or static columns.")
 	}
+
 	to, err := c.Term(s.OrderBy[0].ANN, expr.SpecOf(p.Table, col))
 	if err != nil {
 		return true, err
 	}
+
 	x := vectorIndex(p.Table, col.Name)
 	switch {
 	case col.Type.Kind != types.Vector || col.Type.Elems[0].Kind != types.Float:
@@ -76,6 +79,7 @@ func (c *compiler) nearest(p *selectPlan, s *parse.Select) (bool, error) {
 	if err := p.where.checkNearest(); err != nil {
 		return true, err
 	}
+
 	n := &nearestPlan{column: col, slot: p.Slot(col), to: to}
 	if n.similarity, err = vector.ParseSimilarity(x.Similarity()); err != nil {
 		return true, err
@@ -99,6 +103,7 @@ func (n *nearestPlan) begin(x *execution, r *selectRun) error {
 		return helenus.Invalid("Use of ANN OF in an ORDER BY clause requires a LIMIT that is not greater than %d. "+
 			"LIMIT was %d", nearestMax, r.rowsMax)
 	}
+
 	if cl := x.req.Params.Consistency; cl != helenus.One && cl != helenus.LocalOne {
 		to := helenus.One
 		if cl.IsLocal() {
@@ -109,11 +114,13 @@ func (n *nearestPlan) begin(x *execution, r *selectRun) error {
 			"Downgrading the consistency level to %s.", cl, to))
 		r.level = to
 	}
+
 	if r.pageRows > 0 && r.pageRows < r.rowsMax {
 		x.warn(fmt.Sprintf("Top-K queries do not support paging and the page size is set to %d, which is less "+
 			"than LIMIT %d. The page size has been set to %d to match the LIMIT.", r.pageRows, r.rowsMax, r.rowsMax))
 	}
 	r.pageRows = 0
+
 	v, err := n.to.Eval(&x.Env, nil)
 	if err != nil {
 		return err
@@ -124,6 +131,7 @@ func (n *nearestPlan) begin(x *execution, r *selectRun) error {
 	if err := checkVector(n.similarity, v.Bytes); err != nil {
 		return err
 	}
+
 	r.command.Nearest = &row.Nearest{Column: n.column, To: v.Bytes, Rows: r.rowsMax}
 	return nil
 }

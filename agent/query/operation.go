@@ -168,6 +168,7 @@ func (o *setElement) apply(x *execution, m *modifyRun) error {
 	if err != nil {
 		return err
 	}
+
 	what := "map key"
 	switch {
 	case o.byIndex:
@@ -184,6 +185,7 @@ func (o *setElement) apply(x *execution, m *modifyRun) error {
 	if k.Bytes == nil || (o.byIndex && len(k.Bytes) == 0) {
 		return helenus.Invalid("Invalid null %s", what)
 	}
+
 	if v.Unset && !o.byIndex {
 		return nil
 	}
@@ -191,6 +193,7 @@ func (o *setElement) apply(x *execution, m *modifyRun) error {
 		m.cell(o.col, k.Bytes, v.Bytes)
 		return nil
 	}
+
 	list := m.currentList(o.col)
 	if len(list) == 0 && o.removal {
 		return helenus.Invalid("Attempted to delete an element from a list which is null")
@@ -198,6 +201,7 @@ func (o *setElement) apply(x *execution, m *modifyRun) error {
 	if len(list) == 0 {
 		return helenus.Invalid("Attempted to set an element on a list which is null")
 	}
+
 	i := int(int32(binary.BigEndian.Uint32(k.Bytes)))
 	if i < 0 || i >= len(list) {
 		return helenus.Invalid("List index %d out of bound, list has size %d", i, len(list))

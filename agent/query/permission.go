@@ -122,6 +122,7 @@ func (x *execution) checkPermissions(s statement) error {
 				return err
 			}
 		}
+
 		if s.Missing(x.state) {
 			return nil // definition.execute checks it if the statement has an effect after all
 		}
@@ -136,6 +137,7 @@ func (x *execution) checkPermissions(s statement) error {
 	case *useStatement, *description, noOperation, roleStatement: // a roleStatement authorizes itself
 		return nil
 	}
+
 	if !x.rights().Superuser() {
 		return unauthorized("Only superusers can run this statement")
 	}

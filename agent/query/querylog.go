@@ -25,13 +25,14 @@ func (x *execution) noteForQueryLog(text, keyspace string, markers []ColumnSpec)
 }
 
 // logQueries adds a request that has ended with err, which may be nil, to the full query log. Requests that were not
-// allowed to run are left out, because a mistyped statement may have a secret anywhere.
+// allowed to run are left out, because a mistyped statement may contain a secret anywhere.
 func (x *execution) logQueries(err *helenus.Error) {
 	a, req := &x.audit, x.req
 	defer func() { a.statements = nil }()
 	if !a.running || req.Verb == VerbPrepare {
 		return
 	}
+
 	q := audit.Query{Started: x.started, Took: x.engine.opts.Now().Sub(x.started), User: x.auditUser(),
 		Source: req.Session.Client, Protocol: req.Session.Version, Consistency: req.Params.Consistency,
 		Serial: req.Params.SerialConsistency, Timestamp: x.timestamp, PageSize: req.Params.PageSize}
@@ -42,6 +43,7 @@ func (x *execution) logQueries(err *helenus.Error) {
 		x.engine.opts.Rand(q.Batch[:])
 		q.BatchKind = [...]string{"LOGGED", "UNLOGGED", "COUNTER"}[req.BatchKind]
 	}
+
 	_, aboutRoles := x.stmt.(roleStatement)
 	for i, s := range a.statements {
 		values := x.Values

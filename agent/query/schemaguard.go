@@ -74,6 +74,7 @@ func (x *execution) guardSchema(change meta.Change, next *meta.State, show *Sche
 	if err := checkStoreOptions(before, after); err != nil || g.Protection == (Protection{}) {
 		return nil, err
 	}
+
 	if before == nil {
 		before = &schema.Keyspace{}
 		g.most("keyspaces", g.Keyspaces, after.Name, countKeyspaces(next.Schema),
@@ -81,11 +82,13 @@ func (x *execution) guardSchema(change meta.Change, next *meta.State, show *Sche
 			"Cannot have more than %[3]d keyspaces, aborting the creation of keyspace %[1]s")
 	}
 	g.replication(before, after)
+
 	for name, t := range after.Tables {
 		if old := before.Tables[name]; old != t {
 			g.table(old, t, next.Schema)
 		}
 	}
+
 	for name, t := range after.Types {
 		if before.Types[name] != t {
 			g.most("fields_per_udt", g.FieldsPerType, name, len(t.Elems),
@@ -158,6 +161,7 @@ func (g *schemaGuard) table(before, after *schema.Table, all *schema.Schema) {
 	} else {
 		indexes = len(before.Indexes)
 	}
+
 	if before == nil && after.View != nil {
 		g.most("materialized_views_per_table", g.ViewsPerTable, after.Name+" on table "+all.Table(after.View.Base).Name,
 			countViews(all, after),
@@ -171,6 +175,7 @@ func (g *schemaGuard) table(before, after *schema.Table, all *schema.Schema) {
 	if neverExpires(after) && (before == nil || !neverExpires(before)) {
 		g.flag(NoZeroTTLOnTWCS)
 	}
+
 	for _, col := range after.AllColumns() {
 		if after.View == nil && (before == nil || before.ColumnByID(col.ID) == nil) {
 			g.vectors("Column "+col.Name, col.Type)
@@ -181,6 +186,7 @@ func (g *schemaGuard) table(before, after *schema.Table, all *schema.Schema) {
 			"The table %[1]s has %[2]d columns, this exceeds the warning threshold of %[3]d.",
 			"Tables cannot have more than %[3]d columns, but %[2]d provided for table %[1]s")
 	}
+
 	if len(after.Indexes) > indexes {
 		g.flag(NoSecondaryIndexes)
 		g.most("secondary_indexes_per_table", g.IndexesPerTable, g.newIndex(after), len(after.Indexes),

@@ -56,12 +56,14 @@ func (c *compiler) planSelect(s *parse.Select) (statement, error) {
 		filtering := *s
 		s, filtering.AllowFiltering = &filtering, true
 	}
+
 	p := &selectPlan{Selection: expr.Selection{Table: t}, distinct: s.Distinct, allowFiltering: s.AllowFiltering}
 	if len(s.GroupBy) > 0 {
 		p.group = &grouping{}
 	} else if slices.ContainsFunc(s.Columns, func(sel parse.Selector) bool { return c.Aggregates(sel.Expr, t) }) {
 		p.group = &grouping{all: true}
 	}
+
 	statics, err := c.onlyStatics(t, s)
 	if err != nil {
 		return nil, err
@@ -71,12 +73,14 @@ func (c *compiler) planSelect(s *parse.Select) (statement, error) {
 			return nil, helenus.Invalid("Table %s doesn't have an index named %s", t.Name, hint.Name)
 		}
 	}
+
 	if p.where, err = c.analyse(t, s.Where); err != nil {
 		return nil, err
 	}
 	if err := c.checkSelectWhere(p, s, statics); err != nil {
 		return nil, err
 	}
+
 	if err := c.selectors(p, s); err != nil {
 		return nil, err
 	}
@@ -89,12 +93,14 @@ func (c *compiler) planSelect(s *parse.Select) (statement, error) {
 	if p.group != nil && p.group.all && s.PerPartitionLimit != nil {
 		return nil, helenus.Invalid("PER PARTITION LIMIT is not allowed with aggregate queries.")
 	}
+
 	if err := c.ordering(p, s); err != nil {
 		return nil, err
 	}
 	if !s.AllowFiltering && p.where.restrictsRows() && !p.where.wholeKey() {
 		return nil, helenus.Invalid("%s", needsFiltering)
 	}
+
 	limit := ColumnSpec{Keyspace: t.Keyspace, Table: t.Name, Name: "[limit]", Type: types.Native(types.Int)}
 	if p.limit, err = c.limit(s.Limit, limit); err != nil {
 		return nil, err
@@ -103,6 +109,7 @@ func (c *compiler) planSelect(s *parse.Select) (statement, error) {
 	if p.perPartition, err = c.limit(s.PerPartitionLimit, limit); err != nil {
 		return nil, err
 	}
+
 	c.finishSelect(p)
 	return p, nil
 }
@@ -129,6 +136,7 @@ func (c *compiler) selectors(p *selectPlan, s *parse.Select) error {
 			specs = append(specs, expr.SpecOf(t, col))
 		}
 	}
+
 	for _, sel := range s.Columns {
 		x, typ, err := c.Typed(sel.Expr, nil, in)
 		if err != nil {
@@ -141,10 +149,12 @@ func (c *compiler) selectors(p *selectPlan, s *parse.Select) error {
 		}
 		specs = append(specs, spec)
 	}
+
 	if s.JSON {
 		p.outputs = []expr.Expr{&expr.RowToJSON{Columns: specs, Values: p.outputs}}
 		specs = []ColumnSpec{{Keyspace: t.Keyspace, Table: t.Name, Name: "[json]", Type: types.Native(types.Text)}}
 	}
+
 	if err := c.CheckMetadata(specs); err != nil {
 		return err
 	}
@@ -166,6 +176,7 @@ func (p *selectPlan) checkDistinct(s *parse.Select) error {
 		return helenus.Invalid("SELECT DISTINCT with WHERE clause only supports restriction by partition key and/or " +
 			"static columns.")
 	}
+
 	requested := p.Columns
 	if len(s.OrderBy) > 0 && slices.ContainsFunc(p.where.key, func(ch choice) bool { return ch.in }) {
 		if col := p.Table.Column(s.OrderBy[0].Column); col != nil {
@@ -178,6 +189,7 @@ func (p *selectPlan) checkDistinct(s *parse.Select) error {
 				"columns (not %s)", col.Name)
 		}
 	}
+
 	if p.where.wholeKey() {
 		return nil
 	}
@@ -212,6 +224,7 @@ func (c *compiler) checkSelectWhere(p *selectPlan, s *parse.Select, onlyStatics 
 	if err := w.checkVectors(); err != nil {
 		return err
 	}
+
 	indexed, several := w.hasIndex(), slices.ContainsFunc(w.key, func(ch choice) bool { return ch.in })
 	if w.keySet > 0 && !w.wholeKey() {
 		if !s.AllowFiltering && !indexed {
@@ -222,12 +235,14 @@ func (c *compiler) checkSelectWhere(p *selectPlan, s *parse.Select, onlyStatics 
 		}
 		w.keySet = 0
 	}
+
 	if !w.wholeKey() && w.hasClusteringIndex() {
 		w.clusteringToFilters()
 	}
 	if err := w.checkGaps(s.AllowFiltering || indexed); err != nil {
 		return err
 	}
+
 	if indexed && len(w.filters) > 0 {
 		if err := checkIndexed(s, several); err != nil {
 			return err
@@ -238,6 +253,7 @@ func (c *compiler) checkSelectWhere(p *selectPlan, s *parse.Select, onlyStatics 
 			return err
 		}
 	}
+
 	p.staticRow = !w.restrictsRows() && !slices.ContainsFunc(w.filters, ofRows)
 	return nil
 }
@@ -309,6 +325,7 @@ func (w *where) checkGaps(filtering bool) error {
 				return err
 			}
 		}
+
 		if ch.empty() && (sl == nil || i == w.prefix) {
 			continue
 		}
@@ -319,6 +336,7 @@ func (w *where) checkGaps(filtering bool) error {
 		w.sliceToFilters(col, sl)
 		w.slices[i] = nil
 	}
+
 	for _, f := range w.excluded {
 		if f.column.Position == w.prefix {
 			continue
@@ -329,6 +347,7 @@ func (w *where) checkGaps(filtering bool) error {
 		w.filters = append(w.filters, f)
 	}
 	w.excluded = slices.DeleteFunc(w.excluded, func(f filter) bool { return f.column.Position != w.prefix })
+
 	for _, t := range slices.Concat(w.tupleSlices, w.excludedTuples) {
 		switch {
 		case t.first <= w.prefix:
@@ -384,10 +403,12 @@ func (c *compiler) ordering(p *selectPlan, s *parse.Select) error {
 	if is, err := c.nearest(p, s); is {
 		return err
 	}
+
 	w := p.where
 	if !w.wholeKey() {
 		return helenus.Invalid("ORDER BY is only supported when the partition key is restricted by an EQ or an IN.")
 	}
+
 	direction, next := 0, 0
 	for _, o := range lastOfEach(s.OrderBy) {
 		col, err := c.Column(p.Table, o.Column)
@@ -398,6 +419,7 @@ func (c *compiler) ordering(p *selectPlan, s *parse.Select) error {
 			return helenus.Invalid("Order by is currently only supported on the clustered columns of the "+
 				"PRIMARY KEY, got %s", col.Name)
 		}
+
 		// Columns that are restricted to one value may be left out.
 		for next < col.Position && w.hasOne(next) {
 			next++
@@ -417,6 +439,7 @@ func (c *compiler) ordering(p *selectPlan, s *parse.Select) error {
 		direction = d
 		p.sortBy = col.Position + 1
 	}
+
 	p.reversed = direction < 0
 	if !slices.ContainsFunc(w.key, func(ch choice) bool { return ch.in }) {
 		p.sortBy = 0

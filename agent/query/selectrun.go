@@ -113,12 +113,14 @@ func (r *selectRun) prepare(x *execution, p *selectPlan) error {
 	if !x.req.Memory.Cover(p.resultMetadata.sizeBytes) { // even a result without rows has it
 		return budget.ErrNoMemory
 	}
+
 	var err error
 	if r.predicates, err = p.bindFilters(x, r.predicates); err != nil {
 		return err
 	}
 	r.command.Predicates = r.predicates
 	r.level = x.readLevel(p.Table)
+
 	if err := r.limits(x); err != nil {
 		return err
 	}
@@ -130,6 +132,7 @@ func (r *selectRun) prepare(x *execution, p *selectPlan) error {
 			return err
 		}
 	}
+
 	f := &r.command.Filter
 	f.Reversed = p.reversed
 	f.Statics = p.wantStatics
@@ -139,12 +142,14 @@ func (r *selectRun) prepare(x *execution, p *selectPlan) error {
 	if p.collections {
 		f.Elements = p.ElementRanges(&x.Env)
 	}
+
 	var keys []row.Key
 	if p.where.wholeKey() {
 		if keys, err = p.where.anyKeys(x); err != nil {
 			return err
 		}
 	}
+
 	if r.slices, err = p.where.rowSlices(x, r.slices[:0]); err != nil {
 		return err
 	}
@@ -152,6 +157,7 @@ func (r *selectRun) prepare(x *execution, p *selectPlan) error {
 	if p.Table.Compact == schema.Sparse {
 		f.Slices = nil // its rows are undeclared Thrift columns, which CQL does not show
 	}
+
 	if err := r.tokenRange(x); err != nil {
 		return err
 	}
@@ -164,11 +170,13 @@ func (r *selectRun) prepare(x *execution, p *selectPlan) error {
 		}
 		r.keys(x, keys)
 	}
+
 	r.limitToOwnPartitions(x)
 	if page := x.req.Params.PageSize; p.sortBy > 0 && page > 0 && (p.group != nil || !r.empty()) {
 		return helenus.Invalid("Cannot page queries with both ORDER BY and a IN restriction on the partition key; " +
 			"you must either remove the ORDER BY or the IN and sort client side, or disable paging for this query")
 	}
+
 	if err := r.continueFrom(x); err != nil {
 		return err
 	}
@@ -285,6 +293,7 @@ func (r *selectRun) limits(x *execution) error {
 		if v.Unset {
 			continue
 		}
+
 		switch len(v.Bytes) {
 		case 4:
 		case 0:
@@ -298,6 +307,7 @@ func (r *selectRun) limits(x *execution) error {
 		}
 		*l.to = n
 	}
+
 	if r.plan.group != nil && r.plan.group.all {
 		r.rowsMax = math.MaxInt // LIMIT applies to the single aggregated row
 	} else if x.req.Params.PageSize > 0 {
@@ -317,6 +327,7 @@ func (r *selectRun) tokenRange(x *execution) error {
 	if t == nil {
 		return nil
 	}
+
 	for _, side := range []struct {
 		e  *sliceEnd
 		to *row.Bound
@@ -331,6 +342,7 @@ func (r *selectRun) tokenRange(x *execution) error {
 		if v.Bytes == nil {
 			return helenus.Invalid("Invalid null token value")
 		}
+
 		tok, err := x.engine.opts.Partitioner.FromValue(v.Bytes)
 		if err != nil {
 			return helenus.Invalid("%s", err.Error())
@@ -352,10 +364,12 @@ func (r *selectRun) continueFrom(x *execution) error {
 	if err := x.decodePagingState(&r.resume, r.plan.Table); err != nil {
 		return err
 	}
+
 	s := &r.resume
 	r.rowsMax = min(r.rowsMax, s.remaining)
 	at := row.Key{Prefix: x.engine.opts.Partitioner.Prefix(s.key), Bytes: s.key}
 	c := &r.command
+
 	if c.Keys != nil {
 		i := slices.IndexFunc(c.Keys, func(k row.Key) bool { return bytes.Equal(k.Bytes, s.key) })
 		if i < 0 {
@@ -372,6 +386,7 @@ func (r *selectRun) continueFrom(x *execution) error {
 		// is included, or its remaining rows would be skipped.
 		c.Start = row.Bound{Key: at, HasKey: true, Inclusive: !s.partitionDone}
 	}
+
 	if !s.partitionDone {
 		c.After = s.after
 	}
@@ -398,11 +413,13 @@ func (r *selectRun) consume(x *execution, ps row.Partitions) error {
 	if r.command.Cancel != nil {
 		x.Cancel = r.command.Cancel
 	}
+
 	_, fail := x.engine.opts.Tombstones()
 	pastGrace := x.state.PurgePolicy(r.command.Table).PastGraceBefore(r.command.Now)
 	r.scan = row.Scan{TombstonesMax: fail, PastGraceBefore: pastGrace, Horizon: r}
 	ps, command := r.ownRows(ps)
 	r.live.Reset(ps, command, r.plan.staticRow, &r.scan)
+
 	for !r.isFull() {
 		p, err := r.live.Next()
 		if err != nil {
@@ -411,6 +428,7 @@ func (r *selectRun) consume(x *execution, ps row.Partitions) error {
 		if p == nil {
 			break
 		}
+
 		r.inPartition, r.group.over = 0, false
 		// The rows that earlier pages returned from this partition count too. Otherwise PER PARTITION LIMIT would start
 		// over on every page.
@@ -471,6 +489,7 @@ func (r *selectRun) takeRow(x *execution) error {
 			return err
 		}
 	}
+
 	x.Release(r.heldBytes)
 	x.ResultBytes = r.sizeBytes + r.sortedBytes
 	v := &r.view
@@ -480,6 +499,7 @@ func (r *selectRun) takeRow(x *execution) error {
 		}
 	}
 	v.Load()
+
 	if r.plan.group != nil {
 		return r.addToGroup(x)
 	}
@@ -494,6 +514,7 @@ func (r *selectRun) takeRow(x *execution) error {
 		}
 		return r.keepForSorting(x, order)
 	}
+
 	r.rows++
 	r.inPartition++
 	if err := r.writeRow(x); err != nil {
@@ -651,12 +672,14 @@ func (r *selectRun) finish(x *execution, err error) {
 		x.fail(err)
 		return
 	}
+
 	x.warnOfTombstones(&r.scan)
 	r.writeSorted(x)
 	if err := x.checkPageSize(r.plan.Table, x.req.Out.SizeBytes()); err != nil {
 		x.fail(err)
 		return
 	}
+
 	var state []byte
 	if r.hasNextPage {
 		r.pageEnd.remaining = math.MaxInt32
@@ -669,11 +692,13 @@ func (r *selectRun) finish(x *execution, err error) {
 			return
 		}
 	}
+
 	x.usage.Counts.Bytes = int64(x.req.Out.SizeBytes())
 	x.usage.Counts.Rows = int64(r.rows)
 	if len(r.sorted) > 0 {
 		x.usage.Counts.Rows = int64(min(len(r.sorted), r.rowsMax))
 	}
+
 	x.req.Out.End(state)
 	x.req.Result.Kind = ResultRows
 	x.finish()

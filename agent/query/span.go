@@ -21,6 +21,7 @@ func (ch *choice) candidates(x *execution, col *schema.Column) ([][]byte, error)
 		}
 		out = list
 	}
+
 	for _, e := range ch.values {
 		v, err := e.Eval(&x.Env, nil)
 		if err != nil {
@@ -31,11 +32,13 @@ func (ch *choice) candidates(x *execution, col *schema.Column) ([][]byte, error)
 		}
 		out = append(x.orOneComponent(out), v.Bytes)
 	}
+
 	for _, v := range out {
 		if v == nil {
 			return nil, helenus.Invalid("Invalid null value in condition for column %s", col.Name)
 		}
 	}
+
 	if ch.in && len(out) > 1 {
 		slices.SortFunc(out, col.Type.Compare)
 		if col.Reversed {
@@ -273,12 +276,14 @@ func (w *where) combinations(x *execution, n int) ([][][]byte, error) {
 			}
 			tuples = oneColumnTuples(x, values)
 		}
+
 		var err error
 		if rows, err = x.appendCombinations(rows, tuples); err != nil {
 			return nil, err
 		}
 		i += width
 	}
+
 	if n < len(w.clustering) {
 		return rows, nil // Cassandra applies the guardrail only to complete keys
 	}
@@ -319,6 +324,7 @@ func (w *where) spans(x *execution) ([]span, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	out, held := x.spans[:0], x.ChargedBytes()
 	for _, p := range prefixes {
 		s := w.spanOfPrefix(x, p)
@@ -339,6 +345,7 @@ func (w *where) spans(x *execution) ([]span, error) {
 	}
 	x.spans = out
 	out = normalise(out)
+
 	for _, r := range w.tupleSlices {
 		more, err := r.spans(x, w)
 		if err != nil {
@@ -346,6 +353,7 @@ func (w *where) spans(x *execution) ([]span, error) {
 		}
 		out = normalise(intersect(out, normalise(more)))
 	}
+
 	excluded := 0
 	exclude := func(from []span, prefixes, tuples [][][]byte) ([]span, error) {
 		// Each excluded value splits the span of each prefix.
@@ -357,6 +365,7 @@ func (w *where) spans(x *execution) ([]span, error) {
 		}
 		return normalise(intersect(from, w.spansExcluding(x, prefixes, tuples))), nil
 	}
+
 	for i := range w.excluded {
 		values, err := w.excluded[i].choice.candidates(x, w.excluded[i].column)
 		if err != nil {
@@ -366,6 +375,7 @@ func (w *where) spans(x *execution) ([]span, error) {
 			return nil, err
 		}
 	}
+
 	for _, r := range w.excludedTuples {
 		tuples, err := r.evaluate(&x.Env, w.table)
 		if err != nil {

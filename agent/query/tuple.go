@@ -32,6 +32,7 @@ func (c *compiler) tupleRelation(t *schema.Table, r *parse.Relation) (*tupleRela
 	if r.Op == parse.Neq {
 		return nil, helenus.Invalid("Unsupported %q relation: %s", operatorText(r.Op), c.tupleText(r))
 	}
+
 	out := &tupleRelation{op: r.Op}
 	for i, name := range r.Columns {
 		col, err := c.Column(t, name)
@@ -52,6 +53,7 @@ func (c *compiler) tupleRelation(t *schema.Table, r *parse.Relation) (*tupleRela
 		}
 		out.types = append(out.types, col.Type)
 	}
+
 	whole := ColumnSpec{
 		Keyspace: t.Keyspace,
 		Table:    t.Name,
@@ -163,6 +165,7 @@ func (c *compiler) tupleValues(out *tupleRelation, r *parse.Relation, whole Colu
 		out.list = c.Marker(m, expr.Part("in"+whole.Name, whole, types.ListOf(whole.Type, false)))
 		return nil
 	}
+
 	rights := r.Values
 	if r.Value != nil {
 		rights = []parse.Expr{r.Value}
@@ -173,6 +176,7 @@ func (c *compiler) tupleValues(out *tupleRelation, r *parse.Relation, whole Colu
 			out.wholes = true // the grammar does not mix such markers with tuples
 			continue
 		}
+
 		tuple, ok := e.(*parse.TupleLit)
 		if !ok {
 			return helenus.Invalid("Invalid tuple literal for %s", whole.Name)
@@ -181,6 +185,7 @@ func (c *compiler) tupleValues(out *tupleRelation, r *parse.Relation, whole Colu
 			return helenus.Invalid("Expected %d elements in value tuple, but got %d: %s", len(out.types),
 				len(tuple.Elems), c.Text(tuple))
 		}
+
 		var row []expr.Expr
 		for i, el := range tuple.Elems {
 			v, err := c.Term(el, expr.SpecOf(t, t.Clustering[out.first+i]))
@@ -216,6 +221,7 @@ func (r *tupleRelation) evaluate(x *expr.Env, t *schema.Table) ([][][]byte, erro
 			out = append(out, expr.FieldsOf(tuple))
 		}
 	}
+
 	for _, exprs := range r.rows {
 		var tuple [][]byte
 		for _, e := range exprs {
@@ -237,6 +243,7 @@ func (r *tupleRelation) evaluate(x *expr.Env, t *schema.Table) ([][][]byte, erro
 		}
 		out = append(out, tuple)
 	}
+
 	for _, tuple := range out {
 		for i := range r.types {
 			if i >= len(tuple) || tuple[i] == nil {

@@ -242,6 +242,7 @@ func (x *execution) recordUsage() {
 		return
 	}
 	defer x.engine.opts.Panics.Contain("statement statistics")
+
 	role := new(stats.Role)
 	if x.engine.opts.Auth != nil {
 		role = &x.access().role
@@ -250,11 +251,13 @@ func (x *execution) recordUsage() {
 	if entry == nil {
 		entry = registry.Add(u.statement(), role)
 	}
+
 	if result.Kind == ResultPrepared {
 		entry.Count(&u.Counts)
 		return
 	}
-	// The coordinator's measurement saves reading the clock, but leaves out parsing.
+
+	// Using the coordinator's measurement avoids reading the clock, but that measurement leaves out parsing.
 	u.Took = x.took
 	if u.Took == 0 || u.Counts.Parsed > 0 {
 		u.Took = x.engine.opts.Now().Sub(x.started)

@@ -72,6 +72,7 @@ func (c *compiler) analyse(t *schema.Table, relations []parse.Relation) (*where,
 		return nil, helenus.Invalid("The WHERE clause has %d relations, and the limit is %d; use IN or NOT IN, or "+
 			"split the query", len(relations), relationsMax)
 	}
+
 	n := len(t.Clustering)
 	w := &where{table: t, key: make([]choice, len(t.PartitionKey)),
 		clustering: make([]choice, n), tupleEqualities: make([]*tupleRelation, n), slices: make([]*slice, n)}
@@ -82,11 +83,13 @@ func (c *compiler) analyse(t *schema.Table, relations []parse.Relation) (*where,
 			}
 		}
 	}
+
 	for _, k := range w.key {
 		if !k.empty() {
 			w.keySet++
 		}
 	}
+
 	for w.prefix < n {
 		switch {
 		case !w.clustering[w.prefix].empty():
@@ -144,6 +147,7 @@ func (c *compiler) columnRelation(w *where, r *parse.Relation) error {
 	case parse.Contains, parse.ContainsKey, parse.NotContains, parse.NotContainsKey:
 		return c.containsRelation(w, r, col)
 	}
+
 	if what := expr.Durations(col.Type); what != "" && isSlice(r.Op) {
 		return helenus.Invalid("Slice restrictions are not supported on %s", what)
 	}
@@ -155,6 +159,7 @@ func (c *compiler) columnRelation(w *where, r *parse.Relation) error {
 		return helenus.Invalid("Collection column '%s' (%s) cannot be restricted by a '%s' relation", col.Name,
 			col.Type, operatorText(r.Op))
 	}
+
 	if r.Op == parse.NotIn || r.Op == parse.Neq {
 		return c.exclusion(w, r, col)
 	}
@@ -165,6 +170,7 @@ func (c *compiler) columnRelation(w *where, r *parse.Relation) error {
 		}
 		return c.placeChoice(w, col, ch)
 	}
+
 	v, err := c.Term(r.Value, expr.SpecOf(w.table, col))
 	if err != nil {
 		return err
@@ -409,6 +415,7 @@ func (c *compiler) tokenRelation(w *where, r *parse.Relation) error {
 			return helenus.Invalid("The token function arguments must be in the partition key order: %s", keyNames(key))
 		}
 	}
+
 	to := ColumnSpec{
 		Keyspace: w.table.Keyspace,
 		Table:    w.table.Name,
@@ -419,6 +426,7 @@ func (c *compiler) tokenRelation(w *where, r *parse.Relation) error {
 	if err != nil {
 		return err
 	}
+
 	switch r.Op {
 	case parse.Eq:
 		if w.token != nil {

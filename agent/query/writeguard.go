@@ -40,6 +40,7 @@ func (x *execution) guardDisks(m *modifyRun) error {
 	if len(disks) == 0 || x.rights().Superuser() {
 		return nil
 	}
+
 	stuffed := false
 	for i := range m.builder.Len() {
 		t, key := m.builder.Partition(i)
@@ -56,6 +57,7 @@ func (x *execution) guardDisks(m *modifyRun) error {
 			stuffed = stuffed || listed
 		}
 	}
+
 	now, last := x.started.Unix(), x.engine.diskWarned.Load()
 	if stuffed && now-last >= diskWarningSeconds && x.engine.diskWarned.CompareAndSwap(last, now) {
 		x.warn("Guardrail replica_disk_usage violated: Replica disk usage exceeds warning threshold")
@@ -73,12 +75,14 @@ func (x *execution) guardWrite(m *modifyRun) error {
 	if err != nil || !p.ofWrites() {
 		return err
 	}
+
 	var u row.Update
 	for i, b := range updates {
 		t, key := m.builder.Partition(i)
 		if err := u.Reset(b, t, x.engine.opts.Partitioner); err != nil {
 			return err
 		}
+
 		if len(t.Indexes) > 0 {
 			for j, v := range types.SplitKey(nil, key, len(t.PartitionKey)) {
 				if err := x.guardTerms(&p, t, t.PartitionKey[j], &row.Cell{Value: v}); err != nil {
@@ -86,6 +90,7 @@ func (x *execution) guardWrite(m *modifyRun) error {
 				}
 			}
 		}
+
 		if err := x.guardRow(&p, t, u.StaticRow()); err != nil {
 			return err
 		}
@@ -109,6 +114,7 @@ func (x *execution) guardRow(p *Protection, t *schema.Table, r *row.Row) error {
 	if r == nil {
 		return nil
 	}
+
 	columns := t.Regulars
 	if r.Static {
 		columns = t.Statics
@@ -121,6 +127,7 @@ func (x *execution) guardRow(p *Protection, t *schema.Table, r *row.Row) error {
 			}
 		}
 	}
+
 	for from := 0; from < len(r.Cells); {
 		col := columns[r.Cells[from].Column]
 		name := col.Name
@@ -140,6 +147,7 @@ func (x *execution) guardRow(p *Protection, t *schema.Table, r *row.Row) error {
 				return err
 			}
 		}
+
 		if !col.IsComplex() && items > 0 && col.Type.IsCollection() {
 			items = types.CollectionLen(r.Cells[from].Value)
 		}
@@ -168,6 +176,7 @@ func (x *execution) guardTerms(p *Protection, t *schema.Table, col *schema.Colum
 		if index.Column != col.Name || !index.IsAttached() {
 			continue
 		}
+
 		name := "sai_string_term_size"
 		threshold := p.StringTermBytes
 		size := len(c.Value)
@@ -188,6 +197,7 @@ func (x *execution) guardTerms(p *Protection, t *schema.Table, col *schema.Colum
 		case index.Part == "keys" || col.Type.Kind == types.Set:
 			size = len(c.Path)
 		}
+
 		if err := x.guardSize(name, threshold, col.Name, size,
 			"Value of column '%s' has size %d, this exceeds the "); err != nil {
 			return err
@@ -209,6 +219,7 @@ func (x *execution) guardTimestamp(table string, at int64) error {
 	if p == nil || max(p.MicrosAhead[0], p.MicrosAhead[1], p.MicrosBehind[0], p.MicrosBehind[1]) <= 0 {
 		return nil
 	}
+
 	limits, now := x.protection(), x.started.UnixMicro()
 	for _, g := range []struct {
 		name, where, reason string
@@ -228,6 +239,7 @@ func (x *execution) guardTimestamp(table string, at int64) error {
 			if away <= 0 || !isBeyond {
 				continue
 			}
+
 			text := fmt.Sprintf("Guardrail %s violated: The modification to table %s has a timestamp %d %s "+
 				"allowable %s threshold %d. %s",
 				g.name, table, at, g.where, kind, limit, g.reason)
@@ -267,6 +279,7 @@ func (x *execution) guardProperties(change meta.Change) (meta.Change, error) {
 	if p := x.engine.protection.Load(); p == nil || p.Properties == (Properties{}) {
 		return change, nil
 	}
+
 	p := x.protection().Properties
 	among := func(list string) (out []string) {
 		withProperties(change, func(given []ddl.Property) []ddl.Property {
@@ -285,6 +298,7 @@ func (x *execution) guardProperties(change meta.Change) (meta.Change, error) {
 			"Properties (%s values are: [%s])",
 			strings.Join(names, ", "), what, kind, strings.Join(strings.Fields(list), ", "))
 	}
+
 	if names := among(p.Refused); names != nil {
 		return nil, helenus.Invalid("%s", text(names, "allowed", "disallowed", p.Refused))
 	}

@@ -115,11 +115,13 @@ func (x *session) streamToEmptyReplicas(
 	if x.s.Preview || x.about.comparesSources() || x.s.Unregistered {
 		return false, nil
 	}
+
 	byBytes := func(a, b hashResponse) int { return cmp.Compare(a.Bytes, b.Bytes) }
 	least, most := slices.MinFunc(responses, byBytes), slices.MaxFunc(responses, byBytes)
 	if w.streamed || least.Bytes >= most.Bytes/copySizeRatio {
 		return false, nil
 	}
+
 	table := w.table.ID
 	var ahead []token.Range
 	for i := range w.left {
@@ -129,6 +131,7 @@ func (x *session) streamToEmptyReplicas(
 	if err != nil {
 		return false, err
 	}
+
 	totals := held.totals()
 	fullest := slices.Index(totals, slices.Max(totals))
 	var empty []int
@@ -144,6 +147,7 @@ func (x *session) streamToEmptyReplicas(
 	if len(empty) == 0 {
 		return false, nil
 	}
+
 	w.streamed = true
 	err = inParallel(len(empty), func(i int) error {
 		to := x.to[empty[i]]

@@ -34,10 +34,12 @@ func (c *remoteCells) forwardDeletions(later *row.Row, inRange row.Deletion) err
 		collections = slices.DeleteFunc(slices.Clone(later.Complex),
 			func(d row.ComplexDeletion) bool { return slices.Contains(c.first.Complex, d) })
 	}
+
 	isNew := deletion.Supersedes(c.first.Deletion) && deletion.Supersedes(c.of.open)
 	if !isNew && len(collections) == 0 {
 		return nil
 	}
+
 	t, b := c.of.s.command.Table, c.of.beginUpdate()
 	if c.first.Static {
 		b.BeginStatic()
@@ -49,6 +51,7 @@ func (c *remoteCells) forwardDeletions(later *row.Row, inRange row.Deletion) err
 		}
 		b.BeginRow(clustering...)
 	}
+
 	if isNew {
 		b.DeleteRow(deletion)
 	}

@@ -204,6 +204,7 @@ func (c *remoteCells) fetch() ([]row.Cell, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c.after = nil
 	var reader row.ResponseReader
 	reader.Reset(a.rows, &row.Command{Table: s.command.Table, Keys: []row.Key{key}}, s.x.r.opts.Partitioner)
@@ -211,9 +212,11 @@ func (c *remoteCells) fetch() ([]row.Cell, error) {
 	if p == nil || err != nil {
 		return nil, err
 	}
+
 	if err := c.of.forwardDeletion(p.Deletion()); err != nil {
 		return nil, err
 	}
+
 	r, inRange := p.StaticRow(), row.Live()
 	for r == nil && !c.first.Static {
 		u, err := p.Next()
@@ -230,8 +233,9 @@ func (c *remoteCells) fetch() ([]row.Cell, error) {
 	if err := c.forwardDeletions(r, inRange); err != nil {
 		return nil, err
 	}
-	// If the marker of such a row has changed, a newer version has replaced it, whose cells must not get the old
-	// marker.
+
+	// If the marker of a Whole row has changed, a newer version has replaced the row, and the cells of that version
+	// must not get the old marker.
 	if r == nil || (r.Whole && r.Liveness != c.first.Liveness) {
 		return nil, nil
 	}

@@ -41,6 +41,7 @@ func Group(p *ring.Placement, within []token.Range, wanted func(ring.RangeReplic
 		if len(arc.Replicas) == 0 || (wanted != nil && !wanted(arc)) {
 			continue
 		}
+
 		ranges := arc.Range.Unwrap()
 		if within != nil {
 			ranges = nil
@@ -53,6 +54,7 @@ func Group(p *ring.Placement, within []token.Range, wanted func(ring.RangeReplic
 		if len(ranges) == 0 {
 			continue
 		}
+
 		key := keyOf(arc.Replicas)
 		i, ok := at[key]
 		if !ok {
@@ -62,6 +64,7 @@ func Group(p *ring.Placement, within []token.Range, wanted func(ring.RangeReplic
 		}
 		out[i].Ranges = append(out[i].Ranges, ranges...)
 	}
+
 	for i := range out {
 		out[i].Ranges = token.Normalize(out[i].Ranges)
 	}
@@ -111,6 +114,7 @@ func segments(ranges []token.Range, sizes []size, partitionsMax int64) (out []se
 		}
 		open, partitions = segment{}, 0
 	}
+
 	for i, r := range ranges {
 		one := sizes[i]
 		if parts := rounded(max(one.Partitions/partitionsMax, one.Bytes/segmentBytes) + 1); parts > 1 {
@@ -124,6 +128,7 @@ func segments(ranges []token.Range, sizes []size, partitionsMax int64) (out []se
 			}
 			continue
 		}
+
 		isFull := partitions+one.Partitions > partitionsMax || open.bytes+one.Bytes > segmentBytes ||
 			len(open.grids) == gridsMax
 		wraps := i > 0 && r.Left.Less(ranges[i-1].Left) // the rows of a segment are merged in token order

@@ -21,8 +21,8 @@ const (
 	sendingMax = 8         // mutations in flight; one of several times sendBytes counts as several
 )
 
-// repairBatches repairs one batch of rows after another. Each is given by the request for its first page, which is read
-// while the batch before it is merged.
+// repairBatches repairs batches of rows in order. Each batch is given as the request for its first page, and that page
+// is read while the previous batch is being merged.
 func (x *session) repairBatches(ctx context.Context, t *schema.Table, batches []rowsRequest) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var reader errgroup.Group
@@ -30,6 +30,7 @@ func (x *session) repairBatches(ctx context.Context, t *schema.Table, batches []
 		cancel()
 		_ = reader.Wait() // its error has been returned, or follows from the one that has
 	}()
+
 	opened := make(chan []row.Partitions)
 	reader.Go(func() error {
 		defer close(opened)
@@ -46,11 +47,13 @@ func (x *session) repairBatches(ctx context.Context, t *schema.Table, batches []
 		}
 		return nil
 	})
+
 	for sources := range opened {
 		if err := x.reconcile(ctx, t, sources); err != nil {
 			return err
 		}
 	}
+
 	// The channel is also closed after a failure, which leaves batches unrepaired.
 	return reader.Wait()
 }
@@ -76,6 +79,7 @@ func (x *session) sendDifferences(ctx context.Context, t *schema.Table, sources 
 			err = sent
 		}
 	}()
+
 	filter := row.Filter{Slices: row.AllRows()}
 	// Keep mutations well below the store's size limit. A mutation can exceed our limit by one cell, and
 	// max_mutation_size allows a single cell to take up 4/5 of the store's limit.
@@ -84,6 +88,7 @@ func (x *session) sendDifferences(ctx context.Context, t *schema.Table, sources 
 	lacks.SplitBytes, lacks.Sink = limit, out
 	lacks.Refusals = x.r.opts.Refusals
 	lacks.Reset(t, &filter, len(sources))
+
 	ps := row.Resolve(x.r.opts.Partitioner.CompareTie, false, lacks, sources...)
 	for {
 		p, err := ps.Next()
@@ -108,6 +113,7 @@ func (x *session) sendDifferences(ctx context.Context, t *schema.Table, sources 
 			}
 		}
 	}
+
 	if err := ps.Close(); err != nil {
 		return err
 	}
@@ -151,12 +157,14 @@ func (s *sending) send(to int, mutation []byte, rows int) error {
 	if err != nil {
 		return err
 	}
+
 	x.mu.Lock()
 	x.result.LostRows += lost
 	x.mu.Unlock()
 	if !x.receives(to) {
 		return nil
 	}
+
 	x.mu.Lock()
 	x.result.SentRows += int64(rows)
 	x.result.SentBytes += int64(len(mutation))
@@ -164,6 +172,7 @@ func (s *sending) send(to int, mutation []byte, rows int) error {
 	if x.s.Preview {
 		return nil
 	}
+
 	if !x.about.comparesSources() {
 		if r.opts.Throttle != nil && x.to[to].ID != r.opts.Self {
 			if err := r.opts.Throttle(s.ctx, x.to[to].ID, int64(len(mutation))); err != nil {
@@ -173,6 +182,7 @@ func (s *sending) send(to int, mutation []byte, rows int) error {
 		r.stats.SentRows.Add(int64(rows))
 		r.stats.SentBytes.Add(int64(len(mutation)))
 	}
+
 	slots := int64(min(max(len(mutation)/sendBytes, 1), sendingMax))
 	if err := s.slots.Acquire(s.ctx, slots); err != nil {
 		return err
@@ -185,6 +195,7 @@ func (s *sending) send(to int, mutation []byte, rows int) error {
 		}
 		return err
 	})
+
 	if s.failed.Load() {
 		return s.writes.Wait()
 	}

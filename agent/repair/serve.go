@@ -449,6 +449,7 @@ func (r *Repairs) rows(ctx context.Context, q *wire.Request) (wire.Message, erro
 	if t == nil {
 		return nil, errNoTable
 	}
+
 	block := wire.NewBlock(r.pieceBytes())
 	defer block.Release()
 	a := row.Response{Data: block.Bytes[:0]}
@@ -463,6 +464,7 @@ func (r *Repairs) rows(ctx context.Context, q *wire.Request) (wire.Message, erro
 		a.Data = pages.partial.appendTo(a.Data)
 		return cmp.Or(err, ps.Close())
 	}
+
 	if len(m.Ranges) > 0 {
 		ranges := ascending(m.Ranges)
 		ps, err := r.opts.Store.ReadRanges(t, ranges, m.Behind, m.Now)
@@ -472,6 +474,7 @@ func (r *Repairs) rows(ctx context.Context, q *wire.Request) (wire.Message, erro
 		err = write(withoutKeys{ps, m.Skip}, store.RangesCommand(t, ranges, m.Now))
 		return r.firstPiece(ctx, q, uint64(ps.Done()), a.Data, err)
 	}
+
 	c := &row.Command{Table: t, Now: m.Now,
 		Filter: row.Filter{Slices: row.AllRows(), PieceBytes: r.opts.Store.PieceBytes()}}
 	c.Keys = []row.Key{{Prefix: r.opts.Partitioner.Prefix(m.Key), Bytes: m.Key}}
@@ -492,8 +495,9 @@ func (r *Repairs) rows(ctx context.Context, q *wire.Request) (wire.Message, erro
 			return nil, err
 		}
 	}
-	// The row cache can have what a compaction has dropped since. The replica would then seem not to lack it, although
-	// its hash differs.
+
+	// The row cache can hold data that a compaction has since dropped. The replica would then appear to have that data,
+	// although its hash differs.
 	ps, err := r.opts.Store.Read(c, store.Sequential)
 	if err != nil {
 		return nil, err

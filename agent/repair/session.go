@@ -330,6 +330,7 @@ func (x *session) begin(ctx context.Context) (complete bool, err error) {
 	if len(x.s.Tables) == 0 {
 		return true, errNoTable // see conclude
 	}
+
 	for _, id := range x.s.Replicas {
 		to, ok := target(state, id)
 		if !ok {
@@ -340,6 +341,7 @@ func (x *session) begin(ctx context.Context) (complete bool, err error) {
 	if err := r.CheckAvailable(state, x.s); err != nil {
 		return false, err
 	}
+
 	x.waves = waves(state, x.s.Replicas, x.s.Parallel)
 	all, err := x.checkParticipants(state)
 	if err != nil {
@@ -349,6 +351,7 @@ func (x *session) begin(ctx context.Context) (complete bool, err error) {
 	if isOnlyReplica := len(x.to) == 1 && all; len(x.to) < 2 && !isOnlyReplica {
 		return false, helenus.Invalid("a repair needs at least two replicas, got %d", len(x.to))
 	}
+
 	// Only a session that brings every replica up to date may record a repair time. A replica that is left out or
 	// receives nothing, or an open Paxos round, could keep a row whose tombstone the others then purge.
 	complete = all && !x.s.Preview && !x.s.SkipRounds && !x.s.OnlyRounds && x.s.To == nil
@@ -356,6 +359,7 @@ func (x *session) begin(ctx context.Context) (complete bool, err error) {
 		complete = false
 		x.result.DownViewSender = down.Broadcast.Addr().String()
 	}
+
 	// All replicas use this one time to decide what has expired and what is purgeable. With their own clocks, they
 	// would hash equal data differently, and send each other tombstones that are being purged.
 	x.about.Epoch, x.about.Now = state.Epoch, r.opts.Now().Unix()
@@ -366,6 +370,7 @@ func (x *session) begin(ctx context.Context) (complete bool, err error) {
 		x.about.ID = meta.UnregisteredRepair
 		return false, nil
 	}
+
 	if x.s.Announced.ID != (meta.RepairID{}) {
 		x.about.ID = x.s.Announced.ID
 		// The caller records the success of an announced repair as it was announced. If that claims all replicas and
@@ -375,6 +380,7 @@ func (x *session) begin(ctx context.Context) (complete bool, err error) {
 		}
 		return complete, nil
 	}
+
 	for i := range state.Repairs {
 		if one := &state.Repairs[i]; one.Host == r.opts.Self && !r.isRunning(one.ID) {
 			// This node recorded the repair before it restarted, and nothing runs it any more. End it now, because it
@@ -382,10 +388,12 @@ func (x *session) begin(ctx context.Context) (complete bool, err error) {
 			r.endOrphan(ctx, one)
 		}
 	}
+
 	x.about.ID = meta.NewRepairID(r.opts.Now().UnixMicro(), r.opts.Rand)
 	// The repair is marked as running before it is committed. Otherwise the Reaper could take it for an orphan and end
 	// it.
 	r.Note(x.about.ID, true)
+
 	// A write that began within the longest request timeout may still be on its way to some replicas. The repair time
 	// must not cover it, because it can arrive after they have been compared.
 	before := r.opts.Now().Add(-r.opts.LongestRequest()).Unix()
@@ -397,6 +405,7 @@ func (x *session) begin(ctx context.Context) (complete bool, err error) {
 		Before:      before,
 		AllReplicas: complete,
 	}
+
 	// If the repair cannot begin, the commit still succeeds but leaves the repair out. In that case, apply the change
 	// to the returned State locally to find out why.
 	if state, err = r.opts.Metadata.Commit(ctx, meta.RepairSteps{Begun: []meta.Repair{one}}); err != nil {
@@ -414,7 +423,8 @@ func (x *session) begin(ctx context.Context) (complete bool, err error) {
 		}
 		return false, err
 	}
-	// Only from now on does a change of the replicas abort the repair. One since the first check would go unnoticed,
+
+	// A change of the replicas aborts the repair only from now on. A change since the first check would go unnoticed,
 	// and the repair time would be recorded for a new replica that took no part.
 	if all, err = x.checkParticipants(state); err != nil {
 		return false, err
@@ -422,6 +432,7 @@ func (x *session) begin(ctx context.Context) (complete bool, err error) {
 	if complete && !all {
 		return false, helenus.Invalid("the replicas changed while the repair started: repair again")
 	}
+
 	x.about.Epoch = state.Epoch
 	return complete, nil
 }
@@ -617,10 +628,12 @@ func (x *session) segment(ctx context.Context, table schema.TableID, s *segment,
 	if t == nil {
 		return errNoTable
 	}
+
 	partitions := x.count(responses, s.depth == 0)
 	if !slices.ContainsFunc(responses, func(a hashResponse) bool { return a.Sum != responses[0].Sum }) {
 		return nil
 	}
+
 	hashes, err := x.leafHashes(ctx, table, s, responses)
 	if err != nil {
 		return err
@@ -632,6 +645,7 @@ func (x *session) segment(ctx context.Context, table schema.TableID, s *segment,
 	if len(found.ranges) == 0 {
 		return nil
 	}
+
 	if partitions <= leafPartitionsMax*int64(s.leaves) || s.depth == depthMax {
 		return x.repairDifference(ctx, t, s, found, responses)
 	}
@@ -672,14 +686,15 @@ func (x *session) leafHashes(
 ) ([][]byte, error) {
 	nearFirst := slices.Concat(x.splitByDistance(slices.Concat(x.waves...)))
 	for {
-		// Leaves stand only for the sum that came with them. A replica that had to hash again may have received writes
-		// meanwhile, and its new leaves would hide what the other replicas with its old sum still lack.
+		// Leaves are valid only for the sum that came with them. A replica that had to hash again may have received
+		// writes in the meantime, and its new leaves would hide what the other replicas with its old sum still lack.
 		bySum := map[uint64][]byte{}
 		for _, a := range responses {
 			if len(a.List) > 0 {
 				bySum[a.Sum] = a.List
 			}
 		}
+
 		hashes := make([][]byte, len(responses))
 		var toAsk []int
 		for _, i := range nearFirst {
@@ -691,6 +706,7 @@ func (x *session) leafHashes(
 				toAsk = append(toAsk, i)
 			}
 		}
+
 		if len(toAsk) == 0 {
 			return hashes, nil
 		}

@@ -15,6 +15,7 @@ func (x *session) countLostRows(t *schema.Table, mutation []byte) (n int64, err 
 	if !x.s.Preview || t.View != nil || len(state.RepairedTimes(t.ID).Steps) == 0 {
 		return 0, nil
 	}
+
 	m := row.ReadMutation(mutation)
 	purger := row.Purger{Table: t, Now: x.about.Now}
 	var update row.Update
@@ -22,16 +23,19 @@ func (x *session) countLostRows(t *schema.Table, mutation []byte) (n int64, err 
 		if err := update.Reset(b, t, p); err != nil {
 			return n, err
 		}
+
 		at := p.Token(update.Key().Bytes)
 		// One replica may have purged a tombstone that the others must now keep for longer. That is not a loss.
 		purger.GCBefore.Plus = state.PurgePolicy(t).MissingBefore(at, max(x.about.Now, x.r.opts.Now().Unix()))
 		u := purger.Reset(&update)
+
 		repairedMicros := state.RepairedAt(t.ID, at) * 1e6
 		count := func(oldest int64) {
 			if oldest < repairedMicros {
 				n++
 			}
 		}
+
 		count(deletedAt(u.Deletion()))
 		if s := u.StaticRow(); s != nil {
 			count(oldest(s))

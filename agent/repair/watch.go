@@ -31,6 +31,7 @@ func (r *Repairs) Reaper() job.Controller {
 		}
 		return nil
 	}
+
 	others := func(ctx context.Context, s *meta.State) error {
 		maps.DeleteFunc(downSince, func(id meta.RepairID, _ time.Time) bool { return s.Repair(id) == nil })
 		for i := range s.Repairs {
@@ -46,6 +47,7 @@ func (r *Repairs) Reaper() job.Controller {
 		}
 		return nil
 	}
+
 	return job.Controller{Kind: "repair_reaper", OnNode: own, OnLeader: others, OnFollower: func() { clear(downSince) },
 		Stop: r.stopMember, Interval: watchPeriod, Debounce: watchPeriod,
 		Idle: func(s *meta.State) bool { return len(s.Repairs) == 0 }}

@@ -69,16 +69,20 @@ func (b *epochBarrier) drain(ctx context.Context) error {
 		return err
 	}
 	defer b.confirmer.Unlock()
-	// Only a drain that began after this call can stand for it. An earlier one may have missed the latest requests.
+
+	// Only a drain that began after this call can substitute for it. An earlier one may have missed the latest
+	// requests.
 	if b.completed > earlier {
 		return nil
 	}
+
 	number := b.begun.Add(1)
 	empty := make(chan struct{}, 1)
 	// The channel is published before the counters are read. In the other order, the last request could leave in
 	// between, and nothing would end the wait.
 	b.waiter.Store(&empty)
 	defer b.waiter.Store(nil)
+
 	for range 2 {
 		counter := (b.current.Add(1) - 1) & 1
 		for b.running[counter].Load() != 0 {
@@ -89,6 +93,7 @@ func (b *epochBarrier) drain(ctx context.Context) error {
 			}
 		}
 	}
+
 	// Only a drain that has seen both counters at zero is recorded. A canceled one must not let the queued calls return
 	// while old requests are still running.
 	b.completed = number

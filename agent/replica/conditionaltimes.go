@@ -74,6 +74,7 @@ func (r *Replica) checkNewer(w *LocalWrite) error {
 	if w.Stamp.Micros == 0 || (w.Stamp.Micros > r.conditional.newest.Load() && !w.Stamp.Raised) {
 		return nil
 	}
+
 	var latest int64
 	horizon := r.horizon()
 	if newest := r.conditional.newest.Load(); newest > horizon {
@@ -81,6 +82,7 @@ func (r *Replica) checkNewer(w *LocalWrite) error {
 		// the fast path above again.
 		r.conditional.newest.CompareAndSwap(newest, horizon)
 	}
+
 	if started := r.opts.StartedMicros; started <= horizon && w.Stamp.Micros > started-clockSkewMax.Microseconds() {
 		latest = started
 	}
@@ -89,10 +91,12 @@ func (r *Replica) checkNewer(w *LocalWrite) error {
 			latest = max(latest, t)
 		}
 	})
+
 	if w.Stamp.Micros <= latest {
 		behind := time.Duration(latest-w.Stamp.Micros) * time.Microsecond
 		return Failed(mustBeLaterReason(behind), "the partition has a conditional write that is newer by %s", behind)
 	}
+
 	// This write's timestamp was raised and may be ahead of other clocks, so the plain writes that follow it must
 	// exceed it as well.
 	if w.Stamp.Raised {

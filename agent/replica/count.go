@@ -133,6 +133,7 @@ func (c *Count) formGroup() (err error) {
 	if !c.update.OnlyIncrements() {
 		return nil
 	}
+
 	now, sizeBytes := time.Now(), len(c.Mutation)
 	bytesMax := min(groupBytesMax, c.r.opts.Store.MutationBytesMax()/2)
 	behindDeletion := false
@@ -142,7 +143,8 @@ func (c *Count) formGroup() (err error) {
 		}
 		// An increment that overtook a deletion would save the deleted value in a shard with a later timestamp.
 		behindDeletion = behindDeletion || !o.update.OnlyIncrements()
-		// The read and the write are checked against the plan of the first update only, so all must have the same.
+		// The read and the write are checked only against the plan of the first update, so all updates must have the
+		// same plan.
 		samePlan := o.Planned == c.Planned && o.Table() == c.Table() && o.Self == c.Self
 		fits := sizeBytes+len(o.Mutation) <= bytesMax && now.Before(o.Deadline)
 		if behindDeletion || !samePlan || !fits {
@@ -151,6 +153,7 @@ func (c *Count) formGroup() (err error) {
 		sizeBytes += len(o.Mutation)
 		return true
 	})
+
 	if len(c.followers) == 0 {
 		return nil
 	}

@@ -20,6 +20,7 @@ func FilterLateWrite(s *meta.State, mutation []byte, began meta.WriteStart) (wan
 	if len(s.RepairRecords)+len(s.Repairs) == 0 {
 		return mutation, 0, nil
 	}
+
 	var kept [][]byte
 	m := row.ReadMutation(mutation)
 	for update, ok := m.Next(); ok; update, ok = m.Next() {
@@ -40,6 +41,7 @@ func FilterLateWrite(s *meta.State, mutation []byte, began meta.WriteStart) (wan
 				"a running repair covers this late write; retry after the repair has ended")
 		}
 	}
+
 	switch {
 	case m.Err() != nil:
 		return nil, 0, m.Err()

@@ -48,6 +48,7 @@ func (*Mutation) Borrowed() {}
 // AppendTo implements wire.Message.
 func (m *Mutation) AppendTo(dst []byte) []byte {
 	dst = types.AppendUnsignedVInt(dst, uint64(m.Epoch))
+
 	var flags byte
 	if m.AckTo != (helenus.HostID{}) {
 		flags |= mutationAcked
@@ -74,6 +75,7 @@ func (m *Mutation) AppendTo(dst []byte) []byte {
 		}
 	}
 	dst = append(dst, flags)
+
 	if flags&mutationPrioritized != 0 {
 		dst = append(dst, byte(m.Priority))
 	}
@@ -109,17 +111,20 @@ func (m *Mutation) Decode(b []byte) error {
 		Stamp:   Stamp{Raised: flags&mutationStampRaised != 0, PaxosCommit: flags&mutationPaxosCommit != 0},
 		Plain:   flags&mutationDurable == 0,
 	}
+
 	if flags&mutationPrioritized != 0 {
 		m.Priority = store.WritePriority(r.Byte())
 		if m.Priority != store.ServesRead && m.Priority != store.Deletes {
 			r.Failf("invalid priority %d", m.Priority)
 		}
 	}
+
 	lacksAck := flags&(mutationAcked|mutationForwarded) == mutationForwarded
 	lacksStamp := flags&(mutationStampRaised|mutationPaxosCommit) != 0 && flags&mutationStamped == 0
 	if lacksAck || lacksStamp {
 		r.Failf("invalid combination of flags %#x", flags)
 	}
+
 	if flags&mutationAcked != 0 {
 		m.AckTo, m.ID = r.ID(), r.Uint64()
 		if m.AckTo == (helenus.HostID{}) {
@@ -145,6 +150,7 @@ func (m *Mutation) Decode(b []byte) error {
 			r.Failf("missing timestamp")
 		}
 	}
+
 	m.Bytes = r.Rest()
 	if err := r.Done("replica: decode mutation"); err != nil {
 		return err

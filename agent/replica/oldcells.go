@@ -11,15 +11,16 @@ import (
 	"helenus/store/row"
 )
 
-// OldestIn returns the earliest timestamp of the cells, row markers and deletions in an update. It returns math.MaxInt64
-// if there are none, or if s cannot decode them. Cells from after the DROP of their column count, because they become
-// visible if it is added again.
+// OldestIn returns the earliest timestamp of the cells, row markers and deletions in an update. It returns
+// math.MaxInt64 if there are none, or if s cannot decode them. Cells that are newer than the DROP of their column are
+// included, because they become visible if the column is added again.
 func OldestIn(s *meta.State, table schema.TableID, update []byte) int64 {
 	oldest, t := int64(math.MaxInt64), s.Schema.Table(table)
 	var u row.Update
 	if t == nil || len(update) == 0 || u.Reset(update, t.WithDropped(), s.Partitioner) != nil {
 		return oldest
 	}
+
 	noteDeletion := func(d row.Deletion) {
 		if !d.IsLive() {
 			oldest = min(oldest, d.Timestamp)
@@ -40,6 +41,7 @@ func OldestIn(s *meta.State, table schema.TableID, update []byte) int64 {
 			oldest = min(oldest, r.Cells[i].Timestamp)
 		}
 	}
+
 	noteDeletion(u.Deletion())
 	note(u.StaticRow())
 	for {

@@ -120,6 +120,7 @@ func (m *ReadResponse) AppendTo(dst []byte) []byte {
 	if m.Lost != nil {
 		return types.AppendUnsignedVInt(append(dst, readLost), m.Lost.From)
 	}
+
 	var flags byte
 	if m.HasData {
 		flags |= readData
@@ -140,6 +141,7 @@ func (m *ReadResponse) AppendTo(dst []byte) []byte {
 		flags |= readPastGrace
 	}
 	dst = append(dst, flags)
+
 	dst = types.AppendUnsignedVInt(dst, uint64(m.Rows))
 	dst = types.AppendUnsignedVInt(dst, uint64(m.Tombstones))
 	if m.PastGrace > 0 {
@@ -171,6 +173,7 @@ func (m *ReadResponse) Decode(b []byte) error {
 	if flags&readAsked == 0 {
 		r.Failf("it has neither data nor a digest")
 	}
+
 	*m = ReadResponse{HasData: flags&readData != 0, HasDigest: flags&readDigest != 0, More: flags&readMore != 0}
 	m.Rows, m.Tombstones = int(r.UvintUpTo(math.MaxInt32)), int(r.UvintUpTo(math.MaxInt32))
 	if flags&readPastGrace != 0 {
@@ -184,6 +187,7 @@ func (m *ReadResponse) Decode(b []byte) error {
 			r.Failf("empty sources")
 		}
 	}
+
 	if m.HasDigest {
 		m.Digest = r.ID()
 	}
@@ -402,6 +406,7 @@ func (s *servedRead) finish(err error) {
 	if errors.As(err, &caught) {
 		r.opts.Panics.Report(caught, "where", "replica", "from", q.From.String(), "table", s.table())
 	}
+
 	if err != nil {
 		s.fail(err)
 	} else {
@@ -421,9 +426,11 @@ func (s *servedRead) finish(err error) {
 		}
 		q.Reply(&s.reply)
 	}
+
 	if caught != nil {
 		return // the panic may have left s inconsistent, so do not pool it
 	}
+
 	// The reply borrows the buffers of s, so s is cleared and pooled only after Reply has returned.
 	s.request = nil
 	s.state = nil

@@ -70,7 +70,8 @@ func (r *Replica) ChooseLead(planned meta.Epoch, command *row.Command, done func
 		done()
 		return
 	}
-	// The estimate can outlive the caller's command, so it has its own.
+
+	// The estimate can outlive the caller's command, so it gets a command of its own.
 	own := &row.Command{Table: command.Table, Keys: command.Keys[:0:0], Predicates: clonePredicates(command.Predicates)}
 	var ended atomic.Bool
 	end := func(lead int) {
@@ -79,10 +80,12 @@ func (r *Replica) ChooseLead(planned meta.Epoch, command *row.Command, done func
 			done()
 		}
 	}
+
 	timer := time.AfterFunc(leadWaitMax, func() {
 		defer r.opts.Panics.Contain("replica")
 		end(0)
 	})
+
 	lead := 0
 	r.runAdmitted(counter, &severalReads{
 		read: func(mode store.ReadMode) (err error) {

@@ -76,6 +76,7 @@ func ReasonOf(err error) uint16 {
 	case errors.As(err, &coded):
 		code = coded.Code
 	}
+
 	switch {
 	case code >= reasonBase && code <= reasonBase+0xFFFF:
 		return uint16(code - reasonBase)

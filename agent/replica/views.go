@@ -83,8 +83,7 @@ type viewedUpdate struct {
 	sourceChanges [][]byte
 }
 
-// newViewedWrite prepares a write whose tables have views. It returns nil if none of them
-// has.
+// newViewedWrite prepares a write whose tables have views. It returns nil if none of the tables has a view.
 func (r *Replica) newViewedWrite(w *LocalWrite, deadline time.Time) (*viewedWrite, error) {
 	if r.views == nil || w.noViews {
 		return nil, nil
@@ -93,6 +92,7 @@ func (r *Replica) newViewedWrite(w *LocalWrite, deadline time.Time) (*viewedWrit
 	if !s.Schema.HasViews() {
 		return nil, nil
 	}
+
 	var v *viewedWrite
 	m := row.ReadMutation(w.Mutation)
 	for update, ok := m.Next(); ok; update, ok = m.Next() {
@@ -108,6 +108,7 @@ func (r *Replica) newViewedWrite(w *LocalWrite, deadline time.Time) (*viewedWrit
 		if len(views) == 0 {
 			continue
 		}
+
 		if v == nil {
 			v = &viewedWrite{r: r, w: w, state: s, id: r.views.NewID()}
 		}
@@ -119,6 +120,7 @@ func (r *Replica) newViewedWrite(w *LocalWrite, deadline time.Time) (*viewedWrit
 		v.relayIfMoving(base, key, update)
 		v.queues = append(v.queues, r.partitionLocks.index(row.Key{Prefix: s.Partitioner.Prefix(key), Bytes: key}))
 	}
+
 	if v != nil {
 		slices.Sort(v.queues)
 		v.queues, v.deadline = slices.Compact(v.queues), deadline
@@ -279,6 +281,7 @@ func (v *viewedWrite) commit(staged bool) {
 	v.stored.Owner = v
 	// If the store skips an update, the write fails, and batchlog replay sends the view updates of the others.
 	v.stored.SkipDropped = v.w.SkipDropped
+
 	if len(v.update.Batches) > 0 {
 		t, all := v.state.Schema.Find("system", "batches"), [][]byte{v.w.Mutation}
 		for _, b := range v.update.Batches {
@@ -294,6 +297,7 @@ func (v *viewedWrite) commit(staged bool) {
 		}
 		v.stored.Mutation = row.AppendMutation(nil, updates...)
 	}
+
 	// The write is counted before the check, so the writes to a view that it misses will wait for it.
 	v.w.storingCounter = v.r.storing.enter()
 	if s := v.r.opts.States.State(); v.viewsDifferIn(s) {

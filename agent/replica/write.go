@@ -145,6 +145,7 @@ func (r *Replica) applyWrite(w *LocalWrite) {
 		// for the commit log. The hold comes before the check of the epoch, so it has the horizon of that epoch.
 		r.holdAllTables(w)
 	}
+
 	// A repair may have read these rows before they were deleted. Once it has ended, another repair can release their
 	// tombstones, so applying the rows could resurrect them.
 	if w.Repair != (meta.RepairID{}) && !r.opts.States.State().ServesRepair(w.Repair, w.Epoch) {
@@ -152,12 +153,14 @@ func (r *Replica) applyWrite(w *LocalWrite) {
 		r.endUnstored(w)
 		return
 	}
+
 	// A commit can carry the rows of a much older round. If their tombstones have been purged, they would return.
 	if w.Stamp.PaxosCommit {
 		r.holdPurging(w)
 		// The State is read after the hold was taken, so it has every repair that the held horizon depends on.
 		w.Mutation = FilterCommit(r.opts.States.State(), w.Mutation)
 	}
+
 	if w.Began.Millis != 0 {
 		var refused int
 		// The State is read inside the barrier, so a repair that it does not show yet waits for this write. Otherwise
@@ -169,6 +172,7 @@ func (r *Replica) applyWrite(w *LocalWrite) {
 			return
 		}
 	}
+
 	r.storeWithViews(w, w.startDeadline())
 }
 

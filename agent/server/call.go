@@ -132,6 +132,7 @@ func (k *call) fill(e proto.Envelope) {
 	r.Session, r.Owner = &k.conn.session, k
 	k.rows.call = k
 	r.Out, r.Memory = &k.rows, &k.memory
+
 	switch e.Op {
 	case proto.OpQuery:
 		r.Verb = query.VerbQuery
@@ -143,6 +144,7 @@ func (k *call) fill(e proto.Envelope) {
 		r.Verb = query.VerbBatch
 		r.BatchKind = query.BatchKind(d.BatchType)
 	}
+
 	r.Text = string(d.Text)
 	r.ID = d.ID
 	r.ResultMetadataID = d.ResultID
@@ -151,6 +153,7 @@ func (k *call) fill(e proto.Envelope) {
 	if e.Op == proto.OpPrepare {
 		r.Params.Keyspace = string(d.Keyspace)
 	}
+
 	r.Batch = r.Batch[:0]
 	for i := range d.Batch {
 		item := &d.Batch[i]

@@ -166,12 +166,14 @@ func (c *conn) readLoop(ctx context.Context) {
 				"client", c.session.Client)
 			break
 		}
+
 		n, err := c.nc.Read(room)
 		c.server.stats.Bytes.Add(uint64(n))
 		if n == 0 && errors.Is(err, os.ErrDeadlineExceeded) && c.nc.SetReadDeadline(time.Time{}) == nil {
 			c.decoder.Rest() // the watchdog asked us to shrink the buffers
 			continue
 		}
+
 		c.arrive(c.server.now(), n)
 		c.decoder.Fill(n)
 		c.activity.Add(1)
@@ -181,6 +183,7 @@ func (c *conn) readLoop(ctx context.Context) {
 			c.slice.finish(c.server.now())
 		}
 		c.flush()
+
 		if !alive {
 			c.linger()
 			break
@@ -189,6 +192,7 @@ func (c *conn) readLoop(ctx context.Context) {
 			c.logError(err)
 			break
 		}
+
 		if !c.waitForCapacity() {
 			break
 		}
@@ -196,6 +200,7 @@ func (c *conn) readLoop(ctx context.Context) {
 			c.yield() // more data is probably waiting
 		}
 	}
+
 	c.end()
 }
 

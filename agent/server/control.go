@@ -87,6 +87,7 @@ func (k *call) trace(asked bool) {
 	if k.conn.server.opts.Tracer == nil {
 		return
 	}
+
 	d := &k.decoded
 	request := "Execute CQL3 query"
 	parameters := map[string]string{
@@ -108,6 +109,7 @@ func (k *call) trace(asked bool) {
 	if d.Params.PageSize > 0 {
 		parameters["page_size"] = strconv.Itoa(int(d.Params.PageSize))
 	}
+
 	s := &k.conn.session
 	t := k.conn.server.opts.Tracer.Begin(tracing.Session{Client: s.Client.Addr(), Owner: s.RoleID(),
 		Command: d.Op.String(), Request: request, Parameters: parameters})

@@ -25,6 +25,7 @@ func (s *Server) drain() {
 		return
 	}
 	defer s.refusing.Store(false)
+
 	type activity struct {
 		moved uint64
 		since time.Time
@@ -34,6 +35,7 @@ func (s *Server) drain() {
 	seen := map[*conn]activity{}
 	ticker := time.NewTicker(drainPoll)
 	defer ticker.Stop()
+
 	for now := began; ; now = <-ticker.C {
 		open, elapsed := s.all(), now.Sub(began)
 		if len(open) == 0 {
@@ -43,6 +45,7 @@ func (s *Server) drain() {
 			s.opts.Log.Warn("closing client connections with requests in flight", "connections", len(open))
 			return
 		}
+
 		s.refusing.Store(elapsed >= drainRefuse)
 		for _, c := range open {
 			last, ok := seen[c]

@@ -38,15 +38,18 @@ func eventBitOf(t proto.EventType) (eventBits, bool) {
 func (s *Server) watch(ctx context.Context) {
 	seen := s.clusterView()
 	for {
+		// Get the channels before taking the view, so that a change between the two is not missed.
 		state := s.opts.State.Changed()
 		var peers <-chan struct{}
 		if s.opts.Peers != nil {
 			peers = s.opts.Peers.Changed()
 		}
+
 		now := s.clusterView()
 		if now.state.Roles != seen.state.Roles {
 			s.endRevoked(ctx)
 		}
+
 		for _, e := range ddl.Diff(seen.state.Schema, now.state.Schema) {
 			s.push(schemaEvents, &proto.Event{Type: proto.EventSchema,
 				Schema: proto.SchemaChange{
@@ -57,6 +60,7 @@ func (s *Server) watch(ctx context.Context) {
 					Args:     e.Args,
 				}})
 		}
+
 		for _, e := range seen.nodeEvents(now) {
 			bit := statusEvents
 			if e.Type == proto.EventTopology {
@@ -65,6 +69,7 @@ func (s *Server) watch(ctx context.Context) {
 			s.push(bit, &e)
 		}
 		seen = now
+
 		select {
 		case <-ctx.Done():
 			return
@@ -123,6 +128,7 @@ func (p clusterView) nodeEvents(now clusterView) []proto.Event {
 	add := func(kind proto.EventType, change string, n *meta.Node) {
 		out = append(out, proto.Event{Type: kind, Change: change, Node: n.Native})
 	}
+
 	for _, old := range p.nodes {
 		n, stays := now.find(old.HostID)
 		// A node may restart between two snapshots. Its connections are lost, so report DOWN anyway.
@@ -133,6 +139,7 @@ func (p clusterView) nodeEvents(now clusterView) []proto.Event {
 			add(proto.EventTopology, "REMOVED_NODE", old.Node)
 		}
 	}
+
 	for i, n := range now.nodes {
 		old, known := p.find(n.HostID)
 		switch isNew := !known || old.unannounced; {
@@ -147,6 +154,7 @@ func (p clusterView) nodeEvents(now clusterView) []proto.Event {
 			add(proto.EventStatus, "UP", n.Node)
 		}
 	}
+
 	// A driver gets events from only one node, which must therefore report its own move too.
 	if p.self != nil && now.self != nil && !slices.Equal(p.self.Tokens, now.self.Tokens) {
 		add(proto.EventTopology, "MOVED_NODE", now.self)

@@ -99,9 +99,11 @@ func (c *conn) serveFramed() {
 	c.unauthenticated = c.server.opts.Auth != nil
 	c.throwOnOverload = c.server.opts.ThrowOnOverload
 	c.slice.cost = framedCost
+
 	l := &Link{c: c}
 	l.handler = c.server.protocol.Open(l)
 	defer l.handler.Close()
+
 	for {
 		request, err := l.readFrame()
 		var refused *helenus.Error
@@ -116,6 +118,7 @@ func (c *conn) serveFramed() {
 			}
 			return
 		}
+
 		if err == nil {
 			err = l.serve(request)
 		}
@@ -132,7 +135,7 @@ const loginFrameMax = preAuthFrameMax / 4
 // headBytes is how much of a refused frame is read, so that the response can name the request.
 const headBytes = 64
 
-// readFrame returns the next request. With a *helenus.Error, it returns the part that it has read.
+// readFrame returns the next request. If the error is a *helenus.Error, it also returns the part read so far.
 func (l *Link) readFrame() (frame []byte, err error) {
 	c := l.c
 	if frame, err = l.readTo(nil, 4); err != nil {
@@ -142,12 +145,14 @@ func (l *Link) readFrame() (frame []byte, err error) {
 	if size < 0 {
 		return nil, helenus.Errorf(helenus.CodeProtocol, "The unframed transport is not supported; use the framed one")
 	}
+
 	if frame, err = l.readTo(nil, min(size, headBytes)); err != nil {
 		return nil, err
 	}
 	if err := l.welcome(); err != nil {
 		return frame, err
 	}
+
 	switch {
 	case c.unauthenticated && size > loginFrameMax:
 		return frame, helenus.Invalid("Frame of %d bytes is too big for a client that has not logged in", size)
@@ -157,6 +162,7 @@ func (l *Link) readFrame() (frame []byte, err error) {
 	case int64(size) > c.server.opts.Budget.Limit():
 		return frame, l.errTooBig()
 	}
+
 	for len(frame) < size && err == nil {
 		next := min(size, max(2*len(frame), restBytes)) // grow with what arrives, not with what the client claims
 		if !c.growBuffers(next) {

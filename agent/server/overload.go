@@ -40,7 +40,8 @@ func (c *conn) enter(sizeBytes, cost int) (warning string, refused *helenus.Erro
 	if refused := c.awaitSlice(sizeBytes); refused != nil {
 		return "", refused
 	}
-	// The role's limit comes first, so that the requests beyond it do not use up the limit of all clients.
+
+	// Check the role's limit first, so that requests that exceed it do not use up the limit shared by all clients.
 	if r := c.role.Load(); r != nil {
 		if warning, refused = c.awaitRate(r.rate.Load(), r.name); refused != nil {
 			return "", refused
@@ -51,9 +52,11 @@ func (c *conn) enter(sizeBytes, cost int) (warning string, refused *helenus.Erro
 		return "", refused
 	}
 	warning = cmp.Or(warning, global)
+
 	if c.admit(cost) {
 		return warning, nil
 	}
+
 	limit, memory := c.server.limits.Load().InFlightPerHost, c.server.opts.Budget
 	if need := int64(cost + c.held); need > memory.Limit() {
 		// Drivers retry Overloaded, which cannot help here.
@@ -62,6 +65,7 @@ func (c *conn) enter(sizeBytes, cost int) (warning string, refused *helenus.Erro
 			"raise native_transport_max_request_data_in_flight or memory_limit.",
 			sizeBytes, need, memory.Limit())
 	}
+
 	if c.throwOnOverload || !c.hold(func() bool { return c.admit(cost) }) {
 		return "", c.overloaded("Request breached limit on bytes in flight. (Endpoint: %d/%d bytes, "+
 			"Global: %d/%d bytes.) Server is currently in an overloaded state and cannot accept more requests.",

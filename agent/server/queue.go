@@ -76,8 +76,8 @@ const (
 	reject
 )
 
-// admit decides about the next request of a connection, which has been queued for the time waited. began is true if the
-// node has just become overloaded.
+// admit decides what to do with the next request of a connection. waited is how long the request has been queued. began
+// is true if the node has just become overloaded.
 func (q *queue) admit(now time.Time, waited time.Duration, t *timeSlice) (_ admission, began bool) {
 	overloaded := q.isOverloaded(now)
 	if !overloaded {
@@ -86,6 +86,7 @@ func (q *queue) admit(now time.Time, waited time.Duration, t *timeSlice) (_ admi
 	if !overloaded && waited < waitLate {
 		return startNow, false // the common case
 	}
+
 	sheds := t.shedding.isActive(now)
 	isLate := waited >= waitLate
 	if isLate {
@@ -97,12 +98,14 @@ func (q *queue) admit(now time.Time, waited time.Duration, t *timeSlice) (_ admi
 		q.noteRefusal(now, t)
 		sheds = true
 	}
+
 	switch {
 	case !sheds && waited >= q.waitLimit():
 		return reject, false
 	case !sheds && !overloaded:
 		return startNow, false
 	}
+
 	if isLate && now.UnixNano() < q.probe.Load() {
 		q.prolong(now)
 	}
@@ -110,6 +113,7 @@ func (q *queue) admit(now time.Time, waited time.Duration, t *timeSlice) (_ admi
 	if t.second != now.Unix() {
 		q.shares.renew(now, t, q.round(now))
 	}
+
 	a := t.admit(now, waited, sheds)
 	if a == reject {
 		q.noteRefusal(now, t)

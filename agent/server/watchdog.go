@@ -43,6 +43,7 @@ func (c *conn) check(now time.Time) {
 		c.seen, c.since = moved, now
 		return
 	}
+
 	c.mu.Lock()
 	writing, idle := c.unwritten > 0, c.owedLocked() == 0
 	c.mu.Unlock()
@@ -50,6 +51,7 @@ func (c *conn) check(now time.Time) {
 		// An expired deadline wakes the reader, which then shrinks its buffers.
 		_ = c.nc.SetReadDeadline(time.Unix(1, 0)) // fails when the connection is gone
 	}
+
 	still := now.Sub(c.since)
 	limit := c.server.limits.Load().IdleTimeout
 	starting := c.driver.Load() == nil || (c.server.opts.Auth != nil && c.user.Load() == nil)

@@ -189,6 +189,7 @@ func (def *CfDef) shape() (*shape, error) {
 	if h.key, composite = p.components(def.KeyValidator, "key validator"); composite && len(h.key) == 1 {
 		return nil, unsupported("keys of a CompositeType with one component")
 	}
+
 	switch {
 	case max(len(def.Keyspace), len(def.Name)) > nameBytesMax:
 		return nil, helenus.Invalid("The name of the keyspace or column family is too long")
@@ -205,6 +206,7 @@ func (def *CfDef) shape() (*shape, error) {
 			h.layout = schema.ThriftComposite
 		}
 	}
+
 	if len(def.Columns) > 0 && h.layout != "" {
 		return nil, unsupported("declared columns (column_metadata) in %s column families", h.layout)
 	}
@@ -313,17 +315,20 @@ func (s *session) updateFamily(def CfDef) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	old := f.describe()
 	def.Validator, def.KeyValidator = cmp.Or(def.Validator, old.Validator), cmp.Or(def.KeyValidator, old.KeyValidator)
 	h, err := def.shape()
 	if err != nil {
 		return "", err
 	}
+
 	with, badOption := def.options(f.Options.Compaction)
 	indexes, badIndex := def.changeIndexes(h, f)
 	if err := cmp.Or(h.checkFits(f), badOption, badIndex); err != nil {
 		return "", err
 	}
+
 	alter := "ALTER TABLE " + qualified(def.Keyspace, def.Name)
 	var statements []string
 	added := slices.DeleteFunc(h.declared, func(c *schema.Column) bool { return find(f.Statics, c.Name) != nil })
@@ -337,6 +342,7 @@ func (s *session) updateFamily(def CfDef) (string, error) {
 	if len(with) > 0 {
 		statements = slices.Insert(statements, 0, alter+" WITH "+strings.Join(with, " AND "))
 	}
+
 	version, err := s.define(append(statements, indexes...)...)
 	if err == nil && len(added) > 0 {
 		s.opts.Log.Warn("declared Thrift columns; CQL and indexes see only the values that are written from now on",

@@ -185,6 +185,7 @@ func (b *rowBuilder) merge(p row.Partition) (err error) {
 		if err != nil || (ended && len(declared) == 0) {
 			break
 		}
+
 		order := b.compare(declared, next)
 		if order > 0 {
 			values := row.ReadValues(b.ClusteringTypes(), len(b.Clustering), next.Clustering.Values)
@@ -194,6 +195,7 @@ func (b *rowBuilder) merge(p row.Partition) (err error) {
 			next = nil
 			continue
 		}
+
 		cell := &declared[0].cell
 		if b.deletions.cover(&declared[0]) {
 			declared = declared[1:]
@@ -280,10 +282,12 @@ func (b *rowBuilder) addSubcolumn(clustering [][]byte, cell *row.Cell) error {
 		b.taken++
 		b.superName = bytes.Clone(clustering[0])
 	}
+
 	if b.onlyCounts {
 		b.done = b.taken == b.count
 		return nil
 	}
+
 	if begins {
 		group := ColumnOrSuperColumn{Super: &SuperColumn{Name: b.superName}}
 		if b.counters {
@@ -292,6 +296,7 @@ func (b *rowBuilder) addSubcolumn(clustering [][]byte, cell *row.Cell) error {
 		b.out = append(b.out, group)
 		b.sizeBytes += columnBytes + len(b.superName)
 	}
+
 	c, err := b.column(clustering, cell)
 	group := b.out[len(b.out)-1]
 	switch {

@@ -159,6 +159,7 @@ func (s *session) keyFinder(f *family, filter []IndexExpression) (*reader, error
 	case len(filter) > expressionsMax:
 		return nil, helenus.Invalid("A query may have at most %d index expressions", expressionsMax)
 	}
+
 	var names [][]byte
 	for _, e := range filter {
 		if e.Op < 0 || int(e.Op) >= len(operators) {
@@ -169,6 +170,7 @@ func (s *session) keyFinder(f *family, filter []IndexExpression) (*reader, error
 		}
 		names = append(names, e.Name)
 	}
+
 	sel, err := parent{family: f}.selectNames(names...)
 	if err != nil {
 		return nil, err
@@ -177,6 +179,7 @@ func (s *session) keyFinder(f *family, filter []IndexExpression) (*reader, error
 	r.accept = func(columns []ColumnOrSuperColumn) bool {
 		return !slices.ContainsFunc(filter, func(e IndexExpression) bool { return !f.satisfies(columns, e) })
 	}
+
 	if i := slices.IndexFunc(filter, f.usesIndex); i >= 0 {
 		e := filter[i]
 		r.command.Predicates = []row.Predicate{{Column: f.declared(e.Name), Op: row.Equal, Values: [][]byte{e.Value}}}

@@ -184,11 +184,13 @@ func (s *session) dispatch(h Header, body []byte) (result any, err error) {
 	if !known || h.Kind != KindCall {
 		return nil, applicationError{unknownMethod, fmt.Errorf("invalid method name: %q", h.Name)}
 	}
+
 	s.call, s.state = "Thrift "+h.Name, s.opts.Metadata.State()
 	defer func() { s.state, s.trace = nil, nil }()
 	if err := s.checkLogin(h.Name, body); err != nil {
 		return nil, err
 	}
+
 	method := reflect.ValueOf(c.method)
 	args, fields := []reflect.Value{reflect.ValueOf(s)}, []Field(nil)
 	for i := 1; i < method.Type().NumIn(); i++ {
@@ -199,6 +201,7 @@ func (s *session) dispatch(h Header, body []byte) (result any, err error) {
 	if err := ReadFields(body, fields...); err != nil {
 		return nil, applicationError{protocolError, err}
 	}
+
 	asked := s.nextTrace != nil
 	s.trace, s.nextTrace = s.nextTrace, nil
 	if !asked && s.link.LoggedIn() && s.opts.Tracer.Sampled() {
@@ -206,6 +209,7 @@ func (s *session) dispatch(h Header, body []byte) (result any, err error) {
 	}
 	s.trace.Event(s.call)
 	defer endTrace(s.trace, asked)
+
 	out := method.Call(args)
 	err, _ = out[len(out)-1].Interface().(error)
 	if len(out) > 1 {

@@ -253,7 +253,8 @@ func (w *writer) deleteSpan(s span, timestamp int64) error {
 	return w.s.link.Charge(len(declared) * elementBytes)
 }
 
-// cas writes columns if others have the expected values or, if none are expected, if the row has no columns.
+// cas writes the columns in set if the columns in expect have the expected values. If expect is empty, it writes them
+// only if the row has no columns.
 func (s *session) cas(key []byte, name string, expect, set *[]Column, serial, commit Level) (*CASResult, error) {
 	expected, updates := *cmp.Or(expect, new([]Column)), *cmp.Or(set, new([]Column))
 	w, err := s.newWriter(name, key)
@@ -263,12 +264,14 @@ func (s *session) cas(key []byte, name string, expect, set *[]Column, serial, co
 	case w.super:
 		return nil, helenus.Invalid("CAS does not support supercolumns")
 	}
+
 	for i := range updates {
 		updates[i].Timestamp = new(int64) // the Paxos round chooses it
 	}
 	if err := w.setColumns(nil, updates...); err != nil {
 		return nil, err
 	}
+
 	r, err := s.conditionReader(w.family, expected)
 	if err != nil {
 		return nil, err
@@ -278,6 +281,7 @@ func (s *session) cas(key []byte, name string, expect, set *[]Column, serial, co
 	if err := s.cells(request, commit, serial); err != nil {
 		return nil, err
 	}
+
 	if r.Holds() {
 		return &CASResult{Success: true}, nil
 	}

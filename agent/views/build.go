@@ -162,6 +162,7 @@ func (x *build) sendPages(ctx context.Context, by token.Partitioner) error {
 		p.next = row.Bound{Key: key, HasKey: true, Inclusive: read.After != nil}
 		p.after = read.After
 	}
+
 	for more := true; more && !x.isOutdated(); more = p.more {
 		var mutations [][]byte
 		err := x.opts.Scheduler.Do(elastic.IndexBuild, func() (err error) {
@@ -174,11 +175,13 @@ func (x *build) sendPages(ctx context.Context, by token.Partitioner) error {
 		if err != nil {
 			return err
 		}
+
 		read.Partitions += int64(len(p.updates))
 		if read.After != nil && len(p.updates) > 0 {
 			read.Partitions-- // the previous page has counted the first one
 		}
 		read.Key, read.After = p.next.Key.Bytes, p.after
+
 		sent := sentPage{end: read, done: make(chan error, 1)}
 		x.inFlight = append(x.inFlight, sent)
 		go func() { sent.done <- x.fill(ctx, mutations) }()

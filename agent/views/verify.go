@@ -77,6 +77,7 @@ func (b *Builder) verify(ctx context.Context, r report.VerifyViewRequest, p *job
 func (b *Builder) Verify(
 	ctx context.Context, v *schema.Table, fix bool, progress func(int64),
 ) (summary string, err error) {
+	// Expected rows add their hash and actual rows subtract theirs, so a group that matches sums to zero.
 	var sums [groups]uint64
 	rows := 0
 	add := func(sign uint64) func(*viewRow) error {
@@ -92,16 +93,18 @@ func (b *Builder) Verify(
 	if err := b.compare(ctx, helenus.Quorum, v, add(1), add(^uint64(0))); err != nil {
 		return "", err
 	}
+
 	differ := map[int]bool{}
 	for group, sum := range sums {
 		if sum != 0 {
 			differ[group] = true
 		}
 	}
+
 	level := helenus.Quorum
 	if fix {
-		// A quorum can miss a write at ONE that the view has. Removing its row would be final, because a repair of the
-		// table sends the row with the same timestamp again.
+		// A quorum read can miss a write at ONE that has reached the view. Removing the view's row would be permanent,
+		// because a repair of the base table sends the row again with the same timestamp.
 		level = helenus.All
 	}
 	wrong, err := b.differingRows(ctx, level, v, differ)
@@ -119,11 +122,13 @@ func (b *Builder) Verify(
 			"%d of %d rows differ from the table, the first has key %s: run it with --fix", len(wrong), rows,
 			wrong[0].key)
 	}
+
 	for _, w := range wrong {
 		if err := b.opts.Fill(ctx, w.fix); err != nil {
 			return "", err
 		}
 	}
+
 	left, err := b.differingRows(ctx, level, v, differ)
 	switch {
 	case err != nil:
@@ -233,6 +238,7 @@ func (b *Builder) differingRows(
 		if !pause.For(ctx, b.opts.Pause) {
 			return nil, ctx.Err()
 		}
+
 		found := map[uint64]difference{}
 		kept := map[uint64]viewRow{}
 		now := b.opts.Now().Unix()
@@ -252,11 +258,13 @@ func (b *Builder) differingRows(
 				return err
 			}
 		}
+
 		err := b.compare(ctx, level, v, note(0, 1, (*viewRow).insertion),
 			note(1, ^uint64(0), func(s *viewRow) ([]byte, error) { return s.deletion(now) }))
 		if err != nil {
 			return nil, err
 		}
+
 		maps.DeleteFunc(found, func(at uint64, d difference) bool {
 			return d.hashes == 0 || (look > 1 && d != before[at])
 		})
@@ -285,6 +293,7 @@ func (b *Builder) compare(
 		if err != nil {
 			return err
 		}
+
 		mutation, err := feed.Append(nil, nil)
 		if err != nil || mutation == nil {
 			return err
@@ -297,6 +306,7 @@ func (b *Builder) compare(
 		}
 		return m.Err()
 	})
+
 	if err == nil {
 		err = b.scan(ctx, level, v.ID, func(update []byte, p *page) error {
 			return b.eachLiveRow(p.command.Table, update, p.command.Now, has)
@@ -311,6 +321,7 @@ func (b *Builder) eachLiveRow(v *schema.Table, update []byte, now int64, f func(
 	if err := u.Reset(update, v, b.opts.Metadata.State().Partitioner); err != nil {
 		return err
 	}
+
 	for {
 		un, err := u.Next()
 		if err != nil || un == nil {
@@ -320,14 +331,17 @@ func (b *Builder) eachLiveRow(v *schema.Table, update []byte, now int64, f func(
 		if r == nil || (v.NeedsMarkers() && !r.Liveness.IsLive(now)) {
 			continue
 		}
+
 		values, err := row.ReadValues(v.ClusteringTypes(), len(v.Clustering), r.Clustering.Values).All(nil)
 		if err != nil {
 			return err
 		}
-		// The table may have another spelling. Taken for another row, this one would be removed as stale.
+		// The base table may encode the same value differently. The row would then be mistaken for another one, and
+		// removed as stale.
 		for i := range values {
 			values[i] = v.Clustering[i].Type.Canonical(values[i])
 		}
+
 		s := viewRow{key: fmt.Sprintf("%#x %#x", u.Key().Bytes, values), newest: r.Liveness.Timestamp, view: v, row: r,
 			at: row.Key{Prefix: u.Key().Prefix, Bytes: append([]byte(nil), u.Key().Bytes...)}}
 		h := fnv.New128a()
@@ -340,6 +354,7 @@ func (b *Builder) eachLiveRow(v *schema.Table, update []byte, now int64, f func(
 			}
 		}
 		s.values = string(h.Sum(nil))
+
 		if err := f(&s); err != nil {
 			return err
 		}

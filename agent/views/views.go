@@ -172,16 +172,19 @@ func (p *page) Partitions(ps row.Partitions) error {
 	p.rows = 0
 	p.more = false
 	p.copies = map[string][]*matview.Copy{}
-	// A build passes on the tombstones within rows: a write with an older timestamp may still arrive, and an update of
-	// a view with the table's key columns does not compare cells.
+
+	// A build keeps the tombstones within rows. A write with an older timestamp may still arrive, and an update of a
+	// view that has the same key columns as its base table does not compare cells.
 	if p.building == nil {
 		ps = row.Visible(ps, &p.command, false, nil)
 	}
+
 	for size := 0; ; {
 		part, err := ps.Next()
 		if err != nil || part == nil {
 			return err
 		}
+
 		rows := &limitedRows{Partition: part, page: p, left: pageRows - p.rows}
 		update, err := row.AppendUpdate(nil, p.command.Table, rows)
 		if err != nil {
@@ -190,6 +193,7 @@ func (p *page) Partitions(ps row.Partitions) error {
 		p.updates = append(p.updates, update)
 		p.rows += rows.given
 		size += len(update)
+
 		if rows.cut || size >= pageBytes {
 			key := part.Key()
 			// A table without clustering columns has one row per partition, and no clustering to resume after.

@@ -27,16 +27,19 @@ func Explain(r *balance.Ring, load *report.RingLoad, g balance.Goal) (report.Nod
 	if !r.Sampled() || !isActualKnown(load, g.By) {
 		return out, nil
 	}
+
 	t, err := balance.NewTask(r, balance.Goal{By: g.By, Weights: g.Weights, Tolerance: g.Tolerance, NodesDown: true})
 	if err != nil {
 		return out, err
 	}
 	out.Tolerance, _ = t.Goal.Tolerance.Rat().Float64()
+
 	machines := map[string]report.MachineLoad{}
 	for _, m := range load.Nodes {
 		machines[m.HostID] = m
 	}
-	// Each rack may be balanced by itself, but its nodes are compared with those of the whole datacenter.
+
+	// Each rack may be balanced separately, but its nodes are compared with those of the whole datacenter.
 	domains := map[int][]member{}
 	replay := balance.NewReplay(t.Model)
 	expected := replay.Loads(&t.Goal)
@@ -46,20 +49,23 @@ func Explain(r *balance.Ring, load *report.RingLoad, g balance.Goal) (report.Nod
 			weights += float64(t.Model.Ring.Nodes[v].Weight.Value())
 			total += expected[v].Float()
 		}
+
 		var members []member
 		for _, v := range c.Nodes {
 			n := &t.Model.Ring.Nodes[v]
 			m := member{MachineLoad: machines[n.HostID], id: n.ID, expected: expected[v].Float()}
 			m.share = total * float64(n.Weight.Value()) / weights
-			// Moves can take everything from a node but its large partitions.
+			// Moves can relieve a node of everything except its large partitions.
 			m.partition = max(0, replay.LargePartitions(&t.Goal, v, m.share)-m.share)
 			if m.Actual != nil && m.share > 0 {
 				members = append(members, m)
 			}
 		}
+
 		spreadShortfall(members)
 		domains[c.Domain] = append(domains[c.Domain], members...)
 	}
+
 	for _, members := range domains {
 		out.Nodes = append(out.Nodes, explainDomain(members, g.By, out.Tolerance)...)
 	}
@@ -114,13 +120,15 @@ func explainDomain(members []member, by string, tolerance float64) []report.Node
 			overheads = append(overheads, float64(live)/float64(m.Bytes+m.Actual.LeftoverBytes))
 		}
 	}
-	// scale converts the samples to the unit of the actual load. Those of bytes lack filters and indexes, which all
-	// nodes have. Those of traffic cover a longer time if the ring has changed.
+
+	// scale converts the samples to the unit of the actual load. Byte samples exclude filters and indexes, which all
+	// nodes have. Traffic samples cover a longer period if the ring has changed.
 	scale := actual / shares
 	if by != balance.MeasureTraffic && len(overheads) > 0 {
 		slices.Sort(overheads)
 		scale = overheads[(len(overheads)-1)/2]
 	}
+
 	out := make([]report.NodeLoad, len(members))
 	totals := map[report.Cause]float64{}
 	for i, m := range members {
@@ -136,17 +144,20 @@ func explainDomain(members []member, by string, tolerance float64) []report.Node
 		} else {
 			n.Causes = append(n.Causes, m.diskCauses(scale, unflushed)...)
 		}
+
 		for _, c := range n.Causes {
 			totals[c.Cause] += c.Amount
 		}
 	}
+
 	for i, m := range members {
 		n, part := &out[i], m.share/shares
 		n.Causes = slices.DeleteFunc(n.Causes,
 			func(c report.LoadCause) bool { return math.Abs(c.Amount) <= causeMin*m.share*scale })
 		slices.SortStableFunc(n.Causes,
 			func(a, b report.LoadCause) int { return cmp.Compare(math.Abs(b.Amount), math.Abs(a.Amount)) })
-		// What all nodes have, such as snapshots, sets none of them apart.
+
+		// A cause that all nodes share, such as snapshots, does not explain why one of them differs.
 		side, most := math.Copysign(1, n.ActualRatio-1), tolerance/3*part*actual
 		for _, c := range n.Causes {
 			if c.Cause == report.CauseRanges && math.Abs(n.ExpectedRatio-1) <= tolerance {

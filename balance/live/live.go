@@ -33,6 +33,7 @@ func Ring(ctx context.Context, n operation.Node) (*balance.Ring, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	count := map[string]int{}
 	for _, m := range members.Members {
 		count[m.Address]++
@@ -61,6 +62,7 @@ func Ring(ctx context.Context, n operation.Node) (*balance.Ring, error) {
 		}
 		r.Nodes = append(r.Nodes, out)
 	}
+
 	if err := subtractEverywhere(ctx, n, r, cluster.Keyspaces); err != nil {
 		return nil, err
 	}
@@ -79,6 +81,7 @@ func subtractEverywhere(ctx context.Context, n operation.Node, r *balance.Ring, 
 	if len(names) == 0 {
 		return nil
 	}
+
 	metrics, err := operation.Metrics.Ask(ctx, n, report.Empty{})
 	if err != nil {
 		return err
@@ -89,6 +92,7 @@ func subtractEverywhere(ctx context.Context, n operation.Node, r *balance.Ring, 
 			bytes += int64(v.Number)
 		}
 	}
+
 	for i := range r.Nodes {
 		if load := r.Nodes[i].Load; load != nil {
 			load.SetInt64(max(0, load.Int64()-bytes))

@@ -42,12 +42,14 @@ func Apply(r *balance.Ring, load *report.RingLoad, g *balance.Goal) error {
 	r.CleansBeforeReceiving = true
 	r.MovesWhileDown = true
 	g.Cleanup = cmp.Or(g.Cleanup, balance.CleanupDeferred)
+
 	var bytes, unflushed, requests int64
 	for _, n := range load.Nodes {
 		bytes += n.Bytes
 		unflushed += n.UnflushedBytes
 		requests += n.Requests
 	}
+
 	count := int64(max(1, len(load.Nodes)))
 	hasLittleData := bytes/count < stored.BytesMin
 	switch {
@@ -67,12 +69,14 @@ func Apply(r *balance.Ring, load *report.RingLoad, g *balance.Goal) error {
 		r.Notes = append(r.Notes, fmt.Sprintf("%s in memtables are not counted; ctl flush --all includes them",
 			bytesize.Format(unflushed)))
 	}
+
 	if g.By != balance.MeasureTokens || load.Goal.Tolerance > 0 {
 		g.Tolerance = cmp.Or(g.Tolerance, balance.DecimalOf(stored.Tolerance))
 	}
 	if err := describeMachines(r, load, g); err != nil || g.By == balance.MeasureTokens {
 		return err
 	}
+
 	for _, d := range load.Densities {
 		l := balance.Load{Name: strings.Join(d.Keyspaces, ","), DC: d.Datacenter, Factor: d.Factor}
 		var bytesErr, trafficErr, filesErr error
@@ -114,11 +118,13 @@ func describeMachines(r *balance.Ring, load *report.RingLoad, g *balance.Goal) (
 		}
 		return float64(max(1, m.CapacityBytes))
 	}
+
 	for _, n := range r.Nodes {
 		if m, ok := machines[n.HostID]; ok {
 			sizes[n.DC] = append(sizes[n.DC], size(m))
 		}
 	}
+
 	for i := range r.Nodes {
 		n := &r.Nodes[i]
 		if m, ok := machines[n.HostID]; ok {

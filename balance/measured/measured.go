@@ -34,10 +34,12 @@ func Plan(t *balance.Task) (*balance.Plan, error) {
 	if !t.Settled() {
 		best = p.solve()
 	}
+
 	plan, err := t.Finish(best.acts, balance.Quality{Proof: balance.ProofHeuristic, Bound: best.bound, Known: true})
 	if err != nil {
 		return nil, err
 	}
+
 	if worst := plan.Ownership.Stats.After.Worst; worst > p.tolerance {
 		limits := ""
 		if p.isLimited() {
@@ -52,11 +54,13 @@ func Plan(t *balance.Task) (*balance.Plan, error) {
 		}
 		plan.Warnings = append(plan.Warnings,
 			fmt.Sprintf("the tolerance of %.4g%% is not reached: %s", 100*p.tolerance, reason))
+
 		if p.byteLimits != nil {
 			plan.Warnings = append(plan.Warnings, fmt.Sprintf("no node is taken more than %.4g%% from its share of "+
 				"bytes; ctl balance plan --max-byte-skew changes that", 100*p.byteSkewMax()))
 		}
 	}
+
 	return plan, nil
 }
 

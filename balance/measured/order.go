@@ -25,8 +25,9 @@ type sequence struct {
 // candidatesMax limits the moves that are compared for each position in the order.
 const candidatesMax = 256
 
-// order returns the actions that lead to the ring that a search has found. If a limit of the goal or a disk does not
-// allow all of them, or if that ring does harm, it ends at the most even ring on the way that does none.
+// order returns the actions that lead to the ring that a search has found. If a limit of the goal or of a disk does not
+// allow all of them, or if that ring is harmful, the actions stop at the most even intermediate ring that is not
+// harmful.
 func (p *problem) order(target *search) outcome {
 	q := &sequence{state: p.newState(), final: map[*curve][][]span{}, growth: make([]float64, len(p.ideal)),
 		lost: make([][]transfer, len(p.ideal)), toGive: target.given}
@@ -34,9 +35,11 @@ func (p *problem) order(target *search) outcome {
 	for place, c := range p.curves {
 		q.final[c] = c.holdings(p.Model, place, target.replay)
 	}
+
 	for _, a := range p.joinsAndLeaves(target.tokens) {
 		q.add(a)
 	}
+
 	best := q.result()
 	busiest := p.busiest(best.loads)
 	for todo := target.movesToTarget(); len(todo) > 0; {
@@ -49,6 +52,7 @@ func (p *problem) order(target *search) outcome {
 		if next < 0 {
 			break
 		}
+
 		q.add(todo[next])
 		q.Moves, todo = q.Moves+1, slices.Delete(todo, next, next+1)
 		now := q.result()
@@ -94,6 +98,7 @@ func (q *sequence) score(a balance.Action) (score float64, ok bool) {
 	if q.blocked {
 		return 0, false
 	}
+
 	waste := 0.0
 	bytes := q.Bytes
 	gains := map[int32]float64{}
@@ -111,12 +116,14 @@ func (q *sequence) score(a balance.Action) (score float64, ok bool) {
 			return 0, false
 		}
 	}
+
 	for _, c := range q.changes {
 		cleansTwice := gains[c.node] > 0 && q.leftovers.Has(c.node) && q.given[c.node] < q.toGive[c.node]
 		if cleansTwice && q.Goal.Cleanup == balance.CleanupDeferred {
 			waste += q.depths[c.node]
 		}
 	}
+
 	return waste/q.nodeBytes + penalty/1e6, bytes <= q.bytesMax
 }
 

@@ -57,6 +57,7 @@ func newProblem(t *balance.Task) *problem {
 	if t.Goal.MovesFirst() {
 		p.moveCost = 0.01
 	}
+
 	r := balance.NewReplay(m)
 	for _, place := range m.Places {
 		samples := place.Load.Samples(&t.Goal)
@@ -68,18 +69,21 @@ func newProblem(t *balance.Task) *problem {
 			}
 		}
 	}
+
 	leftovers := balance.NewLeftovers(r, &t.Goal)
 	for v, bytes := range r.Stored {
 		p.nodeBytes += bytes.Float()
 		p.depths = append(p.depths, leftovers.Depth(v))
 	}
 	p.nodeBytes = max(p.nodeBytes/float64(len(r.Stored)), 1)
+
 	p.changeMembers(r)
 	loads := r.Loads(&t.Goal)
 	p.avoided = map[int32]bool{}
 	for _, id := range t.Avoided() {
 		p.avoided[int32(m.ByID[id])] = true
 	}
+
 	for _, c := range t.Circles {
 		// The load of an avoided node cannot change, so the others share the rest.
 		nodes := slices.DeleteFunc(slices.Clone(c.Nodes), func(v int) bool { return p.avoided[int32(v)] })
@@ -94,9 +98,11 @@ func newProblem(t *balance.Task) *problem {
 			}
 		}
 	}
+
 	if t.Goal.By == balance.MeasureTraffic {
 		p.limitBytes(r)
 	}
+
 	// The plan must not depend on the order in which a source lists nodes and tokens.
 	slices.SortFunc(p.movable, func(a, b int) int { return strings.Compare(m.Ring.Nodes[a].ID, m.Ring.Nodes[b].ID) })
 	for _, tokens := range p.start {

@@ -101,7 +101,8 @@ func (s *search) stressOutliers() {
 	}
 }
 
-// propose tries to move a token: mostly a little, and otherwise near a token of a loaded node.
+// propose tries to move a token, usually by a short distance, and otherwise to a position near a token of a loaded
+// node.
 func (s *search) propose() {
 	v := s.movable[s.rand.IntN(len(s.movable))]
 	jump := s.rand.IntN(3) == 0
@@ -111,31 +112,37 @@ func (s *search) propose() {
 			v = u
 		}
 	}
+
 	i := s.rand.IntN(len(s.tokens[v]))
 	if s.rand.IntN(2) == 0 { // prefer a token that moves anyway
 		for k := 1; k < len(s.tokens[v]) && s.tokens[v][i] == s.start[v][i]; k++ {
 			i = (i + 1) % len(s.tokens[v])
 		}
 	}
+
 	dc := int(s.Model.DCOf[v])
 	points, l := s.points[dc], s.replay.Layout(dc)
 	if len(points) == 0 {
 		return
 	}
+
 	near := s.tokens[v][i]
 	if jump {
 		near = l.Tokens[(l.HolderOf(points[s.rand.IntN(len(points))])+len(l.Tokens)-s.rand.IntN(2))%len(l.Tokens)]
 	}
+
 	// The distance, in samples, is spread evenly over the orders of magnitude.
 	farthest := min(len(points), 4*len(points)/l.NodeCount)
 	distance := s.rand.IntN(1<<s.rand.IntN(bits.Len(uint(farthest))+1)) % len(points)
 	if s.rand.IntN(2) == 0 {
 		distance = len(points) - distance
 	}
+
 	gap := (countUpTo(points, near) + distance) % len(points)
 	left, size := points[(gap+len(points)-1)%len(points)], s.Model.Size
 	width := balance.Distance(left, points[gap], size)
 	to := balance.Advance(left, width.Fraction(1+s.rand.Uint64N(1<<16-1), 1<<16), size)
+
 	// Another token's old position may not be free yet when this one moves, and the smallest token is reserved.
 	if !s.original[to] && !to.IsZero() {
 		s.step(v, i, to)
@@ -147,6 +154,7 @@ func (s *search) step(v, i int, to balance.Position) {
 	if s.replay.Owner(to) >= 0 {
 		return
 	}
+
 	s.from[0], s.to[0] = s.tokens[v][i], to
 	moves := 0
 	if s.original[s.from[0]] {
@@ -157,11 +165,13 @@ func (s *search) step(v, i int, to balance.Position) {
 	if s.Goal.MovesMax > 0 && s.moves+moves > s.Goal.MovesMax {
 		return
 	}
+
 	a := balance.Action{Kind: balance.MoveToken, Node: v, From: s.from[:], To: s.to[:]}
 	penalty := s.try(a)
 	if s.blocked {
 		return
 	}
+
 	var bytes, rewrites float64
 	for _, c := range s.changes {
 		bytes += c.received
@@ -173,12 +183,14 @@ func (s *search) step(v, i int, to balance.Position) {
 			return
 		}
 	}
+
 	if bytes > 0 && s.bytes+bytes > s.bytesMax {
 		return
 	}
 	if written := bytes + rewrites; written > 0 && s.bytes+s.rewrites+written > s.writtenMax {
 		return
 	}
+
 	weighted := bytes + float64(s.rewriteCost*rewrites)
 	cost := float64(s.weight*penalty) + weighted/s.nodeBytes + float64(s.moveCost*float64(moves))
 	if cost < s.threshold*s.rand.Float64() {

@@ -152,6 +152,7 @@ func (w *work) full() (*balance.Plan, error) {
 // partial plans within the goal's limits on moves and bytes. If they are too low for full balance, it chooses the moves
 // that help most.
 func (w *work) partial() (*balance.Plan, error) {
+	// Try without the limits first, because the full plan may already fit within them.
 	goal := w.Goal
 	w.Goal.MovesMax, w.Goal.BytesMax = 0, ""
 	p, err := w.full()
@@ -161,9 +162,11 @@ func (w *work) partial() (*balance.Plan, error) {
 		p.Goal.MovesMax, p.Goal.BytesMax = goal.MovesMax, goal.BytesMax
 		return p, nil
 	}
+
 	if len(goal.Join)+len(goal.Leave) > 0 {
 		return nil, &balance.Impossible{Reason: "joins and leaves need more moves or bytes than are allowed"}
 	}
+
 	var acts []balance.Action
 	switch {
 	case w.Vnodes && err == nil:
@@ -180,6 +183,7 @@ func (w *work) partial() (*balance.Plan, error) {
 	default:
 		acts = w.nodes.Greedy(len(w.Model.Ring.Nodes), norms()[0])
 	}
+
 	if acts = w.within(acts); len(acts) == 0 {
 		return nil, &balance.Impossible{
 			Reason: "balance needs more moves or bytes than are allowed, and no allowed move helps",
@@ -250,16 +254,19 @@ func (w *work) frontier(p *balance.Plan) {
 	default:
 		ways = w.fewMoves(w.Goal.Frontier, w.nodes.Greedy)
 	}
+
 	for k := 0; k < len(ways) && k <= w.Goal.Frontier && k < full.Moves; k++ {
 		if len(ways[k]) < k {
 			continue // the extra move gains nothing
 		}
+
 		g := w.Goal
 		g.MovesMax = max(1, k)
 		part, v, err := balance.BuildPlan(w.Ring, g, ways[k], w.Model)
 		if err != nil || !v.Valid {
 			break
 		}
+
 		point := balance.Point{
 			Moves:     v.Moves,
 			Bytes:     v.Bytes,
@@ -272,6 +279,7 @@ func (w *work) frontier(p *balance.Plan) {
 		point.Steps = part.Steps
 		p.Frontier = append(p.Frontier, point)
 	}
+
 	p.Frontier = append(p.Frontier, full)
 	knee(p.Frontier)
 }

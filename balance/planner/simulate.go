@@ -56,6 +56,7 @@ func joiners(r *balance.Ring, count int) (out []balance.Join) {
 		}
 		nodes[p]++
 	}
+
 	used := func(id string) bool { return r.NodeIndex(id) >= 0 }
 	n := len(r.Nodes)
 	for len(out) < count {
@@ -65,6 +66,7 @@ func joiners(r *balance.Ring, count int) (out []balance.Join) {
 				best = p
 			}
 		}
+
 		nodes[best]++
 		n++
 		id := fmt.Sprint("node-", n)

@@ -124,9 +124,11 @@ func (p *problem) newAnnealer(acts []balance.Action) *annealer {
 	if len(acts) < 2 || !p.racksStay() {
 		return nil
 	}
+
 	a := &annealer{rnd: rand.New(rand.NewPCG(1, 1)), moves: make([]annealMove, len(acts)+1)}
 	a.moves[len(acts)].when = math.Inf(-1)
 	a.buildSpots(p, acts)
+
 	for _, pl := range p.places {
 		if pl.Factor >= len(p.held) {
 			if len(p.leave) > 0 || len(p.held) < len(p.stay) {
@@ -134,6 +136,7 @@ func (p *problem) newAnnealer(acts []balance.Action) *annealer {
 			}
 			continue // Every node stores all data of this placement throughout, so no move streams any of it.
 		}
+
 		repeats := pl.Factor
 		if pl.RackAware && p.racks() > 1 {
 			repeats = max(0, pl.Factor-p.racks())
@@ -145,6 +148,7 @@ func (p *problem) newAnnealer(acts []balance.Action) *annealer {
 	if len(a.places) == 0 {
 		return nil
 	}
+
 	byRack := p.racksMustAlternate()
 	for i := range acts {
 		c := annealClass{p.m.Ring.Nodes[acts[i].Node].Weight.Value(), -1}
@@ -154,6 +158,7 @@ func (p *problem) newAnnealer(acts []balance.Action) *annealer {
 		a.moves[i].class = c
 		a.setCost(int32(i), a.moveCost(int32(i)))
 	}
+
 	a.trial = make([]annealCost, len(a.moves))
 	return a
 }
@@ -189,12 +194,14 @@ func (a *annealer) buildSpots(p *problem, acts []balance.Action) {
 			all = append(all, token{at, annealSpot{move: int32(i), rack: rack, isTarget: true}})
 		}
 	}
+
 	for i, at := range p.held {
 		if !moves[at] {
 			all = append(all, token{at,
 				annealSpot{move: int32(len(acts)), rack: p.m.RackOf[p.stay[i]], isTarget: true}})
 		}
 	}
+
 	slices.SortStableFunc(all, func(x, y token) int { return x.at.Compare(y.at) })
 	for k, t := range all {
 		a.at = append(a.at, t.at)
@@ -221,6 +228,7 @@ func (a *annealer) storedInterval(pl *annealPlace, move, spot int32, seen *int32
 	others, repeats := 0, 0
 	a.racks = a.racks[:0]
 	at := spot
+
 	for back := int32(1); int(back) < len(a.spots); back++ {
 		if at--; at < 0 {
 			at, wrap = int32(len(a.spots)-1), pl.total
@@ -229,6 +237,7 @@ func (a *annealer) storedInterval(pl *annealPlace, move, spot int32, seen *int32
 		if s.move == move || (a.moves[s.move].when < now) != s.isTarget {
 			continue
 		}
+
 		switch {
 		case pl.repeats == pl.factor:
 			others++
@@ -240,11 +249,13 @@ func (a *annealer) storedInterval(pl *annealPlace, move, spot int32, seen *int32
 				others++
 			}
 		}
+
 		if others == pl.factor || (repeats >= pl.repeats && slices.Contains(a.racks, rack)) {
 			*seen = max(*seen, back)
 			return pl.at[at] - wrap, pl.at[spot]
 		}
 	}
+
 	*seen = int32(len(a.spots) - 1)
 	return pl.at[spot] - pl.total, pl.at[spot]
 }
@@ -377,10 +388,12 @@ func (a *annealer) trySwap(move int32, allowance float64) {
 		}
 		ok = other != move
 	}
+
 	o := &a.moves[other]
 	if !ok || m.to < 0 || o.to < 0 || m.class != o.class {
 		return
 	}
+
 	a.markAffected(move)
 	a.markAffected(other)
 	first, last := min(m.when, o.when), max(m.when, o.when)
@@ -390,6 +403,7 @@ func (a *annealer) trySwap(move int32, allowance float64) {
 	}
 	a.markAffectedAt(m.to, first, last)
 	a.markAffectedAt(o.to, first, last)
+
 	swap := func() {
 		m.to, o.to = o.to, m.to
 		toM.move, toO.move = toO.move, toM.move

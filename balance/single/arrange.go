@@ -137,6 +137,7 @@ func (p *problem) scoreArrangement(a *arrangement) {
 		}
 		a.score = p.score(own)
 	}
+
 	waits := make([]int, len(p.held)) // the node that holds each node's target, or -1
 	for i := range waits {
 		waits[i] = -1
@@ -147,6 +148,7 @@ func (p *problem) scoreArrangement(a *arrangement) {
 			waits[m] = k
 		}
 	}
+
 	// Find the cycles by following waits from each node m. state[k] is m+1 for the first walk that visited node k, so a
 	// walk that meets its own mark has found a cycle.
 	state := make([]int, len(waits))
@@ -222,12 +224,14 @@ func (p *problem) stretched(order []int, start balance.Position) []balance.Posit
 	for _, m := range order {
 		total += p.weight(m)
 	}
+
 	first := p.axis.coordinate(start)
 	var scratch chainScratch
 	sums := make([]uint64, len(order)+1)
 	topLow, topHigh := p.offsetRange(total, total)
 	topRising, topFalling := p.axis.size.Sub(topLow), topHigh.Sub(p.axis.size)
 	scratch.clear(topRising)
+
 	for i, m := range order {
 		if i > 0 {
 			sums[i] = sums[i-1] + p.weight(m)
@@ -246,12 +250,14 @@ func (p *problem) stretched(order []int, start balance.Position) []balance.Posit
 		}
 		scratch.tokens = append(scratch.tokens, chainToken{rising, falling, int32(i), int32(i)})
 	}
+
 	slices.SortFunc(scratch.tokens, chainToken.cmp)
 	for i := range scratch.tokens {
 		scratch.add(&scratch.tokens[i])
 	}
 	keep := append(scratch.longest(0), keeper{0, len(order)})
 	sums[len(order)] = total
+
 	at := make([]balance.Position, len(order))
 	for k := range len(keep) - 1 {
 		from, to := start, start
@@ -327,6 +333,7 @@ func (p *problem) rackOrders() (out [][]int32) {
 	for _, v := range p.stay {
 		sizes[p.m.RackOf[v]]++
 	}
+
 	var racks []int32
 	equal := true
 	for r := range p.m.Racks {
@@ -335,6 +342,7 @@ func (p *problem) rackOrders() (out [][]int32) {
 			equal = equal && sizes[int32(r)] == sizes[racks[0]]
 		}
 	}
+
 	n := len(p.stay)
 	if equal && len(racks) <= racksPermuted {
 		perm := make([]int, len(racks))
@@ -350,6 +358,7 @@ func (p *problem) rackOrders() (out [][]int32) {
 		})
 		return out
 	}
+
 	// The racks differ in size, or there are too many to try every order. Build a single sequence by giving each slot
 	// to the rack that is furthest behind its share of the slots so far, and return rotations of that sequence.
 	base := make([]int32, n)
@@ -365,6 +374,7 @@ func (p *problem) rackOrders() (out [][]int32) {
 		base[i] = best
 		given[best]++
 	}
+
 	for k := range min(n, 64) {
 		shift := k * n / min(n, 64)
 		out = append(out, append(slices.Clone(base[shift:]), base[:shift]...))
@@ -388,18 +398,21 @@ func (p *problem) assignByRack(at []balance.Position, kept []int, label []int32)
 			slots[label[i]] = append(slots[label[i]], i)
 		}
 	}
+
 	movers := map[int32][]int{}
 	for m, v := range p.stay {
 		if !stays[m] {
 			movers[p.m.RackOf[v]] = append(movers[p.m.RackOf[v]], m)
 		}
 	}
+
 	for rack, list := range slots {
 		who := movers[rack]
 		if len(who) != len(list) {
 			return a, false
 		}
 		slices.SortFunc(list, func(x, y int) int { return at[x].Compare(at[y]) })
+
 		have := 0
 		for have < len(who) && who[have] < len(p.held) {
 			have++
@@ -408,6 +421,7 @@ func (p *problem) assignByRack(at []balance.Position, kept []int, label []int32)
 		for i := range have {
 			from[i], to[i] = p.held[who[i]].Float(), at[list[i]].Float()
 		}
+
 		for i, k := range circular(from, to, p.m.Size.Float()) {
 			a.member[list[k]] = who[i]
 		}
@@ -415,6 +429,7 @@ func (p *problem) assignByRack(at []balance.Position, kept []int, label []int32)
 			a.member[list[i]] = who[i]
 		}
 	}
+
 	p.sortArrangement(&a)
 	return a, true
 }

@@ -124,6 +124,7 @@ func (p *problem) edges(m *matcher, movers []int, free []int, was, will *interva
 	// The placement with the most replicas has the longest intervals, so only it decides where there is an overlap.
 	widest := p.widest()
 	ends, total := will.end[widest], will.total[widest]
+
 	// Movers and slots are both in ring order, so each mover's search resumes where the previous one began.
 	at, last := 0, 0.0
 	for _, v := range movers {
@@ -131,6 +132,7 @@ func (p *problem) edges(m *matcher, movers []int, free []int, was, will *interva
 			m.next() // a joining node has no data to keep
 			continue
 		}
+
 		from := was.begin[widest][v]
 		if from < 0 {
 			from += total
@@ -142,6 +144,7 @@ func (p *problem) edges(m *matcher, movers []int, free []int, was, will *interva
 		for at < len(free) && ends[free[at]] <= from {
 			at++
 		}
+
 		first, k := len(m.all), at
 		for n := range free {
 			if k == len(free) {
@@ -173,14 +176,17 @@ func (m *matcher) auction(slots int) (most float64) {
 	for i := range movers {
 		m.match, m.queue = append(m.match, -1), append(m.queue, i)
 	}
+
 	top := 0.0
 	for _, e := range m.all {
 		top = max(top, e.keep)
 	}
 	step := float64(top * auctionStep)
+
 	for bids := 0; len(m.queue) > 0 && bids < auctionBids*movers; bids++ {
 		i := m.queue[len(m.queue)-1]
 		m.queue = m.queue[:len(m.queue)-1]
+
 		best := 0.0
 		second := 0.0
 		at := -1
@@ -196,6 +202,7 @@ func (m *matcher) auction(slots int) (most float64) {
 		if at < 0 {
 			continue
 		}
+
 		m.price[at] += best - second + step
 		if was := m.owner[at]; was >= 0 {
 			m.match[was] = -1
@@ -203,6 +210,7 @@ func (m *matcher) auction(slots int) (most float64) {
 		}
 		m.owner[at], m.match[i] = i, at
 	}
+
 	// By linear programming duality, no assignment keeps more than the sum of all prices plus each mover's best profit
 	// at those prices. That holds for any prices, so the bound is valid even if the auction was cut short.
 	for _, p := range m.price {
@@ -237,6 +245,7 @@ func circular(sources, sinks []float64, total float64) []int {
 	if n == 0 {
 		return out
 	}
+
 	type stretch struct {
 		excess int
 		length float64
@@ -262,6 +271,7 @@ func circular(sources, sinks []float64, total float64) []int {
 		last = x
 	}
 	all = append(all, stretch{0, total - last})
+
 	slices.SortFunc(all, func(a, b stretch) int { return a.excess - b.excess })
 	half, median := total/2, 0
 	for _, s := range all {
@@ -270,6 +280,7 @@ func circular(sources, sinks []float64, total float64) []int {
 			break
 		}
 	}
+
 	best := math.Inf(1)
 	for _, shift := range []int{median, -median} {
 		cost := 0.0

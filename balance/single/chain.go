@@ -30,6 +30,7 @@ func (p *problem) chains(limit int) []rotation {
 	if len(p.held) == 0 {
 		return nil
 	}
+
 	y := make([]balance.Position, len(p.held))
 	for i, h := range p.held {
 		y[i] = p.axis.coordinate(h)
@@ -37,9 +38,11 @@ func (p *problem) chains(limit int) []rotation {
 	if p.hi.Sub(p.lo).Times(uint64(n)).Less(p.lo) {
 		return p.tightChains(y, limit)
 	}
+
 	best := make([][]keeper, len(y))
 	done := make([]bool, len(y))
 	most := 0
+
 	// It is not necessary to start a search from every token. If the longest chain so far has k of the n tokens, a
 	// chain that is at least as long omits at most n-k tokens. Any n-k+1 start tokens therefore include one of its
 	// keepers.
@@ -54,6 +57,7 @@ func (p *problem) chains(limit int) []rotation {
 			most = max(most, len(best[i]))
 		}
 	}
+
 	var out []rotation
 	for i := range best {
 		if done[i] && len(best[i]) == most && len(out) < limit {
@@ -121,16 +125,19 @@ func (p *problem) tightChains(y []balance.Position, limit int) []rotation {
 		order[i] = i
 	}
 	slices.SortFunc(order, func(a, b int) int { return rest[a].Compare(rest[b]) })
+
 	// The remainders of two keepers differ by at most this much, modulo the slot width.
 	reach := p.hi.Sub(p.lo).Times(uint64(n)).Add(p.axis.size.Sub(p.lo.Times(uint64(n))))
 	var out []rotation
 	most := 0
+
 	for from := 0; from < len(order); {
 		to := from + 1
 		for to < len(order) && !reach.Less(rest[order[to]].Sub(rest[order[to-1]])) {
 			to++
 		}
 		group := order[from:to]
+
 		// Remainders wrap around, so the first group also includes those just below the range width.
 		if from == 0 {
 			k := len(order)
@@ -141,10 +148,12 @@ func (p *problem) tightChains(y []balance.Position, limit int) []rotation {
 				group = append(slices.Clone(group), order[k:]...)
 			}
 		}
+
 		from = to
 		if len(group) < most {
 			continue
 		}
+
 		slices.Sort(group)
 		tried := 0
 		for _, start := range group {
@@ -160,6 +169,7 @@ func (p *problem) tightChains(y []balance.Position, limit int) []rotation {
 			}
 		}
 	}
+
 	out = distinct(out)
 	if len(out) > limit { // keep an evenly spaced sample
 		for i := range limit {
@@ -218,6 +228,7 @@ func (p *problem) chainFrom(y []balance.Position, start int, among []int) []keep
 	scratch := p.scratch.Get().(*chainScratch)
 	defer p.scratch.Put(scratch)
 	scratch.clear(topRising)
+
 	tokens := len(y)
 	if among != nil {
 		tokens = len(among)
@@ -235,6 +246,7 @@ func (p *problem) chainFrom(y []balance.Position, start int, among []int) []keep
 			chainToken{d.Sub(p.lo.Times(slot)), p.hi.Times(slot).Sub(d), int32(i), int32(slot)})
 	}
 	slices.SortFunc(scratch.tokens, chainToken.cmp)
+
 	for rest := topFalling; ; rest = rest.Sub(p.hi) {
 		for i := range scratch.tokens {
 			t := &scratch.tokens[i]

@@ -27,6 +27,7 @@ func (w *Planner) mergeLists(lists [][]balance.Action, out []balance.Action) (_ 
 			taken[p] = true
 		}
 	}
+
 	final := make(map[balance.Position]bool)
 	for _, list := range lists {
 		for _, a := range list {
@@ -35,6 +36,7 @@ func (w *Planner) mergeLists(lists [][]balance.Action, out []balance.Action) (_ 
 			}
 		}
 	}
+
 	at := make([]int, len(lists))
 	// moved maps each node whose target was shifted to the token that it really took.
 	moved := make(map[int]balance.Position)
@@ -50,6 +52,7 @@ func (w *Planner) mergeLists(lists [][]balance.Action, out []balance.Action) (_ 
 			out = append(out, a)
 		}
 	}
+
 	for {
 		progress, waiting := false, -1
 		for i, list := range lists {
@@ -73,6 +76,9 @@ func (w *Planner) mergeLists(lists [][]balance.Action, out []balance.Action) (_ 
 		if waiting < 0 {
 			return out, farthest
 		}
+
+		// No list can advance, so break the deadlock by shifting one target to the next token that is neither held nor
+		// a target.
 		a := lists[waiting][at[waiting]]
 		p := a.To[0]
 		far := uint64(0)
@@ -82,6 +88,7 @@ func (w *Planner) mergeLists(lists [][]balance.Action, out []balance.Action) (_ 
 				return out, farthest // no token is free; verification will reject the plan
 			}
 		}
+
 		farthest = max(farthest, far)
 		a.To = []balance.Position{p}
 		moved[a.Node] = p

@@ -55,6 +55,7 @@ func (w *Planner) orderWithinDisks(acts []balance.Action) (out []balance.Action,
 	if budgets == nil {
 		return nil, false
 	}
+
 	r := balance.NewReplay(w.Model)
 	start := slices.Clone(r.Stored)
 	todo := slices.Clone(acts)
@@ -63,6 +64,7 @@ func (w *Planner) orderWithinDisks(acts []balance.Action) (out []balance.Action,
 			if r.Check(a) != nil || (a.Kind == balance.LeaveNode && !slices.Equal(a.From, r.Tokens[a.Node])) {
 				return false
 			}
+
 			r.Apply(a, nil)
 			fits := true
 			for _, v := range r.Touched {
@@ -73,6 +75,7 @@ func (w *Planner) orderWithinDisks(acts []balance.Action) (out []balance.Action,
 				r.Apply(a.Reverse(), nil)
 				return false
 			}
+
 			for _, v := range r.Touched {
 				if w.Goal.Cleanup == balance.CleanupDeferred {
 					r.Uncleaned[v] = r.Uncleaned[v].Add(r.Loss[v])
@@ -83,6 +86,7 @@ func (w *Planner) orderWithinDisks(acts []balance.Action) (out []balance.Action,
 		if next < 0 {
 			return nil, false
 		}
+
 		out = append(out, todo[next])
 		todo = slices.Delete(todo, next, next+1)
 	}

@@ -48,10 +48,12 @@ func (w *Planner) Greedy(limit, norm int) (out []balance.Action) {
 		}
 		next[i] = propose(a, ends[i], norm)
 	}
+
 	op := balance.MoveNode
 	if w.Vnodes {
 		op = balance.MoveToken
 	}
+
 	for len(out) < limit {
 		best := 0
 		for i := range next {
@@ -59,6 +61,7 @@ func (w *Planner) Greedy(limit, norm int) (out []balance.Action) {
 				best = i
 			}
 		}
+
 		move := next[best]
 		if move.gain <= 0 {
 			break
@@ -67,6 +70,7 @@ func (w *Planner) Greedy(limit, norm int) (out []balance.Action) {
 			next[best].gain = 0
 			continue
 		}
+
 		e := &ends[best][move.end]
 		out = append(out, balance.Action{
 			Kind: op,
@@ -106,17 +110,20 @@ func propose(a *axis, ends []arcEnd, norm int) (best proposal) {
 	if n < 2 {
 		return best
 	}
+
 	slices.SortFunc(ends, func(a, b arcEnd) int { return a.at.Compare(b.at) })
 	arc := func(i int) float64 {
 		return balance.Distance(ends[(i+n-1)%n].y, ends[i%n].y, a.size).Float()
 	}
 	off := func(width float64, i int) float64 { return balance.Power(math.Abs(width/ends[i%n].ideal-1), norm) }
+
 	byMerged, byWidth := make([]int, n), make([]int, n)
 	for i := range n {
 		byMerged[i], byWidth[i] = i, i
 	}
 	slices.SortFunc(byMerged, func(a, b int) int { return cmp.Compare(arc(a)+arc(a+1), arc(b)+arc(b+1)) })
 	slices.SortFunc(byWidth, func(a, b int) int { return cmp.Compare(arc(b), arc(a)) })
+
 	least := balance.Power(1e-9, norm/2) // smaller gains are rounding error
 	consider := func(i, left int, way, gain float64) {
 		if gain <= max(least, best.gain) {
@@ -126,12 +133,14 @@ func propose(a *axis, ends []arcEnd, norm int) (best proposal) {
 			best = proposal{i, to, gain}
 		}
 	}
+
 	for i := range n { // center each token between its neighbors
 		both := arc(i) + arc(i+1)
 		share := ends[i].ideal / (ends[i].ideal + ends[(i+1)%n].ideal)
 		gain := off(arc(i), i) + off(arc(i+1), i+1) - off(both*share, i) - off(both*(1-share), i+1)
 		consider(i, (i+n-1)%n, float64(both*share), gain)
 	}
+
 	for _, i := range byMerged[:min(n, greedyWidth)] {
 		for _, j := range byWidth[:min(n, greedyWidth)] {
 			if j == i || j == (i+1)%n {

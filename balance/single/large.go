@@ -26,6 +26,7 @@ func (p *problem) solveLarge() solution {
 	all := len(rotations) < p.rotationsLimit()
 	was := p.intervalsOf(p.held)
 	targets := p.ringsOf(rotations, &was, all)
+
 	tries := min(len(targets), p.tries())
 	found := make([]outcome, tries)
 	p.each(tries, func(i int) { found[i] = p.planTarget(&targets[i]) })
@@ -36,6 +37,7 @@ func (p *problem) solveLarge() solution {
 		slices.SortStableFunc(found, func(a, b outcome) int { return cmp.Compare(a.Bytes, b.Bytes) })
 		p.each(min(tries, round.rings), func(i int) { p.annealOutcome(&found[i], round.part) })
 	}
+
 	var best outcome
 	for i := range found {
 		if found[i].less(&best, p.goal.Objective) {
@@ -47,6 +49,7 @@ func (p *problem) solveLarge() solution {
 			best.others = append(best.others, found[i].acts)
 		}
 	}
+
 	s := solution{outcome: best, steps: best.acts, proof: balance.ProofHeuristic, noBound: !p.rackIndependent() ||
 		!p.exact}
 	if !s.noBound {
@@ -99,6 +102,7 @@ func (p *problem) ringsOf(rotations []rotation, was *intervals, all bool) []targ
 		p.matchMovers(&t, was)
 		return []target{t}
 	}
+
 	targets := make([]target, len(rotations))
 	look := func(i int) {
 		targets[i] = p.newTarget(p.ring(rotations[i]))
@@ -118,6 +122,7 @@ func (p *problem) ringsOf(rotations []rotation, was *intervals, all bool) []targ
 	} else {
 		p.each(len(targets), look)
 	}
+
 	slices.SortStableFunc(targets, func(a, b target) int { return cmp.Compare(a.minBytes, b.minBytes) })
 	return targets
 }
@@ -213,6 +218,7 @@ func (p *problem) newTarget(at []balance.Position, kept []int) target {
 	if !slices.IsSortedFunc(order, byPlace) {
 		slices.SortFunc(order, byPlace)
 	}
+
 	stays := make([]bool, len(p.stay))
 	for i, k := range order {
 		t.at, t.kept = append(t.at, at[k]), append(t.kept, kept[k])
@@ -222,6 +228,7 @@ func (p *problem) newTarget(at []balance.Position, kept []int) target {
 			t.free = append(t.free, i)
 		}
 	}
+
 	for i := range p.stay {
 		if !stays[i] {
 			t.movers = append(t.movers, i)
@@ -288,12 +295,14 @@ func (p *problem) complete(t *target) []int {
 			joins = append(joins, i)
 		}
 	}
+
 	var slots []int
 	for _, slot := range t.free {
 		if !taken[slot] {
 			slots = append(slots, slot)
 		}
 	}
+
 	// Spread the joining nodes evenly over the remaining slots.
 	if extra := len(slots) - len(rest); len(joins) > 0 && extra > 0 {
 		var left []int
@@ -308,6 +317,7 @@ func (p *problem) complete(t *target) []int {
 		}
 		slots = left
 	}
+
 	size := p.m.Size.Float()
 	from, to := make([]float64, len(rest)), make([]float64, len(rest))
 	for i, r := range rest {
@@ -397,6 +407,7 @@ func (p *problem) boundOverRotations(was *intervals, every int) float64 {
 		offsets = append(offsets, 0) // with no tokens, all rotations are equivalent
 	}
 	slices.Sort(offsets)
+
 	widest, last := 0.0, offsets[(len(offsets)-1)/every*every]-1
 	for i := 0; i < len(offsets); i += every {
 		widest, last = max(widest, offsets[i]-last), offsets[i]
@@ -405,12 +416,14 @@ func (p *problem) boundOverRotations(was *intervals, every int) float64 {
 	for _, total := range was.total {
 		between += float64(total / float64(n) * widest * float64(every-1) / 2)
 	}
+
 	t := target{at: make([]balance.Position, n)}
 	for k := range n {
 		t.kept = append(t.kept, -1)
 		t.free = append(t.free, k)
 		t.movers = append(t.movers, k)
 	}
+
 	least := make([]float64, (len(offsets)+every-1)/every)
 	p.each(len(least), func(i int) {
 		t, will := t, p.rotatedIntervals(was, offsets[i*every])

@@ -77,6 +77,7 @@ func (w *Planner) singleMoves() (*balance.Plan, error) {
 		total.noBound = total.noBound || s.noBound
 		total.proof = weaker(total.proof, s.proof)
 	}
+
 	group := w.groups()
 	for v, leaves := range w.Leaving {
 		// If all nodes of a rack leave, the rack is not a circle, so no circle's plan removes them.
@@ -86,6 +87,7 @@ func (w *Planner) singleMoves() (*balance.Plan, error) {
 			total.proof, total.noBound = balance.ProofHeuristic, true
 		}
 	}
+
 	lists := make([][]balance.Action, len(ways))
 	for i := range ways {
 		lists[i] = ways[i].steps
@@ -94,10 +96,12 @@ func (w *Planner) singleMoves() (*balance.Plan, error) {
 	if shifted {
 		total.proof = balance.ProofHeuristic
 	}
+
 	plan, err := w.finish(acts, total)
 	if isDiskFull(err) && !shifted {
 		return w.planWithinDisks(ways, total, err)
 	}
+
 	if shifted && err == nil {
 		plan.Warnings = append(plan.Warnings, fmt.Sprintf("targets are held by nodes of other datacenters or racks: "+
 			"nodes move up to %d tokens past them, which counts as balanced", w.Goal.Slack))

@@ -56,6 +56,7 @@ func (p *problem) order(acts []balance.Action) (out []balance.Action, bytes floa
 		cost:    make([]float64, n),
 		ofNode:  map[int]int{},
 	}
+
 	o.computeFinalLayout()
 	for i, a := range o.todo {
 		o.ofNode[a.Node] = i
@@ -66,6 +67,7 @@ func (p *problem) order(acts []balance.Action) (out []balance.Action, bytes floa
 		}
 	}
 	slices.SortFunc(o.byTarget, func(a, b int) int { return o.todo[a].To[0].Compare(o.todo[b].To[0]) })
+
 	for range acts {
 		i := o.next()
 		if i < 0 {
@@ -73,6 +75,7 @@ func (p *problem) order(acts []balance.Action) (out []balance.Action, bytes floa
 				break // No move is possible. The caller detects this from the length of the result.
 			}
 		}
+
 		o.done[i] = true
 		out = append(out, o.todo[i])
 		e := o.r.Apply(o.todo[i], nil)
@@ -116,6 +119,7 @@ func (o *orderer) rangeCost(c balance.RangeChange) (waste, cost float64) {
 	if len(o.final.Tokens) > 0 {
 		at = o.final.HolderOf(balance.Advance(left, balance.At(1), size))
 	}
+
 	for last := false; !last; {
 		right := c.Right
 		last = true
@@ -132,6 +136,7 @@ func (o *orderer) rangeCost(c balance.RangeChange) (waste, cost float64) {
 				at = 0
 			}
 		}
+
 		kept, came := o.countReplicas(c)
 		w := c.Place.Between(left, right).Float()
 		waste, cost = waste+float64(w*float64(kept)), cost+float64(w*float64(came))
@@ -220,6 +225,7 @@ func (o *orderer) park(out *[]balance.Action, bytes *float64) int {
 		if best < 0 {
 			return -1
 		}
+
 		a := o.todo[best]
 		spot := a.To[0]
 		for range len(o.now.Tokens) + len(o.final.Tokens) + 1 {
@@ -232,6 +238,7 @@ func (o *orderer) park(out *[]balance.Action, bytes *float64) int {
 		if _, taken := o.now.Index(spot); taken {
 			return -1
 		}
+
 		o.parked[best] = true
 		step := balance.Action{Kind: balance.MoveNode, Node: a.Node, From: a.From, To: []balance.Position{spot}}
 		*out = append(*out, step)
@@ -240,6 +247,7 @@ func (o *orderer) park(out *[]balance.Action, bytes *float64) int {
 		o.todo[best].From = step.To
 		o.evaluate(best)
 		o.refresh(step)
+
 		if i := o.next(); i >= 0 {
 			return i
 		}

@@ -58,6 +58,7 @@ func newAxis(m *balance.Model, c *balance.Circle) axis {
 			spaces = append(spaces, p.Data...)
 		}
 	}
+
 	if !slices.ContainsFunc(spaces, func(s *balance.KeyspaceData) bool { return len(s.Cuts) > 1 }) {
 		return a
 	}
@@ -65,12 +66,14 @@ func newAxis(m *balance.Model, c *balance.Circle) axis {
 	if a.total.IsZero() {
 		return a
 	}
+
 	a.uniform, a.size = false, balance.Position{Hi: 1 << (axisBits - 64), Lo: 0}
 	for _, s := range spaces {
 		a.cuts = append(a.cuts, s.Cuts...)
 	}
 	slices.SortFunc(a.cuts, balance.Position.Compare)
 	a.cuts = slices.Compact(a.cuts)
+
 	for _, cut := range a.cuts {
 		rate := new(big.Int)
 		for _, s := range spaces {
@@ -156,6 +159,7 @@ func (a *axis) split(from, to balance.Position, num, den uint64) balance.Positio
 func newProblem(m *balance.Model, g *balance.Goal, c balance.Circle, leaving []bool) *problem {
 	p := &problem{m: m, goal: g, c: c, scratch: &sync.Pool{New: newChainScratch}, matchers: &sync.Pool{New: newMatcher}}
 	p.axis = newAxis(m, &p.c)
+
 	inside := func(v int) bool {
 		return m.InDomain(v, c.Domain) && (c.Rack < 0 || m.RackOf[v] == c.Rack)
 	}
@@ -164,6 +168,7 @@ func newProblem(m *balance.Model, g *balance.Goal, c balance.Circle, leaving []b
 			p.leave, p.leaveTokens = append(p.leave, v), append(p.leaveTokens, m.Ring.Nodes[v].Tokens[0])
 		}
 	}
+
 	var joins []int
 	for _, v := range c.Nodes {
 		if len(m.Ring.Nodes[v].Tokens) == 0 {
@@ -172,16 +177,19 @@ func newProblem(m *balance.Model, g *balance.Goal, c balance.Circle, leaving []b
 			p.stay = append(p.stay, v)
 		}
 	}
+
 	token := func(v int) balance.Position { return m.Ring.Nodes[v].Tokens[0] }
 	slices.SortFunc(p.stay, func(a, b int) int { return token(a).Compare(token(b)) })
 	for _, v := range p.stay {
 		p.held = append(p.held, token(v))
 	}
 	p.stay = append(p.stay, joins...)
+
 	p.even = true
 	for _, v := range p.stay {
 		p.even = p.even && m.Ring.Nodes[v].Weight.Value() == m.Ring.Nodes[p.stay[0]].Weight.Value()
 	}
+
 	p.localPlaces()
 	p.lo, p.hi = p.bounds(1, uint64(len(p.stay)))
 	return p

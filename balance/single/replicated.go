@@ -69,6 +69,7 @@ func (p *problem) interleaved(g int) (out [][]balance.Position, complete bool) {
 	period, rest := p.axis.size.Div(count)
 	complete = rest == 0 && p.goal.Tolerance.Rat().Sign() == 0 && p.goal.Slack == 0 &&
 		p.goal.Objective[0] == balance.ByMoves
+
 	counts := map[balance.Position]int{}
 	for _, h := range p.held {
 		counts[p.evenRingStart(h, count)]++
@@ -83,6 +84,7 @@ func (p *problem) interleaved(g int) (out [][]balance.Position, complete bool) {
 		}
 		return a.Compare(b)
 	})
+
 	// If the current tokens lie on fewer than g rings, add rings at arbitrary offsets.
 	for k := 0; len(residues) < g; k++ {
 		complete = false
@@ -92,10 +94,12 @@ func (p *problem) interleaved(g int) (out [][]balance.Position, complete bool) {
 			residues = append(residues, r)
 		}
 	}
+
 	most := 0
 	for _, r := range residues[:g] {
 		most += counts[r]
 	}
+
 	var chosen []balance.Position
 	var pick func(from, kept int)
 	pick = func(from, kept int) {
@@ -118,6 +122,7 @@ func (p *problem) interleaved(g int) (out [][]balance.Position, complete bool) {
 			chosen = chosen[:len(chosen)-1]
 		}
 	}
+
 	pick(0, 0)
 	return out, complete
 }

@@ -84,6 +84,7 @@ func (p *problem) newSmall() *small {
 	if p.goal.Exhaustive {
 		s.statesMax *= exhaustiveTimes
 	}
+
 	byRack := p.racks() > 1 && (p.goal.Racks != balance.RacksIgnore || !p.rackIndependent())
 	for k, v := range p.stay {
 		c := smallClass{rack: -1, weight: p.weight(k)}
@@ -104,11 +105,13 @@ func (p *problem) newSmall() *small {
 			s.at = append(s.at, balance.Position{})
 		}
 	}
+
 	for i, v := range p.leave {
 		s.node = append(s.node, v)
 		s.class = append(s.class, -1)
 		s.at = append(s.at, p.leaveTokens[i])
 	}
+
 	racks := map[int32]uint8{}
 	budgets := p.m.DiskBudgets(p.goal)
 	for _, v := range s.node {
@@ -134,6 +137,7 @@ func (s *small) best(shapes []shape) (best outcome) {
 		g.anyToken = !s.byMoves
 		shapes[i].bound = g.bound()
 	}
+
 	goal := s.p.goal
 	racksBeforeBytes := slices.Index(goal.Objective, balance.ByRack) < slices.Index(goal.Objective, balance.ByBytes)
 	byScore := goal.RacksFirst() || (s.byMoves && racksBeforeBytes)
@@ -143,6 +147,7 @@ func (s *small) best(shapes []shape) (best outcome) {
 		}
 		return cmp.Or(cmp.Compare(a.bound, b.bound), a.score-b.score)
 	})
+
 	for len(shapes) > 0 {
 		n := len(shapes)
 		if goal.RacksFirst() {
@@ -195,15 +200,18 @@ func (s *small) try(x *shape, moves int, best *outcome) {
 			return
 		}
 	}
+
 	likely := outcome{Figures: balance.Figures{Bytes: x.bound, Moves: x.moves, RackScore: x.score}, found: true}
 	if !s.byMoves && best.found && best.less(&likely, s.p.goal.Objective) {
 		return
 	}
+
 	// x.bound assumes that no node makes an extra move, so it cannot rule out a search that allows them.
 	detour := s.byMoves && moves > x.moves
 	if s.states > s.statesMax || (!detour && x.bound > limit*(1+1e-12)) {
 		return
 	}
+
 	g := s.searchSpace(x, !s.byMoves || detour)
 	g.budget = moves
 	if o := g.search(limit); o.found {

@@ -16,6 +16,7 @@ import (
 func (s *small) rings() (out []shape, complete bool) {
 	p := s.p
 	even, complete := s.evenRings()
+
 	seen, visits := map[string]bool{}, 0
 	add := func(at []balance.Position, class []uint8) {
 		visits++
@@ -29,6 +30,7 @@ func (s *small) rings() (out []shape, complete bool) {
 			out = append(out, x)
 		}
 	}
+
 	s.sequences(func(class []uint8) bool {
 		for _, at := range even {
 			add(at, class)
@@ -43,6 +45,7 @@ func (s *small) rings() (out []shape, complete bool) {
 	if len(out) > smallShapesMax || visits > smallVisitsMax {
 		return nil, false
 	}
+
 	if p.c.Mode == balance.ModeReplicated && !p.rackIndependent() {
 		// Racks determine what the nodes store here, so only the shapes whose racks alternate best can be balanced.
 		least := math.MaxInt

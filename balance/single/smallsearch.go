@@ -85,6 +85,7 @@ func (s *small) searchSpace(x *shape, anyToken bool) *searchSpace {
 	}
 	slices.SortFunc(g.at, balance.Position.Compare)
 	g.at = slices.Compact(g.at)
+
 	for i, p := range s.at {
 		if s.joins&(1<<i) == 0 {
 			g.start[i] = uint8(g.find(p) + 1)
@@ -93,6 +94,7 @@ func (s *small) searchSpace(x *shape, anyToken bool) *searchSpace {
 	if g.tooLarge() {
 		return g // search will skip it
 	}
+
 	for _, pl := range s.p.places {
 		var w []float64
 		for i, right := range g.at {
@@ -100,10 +102,12 @@ func (s *small) searchSpace(x *shape, anyToken bool) *searchSpace {
 		}
 		g.width = append(g.width, w)
 	}
+
 	g.slots = make([][]int, len(s.classes))
 	for i, c := range x.class {
 		g.slots[c] = append(g.slots[c], g.find(x.at[i]))
 	}
+
 	var end smallState
 	s.assign(x, func(member, slot int) { end[member] = uint8(g.find(x.at[slot]) + 1) })
 	holds := make([]uint64, len(g.width)*len(s.node))
@@ -152,6 +156,7 @@ func (g *searchSpace) holdings(state *smallState, out []uint64) {
 			at[state[i]-1] = uint8(i + 1)
 		}
 	}
+
 	n := len(s.node)
 	for k, pl := range s.p.places {
 		holds := out[k*n : k*n+n]
@@ -165,6 +170,7 @@ func (g *searchSpace) holdings(state *smallState, out []uint64) {
 				count++
 			}
 		}
+
 		want, rackCount := min(pl.Factor, count), bits.OnesCount32(racks)
 		for i := range count {
 			// Set the bits of the ranges from the previous node's token up to this node's token.
@@ -174,6 +180,7 @@ func (g *searchSpace) holdings(state *smallState, out []uint64) {
 			} else {
 				arc |= (uint64(1)<<len(g.at) - 1) &^ (uint64(2)<<end[count-1] - 1)
 			}
+
 			used := uint32(0)
 			again := pl.Factor - rackCount
 			got := 0
@@ -254,6 +261,7 @@ func (g *searchSpace) match(members, free []int, holds []uint64) (sum float64) {
 			lacks[i+1][j+1] = g.missingBytes(member, t, holds)
 		}
 	}
+
 	n := len(members)
 	var row, col [most]float64
 	var owner, way [most]int
@@ -279,6 +287,7 @@ func (g *searchSpace) match(members, free []int, holds []uint64) (sum float64) {
 					delta, next = least[j], j
 				}
 			}
+
 			for j := range n + 1 {
 				if used[j] {
 					row[owner[j]] += delta
@@ -289,11 +298,13 @@ func (g *searchSpace) match(members, free []int, holds []uint64) (sum float64) {
 			}
 			at = next
 		}
+
 		for at != 0 {
 			owner[at] = owner[way[at]]
 			at = way[at]
 		}
 	}
+
 	for j := 1; j <= n; j++ {
 		sum += lacks[owner[j]][j]
 	}
@@ -316,12 +327,14 @@ func (g *searchSpace) search(limit float64) (best outcome) {
 		g.s.states = g.s.statesMax + 1 // marks the search as incomplete
 		return best
 	}
+
 	first := &smallNode{state: g.start, holds: make([]uint64, len(g.width)*len(g.s.node))}
 	g.holdings(&g.start, first.holds)
 	g.held = first.holds
 	first.rest = g.remainingBound(&g.start, first.holds)
 	open := smallHeap{first}
 	reached := map[smallKey]*smallNode{g.key(first): first}
+
 	for len(open) > 0 && g.s.states <= g.s.statesMax {
 		node := heap.Pop(&open).(*smallNode)
 		if reached[g.key(node)] != node {
@@ -334,6 +347,7 @@ func (g *searchSpace) search(limit float64) (best outcome) {
 				acts:    g.acts(node),
 			}
 		}
+
 		g.expand(node, func(next *smallNode) {
 			if next.bytes+next.rest > limit*(1+1e-12) {
 				return
@@ -416,6 +430,7 @@ func (g *searchSpace) step(n *smallNode, member, to int, visit func(*smallNode))
 		next.moves++
 	}
 	next.state[member] = uint8(to)
+
 	left := 0
 	for i := range g.s.node {
 		if g.s.class[i] >= 0 && next.state[i] > 0 && !g.isPlaced(i, &next.state) {
@@ -425,12 +440,14 @@ func (g *searchSpace) step(n *smallNode, member, to int, visit func(*smallNode))
 	if next.moves+left > g.budget {
 		return
 	}
+
 	g.s.states++
 	next.holds = make([]uint64, len(n.holds))
 	g.holdings(&next.state, next.holds)
 	if !g.fits(n.holds, next.holds) {
 		return
 	}
+
 	next.bytes = n.bytes
 	for k := range n.holds {
 		if came := next.holds[k] &^ n.holds[k]; came != 0 {

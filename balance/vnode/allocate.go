@@ -341,6 +341,7 @@ func (a *allocator) lowest() (f, cost float64) {
 		}
 		return sum
 	}
+
 	lo, hi := 1.0/16, 15.0/16
 	for range 20 {
 		x, y := lo+(hi-lo)/3, hi-(hi-lo)/3
@@ -354,6 +355,7 @@ func (a *allocator) lowest() (f, cost float64) {
 	if at(0.5) <= at(f) {
 		f = 0.5
 	}
+
 	cost = at(f)
 	for _, x := range a.views {
 		for _, v := range x.seen {

@@ -13,17 +13,18 @@ import (
 // given replication factor. Shares are proportional to token counts; the weights in r are ignored. seed randomizes the
 // tokens of a datacenter's first nodes. The result is deterministic.
 //
-// While a datacenter has fewer racks than replicas, the nodes of the other racks may only be late. Once they have come,
+// While a datacenter has fewer racks than replicas, the missing racks may simply join later. Once they have joined,
 // each rack stores one replica, and no later token outside a rack changes the shares within it. A node with at least
 // anyOrderTokensMin tokens therefore evens out those shares too.
 //
-// Likewise, a late rack can take a range only from the rack that comes last among its replicas. So while each rack has a
-// replica, such a node also evens out the shares with one replica fewer than racks, which makes each node last in about
-// the same part of the ring.
+// Likewise, a rack that joins later can take over a range only from the rack that comes last among the range's
+// replicas. So while each rack has a replica, such a node also evens out the shares for one replica fewer than there
+// are racks. This makes each node the last replica for about the same fraction of the ring.
 func JoinTokens(r *balance.Ring, j balance.Join, count, factor int, seed uint64) ([]balance.Position, error) {
 	if count < 1 || count > balance.TokensMax || factor < 1 || factor > balance.FactorMax {
 		return nil, fmt.Errorf("balance: cannot allocate %d tokens for replication factor %d", count, factor)
 	}
+
 	var held [][]balance.Position
 	racks, rackIsNew := []string{j.Rack}, true
 	for i := range r.Nodes {
@@ -37,6 +38,7 @@ func JoinTokens(r *balance.Ring, j balance.Join, count, factor int, seed uint64)
 			racks = append(racks, n.Rack)
 		}
 	}
+
 	anyOrder := factor <= anyOrderFactorMax && count >= anyOrderTokensMin
 	if len(held) < factor {
 		if tokens := gridTokens(r, held, count, factor, seed, anyOrder); tokens != nil {
@@ -46,7 +48,9 @@ func JoinTokens(r *balance.Ring, j balance.Join, count, factor int, seed uint64)
 	if len(held) == 0 {
 		return nil, fmt.Errorf("balance: %d tokens do not fit into the ring", count)
 	}
-	// A node that stores a replica of everything, whatever its tokens, balances the shares with fewer replicas instead.
+
+	// If the node stores a replica of everything regardless of its tokens, it balances the shares for fewer replicas
+	// instead.
 	replicas, mode := factor, balance.ModeAuto
 	switch isWholeRack := rackIsNew && len(racks) <= factor; {
 	case len(held) < factor, isWholeRack && !anyOrder:
@@ -61,6 +65,7 @@ func JoinTokens(r *balance.Ring, j balance.Join, count, factor int, seed uint64)
 	if !anyOrder || rackIsNew {
 		return a.allocate(count)
 	}
+
 	if len(racks) < factor {
 		a.evenOutRack()
 	}
@@ -117,6 +122,7 @@ func gridTokens(
 	if step.Less(balance.At(8 * slotOffMax)) {
 		return nil
 	}
+
 	// The first node chooses the origin of the grid at random, and later nodes infer it from the existing tokens. The
 	// origin is less than half a step, so that no token is mistaken for the next slot. It is at least 1, because the
 	// smallest token of the ring is reserved to denote the ring's end.
@@ -124,6 +130,7 @@ func gridTokens(
 	if len(held) > 0 {
 		origin = balance.PositionOf(new(big.Int).Mod(held[0][0].Big(), step.Big()))
 	}
+
 	owners := slices.Repeat([]int{freeSlot}, count*factor)
 	for node, tokens := range held {
 		for _, p := range tokens {
@@ -134,6 +141,7 @@ func gridTokens(
 			owners[slot] = node
 		}
 	}
+
 	rnd := rand.New(rand.NewPCG(seed, uint64(len(held))))
 	var slots []int
 	if evensPairs {
@@ -144,6 +152,7 @@ func gridTokens(
 	if slots == nil {
 		return nil
 	}
+
 	tokens := make([]balance.Position, count)
 	for i, slot := range slots {
 		tokens[i] = origin.Add(step.Times(uint64(slot)))

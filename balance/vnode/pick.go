@@ -43,6 +43,7 @@ func (w *Planner) Pick(acts []balance.Action, limit, norm int) (out []balance.Ac
 	if len(acts)*len(p.taken) > pickEffort {
 		return acts[:min(len(acts), limit)]
 	}
+
 	group := make([]int, len(tokens))
 	for i := range w.Circles {
 		for _, v := range w.Circles[i].Nodes {
@@ -53,12 +54,14 @@ func (w *Planner) Pick(acts []balance.Action, limit, norm int) (out []balance.Ac
 	for _, a := range acts {
 		p.circle = append(p.circle, group[a.Node])
 	}
+
 	p.gain = make([]float64, len(acts))
 	p.at = make([]int, len(acts))
 	p.nodes = make([][]int32, len(acts))
 	for i := range p.at {
 		p.at[i] = -1
 	}
+
 	done := make([]bool, len(acts))
 	for len(out) < min(limit, len(acts)) {
 		best := -1
@@ -73,6 +76,7 @@ func (w *Planner) Pick(acts []balance.Action, limit, norm int) (out []balance.Ac
 		if best < 0 {
 			break
 		}
+
 		done[best] = true
 		out = append(out, acts[best])
 		p.circles[p.circle[best]].r.Apply(acts[best], nil)

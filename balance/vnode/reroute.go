@@ -44,6 +44,7 @@ func (s *shifter) reroute() {
 	r := &rerouter{s: s, of: make([][]int, len(s.at))}
 	extra := len(s.held)
 	r.dist, r.via = make([]float64, extra+1), make([]int, extra+1)
+
 	total := 0.0
 	for v, held := range s.held {
 		total += held
@@ -51,6 +52,7 @@ func (s *shifter) reroute() {
 			route{from: extra, to: v, token: -1, forward: true})
 	}
 	r.minBytes = total / float64(max(1, len(s.at))) * 1e-5
+
 	for i, e := range s.effect {
 		if len(e) != 2 || !balance.NearlyEqual(e[0].rate, -e[1].rate) || e[0].rate == 0 {
 			continue
@@ -64,6 +66,7 @@ func (s *shifter) reroute() {
 		r.arcs = append(r.arcs, route{from: b, to: a, token: i, forward: true, rate: rate},
 			route{from: a, to: b, token: i, rate: rate})
 	}
+
 	for k := range r.arcs {
 		r.measure(k)
 	}
@@ -170,6 +173,7 @@ func (r *rerouter) cancel(cycle []int) {
 		// Two adjacent tokens may move toward each other, so each may use only half of the gap between them.
 		amount /= 2
 	}
+
 	for _, k := range cycle {
 		if a := &r.arcs[k]; a.token >= 0 {
 			r.s.apply(a.token, a.forward, amount/a.rate)
@@ -183,6 +187,7 @@ func (r *rerouter) cancel(cycle []int) {
 			}
 		}
 	}
+
 	for _, k := range cycle {
 		a := &r.arcs[k]
 		if a.token < 0 {

@@ -47,6 +47,7 @@ func newShifter(m *balance.Model, domain int, places []*balance.Placement, token
 		lo:     make([]float64, len(tokens)),
 		hi:     make([]float64, len(tokens)),
 	}
+
 	s.effect = make([][]share, len(l.Tokens))
 	for _, p := range places {
 		t := p.Terms(l)
@@ -70,6 +71,7 @@ func newShifter(m *balance.Model, domain int, places []*balance.Placement, token
 			}
 		}
 	}
+
 	usual, _ := m.Size.Div(uint64(arcShare * max(1, len(l.Tokens))))
 	for i := range l.Tokens {
 		arc := balance.Distance(l.Tokens[(i+len(l.Tokens)-1)%len(l.Tokens)], l.Tokens[i], m.Size).Sub(balance.At(1))
@@ -120,6 +122,7 @@ func (s *shifter) gain(i int, forward bool) (way, worth, bytes float64) {
 	if !forward {
 		sign = -1
 	}
+
 	limit, want := s.maxShift(i, forward), 0.0
 	for _, e := range s.effect[i] {
 		rate := e.rate * sign
@@ -144,10 +147,12 @@ func (s *shifter) gain(i int, forward bool) (way, worth, bytes float64) {
 			}
 		}
 	}
+
 	way = min(limit, want)
 	if way <= 0 {
 		return 0, 0, 0
 	}
+
 	for _, e := range s.effect[i] {
 		change := float64(e.rate * sign * way)
 		worth += s.outside(e.node, s.held[e.node]) - s.outside(e.node, s.held[e.node]+change)
@@ -216,6 +221,7 @@ func (s *shifter) run(detours bool) bool {
 				}
 			}
 		}
+
 		if best < 0 || way < 1 {
 			if s.withinLimits() {
 				return true
@@ -252,6 +258,7 @@ func (s *shifter) detour() bool {
 	if worst < 0 || s.outside(worst, s.held[worst]) <= 0 {
 		return false
 	}
+
 	giving := s.held[worst] > s.hi[worst]
 	type hop struct {
 		from    int32
@@ -261,6 +268,7 @@ func (s *shifter) detour() bool {
 	}
 	seen := map[int32]hop{worst: {from: -1}}
 	queue := []int32{worst}
+
 	for len(queue) > 0 {
 		v := queue[0]
 		queue = queue[1:]
@@ -282,6 +290,7 @@ func (s *shifter) detour() bool {
 			}
 			return true
 		}
+
 		for i := range s.at {
 			if len(s.effect[i]) != 2 {
 				continue
@@ -325,6 +334,7 @@ func (s *shifter) acts() []balance.Action {
 			return
 		}
 		done[i] = true
+
 		ahead, back := (i+1)%n, (i+n-1)%n
 		way := balance.Distance(s.start[i], s.at[i], s.m.Size)
 		if balance.Distance(s.start[i], s.start[ahead], s.m.Size).Less(way) && way.Less(s.m.Size.Half()) {
@@ -335,6 +345,7 @@ func (s *shifter) acts() []balance.Action {
 			wayBack.Less(s.m.Size.Half()) {
 			visit(back)
 		}
+
 		out = append(out, balance.Action{
 			Kind: balance.MoveToken,
 			Node: int(s.own[i]),
@@ -342,6 +353,7 @@ func (s *shifter) acts() []balance.Action {
 			To:   []balance.Position{s.at[i]},
 		})
 	}
+
 	for i := range n {
 		visit(i)
 	}

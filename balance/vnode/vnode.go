@@ -106,6 +106,7 @@ func (w *Planner) tokenMovesTo(part float64) (*balance.Plan, error) {
 	for v := range tokens {
 		tokens[v] = slices.Clone(w.Model.Ring.Nodes[v].Tokens)
 	}
+
 	for _, j := range w.Goal.Join {
 		v := w.Model.ByID[j.ID]
 		at, err := w.newAllocator(tokens, v).allocate(w.usualTokens(v))
@@ -115,11 +116,13 @@ func (w *Planner) tokenMovesTo(part float64) (*balance.Plan, error) {
 		tokens[v] = at
 		acts = append(acts, balance.Action{Kind: balance.JoinNode, Node: v, To: slices.Clone(at)})
 	}
+
 	for _, id := range w.Goal.Leave {
 		v := w.Model.ByID[id]
 		acts = append(acts, balance.Action{Kind: balance.LeaveNode, Node: v, From: tokens[v]})
 		tokens[v] = nil
 	}
+
 	bound, known := 0.0, len(w.Goal.Join)+len(w.Goal.Leave) == 0
 	for i := range w.Circles {
 		known = known && w.countsStored(&w.Circles[i])
@@ -128,6 +131,7 @@ func (w *Planner) tokenMovesTo(part float64) (*balance.Plan, error) {
 		w.band = part
 		acts = append(acts, w.evenOut(&w.Circles[i], tokens)...)
 	}
+
 	acts = w.fold(acts)
 	q := balance.Quality{Proof: balance.ProofHeuristic, Bound: bound, Known: known && bound > 0}
 	if len(acts) == 0 && w.Settled() {

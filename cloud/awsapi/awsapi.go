@@ -136,6 +136,7 @@ func (c *Client) scaling(region string) *autoscaling.Client {
 func (c *Client) Groups(ctx context.Context, region, cluster string) (out []cloud.Group, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
+
 	request := &autoscaling.DescribeAutoScalingGroupsInput{
 		Filters: []scaling.Filter{{Name: new("tag:" + cloud.ClusterTag), Values: []string{cluster}}}}
 	for {
@@ -143,6 +144,7 @@ func (c *Client) Groups(ctx context.Context, region, cluster string) (out []clou
 		if err != nil {
 			return nil, fmt.Errorf("list the Auto Scaling groups in %s: %w", region, err)
 		}
+
 		for _, g := range page.AutoScalingGroups {
 			group := cloud.Group{
 				Name:    aws.ToString(g.AutoScalingGroupName),
@@ -163,6 +165,7 @@ func (c *Client) Groups(ctx context.Context, region, cluster string) (out []clou
 			}
 			out = append(out, group)
 		}
+
 		request.NextToken = page.NextToken
 		if aws.ToString(page.NextToken) == "" {
 			return out, nil

@@ -167,13 +167,14 @@ func (b *Bucket) key(name string) *string { return new(b.url.Prefix + name) }
 const credentialsRemedy = "give each node an IAM role, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the " +
 	"agent's environment"
 
-// explain turns an error of the SDK into one of package bucket, with the remedy.
+// explain converts an SDK error to an error of package bucket, and adds the remedy.
 func explain(err error) error {
 	var code string
 	var api interface{ ErrorCode() string }
 	if errors.As(err, &api) {
 		code = api.ErrorCode()
 	}
+
 	var network net.Error
 	switch status := statusOf(err); {
 	case errors.Is(err, context.Canceled):

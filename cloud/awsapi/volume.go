@@ -56,10 +56,11 @@ func (c *Client) Volumes(ctx context.Context, region, cluster string) (out []clo
 	return out, nil
 }
 
-// CreateVolume creates the volume of a host in an instance's zone. Repeating the call creates no second one.
+// CreateVolume creates the volume of a host in an instance's zone. Repeating the call does not create a second volume.
 func (c *Client) CreateVolume(ctx context.Context, at cloud.Identity, cluster, host string, s cloud.VolumeSpec) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
+
 	token := host
 	if n := c.discarded.Load(); n > 0 {
 		token = fmt.Sprint(host, "-", n)
@@ -75,6 +76,7 @@ func (c *Client) CreateVolume(ctx context.Context, at cloud.Identity, cluster, h
 	setOptional(form, "Iops", s.IOPS)
 	setOptional(form, "Throughput", s.ThroughputMiB)
 	setOptional(form, "KmsKeyId", s.KMSKey)
+
 	tags := map[string]string{}
 	maps.Copy(tags, s.Tags)
 	tags[cloud.ClusterTag] = cluster
@@ -83,6 +85,7 @@ func (c *Client) CreateVolume(ctx context.Context, at cloud.Identity, cluster, h
 		form.Set(fmt.Sprintf("TagSpecification.1.Tag.%d.Key", i+1), key)
 		form.Set(fmt.Sprintf("TagSpecification.1.Tag.%d.Value", i+1), tags[key])
 	}
+
 	err := c.callEC2(ctx, at.Region, "CreateVolume", form, &struct{}{})
 	if refusal, ok := errors.AsType[*ec2Error](err); ok && refusal.Code == "IdempotentParameterMismatch" {
 		// EBS refuses a token forever once it has discarded the token's volume.

@@ -25,9 +25,11 @@ func main() {
 	terminated, forget := signal.NotifyContext(context.Background(), terminating...)
 	// A second signal kills a command that is still cleaning up, but not at once, because timeout(1) always sends two.
 	context.AfterFunc(terminated, func() { time.AfterFunc(100*time.Millisecond, forget) })
+
 	ctx, stop := signal.NotifyContext(terminated, os.Interrupt)
 	interrupts := make(chan os.Signal, 1)
 	signal.Notify(interrupts, os.Interrupt)
+
 	exe, err := os.Executable()
 	if err != nil {
 		exe = os.Args[0]
@@ -46,6 +48,7 @@ func main() {
 		Interrupts: interrupts,
 		Terminated: terminated.Done(),
 	})
+
 	stop()
 	forget()
 	os.Exit(code)

@@ -44,17 +44,20 @@ func newReader(brokers []string, m *mirror.Mirror) (*reader, error) {
 	return &reader{client: client, mirror: m, assigned: map[string]int{}, verifyInterval: 5 * time.Second}, err
 }
 
-// poll waits for the next records. It returns none if it has verified topics instead, which may release control events.
+// poll waits for the next records. If it verifies the topics instead, which may release control events, it returns no
+// records.
 func (r *reader) poll(ctx context.Context) (records []mirror.Record, _ error) {
 	if verified, err := r.verifyTopics(ctx); verified || err != nil {
 		return nil, err
 	}
+
 	control := r.mirror.Progress.ControlTopic
 	if r.mirror.Waiting() >= waitingMax {
 		r.client.PauseFetchTopics(control)
 	} else {
 		r.client.ResumeFetchTopics(control)
 	}
+
 	limited, cancel := context.WithDeadline(ctx, r.verifyAt)
 	defer cancel()
 	fetches := r.client.PollRecords(limited, recordsPerPollMax)
@@ -67,6 +70,7 @@ func (r *reader) poll(ctx context.Context) (records []mirror.Record, _ error) {
 			return nil, fmt.Errorf("partition %d of %q: %w", f.Partition, f.Topic, f.Err)
 		}
 	}
+
 	for one := range fetches.RecordsAll() {
 		record := mirror.Record{Topic: one.Topic, Partition: int(one.Partition), Offset: one.Offset}
 		if !one.Attrs.IsControl() {

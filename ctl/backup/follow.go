@@ -169,6 +169,7 @@ func printRestore(w io.Writer, r report.Restore) {
 		fmt.Fprintln(w, "None has been run yet.")
 		return
 	}
+
 	printField(w, "State", string(r.State))
 	target := cmp.Or(r.Target, "all keyspaces")
 	if r.As != "" {
@@ -183,6 +184,7 @@ func printRestore(w io.Writer, r report.Restore) {
 		printField(w, "Restore point", formatPoint(r.Time))
 		printField(w, "Backup", r.From+inHistory(r.History)+", "+bytesize.Format(r.Bytes)+" to download")
 	}
+
 	printField(w, "Started", formatTime(&r.Started))
 	if r.Ended != nil {
 		printField(w, "Took", r.Ended.Sub(r.Started).String())
@@ -194,6 +196,7 @@ func printRestore(w io.Writer, r report.Restore) {
 			printField(w, "Waiting", why)
 		}
 	}
+
 	if d := r.Drill; d != nil && r.State == report.Done {
 		printField(w, "Checked", fmt.Sprintf("read %d partitions, which contain all of %s of older live data",
 			d.Partitions, bytesize.Format(d.ComparedBytes)))

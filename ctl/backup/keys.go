@@ -60,13 +60,14 @@ func writeSecret(name, text string) error {
 	return nil
 }
 
-// readRecipients returns the public keys that the values of --encrypt-to name. It checks them here, so that a private
-// key that is given by mistake reaches neither the node nor an error message.
+// readRecipients returns the public keys given with --encrypt-to. It validates them here, so that a private key that is
+// given by mistake is neither sent to the node nor included in an error message.
 func readRecipients(c *cli.Context, values []string) ([]string, error) {
 	keys := []string{}
 	if len(values) == 1 && values[0] == none {
 		return keys, nil
 	}
+
 	for _, value := range values {
 		text := value
 		if !strings.Contains(value, privatePrefix) {
@@ -79,6 +80,7 @@ func readRecipients(c *cli.Context, values []string) ([]string, error) {
 		if strings.Contains(text, privatePrefix) {
 			return nil, cli.Usagef("--encrypt-to was given a private key; use the public key, which starts with age1")
 		}
+
 		before := len(keys)
 		for line := range strings.Lines(text) {
 			if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
@@ -89,6 +91,7 @@ func readRecipients(c *cli.Context, values []string) ([]string, error) {
 			return nil, cli.Usagef("--encrypt-to: %s has no public key", value)
 		}
 	}
+
 	if _, err := bucket.ParseRecipients(keys); err != nil {
 		return nil, cli.Usagef("--encrypt-to: %w", err)
 	}

@@ -93,6 +93,7 @@ func printDrops(w io.Writer, program string, drops []report.BackupDrop, asked re
 	if len(drops) == 0 {
 		return
 	}
+
 	var rows [][]string
 	for i, d := range drops {
 		name := d.Keyspace + "." + d.Table
@@ -104,6 +105,7 @@ func printDrops(w io.Writer, program string, drops []report.BackupDrop, asked re
 		}) {
 			to = "latest"
 		}
+
 		command := fmt.Sprintf("%s restore %s --to %s", program, name, to)
 		if d.InUse {
 			command += " --as " + d.Table + "_restored"
@@ -119,6 +121,7 @@ func printDrops(w io.Writer, program string, drops []report.BackupDrop, asked re
 		}
 		rows = append(rows, []string{name, formatTime(&d.Time), command})
 	}
+
 	fmt.Fprintln(w)
 	cli.WriteTable(w, []string{"Dropped or replaced", "At", "To bring it back"}, rows)
 }

@@ -70,6 +70,7 @@ func (r *restoring) run(ctx context.Context) (err error) {
 	if r.c.Output != "text" && !r.yes && !r.dryRun {
 		return cli.Usagef("-o %s needs --yes or --dry-run", r.c.Output)
 	}
+
 	n := r.c.Node()
 	if now, err := operation.RestoreStatus.Ask(ctx, n, r.job); err != nil {
 		return err
@@ -77,6 +78,7 @@ func (r *restoring) run(ctx context.Context) (err error) {
 		fmt.Fprintln(r.c.Err, "This restore is already running.")
 		return r.attach(ctx, n, now.ID, r.request.Key)
 	}
+
 	if r.c.Output == "text" || r.dryRun {
 		plan, err := verifiedIf(r.request.Key, operation.RestorePlan).Ask(ctx, n, r.request)
 		if err == nil {
@@ -86,11 +88,13 @@ func (r *restoring) run(ctx context.Context) (err error) {
 			return err
 		}
 	}
+
 	if !r.yes {
 		if err := confirm(ctx, r.c); err != nil {
 			return err
 		}
 	}
+
 	started, err := verifiedIf(r.request.Key, operation.Restore).Ask(ctx, n, r.request)
 	if err != nil {
 		return err
@@ -113,6 +117,7 @@ func parseTime(text string, now time.Time) (int64, error) {
 	if text == "latest" {
 		return 0, nil
 	}
+
 	t, err := time.Parse(time.RFC3339, text)
 	if err != nil {
 		t, err = time.Parse(time.DateTime+"Z0700", text) // as cqlsh prints it
@@ -122,6 +127,7 @@ func parseTime(text string, now time.Time) (int64, error) {
 			return localSecond(t, now.Location())
 		}
 	}
+
 	if err != nil {
 		ago := strings.TrimSpace(strings.TrimSuffix(text, "ago"))
 		var d time.Duration
@@ -133,6 +139,7 @@ func parseTime(text string, now time.Time) (int64, error) {
 			t = time.Time{}
 		}
 	}
+
 	if err != nil || t.Unix() <= 0 {
 		return 0, cli.Usagef("--to needs a time, such as latest, 2026-03-01T14:30:00Z, '2026-03-01 14:30:00' or " +
 			"'10m ago'; ctl backup list shows what can be restored")
@@ -185,6 +192,7 @@ func printPlan(w io.Writer, p report.RestorePlan) {
 	if p.Roles > 0 {
 		printField(w, "Roles", fmt.Sprintf("%d, which replace the roles of the same names", p.Roles))
 	}
+
 	var tables, nodes [][]string
 	for _, t := range p.Tables {
 		size, effect := bytesize.Format(t.Bytes), "is created"
@@ -196,6 +204,7 @@ func printPlan(w io.Writer, p report.RestorePlan) {
 		}
 		tables = append(tables, []string{t.From, t.To, size, effect})
 	}
+
 	for _, n := range p.Nodes {
 		free := "unknown"
 		if n.FreeBytes != nil {
@@ -203,6 +212,7 @@ func printPlan(w io.Writer, p report.RestorePlan) {
 		}
 		nodes = append(nodes, []string{n.Address, bytesize.Format(n.NeededBytes), free})
 	}
+
 	if len(tables) > 0 {
 		fmt.Fprintln(w)
 		cli.WriteTable(w, []string{"Table", "Restored as", "Size", "Effect"}, tables)
@@ -237,6 +247,7 @@ Live tables are not changed. To run drills regularly, use ctl backup enable --dr
 			return x.follow(cmd.Context(), n, started)
 		},
 	}
+
 	cmd.Flags().Func("size", "Choose tables whose SSTables add up to at most this `size` (default 8GiB)",
 		func(text string) (err error) {
 			request.BytesMax, err = parseSize(text)

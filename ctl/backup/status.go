@@ -72,13 +72,15 @@ func printStatus(w io.Writer, s report.BackupStatus, verdict string) {
 	if h == nil {
 		return
 	}
-	// Ages are relative to the node's clock, because that of ctl's machine may differ.
+
+	// Ages are relative to the node's clock, because the clock of the machine that runs ctl may differ.
 	ago := func(t *time.Time) string {
 		if t == nil {
 			return "-"
 		}
 		return cmp.Or(cli.FormatSeconds(h.Checked.Unix()+s.CheckAgeSeconds-t.Unix()), "0 seconds") + " ago"
 	}
+
 	fmt.Fprintln(w)
 	if h.Restorable != nil {
 		printField(w, "Restorable to", formatTime(h.Restorable)+" ("+ago(h.Restorable)+")")
@@ -94,6 +96,7 @@ func printStatus(w io.Writer, s report.BackupStatus, verdict string) {
 	} else if d != nil {
 		printField(w, "Last drill", fmt.Sprintf("passed %s, with %d partitions", ago(d.Ended), d.Drill.Partitions))
 	}
+
 	printSettings(w, s.Settings)
 	if s.Settings.Creator != "" {
 		printField(w, "Enabled by", string(s.Settings.Creator))
@@ -104,6 +107,7 @@ func printStatus(w io.Writer, s report.BackupStatus, verdict string) {
 	if len(s.Nodes) == 0 {
 		return
 	}
+
 	var rows [][]string
 	for _, n := range s.Nodes {
 		rows = append(rows, []string{n.Address, ago(n.Archived), ago(n.OldestBase), bytesize.Format(n.PendingBytes),
@@ -111,6 +115,7 @@ func printStatus(w io.Writer, s report.BackupStatus, verdict string) {
 	}
 	fmt.Fprintln(w)
 	cli.WriteTable(w, []string{"Node", "Log archived", "Base backup", "Pending", "Uploaded since start"}, rows)
+
 	for _, n := range s.Nodes {
 		if n.Problem != "" {
 			fmt.Fprintf(w, "Problem on %s: %s\n", n.Address, n.Problem)

@@ -237,6 +237,7 @@ func (b *balancing) simulate() *cobra.Command {
 				}
 				sizes = append(sizes, n)
 			}
+
 			return b.do(cmd, args, []string{"table", "json", "yaml"}, func(ctx context.Context, r *balance.Ring) error {
 				if len(b.goal.Join)+len(b.goal.Leave) > 0 {
 					return cli.Usagef("simulate chooses the new nodes itself; use plan for --join and --leave")
@@ -251,6 +252,7 @@ func (b *balancing) simulate() *cobra.Command {
 			})
 		},
 	}
+
 	b.goalFlags(cmd.Flags())
 	return cmd
 }
@@ -266,6 +268,7 @@ json prints the ring in the format of --ring-file.`,
 				outputs = append(outputs, "commands")
 				b.planName = args[0]
 			}
+
 			return b.do(cmd, args, outputs, func(ctx context.Context, r *balance.Ring) error {
 				if len(args) == 0 {
 					for _, name := range constraintFlagNames {
@@ -275,6 +278,7 @@ json prints the ring in the format of --ring-file.`,
 					}
 					return b.showRing(r)
 				}
+
 				p := b.planFor(r)
 				if _, err := cli.Interruptible(
 					ctx,
@@ -286,6 +290,7 @@ json prints the ring in the format of --ring-file.`,
 			})
 		},
 	}
+
 	f := cmd.Flags()
 	f.StringVar(&b.source.sizes, "sizes", "", "How to estimate data sizes: token, load or estimates")
 	b.constraintFlags(f)
@@ -331,6 +336,7 @@ func (b *balancing) readInput(cmd *cobra.Command, args, outputs []string) error 
 		return cli.Usagef("-o commands prints a nodetool script for Cassandra, and requires --contact, " +
 			"--paste or --ring-file; or use ctl balance run")
 	}
+
 	b.text.maxMovesGiven = cmd.Flags().Changed("max-moves")
 	if err := b.readGoal(); err != nil {
 		return err
@@ -339,6 +345,7 @@ func (b *balancing) readInput(cmd *cobra.Command, args, outputs []string) error 
 	if b.planName == "" {
 		return nil
 	}
+
 	data, err := b.c.ReadInput(b.planName)
 	if err == nil {
 		b.file, err = balance.ParsePlan(data)

@@ -24,6 +24,7 @@ func (b *balancing) readGoal() error {
 	case g.Frontier < 0:
 		return cli.Usagef("--frontier %d: must not be negative", g.Frontier)
 	}
+
 	g.Objective = t.objective
 	g.MovesMax = t.maxMoves
 	g.For = inParallel
@@ -41,6 +42,7 @@ func (b *balancing) readGoal() error {
 		}
 		*part.into = d
 	}
+
 	for _, size := range []struct {
 		flag, text string
 		into       *balance.Amount
@@ -51,6 +53,7 @@ func (b *balancing) readGoal() error {
 		}
 		*size.into = a
 	}
+
 	for _, w := range t.weights {
 		id, weight, ok := cutLast(w, "=")
 		if !ok || id == "" {
@@ -67,6 +70,7 @@ func (b *balancing) readGoal() error {
 		}
 		g.Weights[id] = balance.Decimal(weight)
 	}
+
 	for _, text := range t.joins {
 		j, err := balance.ParseJoin(text)
 		if err != nil {

@@ -68,16 +68,19 @@ func (s *source) ring(cmd *cobra.Command, c *cli.Context, g *balance.Goal) (*bal
 	case len(given) > 0 && (cmd.Flags().Changed("host") || cmd.Flags().Changed("port")):
 		return nil, cli.Usagef("--host and --port select a Helenus node, and cannot be used with %s", given[0])
 	}
+
 	if s.sizes == sizesToken || s.sizes == sizesLoad {
 		if g.By != "" && g.By != balance.MeasureTokens {
 			return nil, cli.Usagef("--sizes %s balances token shares, and cannot be used with --by %s", s.sizes, g.By)
 		}
 		g.By = balance.MeasureTokens
 	}
+
 	r, err := s.read(cmd.Context(), c, g.By)
 	if err != nil {
 		return nil, err
 	}
+
 	if s.load != nil {
 		// A command that moves nothing can do without a measurement.
 		optional := cmd.Name() == "show" || (g.NodesDown && cmd.Name() != "run")
@@ -89,6 +92,7 @@ func (s *source) ring(cmd *cobra.Command, c *cli.Context, g *balance.Goal) (*bal
 			return nil, err
 		}
 	}
+
 	if g.By == balance.MeasureTokens {
 		r.Loads = nil
 		for i := range r.Keyspaces {
@@ -129,6 +133,7 @@ func (s *source) read(ctx context.Context, c *cli.Context, by string) (_ *balanc
 		if _, _, err := net.SplitHostPort(address); err != nil {
 			address = net.JoinHostPort(strings.Trim(address, "[]"), "9042")
 		}
+
 		credentials, err := c.GivenCQL(ctx, address)
 		if err != nil {
 			return nil, err
@@ -137,11 +142,13 @@ func (s *source) read(ctx context.Context, c *cli.Context, by string) (_ *balanc
 		if login.Dial, err = c.CQLDialer(credentials.TLS); err != nil {
 			return nil, err
 		}
+
 		if s.load, err = cqlring.ReadLoad(ctx, cqlring.Dial(login), address); err != nil {
 			return nil, err
 		}
 		return cqlring.ReadRing(ctx, cqlring.Dial(login), address, s.load == nil && by != balance.MeasureTokens)
 	}
+
 	c.Announce(ctx)
 	if s.load, err = live.Measure(ctx, c.AnyNode(), by); err != nil {
 		return nil, err

@@ -214,6 +214,7 @@ func (b *balancing) planAndStart(
 			return err
 		}
 		o.request.Goal = string(goal)
+
 		if b.c.Output == "table" && b.file == nil && !o.dryRun {
 			fmt.Fprintf(b.c.Err, "Planning the moves for %s; nothing is moved until the plan is printed.\n",
 				plural(len(ring.Nodes), "node"))
@@ -222,9 +223,11 @@ func (b *balancing) planAndStart(
 		if err != nil {
 			return err
 		}
+
 		if o.dryRun || len(p.Steps) == 0 {
 			return b.showNewPlan(ring, p)
 		}
+
 		if b.c.Output == "table" {
 			fmt.Fprintln(b.c.Out, b.headline(ring, p))
 			b.printVerdict(b.c.Out)
@@ -235,6 +238,7 @@ func (b *balancing) planAndStart(
 				return err
 			}
 		}
+
 		isStarted = true
 		return start(ctx, ring, p)
 	})
@@ -277,12 +281,14 @@ func (b *balancing) follow(ctx context.Context, run report.Balancing, background
 				}
 			}
 		}
+
 		if run.State.Over() {
 			break
 		}
 		if !pause.For(ctx, cli.PollInterval) {
 			return fmt.Errorf("stopped waiting, but balancing continues; see ctl balance status: %w", ctx.Err())
 		}
+
 		var err error
 		run, err = operation.BalanceStatus.Ask(ctx, b.c.Node(), report.Empty{})
 		var unreachable *operation.Unreachable
@@ -294,6 +300,7 @@ func (b *balancing) follow(ctx context.Context, run report.Balancing, background
 			return err
 		}
 	}
+
 	if err := b.c.Print(run, func(w io.Writer) { printBalancing(w, run) }); err != nil {
 		return err
 	}
@@ -333,6 +340,7 @@ func printBalancing(w io.Writer, run report.Balancing) {
 		fmt.Fprintln(w, "Balancing has not been run yet; start it with ctl balance run")
 		return
 	}
+
 	printField(w, "State", "%s", run.State)
 	if run.Automatic() {
 		printField(w, "Automatic", "started because %s", run.Cause)
@@ -350,6 +358,7 @@ func printBalancing(w io.Writer, run report.Balancing) {
 			bytesize.Format(m.Bytes),
 		)
 	}
+
 	if len(run.Cleaning) > 0 {
 		printField(w, "Cleaning up", "%s", strings.Join(run.Cleaning, ", "))
 	}

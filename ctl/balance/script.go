@@ -120,6 +120,7 @@ func (w *scriptWriter) step(i int) (string, error) {
 			fmt.Errorf("step %d moves one of several tokens of %s, which nodetool cannot do; "+
 				"decommission the node and bootstrap it with initial_token instead", s.N, s.Node))
 	}
+
 	var out strings.Builder
 	fmt.Fprintln(&out, w.ifPresent(i, s.Node, line))
 	var nodes []string
@@ -233,6 +234,7 @@ func (b *balancing) script(r *balance.Ring, p *balance.Plan) (string, error) {
 	if err := checkScriptWords(r, p); err != nil {
 		return "", err
 	}
+
 	var steps strings.Builder
 	joins := false
 	w := newScriptWriter(r, p)
@@ -245,6 +247,7 @@ func (b *balancing) script(r *balance.Ring, p *balance.Plan) (string, error) {
 		}
 		fmt.Fprintf(&steps, "\n# %d of %d: %s streamed\n%s", s.N, len(p.Steps), b.bytes(r, p)(s.Bytes), text)
 	}
+
 	var out strings.Builder
 	fmt.Fprintf(&out, "#!/bin/sh\n# %s\n# Made for the ring %s.\n"+
 		"# Set NODETOOL to the nodetool command, with credentials and port; "+

@@ -132,6 +132,7 @@ func (b *balancing) figures(r *balance.Ring, p *balance.Plan) string {
 		return fmt.Sprintf("%s: max/mean %.2fx, worst %.2f%% from ideal%s", verdict, before.MaxOverMean,
 			100*before.Worst, racks)
 	}
+
 	show := b.bytes(r, p)
 	s := &p.Summary
 	var parts []string
@@ -139,6 +140,7 @@ func (b *balancing) figures(r *balance.Ring, p *balance.Plan) string {
 	if others := len(p.Steps) - s.Moves; others > 0 {
 		parts = append(parts, joinsAndLeaves(p))
 	}
+
 	bound := ""
 	switch {
 	case r.Estimated:
@@ -155,6 +157,7 @@ func (b *balancing) figures(r *balance.Ring, p *balance.Plan) string {
 		bound = fmt.Sprintf(" (bound %s, %.1f%% above)", show(s.LowerBound), 100*s.Gap)
 	}
 	parts = append(parts, show(s.Bytes)+" streamed"+bound)
+
 	if s.Rewritten != "" {
 		parts = append(parts, show(s.Rewritten)+" rewritten by "+plural(s.Cleanups, "cleanup"))
 	}
@@ -232,6 +235,7 @@ func (b *balancing) showPlan(r *balance.Ring, p *balance.Plan) error {
 		_, err := io.WriteString(b.c.Out, v.SVG(b.headline(r, p)))
 		return err
 	}
+
 	return b.c.Print(p, func(w io.Writer) {
 		fmt.Fprintln(w, b.headline(r, p))
 		b.printVerdict(w)
@@ -243,6 +247,7 @@ func (b *balancing) showPlan(r *balance.Ring, p *balance.Plan) error {
 			fmt.Fprintln(w)
 			b.frontierTable(w, r, p)
 		}
+
 		v := picture.New(r, withSteps(p), p.Ownership, p.Goal.Mode, b.bytes(r, p))
 		fmt.Fprintln(w)
 		b.actualTable(w)
@@ -285,6 +290,7 @@ func (b *balancing) stepsTable(w io.Writer, r *balance.Ring, p *balance.Plan) {
 	for _, j := range p.Goal.Join {
 		racks[j.ID] = j.Rack
 	}
+
 	show := b.bytes(r, p)
 	header := []string{"#", "operation", "node", "rack", "from", "to", "streams", "streamed"}
 	eta := p.Goal.Throughput.Float()
@@ -292,6 +298,7 @@ func (b *balancing) stepsTable(w io.Writer, r *balance.Ring, p *balance.Plan) {
 		header = append(header, "time")
 	}
 	header = append(header, "then clean up")
+
 	var rows [][]string
 	for i := range p.Steps {
 		s := &p.Steps[i]
@@ -384,12 +391,14 @@ func (b *balancing) ownershipTable(w io.Writer, v *picture.View, own balance.Own
 	if v.Plan {
 		header = []string{"#", "node", "rack", "stores now", ideal, "", "after", ideal, ""}
 	}
+
 	share := func(shares map[string]balance.Share, id string) string {
 		if s, ok := shares[id]; ok {
 			return fmt.Sprintf("%.1f%%", 100*s.Effective)
 		}
 		return "-"
 	}
+
 	var rows [][]string
 	for i := range v.DCs {
 		for k := range v.DCs[i].Nodes {
@@ -414,6 +423,7 @@ func (b *balancing) showRing(r *balance.Ring) error {
 	if err != nil {
 		return err
 	}
+
 	total := 0.0
 	for _, s := range verdict.Ownership.Before {
 		total += s.Bytes.Float()
@@ -422,11 +432,13 @@ func (b *balancing) showRing(r *balance.Ring) error {
 	line := fmt.Sprintf("%s, max/mean %.2fx, min/mean %.2fx, worst %.2f%% from ideal (%s)",
 		plural(len(r.Nodes), "node"), st.MaxOverMean, st.MinOverMean, 100*st.Worst, verdict.Mode)
 	line = b.measureOf(r, &b.goal) + line
+
 	v := picture.New(r, nil, verdict.Ownership, verdict.Mode, amountFormatOf(r, total))
 	if b.c.Output == "svg" {
 		_, err := io.WriteString(b.c.Out, v.SVG(line))
 		return err
 	}
+
 	return b.c.Print(r, func(w io.Writer) {
 		fmt.Fprintln(w, line)
 		b.printVerdict(w)

@@ -31,6 +31,7 @@ unless it has a weight.`,
 			if !slices.ContainsFunc([]string{"by", "tolerance", "weight", "window", "min-size"}, given) {
 				return b.askGoal(cmd.Context(), nil, printGoal)
 			}
+
 			if given("by") {
 				change.By = &by
 			}
@@ -45,6 +46,7 @@ unless it has a weight.`,
 					return cli.Usagef("--tolerance %q is not a fraction above 0, such as 5%% or 0.05", tolerance)
 				}
 			}
+
 			for _, w := range weights {
 				node, weight, _ := cutLast(w, "=")
 				change.Weights[node] = weight
@@ -55,9 +57,11 @@ unless it has a weight.`,
 			if change.BytesMin, err = optionalSize("min-size", sizeMin); err != nil {
 				return err
 			}
+
 			return b.askGoal(cmd.Context(), &change, printGoal)
 		},
 	}
+
 	f := cmd.Flags()
 	f.StringVar(&by, "by", "", "What to balance: bytes, traffic or tokens")
 	f.StringVar(&tolerance, "tolerance", "", "Allowed deviation from a node's share, such as 10%")
@@ -115,9 +119,11 @@ for some time. There is at most one run per day. It waits for topology changes a
 			return b.askGoal(cmd.Context(), &change, printAutomatic)
 		},
 	}
+
 	on.Flags().DurationVar(&after, "after", 0, "How long a skew must last before a run starts (initially 3h)")
 	on.Flags().StringVar(&budget, "budget", "",
 		"Most data to stream and rewrite per day, such as 2TiB, or default for the size of the cluster's data")
+
 	ask := func(change *report.BalanceGoalChange) *cobra.Command {
 		return &cobra.Command{
 			Args: cli.MaxArgs(0),

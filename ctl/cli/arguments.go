@@ -13,8 +13,8 @@ import (
 
 var negativeNumber = regexp.MustCompile(`^-[0-9]+(\.[0-9]+)?$`)
 
-// protectNegativeNumbers moves a negative number, such as a token, and the arguments that follow it behind "--", so
-// that pflag does not take it for a flag.
+// protectNegativeNumbers moves a negative number, such as a token, and the arguments that follow it to after "--", so
+// that pflag does not mistake it for a flag.
 func protectNegativeNumbers(root *cobra.Command, args []string) []string {
 	if !slices.ContainsFunc(args, negativeNumber.MatchString) || slices.Contains(args, "--") {
 		return args
@@ -23,6 +23,7 @@ func protectNegativeNumbers(root *cobra.Command, args []string) []string {
 	if err != nil || cmd == root || cmd.DisableFlagParsing {
 		return args
 	}
+
 	takesValue := map[string]bool{}
 	for _, flags := range []*pflag.FlagSet{cmd.InheritedFlags(), cmd.LocalFlags()} {
 		flags.VisitAll(func(f *pflag.Flag) {
@@ -32,6 +33,7 @@ func protectNegativeNumbers(root *cobra.Command, args []string) []string {
 			}
 		})
 	}
+
 	var kept, moved []string
 	for i, arg := range args {
 		isValue := i > 0 && takesValue[args[i-1]]
@@ -42,6 +44,7 @@ func protectNegativeNumbers(root *cobra.Command, args []string) []string {
 			kept = append(kept, arg)
 		}
 	}
+
 	if len(moved) == 0 {
 		return args
 	}

@@ -42,6 +42,7 @@ func withSingleLines(v reflect.Value) reflect.Value {
 	if v.IsZero() {
 		return v
 	}
+
 	out := reflect.New(v.Type()).Elem()
 	out.Set(v)
 	switch v.Kind() {

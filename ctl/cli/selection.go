@@ -126,6 +126,7 @@ func (c *Context) onMembers(cmd *cobra.Command) error {
 			return err
 		}
 	}
+
 	ctx := cmd.Context()
 	gateway := c.Node()
 	members, err := c.Selection.Members(ctx, gateway)
@@ -133,16 +134,19 @@ func (c *Context) onMembers(cmd *cobra.Command) error {
 		return err
 	}
 	c.ShowPortsIfShared(members)
+
 	gate := newGate(c, cmd, gateway, members)
 	var g errgroup.Group
 	g.SetLimit(concurrentMembersMax)
 	if c.Selection.Sequential != nil && c.Selection.Sequential(cmd) {
 		g.SetLimit(1)
 	}
+
 	var mu sync.Mutex // guards all, printed, worst and the output
 	all := make([]*outcome, len(members))
 	printed := 0
 	worst := ExitOK
+
 	for i, m := range members {
 		env := c.Env
 		g.Go(func() error {
@@ -153,11 +157,13 @@ func (c *Context) onMembers(cmd *cobra.Command) error {
 			env.member = m.HostID
 			env.forceJSON = c.Output != "text"
 			env.gateway = gatedNode{gate, i, gateway}
+
 			code := Run(ctx, env, c.modules...)
 			close(gate.finished[i])
 			if gate.refused() != nil {
 				return nil // it is printed once, and not for each member
 			}
+
 			mu.Lock()
 			defer mu.Unlock()
 			all[i], worst = o, max(worst, code)
@@ -168,11 +174,13 @@ func (c *Context) onMembers(cmd *cobra.Command) error {
 			return nil
 		})
 	}
+
 	_ = g.Wait() // failures are recorded in the outcomes
 	gate.close(ctx)
 	if err := gate.refused(); err != nil {
 		return err
 	}
+
 	if c.Output != "text" {
 		if err := c.showOutcomes(all); err != nil {
 			return err

@@ -61,6 +61,7 @@ func (o *TLSOptions) Config(getenv func(string) string) (*tls.Config, error) {
 		}
 		return nil, nil
 	}
+
 	c := &tls.Config{ServerName: o.ServerName}
 	if o.CertFile+o.KeyFile != "" {
 		cert, err := o.readKeys(cmp.Or(o.CertFile, o.KeyFile), o.KeyPassword)
@@ -71,6 +72,7 @@ func (o *TLSOptions) Config(getenv func(string) string) (*tls.Config, error) {
 		}
 		c.Certificates = []tls.Certificate{pair}
 	}
+
 	CAFile := o.caFile(getenv)
 	mustVerify := o.VerifyName || o.IgnoreVariables
 	switch {

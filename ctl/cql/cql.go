@@ -62,12 +62,14 @@ password.`,
 		Args: cli.MaxArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error { return runShell(cmd.Context(), c, args, o) },
 	}
+
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
 		if strings.Contains(err.Error(), "-p, --port") {
 			return cli.Usagef("-p is the port, as in nodetool; pass a password with --password or --password-file")
 		}
 		return cli.UsageError(err)
 	})
+
 	flags := cmd.Flags()
 	flags.StringVarP(&o.keyspace, "keyspace", "k", "", "Keyspace to use")
 	flags.StringVarP(&o.execute, "execute", "e", "", "Execute these statements and exit")
@@ -222,12 +224,14 @@ func connector(
 			return new(net.Dialer).DialContext(ctx, "tcp", address)
 		}
 	}
+
 	return func(ctx context.Context, login cqlshell.Login) (*client.Conn, error) {
 		if login.Username == "" {
 			login = given
 		}
 		conn, err := client.Connect(ctx, address, client.Config{DriverName: "ctl cql", Username: login.Username,
 			Password: login.Password, Consistency: helenus.One, Dial: dial})
+
 		var refused *helenus.Error
 		var unknown *tls.CertificateVerificationError
 		switch denied := errors.As(err, &refused) && refused.Code == helenus.CodeBadCredentials; {

@@ -224,6 +224,7 @@ func (b *bundle) collect(ctx context.Context, s source) error {
 		b.miss(s.dir, err)
 		return nil
 	}
+
 	type result struct {
 		data []byte
 		err  error
@@ -243,7 +244,8 @@ func (b *bundle) collect(ctx context.Context, s source) error {
 			})
 		}
 	}
-	// One more entry pays for the manifest's own header and for the end of the archive.
+
+	// Reserve one extra entry for the manifest's own header and for the end of the archive.
 	left := b.shareBytes - entryBytes*int64(len(s.items)+1)
 	for _, it := range s.items {
 		var r result
@@ -259,6 +261,7 @@ func (b *bundle) collect(ctx context.Context, s source) error {
 			b.miss(s.dir+"/"+it.name, r.err)
 			continue
 		}
+
 		left -= int64(len(r.data))
 		if err := b.add(s.dir+"/"+it.name, r.data); err != nil {
 			return err

@@ -134,6 +134,7 @@ func printDiagnosis(w io.Writer, d report.Diagnosis) {
 		alike := func(f report.Finding) bool {
 			return f.Rule == first.Rule && f.Severity == first.Severity && f.Why == first.Why && f.Fix == first.Fix
 		}
+
 		fmt.Fprintln(w, strings.ToUpper(string(first.Severity)), first.Rule)
 		for _, f := range rest {
 			problem := escape.Line(f.Problem) // it may name a role
@@ -150,6 +151,7 @@ func printDiagnosis(w io.Writer, d report.Diagnosis) {
 		fmt.Fprintf(w, "  Why: %s\n  Fix: %s\n\n", first.Why, first.Fix)
 		rest = slices.DeleteFunc(rest, alike)
 	}
+
 	result := "no problems found"
 	if len(d.Findings) > 0 {
 		result = fmt.Sprintf("%d critical, %s", critical(d), count(len(d.Findings)-critical(d), "warning"))

@@ -85,6 +85,7 @@ func createCmd(c *cli.Context) *cobra.Command {
 			if err := checkZeros(cmd, q); err != nil {
 				return err
 			}
+
 			s, err := operation.FeedCreate.Ask(cmd.Context(), c.Node(), q)
 			if err != nil {
 				return err
@@ -96,6 +97,7 @@ func createCmd(c *cli.Context) *cobra.Command {
 			})
 		},
 	}
+
 	f := cmd.Flags()
 	f.StringVar(&q.Datacenter, "datacenter", "", "Run in the datacenter with this `name` (default: that of the node)")
 	f.IntVar(&q.Lanes, "lanes", 16, "Publish this `number` of token ranges in parallel; a power of two")
@@ -152,6 +154,7 @@ rows too. With --to, name the credentials again.`,
 			if err := checkZeros(cmd, given); err != nil {
 				return err
 			}
+
 			q := report.FeedUpdate{
 				Tables:         given.Tables,
 				URL:            given.URL,
@@ -166,6 +169,7 @@ rows too. With --to, name the credentials again.`,
 			if reflect.ValueOf(q).IsZero() {
 				return cli.Usagef("name a setting to change, such as --tables or --to")
 			}
+
 			q.Name = args[0]
 			s, err := operation.FeedUpdate.Ask(cmd.Context(), c.Node(), q)
 			if err != nil {
@@ -180,6 +184,7 @@ rows too. With --to, name the credentials again.`,
 			})
 		},
 	}
+
 	settingsFlags(cmd, &given, &interval)
 	return cmd
 }

@@ -81,6 +81,7 @@ func printFeed(w io.Writer, s report.FeedSettings, h report.FeedHealth) {
 			fmt.Fprintf(w, "%-13s%s\n", name+":", escape.Line(value))
 		}
 	}
+
 	line("Feed", s.Name)
 	line("State", string(h.State))
 	line("Problem", h.Problem)
@@ -94,6 +95,7 @@ func printFeed(w io.Writer, s report.FeedSettings, h report.FeedHealth) {
 		"Event size",
 		fmt.Sprintf("at most %s; on oversize: %s", bytesize.Format(s.Limits.EventBytesMax), s.Limits.OnOversize),
 	)
+
 	var options []string
 	if s.BatchSize != 0 {
 		options = append(options, fmt.Sprint("--batch-size ", s.BatchSize))
@@ -108,6 +110,7 @@ func printFeed(w io.Writer, s report.FeedSettings, h report.FeedHealth) {
 		options = append(options, "--by-table")
 	}
 	line("Options", strings.Join(options, " "))
+
 	line("Lag", seconds(h.LagSeconds))
 	if h.Resolved != 0 {
 		line("Resolved", time.Unix(h.Resolved, 0).UTC().Format(time.RFC3339))

@@ -71,7 +71,8 @@ func writeCCMDir(dir, ctl, agent string) (_ string, err error) {
 	if entries, _ := os.ReadDir(dir); len(entries) > 0 && !exists(filepath.Join(dir, ccmMarker)) {
 		return "", errors.New("it has other files; name a new or empty directory")
 	}
-	// ccm copies all of bin to each node, so the links through which ctl behaves as Cassandra's tools are elsewhere.
+
+	// ccm copies all of bin to each node, so the links that make ctl act as Cassandra's tools are kept in libexec.
 	nodetool, cqlsh := filepath.Join(dir, "libexec", "nodetool"), filepath.Join(dir, "libexec", "cqlsh")
 	for _, file := range [][2]string{
 		{ccmMarker, "This directory was written by ctl ccm-dir.\n"},
@@ -94,6 +95,7 @@ func writeCCMDir(dir, ctl, agent string) (_ string, err error) {
 			return "", err
 		}
 	}
+
 	return dir, errors.Join(os.Remove(nodetool), os.Symlink(ctl, nodetool), os.Remove(cqlsh), os.Symlink(ctl, cqlsh))
 }
 

@@ -40,24 +40,29 @@ func launchForCCM(c *cli.Context, args []string) error {
 	if conf == "" || pidAt < 2 || pidAt == len(args) {
 		return cli.Usagef("bin/cassandra needs CASSANDRA_CONF and -p FILE; start the node with ccm")
 	}
+
 	options := c.Getenv("JVM_EXTRA_OPTS") + " " + strings.Join(args[1:], " ")
 	n := &ccmNode{dir: filepath.Dir(conf)}
 	flags, err := n.configure(c)
 	if err != nil {
 		return cli.Errorf("cannot configure the node in %s: %w", n.dir, err)
 	}
+
 	log, err := os.OpenFile(filepath.Join(n.dir, "logs", "system.log"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
 	if err != nil {
 		return err
 	}
 	defer log.Close()
+
 	agent := exec.Command(args[0], flags...)
 	agent.Env = append(os.Environ(), "JVM_EXTRA_OPTS="+options) // the agent reads or refuses some of them
 	agent.Dir = n.dir
 	agent.Stdout = log
 	agent.Stderr = log
 	agent.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	// ccm shows only what this process prints, and would wait for minutes for a node that has exited.
+
+	// Check the configuration first. ccm shows only what this process prints, and would wait for minutes for a node
+	// that has exited.
 	check := exec.Command(args[0], append(flags, "--check")...)
 	check.Dir, check.Env = agent.Dir, agent.Env
 	var problems bytes.Buffer
@@ -66,6 +71,7 @@ func launchForCCM(c *cli.Context, args []string) error {
 		_, _ = log.Write(problems.Bytes()) // the error has it too
 		return cli.Errorf("%s: %w: %s", args[0], err, bytes.TrimSpace(problems.Bytes()))
 	}
+
 	if err := agent.Start(); err != nil {
 		return err
 	}
@@ -110,11 +116,13 @@ func (n *ccmNode) seeds() (string, error) {
 	self := net.JoinHostPort(host, n.setting("storage_port"))
 	all := strings.Split(strings.ReplaceAll(listed, " ", ""), ",")
 	others := slices.DeleteFunc(slices.Clone(all), func(seed string) bool { return seed == host || seed == self })
+
 	// A seed that has started has its address in this file, until "ccm clear" deletes its data.
 	const marker = "started-by-ccm"
 	if len(others) == len(all) {
 		return listed, nil
 	}
+
 	// ccm runs the launchers of several nodes at once.
 	cluster, err := os.Open(filepath.Dir(n.dir))
 	if err != nil {
@@ -124,6 +132,7 @@ func (n *ccmNode) seeds() (string, error) {
 	if err := syscall.Flock(int(cluster.Fd()), syscall.LOCK_EX); err != nil {
 		return "", err
 	}
+
 	started, _ := fs.Glob(os.DirFS(cluster.Name()), "*/data0/"+marker) // the pattern is valid
 	own, alone := filepath.Join(n.dir, "data0", marker), true
 	for _, name := range started {
@@ -135,6 +144,7 @@ func (n *ccmNode) seeds() (string, error) {
 			others, alone = append(others, string(address)), false
 		}
 	}
+
 	if alone {
 		others = []string{self}
 	}

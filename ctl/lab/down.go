@@ -34,11 +34,13 @@ func runDown(ctx context.Context, c *cli.Context, f *upFlags) error {
 	if !exists(l.dir) {
 		return showDown(c, l, nil, fmt.Sprintf("There is no lab in %s.", l.dir))
 	}
+
 	unlock, err := l.open()
 	if err != nil {
 		return err
 	}
 	defer unlock()
+
 	existing, err := l.nodes()
 	if err != nil {
 		return err
@@ -48,6 +50,7 @@ func runDown(ctx context.Context, c *cli.Context, f *upFlags) error {
 			return err
 		}
 	}
+
 	var nodes, ending []*upNode
 	for _, n := range existing {
 		if f.node != 0 && f.node != n.number {
@@ -62,6 +65,7 @@ func runDown(ctx context.Context, c *cli.Context, f *upFlags) error {
 			ending = append(ending, one)
 		}
 	}
+
 	signal := syscall.SIGTERM
 	if f.node != 0 {
 		signal = syscall.SIGKILL
@@ -74,6 +78,7 @@ func runDown(ctx context.Context, c *cli.Context, f *upFlags) error {
 			return err
 		}
 	}
+
 	if !f.single() && len(nodes) > 0 {
 		retire(c, nodes[0].at)
 	}

@@ -84,6 +84,7 @@ func printUp(c *cli.Context, w io.Writer, l lab, out labReport, first addresses,
 	case out.Already:
 		word = "is already up"
 	}
+
 	s, members := "s", 0
 	for _, n := range out.Nodes {
 		if n.State != "left" {
@@ -94,6 +95,7 @@ func printUp(c *cli.Context, w io.Writer, l lab, out labReport, first addresses,
 		s = ""
 	}
 	fmt.Fprintf(w, "Helenus %s: %d node%s in %s\n\n", word, members, s, l.dir)
+
 	rows := [][]string{}
 	for _, n := range out.Nodes {
 		pid := ""
@@ -107,10 +109,12 @@ func printUp(c *cli.Context, w io.Writer, l lab, out labReport, first addresses,
 	if out.State == "planned" {
 		return
 	}
+
 	pointer := r.flags(first)
 	r.warn(c, w, pointer)
 	fmt.Fprintf(w, "\nTry:\n  cqlsh %s %d\n  %[3]s%[4]s status\n  %[3]s%[4]s info\n  http://%[5]s in a browser\n",
 		first.CQLHost, first.CQLPort, c.Name, pointer, first.admin())
+
 	last := 0 // the highest-numbered running node
 	for _, n := range out.Nodes {
 		if n.State == "up" {

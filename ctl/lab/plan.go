@@ -40,6 +40,7 @@ func planUp(c *cli.Context, l lab, f *upFlags) ([]*upNode, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var nodes []*upNode
 	for _, n := range existing {
 		one, err := loadNode(n)
@@ -48,6 +49,7 @@ func planUp(c *cli.Context, l lab, f *upFlags) ([]*upNode, error) {
 		}
 		nodes = append(nodes, one)
 	}
+
 	if len(nodes) > 0 {
 		if err := f.inheritLayout(l); err != nil {
 			return nil, err
@@ -59,10 +61,12 @@ func planUp(c *cli.Context, l lab, f *upFlags) ([]*upNode, error) {
 	if nodes, err = f.grow(l, nodes, count, c); err != nil {
 		return nil, err
 	}
+
 	if f.replace != 0 && nodes[f.replace-1].wasRunning {
 		return nil, cli.Errorf("node %[1]d is running, but only a dead node can be replaced; kill it with %[2]s down "+
 			"--node %[1]d%[3]s", f.replace, c.Name, l.flag())
 	}
+
 	var errs []error
 	for _, n := range nodes {
 		n.wanted = f.node == n.number || (f.node == 0 && (!n.left || f.given.Changed("nodes")))

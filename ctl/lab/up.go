@@ -127,6 +127,7 @@ func startLab(ctx context.Context, c *cli.Context, l lab, f *upFlags) error {
 	if f.dryRun {
 		return showUp(c, l, nodes, true, registration{})
 	}
+
 	if f.replace != 0 {
 		if err := nodes[f.replace-1].prepareReplacement(nodes); err != nil {
 			return err
@@ -137,11 +138,13 @@ func startLab(ctx context.Context, c *cli.Context, l lab, f *upFlags) error {
 			return err
 		}
 	}
+
 	for _, n := range nodes {
 		if err := n.prepare(l, nodes); err != nil {
 			return err
 		}
 	}
+
 	ctx, stall := newStallTimer(ctx, f.timeout)
 	defer stall.cancel()
 	for _, n := range nodes {
@@ -151,6 +154,7 @@ func startLab(ctx context.Context, c *cli.Context, l lab, f *upFlags) error {
 			}
 		}
 	}
+
 	if err := awaitUp(ctx, c, stall, nodes); errors.As(err, new(wasExitingError)) {
 		return err
 	} else if err != nil {

@@ -59,6 +59,7 @@ func awaitUp(ctx context.Context, c *cli.Context, stall *stallTimer, nodes []*up
 			running = append(running, n)
 		}
 	}
+
 	var who *upNode
 	var reason error
 	for {
@@ -71,10 +72,12 @@ func awaitUp(ctx context.Context, c *cli.Context, stall *stallTimer, nodes []*up
 			running = slices.DeleteFunc(running, func(r *upNode) bool { return r == n })
 			continue
 		}
+
 		var wrong foreignNodeError
 		if err == nil || errors.As(err, &wrong) {
 			return err
 		}
+
 		// After a timeout, report why the node was not ready before, instead of "context canceled".
 		if who == nil || ctx.Err() == nil {
 			who, reason = n, err
@@ -84,6 +87,7 @@ func awaitUp(ctx context.Context, c *cli.Context, stall *stallTimer, nodes []*up
 				return err
 			}
 		}
+
 		stall.observe(copiedBytes(ctx, c, running))
 		if !pause.For(ctx, upPoll) {
 			return fmt.Errorf("node %d, process %d: %w; last lines of %s:\n%s", who.number, who.process.PID, reason,
@@ -253,10 +257,12 @@ func removeRejected(ctx context.Context, c *cli.Context, nodes []*upNode, err er
 	if member == nil {
 		return err
 	}
+
 	known, whole := awaitSettled(ctx, c, member, nodes)
 	if !whole {
 		return err
 	}
+
 	var out []string
 	for i := len(nodes) - 1; i >= 0; i-- { // Delete only from the end, because node numbers must have no gaps.
 		n := nodes[i]
@@ -268,6 +274,7 @@ func removeRejected(ctx context.Context, c *cli.Context, nodes []*upNode, err er
 		}
 		out = append(out, fmt.Sprint(n.number))
 	}
+
 	if len(out) == 0 {
 		return err
 	}

@@ -51,6 +51,7 @@ data on, and all replicas must be up. To resume an interrupted load, run the sam
 					return cli.Error(err)
 				}
 			}
+
 			if home := c.Getenv("HOME"); home != "" || c.Getenv("XDG_CACHE_HOME") != "" {
 				l.JournalDir = filepath.Join(cmp.Or(c.Getenv("XDG_CACHE_HOME"), filepath.Join(home, ".cache")),
 					"helenus")
@@ -61,6 +62,7 @@ data on, and all replicas must be up. To resume an interrupted load, run the sam
 			return run(cmd.Context(), c, l, dirs)
 		},
 	}
+
 	f := cmd.Flags()
 	f.StringVarP(&l.Keyspace, "keyspace", "k", "", "Keyspace to load into (default: from the path)")
 	f.StringVar(&l.Table, "table", "", "Table to load into (default: from the path)")

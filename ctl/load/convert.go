@@ -25,12 +25,14 @@ func (l *Loader) convert(ctx context.Context, uploads *errgroup.Group, s *source
 		return fmt.Errorf("cannot decode the table's definition from the node: %w", err)
 	}
 	table.Finish()
+
 	c, err := s.Converter(l.FS, table, s.partitioner, sstable.ToolValueBytesMax)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = c.Close() }() // the files are only read
 	c.OnlyDeadAt = s.onlyDeadAt
+
 	var left atomic.Int64
 	left.Store(1) // for the pieces that have yet to be written
 	for counted := int64(0); ; {
@@ -42,6 +44,7 @@ func (l *Loader) convert(ctx context.Context, uploads *errgroup.Group, s *source
 			l.sent.Add(s.bytes - counted)
 			break
 		}
+
 		share := int64(float64(written.ReadBytes)/float64(written.TotalBytes)*float64(s.bytes)) - counted
 		counted += share
 		left.Add(1)
@@ -49,11 +52,13 @@ func (l *Loader) convert(ctx context.Context, uploads *errgroup.Group, s *source
 		id := Digest(s.id, t.FirstKey().Bytes, t.LastKey().Bytes)
 		l.startPiece(ctx, uploads, s, piece{t, token.Whole(), id, share}, &left)
 	}
+
 	if c.HiddenRows > 0 && s.onlyDeadAt == 0 {
 		fmt.Fprintf(l.Warnings, "ctl: warning: %s has undeclared Thrift columns (hidden rows: %d). They are loaded, "+
 			"and Thrift clients see them, but CQL shows them only after ALTER TABLE ... DROP COMPACT STORAGE\n",
 			s.path(), c.HiddenRows)
 	}
+
 	if left.Add(-1) == 0 {
 		l.journal.Add(s.id)
 	}

@@ -123,13 +123,14 @@ func tableOf(dir string) (keyspace, table string) {
 	return "", ""
 }
 
-// Prepare lists the SSTables in some directories, given by their absolute paths, and checks that their tables can be
-// loaded into.
+// Prepare lists the SSTables in dirs, which must be absolute paths, and checks that they can be loaded into their
+// tables.
 func (l *Loader) Prepare(ctx context.Context, dirs []string) error {
 	tableDirs := slices.DeleteFunc(slices.Clone(dirs), indexPath.MatchString)
 	if err := snapshot.CheckComplete(l.FS, tableDirs); err != nil {
 		return cli.Errorf("cannot load: %w", err)
 	}
+
 	var name []any
 	recorded := map[report.LoadEndRequest]bool{} // the tables whose loads the cluster records
 	for _, dir := range dirs {
@@ -138,6 +139,7 @@ func (l *Loader) Prepare(ctx context.Context, dirs []string) error {
 				"builds indexes from the table's SSTables\n", dir)
 			continue
 		}
+
 		found, err := transfer.List(l.FS, dir)
 		if err != nil {
 			return cli.Errorf("cannot load %s: %w", dir, err)
@@ -147,6 +149,7 @@ func (l *Loader) Prepare(ctx context.Context, dirs []string) error {
 			fmt.Fprintf(l.Warnings, "ctl: warning: %s has no SSTables\n", dir)
 			continue
 		}
+
 		keyspace, table := tableOf(dir)
 		r := report.LoadRequest{Keyspace: cmp.Or(l.Keyspace, keyspace), Table: cmp.Or(l.Table, table),
 			BringBackDeleted: l.BringBackDeleted, Staged: l.Staged}
@@ -158,6 +161,7 @@ func (l *Loader) Prepare(ctx context.Context, dirs []string) error {
 		if err != nil {
 			return err
 		}
+
 		r.Version, name = cmp.Or(l.Version, plan.Version), append(name, dir, plan.Version)
 		if plan.Recorded {
 			recorded[report.LoadEndRequest{Keyspace: r.Keyspace, Table: r.Table}] = true
@@ -168,12 +172,14 @@ func (l *Loader) Prepare(ctx context.Context, dirs []string) error {
 			}
 		}
 	}
+
 	if len(l.sources) == 0 {
 		return cli.Errorf("found no SSTables; name the directories that contain the *-Data.db files")
 	}
-	// The same command gets the same name, so it ends the load that an interrupted run has left unfinished. The paths
-	// do not suffice for that: the snapshots of all nodes have the same, and one's success would end another's failed
-	// load.
+
+	// The same command gets the same load ID, so it completes the load that an interrupted run has left unfinished. The
+	// paths alone are not enough: snapshots have the same paths on all nodes, so a successful load from one node would
+	// end the failed load from another.
 	journalID := Digest(name...)
 	id := Digest(journalID, l.sources[0].statistics)
 	for i := range l.sources {
@@ -188,6 +194,7 @@ func (l *Loader) Prepare(ctx context.Context, dirs []string) error {
 			l.ends = append(l.ends, end)
 		}
 	}
+
 	var err error
 	if l.journal, err = OpenJournal(l.FS, l.JournalDir, journalID); err != nil {
 		fmt.Fprintf(l.Warnings, "ctl: warning: if this load is interrupted, it will start from the beginning: %v\n",

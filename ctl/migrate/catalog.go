@@ -60,6 +60,7 @@ func readCatalog(ctx context.Context, s *session) (*catalog, error) {
 	if err != nil || len(local) != 1 {
 		return nil, cmp.Or(err, fmt.Errorf("%s: system.local has %d rows", s.name, len(local)))
 	}
+
 	c := &catalog{keyspaces: map[string]*keyspace{}, tables: map[string]*table{}}
 	c.datacenter = local[0].Text("data_center")
 	major, _, _ := strings.Cut(local[0].Text("release_version"), ".")
@@ -73,6 +74,7 @@ func readCatalog(ctx context.Context, s *session) (*catalog, error) {
 	if c.addresses, err = s.addresses(ctx); err != nil {
 		return nil, err
 	}
+
 	all := map[string][]row{}
 	for _, from := range strings.Fields("keyspaces types functions aggregates tables views column_masks columns " +
 		"dropped_columns indexes triggers") {
@@ -88,6 +90,7 @@ func readCatalog(ctx context.Context, s *session) (*catalog, error) {
 			return ddl.IsSystemKeyspace(ks) || ks == "system_cluster_metadata" || ks == "system_accord"
 		})
 	}
+
 	c.fill(all)
 	return c, nil
 }
@@ -105,6 +108,7 @@ func (c *catalog) fill(all map[string][]row) {
 		}
 		return out
 	}
+
 	userTypes := group("types")
 	functions := group("functions")
 	aggregates := group("aggregates")
@@ -112,6 +116,7 @@ func (c *catalog) fill(all map[string][]row) {
 		ks := r.Text("keyspace_name")
 		c.keyspaces[ks] = &keyspace{r, userTypes[ks], functions[ks], aggregates[ks]}
 	}
+
 	columns, masks := group("columns", "table_name"), group("column_masks", "table_name", "column_name")
 	dropped, indexes := group("dropped_columns", "table_name"), group("indexes", "table_name")
 	triggers, views := group("triggers", "table_name"), group("views", "base_table_name")
@@ -123,6 +128,7 @@ func (c *catalog) fill(all map[string][]row) {
 		t.setColumns(columns[t.String()], masks)
 		return t
 	}
+
 	for _, r := range all["tables"] {
 		t := newTable(r, "table_name")
 		for _, v := range views[t.String()] {
@@ -167,6 +173,7 @@ func (t *table) setColumns(rows []row, masks map[string][]row) {
 		for _, mask := range masks[t.String()+"."+c.name] {
 			c.mask = maskCall(mask)
 		}
+
 		switch {
 		case kind == "partition_key":
 			t.key = append(t.key, c)
@@ -188,7 +195,8 @@ func (t *table) setColumns(rows []row, masks map[string][]row) {
 			t.others = append(t.others, c)
 		}
 	}
-	// A super column family stores its subcolumns in a map without a name. It becomes a table with a row for each.
+
+	// A super column family stores its subcolumns in an unnamed map. It becomes a table with one row per subcolumn.
 	if m, err := types.ParseName(superMap, nil); superMap != "" && err == nil && m.Kind == types.Map {
 		if len(t.clustering) < 2 {
 			t.clustering = append(t.clustering, column{name: "column2", typ: m.Elems[0].String(), position: 1})
@@ -201,6 +209,7 @@ func (t *table) setColumns(rows []row, masks map[string][]row) {
 			t.declaredSubcolumns, t.others = t.others, []column{value}
 		}
 	}
+
 	for _, columns := range [][]column{t.key, t.clustering} {
 		slices.SortFunc(columns, func(a, b column) int { return cmp.Compare(a.position, b.position) })
 	}

@@ -132,12 +132,14 @@ func (m *Migration) survey(ctx context.Context, st *state, choose func(*catalog)
 		return nil, fmt.Errorf("source: %w", err)
 	}
 	s.Datacenter = cmp.Or(m.Datacenter, st.Datacenter, info.Datacenter)
+
 	if err := m.readCatalogs(ctx, s); err != nil {
 		return nil, err
 	}
 	if err := st.checkClusters(s.from.hostIDs(), s.to.hostIDs()); err != nil {
 		return nil, err
 	}
+
 	if s.tables, err = choose(s.from); err != nil {
 		return nil, err
 	}
@@ -147,6 +149,7 @@ func (m *Migration) survey(ctx context.Context, st *state, choose func(*catalog)
 		}
 		s.keyspaces = slices.Compact(append(s.keyspaces, t.keyspace))
 	}
+
 	if s.ring, err = m.readRing(ctx, s.from.partitioner, s.Datacenter, s.keyspaces); err != nil {
 		return nil, err
 	}
@@ -154,6 +157,7 @@ func (m *Migration) survey(ctx context.Context, st *state, choose func(*catalog)
 		return nil, err
 	}
 	s.Nodes = len(s.ring.local)
+
 	for _, step := range []func(context.Context, *survey, *state) error{m.checkRoles, m.checkClusters, m.checkSchema,
 		m.checkExpiryLimit, m.classify, m.checkSpace} {
 		if err := step(ctx, s, st); err != nil {
@@ -196,6 +200,7 @@ func (m *Migration) checkClusters(ctx context.Context, s *survey, _ *state) erro
 				member.Liveness, member.Movement)
 		}
 	}
+
 	cluster, err := operation.DescribeCluster.Ask(ctx, m.Source.Node, report.Empty{})
 	if err != nil {
 		return fmt.Errorf("source: %w", err)
@@ -208,6 +213,7 @@ func (m *Migration) checkClusters(ctx context.Context, s *survey, _ *state) erro
 		s.notef("only datacenter %s is loaded; if clients write to other datacenters, repair the source after "+
 			"dual writes have started and before the load, and again in the pause before --final", s.Datacenter)
 	}
+
 	target, err := clockSkew(ctx, m.target)
 	if err != nil {
 		return err
@@ -256,13 +262,14 @@ func (s *survey) replication(ks string) map[string]string {
 // tablesPerRequest keeps a request about many tables below the admin API's size limits.
 const tablesPerRequest = 50
 
-// checkSchema has the target try the statements that would create the schema, and keeps those that it accepts.
+// checkSchema has the target validate the statements that would create the schema, and keeps those that it accepts.
 func (m *Migration) checkSchema(ctx context.Context, s *survey, st *state) error {
 	for _, ks := range slices.Sorted(maps.Keys(s.from.keyspaces)) {
 		if n := (name{keyspace: ks}); !slices.Contains(s.keyspaces, ks) && m.selects(n) {
 			s.notef("keyspace %s has no selected tables, so it is not created", ks)
 		}
 	}
+
 	for _, ks := range s.keyspaces {
 		replication := s.replication(ks)
 		if replication == nil {
@@ -274,6 +281,7 @@ func (m *Migration) checkSchema(ctx context.Context, s *survey, st *state) error
 				schema.MapLiteral(replication), schema.MapLiteral(theirs))
 		}
 		s.checkTypes(ks)
+
 		common := s.from.keyspaces[ks].objects(replication)
 		tables := slices.DeleteFunc(slices.Clone(s.tables), func(t *table) bool {
 			return t.keyspace != ks || st.isDone(t)
@@ -287,6 +295,7 @@ func (m *Migration) checkSchema(ctx context.Context, s *survey, st *state) error
 				}
 				owners, objects = append(owners, t.name), append(objects, t.objects(s.to.tables[t.String()]))
 			}
+
 			var request report.SchemaCheckRequest
 			for _, o := range slices.Concat(objects...) {
 				request.Statements = append(request.Statements, o.statements...)
@@ -357,6 +366,7 @@ func (s *survey) checkTable(t *table) {
 			fmt.Sprintf("change data capture on %s: Helenus writes no CDC log; use ctl feed", t),
 		)
 	}
+
 	switch {
 	case t.has("super"):
 		s.notef("%s is a super column family, and becomes the table %s", t, t.layout())
@@ -374,6 +384,7 @@ func (s *survey) checkTable(t *table) {
 		!slices.Equal(existing.thriftOption(), option) {
 		s.notef("%s exists on the target without the option %s, which Thrift clients need", t, option[0])
 	}
+
 	for _, v := range t.views {
 		s.notef("materialized view %s misses rows on the target until %s has been loaded; the load then waits for "+
 			"its build, which the estimate of the pause does not include", v, t)
@@ -384,6 +395,7 @@ func (s *survey) checkTable(t *table) {
 				"has been loaded", v, t)
 		}
 	}
+
 	for _, c := range t.others {
 		if strings.HasPrefix(c.typ, "list<") {
 			s.notef("SET %[1]s[i] = ? and DELETE %[1]s[i] on %[2]s fail from the start of dual writes until --final, "+
@@ -403,6 +415,7 @@ func (m *Migration) classify(ctx context.Context, s *survey, st *state) error {
 	}); err != nil {
 		return err
 	}
+
 	inPaxos, newBytes := slices.Concat(samples...), int64(0)
 	for _, t := range s.tables {
 		known := cmp.Or(st.Tables[t.String()], &tableState{})
@@ -412,6 +425,7 @@ func (m *Migration) classify(ctx context.Context, s *survey, st *state) error {
 				reasons = append(reasons, reason)
 			}
 		}
+
 		for _, c := range t.others {
 			add(c.typ == "counter", "counters")
 			add(strings.HasPrefix(c.typ, "list<"), "lists")
@@ -422,6 +436,7 @@ func (m *Migration) classify(ctx context.Context, s *survey, st *state) error {
 			s.notef("%s was loaded without a pause, but needs one (%s); if that was so during its load, drop it on "+
 				"the target and migrate it again", t, strings.Join(reasons, ", "))
 		}
+
 		f := TableFinding{Name: t.String(), Bytes: s.stats.sum(s.ring.local, t.name, storedBytes), Pause: reasons,
 			State: st.describe(t)}
 		s.Tables, s.pause[t.name] = append(s.Tables, f), reasons
@@ -432,6 +447,7 @@ func (m *Migration) classify(ctx context.Context, s *survey, st *state) error {
 			}
 		}
 	}
+
 	if st.BytesPerSecond > 0 && slices.ContainsFunc(s.Tables, func(f TableFinding) bool { return f.State == waiting }) {
 		wait, err := m.writeTimeout(ctx)
 		s.PauseSeconds = int64(wait.Seconds()) + newBytes/st.BytesPerSecond + 1
@@ -452,6 +468,7 @@ func (m *Migration) checkSpace(ctx context.Context, s *survey, st *state) error 
 	}); err != nil {
 		return err
 	}
+
 	// Each source replica's copy of a row goes to every target replica. Compaction then merges the copies.
 	var loaded, merged float64
 	for i, t := range s.tables {
@@ -468,9 +485,11 @@ func (m *Migration) checkSpace(ctx context.Context, s *survey, st *state) error 
 			n, _ := strconv.Atoi(factor)
 			replicas += n
 		}
+
 		bytes := float64(s.Tables[i].Bytes) * float64(min(replicas, len(free))) / float64(len(free))
 		loaded, merged = loaded+bytes, merged+bytes/copies
 	}
+
 	if least := slices.Min(free); float64(least) < merged {
 		s.problemf("each target node needs about %s, but one has only %s free", bytesize.Format(int64(merged)),
 			bytesize.Format(least))

@@ -305,6 +305,7 @@ again to load the data. Tables that need a pause are loaded into hidden copies; 
 			case m.abort:
 				return m.Abort(ctx)
 			}
+
 			if o.DualWriters, err = parsePrefixes(dualWriters); err != nil {
 				return err
 			}
@@ -312,6 +313,7 @@ again to load the data. Tables that need a pause are loaded into hidden copies; 
 			return m.loadData(ctx, o)
 		}),
 	}
+
 	m.addPlanFlags(cmd)
 	f := cmd.Flags()
 	f.BoolVar(&schema, "schema", false, "Create the keyspaces, tables and roles, and load no data")
@@ -392,6 +394,7 @@ if everything is equal or was fixed, and 2 otherwise. --fix changes only rows.`,
 			return m.verify(ctx, o)
 		}),
 	}
+
 	f := cmd.Flags()
 	f.BoolVar(&o.Fix, "fix", false, "Copy differing rows from the primary cluster to the other, with their timestamps")
 	f.StringVar(&primary, "primary", "source", "Cluster whose rows are right: source or target")

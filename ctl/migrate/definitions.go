@@ -168,11 +168,13 @@ func (a access) definitions(ignored []string, selected func(resource string) boo
 			out["GRANT "+parent+" TO "+role] = ""
 		}
 	}
+
 	granted := slices.DeleteFunc(slices.Clone(a["role_permissions"]),
 		func(r row) bool { return !needsGrants[r.Text("role")] })
 	for _, statement := range (access{"role_permissions": granted}).grants(selected) {
 		out[statement] = ""
 	}
+
 	for _, r := range a["identity_to_role"] {
 		if !slices.Contains(ignored, r.Text("role")) {
 			out["identity "+r.Text("identity")] = r.Text("role")

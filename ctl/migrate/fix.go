@@ -22,7 +22,7 @@ import (
 // are fixed only with VerifyOptions.Overwrite. The new timestamp is as low as possible, because the row ignores the
 // application's writes until their timestamps exceed it, and the application may not count in microseconds.
 
-// fix fixes a confirmed difference as far as it can, and sets s.difference to what remains.
+// fix repairs as much of a confirmed difference as it can, and sets s.difference to what remains.
 func (v *verifier) fix(ctx context.Context, s *suspect) error {
 	if s.key.missingComponents() > 0 {
 		s.difference += " (only Thrift can write a row with a shorter composite name)"
@@ -32,7 +32,9 @@ func (v *verifier) fix(ctx context.Context, s *suspect) error {
 		s.difference += " (write it to the source with Thrift, because the family has declared subcolumns)"
 		return nil
 	}
-	// An acknowledged write may be on a single replica of the primary, and must not be taken for a surplus one.
+
+	// Read at ALL, because an acknowledged write may be on only one replica of the primary cluster, and must not be
+	// mistaken for a surplus write on the other cluster.
 	p, err := v.read(ctx, s.key, helenus.All)
 	if err != nil {
 		return err
@@ -44,6 +46,7 @@ func (v *verifier) fix(ctx context.Context, s *suspect) error {
 		s.difference += " (the row changed before it could be fixed)"
 		return nil
 	}
+
 	if p, err = v.write(ctx, s, p, &fixer{}); err != nil || s.difference == "" {
 		return err
 	}
@@ -199,6 +202,7 @@ func (f *fixer) fixRow(p pair, secondary int, ignoreWriteTime bool) {
 	for i := range f.cells {
 		newest = append(newest, cellOf(have, i).writeTimes...)
 	}
+
 	hasCounters := f.hasCounters()
 	// Deleting a row of a sparse table would also delete its undeclared Thrift columns.
 	deletesRow := want == nil && !f.static && !f.table.isSparse()
@@ -215,11 +219,13 @@ func (f *fixer) fixRow(p pair, secondary int, ignoreWriteTime bool) {
 		f.add(fmt.Sprintf("DELETE FROM %s USING TIMESTAMP %d", f.table.quoted(), slices.Max(newest)))
 		return
 	}
+
 	for i, c := range f.cells {
 		if want == nil || have == nil || p.difference(i, ignoreWriteTime) != "" {
 			f.fixCell(c, cellOf(want, i), cellOf(have, i))
 		}
 	}
+
 	if f.overwrite && !f.static && want != nil &&
 		!slices.ContainsFunc(want.cells, func(c cell) bool { return c.value != nil }) {
 		f.out = append(f.out, query{values: f.key.values, text: fmt.Sprintf(
@@ -243,6 +249,7 @@ func (f *fixer) fixCell(c column, want, have cell) {
 	if want.value == nil && have.value == nil {
 		return
 	}
+
 	column, t := types.QuoteName(c.name), cmp.Or(want.typ, have.typ)
 	// The types in a result do not say whether they are frozen.
 	multiCell := (t.IsCollection() || t.Kind == types.UDT) && !strings.HasPrefix(c.typ, "frozen<")

@@ -177,10 +177,12 @@ func (l *loader) reconcile(ctx context.Context) (err error) {
 				"and run ctl migrate load --schema --pause %[1]s %[1]s, or leave it out of --pause", t)
 		}
 	}
+
 	truncated, err := l.readTruncations(ctx)
 	if err != nil {
 		return err
 	}
+
 	for _, t := range l.unloaded() {
 		known, existing := l.of(t), l.to.tables[t.String()]
 		if existing == nil || !existing.isLoading() || len(t.statements(existing)) > 0 {
@@ -190,6 +192,7 @@ func (l *loader) reconcile(ctx context.Context) (err error) {
 		if existing.layout() != t.layout() {
 			return errLayout(t, existing)
 		}
+
 		version, err := l.version(ctx, t, false)
 		if err != nil {
 			return err
@@ -198,6 +201,7 @@ func (l *loader) reconcile(ctx context.Context) (err error) {
 			known.Loaded, known.Snapshot = true, nil
 			continue
 		}
+
 		known.Pause = l.pause[t.name]
 		sourceID := fmt.Sprintf("%x", t.id())
 		isEmptiedOnSource := sourceID != known.SourceID || truncated[t.name].since(known.Truncations)
@@ -208,6 +212,7 @@ func (l *loader) reconcile(ctx context.Context) (err error) {
 			known.forget()
 			known.Partial = known.StagedVersion != ""
 		}
+
 		known.Version = version
 		known.SourceID = sourceID
 		known.Truncations = truncated[t.name]
@@ -217,6 +222,7 @@ func (l *loader) reconcile(ctx context.Context) (err error) {
 			return err
 		}
 	}
+
 	return l.state.save()
 }
 
@@ -361,12 +367,14 @@ func (l *loader) loadTables(ctx context.Context) error {
 		if err := l.checkUnchanged(ctx, []*table{t}); err != nil {
 			return err
 		}
+
 		known := l.of(t)
 		if len(known.Pause) == 0 {
 			if err := l.checkNoLWT(ctx, t); err != nil {
 				return err
 			}
 		}
+
 		known.Partial, known.Loaded = false, len(known.Pause) == 0
 		if !known.Loaded {
 			known.Base = known.Snapshot.Began
@@ -376,6 +384,7 @@ func (l *loader) loadTables(ctx context.Context) error {
 		if known.Loaded || !l.Final {
 			known.Snapshot = nil
 		}
+
 		if l.busy > 0 && l.result.Bytes > 0 {
 			l.state.BytesPerSecond = int64(float64(l.result.Bytes) / l.busy.Seconds())
 		}
@@ -404,6 +413,7 @@ func (l *loader) publish(ctx context.Context) error {
 	if !l.Final || len(tables) == 0 {
 		return nil
 	}
+
 	if err := l.checkUnchanged(ctx, tables); err != nil {
 		return err
 	}
@@ -417,6 +427,7 @@ func (l *loader) publish(ctx context.Context) error {
 				"the command again", t)
 		}
 	}
+
 	writes, err := l.countWrites(ctx)
 	if err != nil {
 		return err
@@ -424,6 +435,7 @@ func (l *loader) publish(ctx context.Context) error {
 	if writer := writes.writerSince(l.state.Writes); writer != "" {
 		return cli.Errorf("no table was switched, because after the final snapshot %s", writer)
 	}
+
 	if err := l.askStage(ctx, l.state, report.StagePublish, tables...); err != nil {
 		return err
 	}
@@ -445,10 +457,12 @@ func (l *loader) finish(ctx context.Context) error {
 			l.result.Waiting = append(l.result.Waiting, t.String())
 			continue
 		}
+
 		l.result.Loaded = append(l.result.Loaded, t.String())
 		if known.Done {
 			continue
 		}
+
 		if err := l.rebuildViews(ctx, t, cmp.Or(now.tables[t.String()], &table{}).views); err != nil {
 			return err
 		}
@@ -458,6 +472,7 @@ func (l *loader) finish(ctx context.Context) error {
 		if journal, err := l.journal(known); err == nil {
 			journal.Close(true)
 		}
+
 		known.Done = true
 		if err := l.state.save(); err != nil {
 			return err

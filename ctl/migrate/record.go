@@ -39,6 +39,7 @@ func projections(t *table, source *catalog) (out []*projection) {
 			p.key, distinct = slices.Concat(t.key, t.clustering), ""
 		}
 		p.selection, p.width = "SELECT "+distinct+quotedNames(p.key), len(p.key)
+
 		for _, c := range t.others {
 			if c.static != static {
 				continue
@@ -56,6 +57,7 @@ func projections(t *table, source *catalog) (out []*projection) {
 				p.valuesOnly = append(p.valuesOnly, c.name)
 			}
 		}
+
 		p.selection += " FROM " + t.quoted()
 		if !static || len(p.cells) > 0 {
 			out = append(out, p)

@@ -171,6 +171,8 @@ func (m *Migration) copyRoles(ctx context.Context, a access, existing []row) err
 			return fmt.Errorf("cannot copy CIDR group %s: %w", group.Name, err)
 		}
 	}
+
+	// Grants are deferred until all roles exist, because a role may be a member of one that is listed later.
 	var later []string
 	for _, r := range a["roles"] {
 		role := r.Text("role")
@@ -190,6 +192,7 @@ func (m *Migration) copyRoles(ctx context.Context, a access, existing []row) err
 			}
 		}
 	}
+
 	for _, r := range a["identity_to_role"] {
 		later = append(later,
 			"ADD IDENTITY IF NOT EXISTS "+schema.Literal(r.Text("identity"))+" TO ROLE "+schema.Literal(r.Text("role")))

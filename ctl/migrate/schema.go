@@ -16,6 +16,7 @@ func (m *Migration) LoadSchema(ctx context.Context, skipUnsupported bool) (Findi
 		return Findings{}, err
 	}
 	defer unlock()
+
 	st.SkipRoles = m.SkipRoles
 	s, err := m.survey(ctx, st, func(c *catalog) ([]*table, error) {
 		maps.DeleteFunc(st.Tables, func(key string, _ *tableState) bool { return c.tables[key] == nil })
@@ -24,17 +25,20 @@ func (m *Migration) LoadSchema(ctx context.Context, skipUnsupported bool) (Findi
 	if err != nil {
 		return Findings{}, err
 	}
+
 	if err := s.err(); err != nil {
 		return Findings{}, err
 	}
 	if len(s.Missing) > 0 && !skipUnsupported {
 		return Findings{}, cli.Errorf("add --skip-unsupported to migrate without:%s", bullets(s.Missing))
 	}
+
 	st.Datacenter = s.Datacenter
 	for i, t := range s.tables {
 		if st.Tables[t.String()] == nil {
 			known := &tableState{Keyspace: t.keyspace, Table: t.table}
-			// Without the state, nothing says how much of an earlier load is in a table that is marked.
+			// Without the saved state, it is unknown how much of an earlier load is in a table that is marked as
+			// loading.
 			if existing := s.to.tables[t.String()]; existing != nil && existing.isLoading() {
 				known.Partial = true
 			} else if existing != nil {
@@ -47,6 +51,7 @@ func (m *Migration) LoadSchema(ctx context.Context, skipUnsupported bool) (Findi
 		}
 		s.Tables[i].State = st.describe(t)
 	}
+
 	if err := st.save(); err != nil {
 		return Findings{}, err
 	}

@@ -176,6 +176,7 @@ func (s *session) pages(ctx context.Context, q query) iter.Seq2[*page, error] {
 				p.rows, err = result.All()
 				return err
 			})
+
 			failures++
 			if err == nil {
 				failures = 0

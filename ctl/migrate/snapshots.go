@@ -30,16 +30,19 @@ func (l *loader) takeSnapshots(ctx context.Context) (err error) {
 			}
 		}
 	}
+
 	tables := slices.DeleteFunc(l.unloaded(), func(t *table) bool { return l.of(t).Snapshot != nil })
 	if len(tables) == 0 {
 		return nil
 	}
+
 	if err := l.checkClients(ctx, l.survey, l.DualWriters); err != nil {
 		return err
 	}
 	if err := l.emptyPartial(ctx, tables); err != nil {
 		return err
 	}
+
 	if final {
 		writes, err = l.awaitPause(ctx, writes)
 	} else {
@@ -48,12 +51,14 @@ func (l *loader) takeSnapshots(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	if err := l.stopCompaction(ctx); err != nil {
 		return err
 	}
 	if err := l.snapshot(ctx, tables); err != nil {
 		return err
 	}
+
 	if slices.ContainsFunc(tables, func(t *table) bool { return len(l.of(t).Pause) > 0 }) {
 		l.state.Writes = writes
 	}
@@ -66,10 +71,13 @@ func (l *loader) snapshot(ctx context.Context, tables []*table) error {
 	for _, t := range tables {
 		request.Tables = append(request.Tables, t.String())
 	}
+
+	// Save the name before taking the snapshot, so that the snapshot is still removed later if ctl is interrupted.
 	l.state.Snapshots = append(l.state.Snapshots, request.Name)
 	if err := l.state.save(); err != nil {
 		return err
 	}
+
 	l.logf("Taking snapshot %s of %d table(s) on %d node(s).", request.Name, len(tables), len(l.ring.local))
 	began := time.Now()
 	if err := forEach("source", l.ring.local, func(_ int, member report.Member) error {
@@ -78,6 +86,7 @@ func (l *loader) snapshot(ctx context.Context, tables []*table) error {
 	}); err != nil {
 		return err
 	}
+
 	for _, t := range tables {
 		if known := l.of(t); !known.Base.IsZero() && !known.isBaseUsable(t, time.Now()) {
 			l.warnf("the last snapshot of %s is older than gc_grace_seconds, so all of it is loaded again", t)
@@ -86,6 +95,7 @@ func (l *loader) snapshot(ctx context.Context, tables []*table) error {
 			}
 		}
 	}
+
 	for _, t := range tables {
 		l.of(t).Snapshot = &snapshot{request.Name, began, l.ring.digest(t.keyspace), t.digest(), t.gcGrace()}
 	}
@@ -183,6 +193,7 @@ func (m *Migration) Abort(ctx context.Context) error {
 	if len(st.Tables)+len(st.Snapshots) == 0 {
 		return cli.Errorf("%s has no migration: name the directory of the earlier runs with --state-dir", m.StateDir)
 	}
+
 	staged := false
 	for _, t := range st.Tables {
 		t.Snapshot = nil
@@ -195,10 +206,12 @@ func (m *Migration) Abort(ctx context.Context) error {
 	if err := st.save(); err != nil {
 		return err
 	}
+
 	if err := m.release(ctx, st); err != nil {
 		return err
 	}
 	m.logf("The source has no snapshots or settings of the migration any more.")
+
 	if !staged {
 		return nil
 	}
@@ -220,6 +233,7 @@ func (m *Migration) release(ctx context.Context, st *state) error {
 			resumed = append(resumed, t)
 		}
 	}
+
 	ring, err := operation.Ring.Ask(ctx, m.Source.Node, report.KeyspaceRequest{})
 	if err != nil {
 		return fmt.Errorf("cannot clean up the source: %w", err)
@@ -231,6 +245,7 @@ func (m *Migration) release(ctx context.Context, st *state) error {
 	if err := st.checkClusters(members, st.Target); err != nil {
 		return err
 	}
+
 	if err := forEach("source", ring.Members, func(_ int, member report.Member) error {
 		for _, t := range resumed {
 			if err := m.setCompaction(ctx, member, t, true); err != nil {
@@ -247,6 +262,7 @@ func (m *Migration) release(ctx context.Context, st *state) error {
 	}); err != nil {
 		return fmt.Errorf("cannot clean up: %w; run the command again when the node is reachable", err)
 	}
+
 	for _, t := range resumed {
 		t.Stopped = nil
 	}

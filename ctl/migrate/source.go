@@ -39,6 +39,7 @@ func (m *Migration) readRing(
 	if err != nil {
 		return nil, fmt.Errorf("source: %w", err)
 	}
+
 	r := &ring{members: status.Members, owned: map[string]map[string][]token.Range{}}
 	for _, member := range r.members {
 		if member.Movement != report.Normal {
@@ -56,6 +57,7 @@ func (m *Migration) readRing(
 	if len(r.local) == 0 {
 		return nil, cli.Usagef("the source has no datacenter %s", datacenter)
 	}
+
 	var uncovered []string
 	for _, ks := range keyspaces {
 		ranges, err := operation.DescribeRing.Ask(ctx, m.Source.Node, report.KeyspaceRequest{Keyspace: ks})
@@ -69,6 +71,7 @@ func (m *Migration) readRing(
 			uncovered = append(uncovered, ks)
 		}
 	}
+
 	if len(uncovered) > 0 {
 		return nil, cli.Errorf("datacenter %s has no replica of some ranges of keyspace(s) %s; leave them out with "+
 			"--exclude, and migrate them with another --source-dc and --state-dir. If no datacenter has all ranges, "+
@@ -198,6 +201,7 @@ func (m *Migration) checkClients(ctx context.Context, s *survey, dualWriters []n
 		m.warnf("cannot list the clients of source node(s) %s, which have no tokens; writes of a client that uses "+
 			"only the source will be lost", strings.Join(s.withoutTokens, ", "))
 	}
+
 	found := make([][]string, len(s.ring.members))
 	err := m.eachSession(s, func(i int, node *session) error {
 		rows, err := node.rows(ctx, helenus.One, "SELECT * FROM system_views.clients")
@@ -212,6 +216,7 @@ func (m *Migration) checkClients(ctx context.Context, s *survey, dualWriters []n
 		}
 		return err
 	})
+
 	if others := slices.Compact(slices.Sorted(slices.Values(slices.Concat(found...)))); err == nil && len(others) > 0 {
 		return cli.Errorf("clients at %s are connected to the source, and the target would miss their writes: move "+
 			"them to the proxy, or list the hosts that write to both clusters in --dual-writers",

@@ -76,6 +76,7 @@ func (l *loader) listSnapshot(ctx context.Context, member report.Member, t *tabl
 	if len(dirs) == 0 {
 		return nil, fmt.Errorf("the node does not report the directories of %s", t)
 	}
+
 	var manifests int
 	var listed, missing, searched []string
 	found := map[string]bool{}
@@ -86,6 +87,7 @@ func (l *loader) listSnapshot(ctx context.Context, member report.Member, t *tabl
 		if err != nil {
 			return nil, fmt.Errorf("cannot read %s: %w", dir, err)
 		}
+
 		if text, ok := small[manifestName]; ok {
 			var manifest struct{ Files []string }
 			if err := json.Unmarshal([]byte(text), &manifest); err != nil {
@@ -93,6 +95,7 @@ func (l *loader) listSnapshot(ctx context.Context, member report.Member, t *tabl
 			}
 			manifests, listed = manifests+1, append(listed, manifest.Files...)
 		}
+
 		for prefix, files := range byPrefix(sizes) {
 			for _, component := range strings.Fields(small[prefix+"TOC.txt"] + " " + statsSuffix + " " + dataSuffix) {
 				// The files of a storage-attached index are not needed, and a TOC may list some that were removed.
@@ -100,12 +103,15 @@ func (l *loader) listSnapshot(ctx context.Context, member report.Member, t *tabl
 					missing = append(missing, prefix+component)
 				}
 			}
+
 			name, owned := prefix+dataSuffix, l.ring.owned[t.keyspace][member.HostID]
 			// Cassandra can reuse a name after a restart, so the identity includes the size and the checksum.
 			id := load.Digest(member.HostID, name, files[name], small[prefix+"Digest.crc32"], owned)
 			out, found[name] = append(out, &batch{member.Address, []remote{{dir, prefix, files}}, owned, id}), true
 		}
 	}
+
+	// Every SSTable in the manifests must be present.
 	for _, name := range listed { // those in a subdirectory belong to a secondary index
 		if !strings.Contains(name, "/") && !found[name] {
 			missing = append(missing, name)
@@ -114,11 +120,13 @@ func (l *loader) listSnapshot(ctx context.Context, member report.Member, t *tabl
 	if manifests == 0 {
 		missing = append(missing, manifestName)
 	}
+
 	if len(missing) > 0 {
 		return nil, cli.Errorf("the snapshot of %s is incomplete: %s is missing in %s. If you copy the snapshots for "+
 			"--snapshot-dir, finish the copy and run the command again; otherwise add --restart", t,
 			slices.Min(missing), strings.Join(searched, ", "))
 	}
+
 	slices.SortFunc(out, func(a, b *batch) int { return cmp.Compare(a.sstables[0].prefix, b.sstables[0].prefix) })
 	if slices.ContainsFunc(t.others, func(c column) bool { return c.typ == "counter" }) {
 		return l.joinLegacyCounters(ctx, member, out)
@@ -137,6 +145,7 @@ func (l *loader) joinLegacyCounters(ctx context.Context, member report.Member, i
 		}
 		statistics[s.dir][s.prefix+statsSuffix] = s.files[s.prefix+statsSuffix]
 	}
+
 	local := path.Join(l.downloads(), load.Digest(member.HostID)) // the source chooses its host IDs
 	defer func() { err = cmp.Or(err, vfs.RemoveAll(l.FS, local)) }()
 	for dir, files := range statistics {
@@ -144,6 +153,7 @@ func (l *loader) joinLegacyCounters(ctx context.Context, member report.Member, i
 			return nil, fmt.Errorf("cannot read %s: %w", dir, err)
 		}
 	}
+
 	var joined *batch
 	for _, b := range in {
 		d, _, ok := sstable.ParseFile(b.sstables[0].prefix + dataSuffix)
@@ -194,7 +204,7 @@ func byPrefix(sizes map[string]int64) map[string]map[string]int64 {
 	return out
 }
 
-// transfer loads those SSTables of a table's snapshot that the journal does not list.
+// transfer loads the SSTables of a table's snapshot that the journal does not list.
 func (l *loader) transfer(ctx context.Context, t *table) (snapshotBytes int64, err error) {
 	known := l.of(t)
 	byNode := make([][]*batch, len(l.ring.local))
@@ -206,11 +216,13 @@ func (l *loader) transfer(ctx context.Context, t *table) (snapshotBytes int64, e
 	}); err != nil {
 		return 0, err
 	}
+
 	journal, err := l.journal(known)
 	if err != nil {
 		return 0, err
 	}
 	defer journal.Close(false)
+
 	var todo []*batch
 	var total int64
 	count := 0
@@ -222,25 +234,30 @@ func (l *loader) transfer(ctx context.Context, t *table) (snapshotBytes int64, e
 			count += len(b.sstables)
 		}
 	}
+
 	known.Partial = true
 	if err := l.state.save(); err != nil {
 		return 0, err
 	}
+
 	earlier := ""
 	if total < snapshotBytes {
 		earlier = fmt.Sprintf("; another %s were loaded earlier", bytesize.Format(snapshotBytes-total))
 	}
+
 	if l.receivers == nil {
 		if err := l.findReceivers(ctx); err != nil {
 			return 0, err
 		}
 	}
+
 	l.logf("Loading %s: %s in %d SSTable(s)%s.", t, bytesize.Format(total), count, earlier)
 	began := time.Now()
 	var done atomic.Int64
 	defer watch(ctx, func() {
 		l.logf("Loading %s: %s of %s done.", t, bytesize.Format(done.Load()), bytesize.Format(total))
 	})()
+
 	g, loading := errgroup.WithContext(ctx)
 	g.SetLimit(l.Parallel)
 	for i := 0; i < len(todo) && loading.Err() == nil; i++ {
@@ -256,6 +273,7 @@ func (l *loader) transfer(ctx context.Context, t *table) (snapshotBytes int64, e
 			return nil
 		})
 	}
+
 	err = g.Wait()
 	l.result.SSTables += count
 	l.result.Bytes += total

@@ -40,20 +40,23 @@ func fieldList(r row, namesColumn, typesColumn string) string {
 	return strings.Join(parts, ", ")
 }
 
-// objects returns the keyspace with its types, functions and aggregates, each after those that it uses.
+// objects returns the keyspace with its types, functions and aggregates. Each comes after the objects that it uses.
 func (k *keyspace) objects(replication map[string]string) []object {
 	ks := k.row.Text("keyspace_name")
 	out := []object{{what: "keyspace " + ks, required: true, statements: []string{
 		fmt.Sprintf("CREATE KEYSPACE IF NOT EXISTS %s WITH replication = %s AND durable_writes = %t",
 			types.QuoteName(ks), schema.MapLiteral(replication), k.row["durable_writes"] != false)}}}
+
 	add := func(kind string, r row, rest string) {
 		n := name{ks, r.Text(kind + "_name")}
 		out = append(out, object{what: kind + " " + n.String(), statements: []string{
 			"CREATE " + strings.ToUpper(kind) + " IF NOT EXISTS " + n.quoted() + " " + rest}})
 	}
+
 	for _, r := range k.typesInOrder() {
 		add("type", r, "("+fieldList(r, "field_names", "field_types")+")")
 	}
+
 	for _, r := range k.functions {
 		onNull := "RETURNS NULL"
 		if r["called_on_null_input"] == true {
@@ -63,6 +66,7 @@ func (k *keyspace) objects(replication map[string]string) []object {
 			fieldList(r, "argument_names", "argument_types"), onNull, r.Text("return_type"), r.Text("language"),
 			schema.Literal(r.Text("body"))))
 	}
+
 	for _, r := range k.aggregates {
 		rest := fmt.Sprintf("(%s) SFUNC %s STYPE %s", strings.Join(r.Texts("argument_types"), ", "),
 			types.QuoteName(r.Text("state_func")), r.Text("state_type"))
@@ -74,6 +78,7 @@ func (k *keyspace) objects(replication map[string]string) []object {
 		}
 		add("aggregate", r, rest)
 	}
+
 	return out
 }
 
@@ -181,8 +186,8 @@ func gcOption(mode string) string {
 	return schema.TombstoneGC + " = {'mode': " + schema.Literal(mode) + "}"
 }
 
-// objects returns a table that is marked as loading, and its indexes and views. existing is the target's table of the
-// same name, or nil.
+// objects returns the objects for a table, which is marked as loading, and for its indexes and views. existing is the
+// target's table of the same name, or nil.
 func (t *table) objects(existing *table) []object {
 	out := []object{{what: "table " + t.String(), required: true, statements: t.statements(existing)}}
 	if existing != nil && existing.isLoading() && len(out[0].statements) > 0 {
@@ -190,6 +195,7 @@ func (t *table) objects(existing *table) []object {
 			out[0].statements = slices.Insert(out[0].statements, 0, v.dropView())
 		}
 	}
+
 	for _, r := range t.indexes {
 		options := r.TextMap("options")
 		kind := ""
@@ -205,11 +211,13 @@ func (t *table) objects(existing *table) []object {
 		} else {
 			using = " USING 'legacy_local_table'" // whatever default_secondary_index says
 		}
+
 		index := r.Text("index_name")
 		out = append(out, object{what: "index " + t.keyspace + "." + index, statements: []string{
 			fmt.Sprintf("CREATE %sINDEX IF NOT EXISTS %s ON %s (%s)%s", kind, types.QuoteName(index), t.quoted(),
 				target, using)}})
 	}
+
 	for _, v := range t.views {
 		columns := quotedNames(v.columns())
 		if v.row["include_all_columns"] == true {
@@ -220,11 +228,12 @@ func (t *table) objects(existing *table) []object {
 				v.quoted(), columns, t.quoted(), v.row.Text("where_clause"), v.primaryKey(),
 				strings.Join(append(v.order(), v.options()...), " AND "))}})
 	}
+
 	return out
 }
 
-// statements creates a table, or adds what an existing one lacks. The table must know the source's dropped columns,
-// because SSTables may still contain their cells.
+// statements returns the statements that create a table, or that add what an existing table lacks. The table must know
+// the source's dropped columns, because SSTables may still contain their cells.
 func (t *table) statements(existing *table) (out []string) {
 	if existing == nil {
 		var definitions, with []string
@@ -241,6 +250,7 @@ func (t *table) statements(existing *table) (out []string) {
 	} else if !existing.isLoading() {
 		out = append(out, t.setGCMode(schema.GCLoading))
 	}
+
 	alter, removed := "ALTER TABLE "+t.quoted(), map[string]bool{}
 	for _, r := range t.dropped {
 		at, _ := r["dropped_time"].(time.Time)
@@ -251,16 +261,19 @@ func (t *table) statements(existing *table) (out []string) {
 		}) {
 			continue
 		}
+
 		if _, ok := existing.column(c.name); !ok {
 			out = append(out, alter+" ADD "+c.definition())
 		}
 		removed[c.name] = true
 		out = append(out, fmt.Sprintf("%s DROP %s USING TIMESTAMP %d", alter, types.QuoteName(c.name), at.UnixMicro()))
 	}
+
 	for _, c := range t.others {
 		if _, ok := existing.column(c.name); !ok || removed[c.name] {
 			out = append(out, alter+" ADD "+c.definition())
 		}
 	}
+
 	return out
 }

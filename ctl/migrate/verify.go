@@ -81,6 +81,7 @@ const (
 func (m *Migration) Verify(ctx context.Context, o VerifyOptions, report func(Comparison)) error {
 	o.IgnoreWriteTime = o.IgnoreWriteTime || o.Overwrite
 	defer m.open()()
+
 	s := &survey{}
 	if err := m.readCatalogs(ctx, s); err != nil {
 		return err
@@ -92,11 +93,13 @@ func (m *Migration) Verify(ctx context.Context, o VerifyOptions, report func(Com
 	for _, t := range tables {
 		s.tables, s.keyspaces = append(s.tables, t), slices.Compact(append(s.keyspaces, t.keyspace))
 	}
+
 	v, err := m.newVerification(o, s)
 	if err != nil {
 		return err
 	}
 	defer func() { m.closeProgress(v.progress, ctx.Err() != nil) }()
+
 	if !o.SkipSchema {
 		report(m.compareSchema(ctx, s))
 	}
@@ -105,6 +108,7 @@ func (m *Migration) Verify(ctx context.Context, o VerifyOptions, report func(Com
 			report(Comparison{Subject: "roles", Error: err.Error()})
 		}
 	}
+
 	m.logf("Reading through %d node(s) of the source and %d of the target.", m.source.spread(ctx, s.from),
 		m.target.spread(ctx, s.to))
 	for i := 0; i < len(tables) && ctx.Err() == nil; i++ {
@@ -120,11 +124,13 @@ func (m *Migration) Verify(ctx context.Context, o VerifyOptions, report func(Com
 		default:
 			c, err = m.compare(ctx, v, t)
 		}
+
 		if err != nil {
 			c.Error = err.Error()
 		}
 		report(c)
 	}
+
 	return ctx.Err()
 }
 
@@ -278,12 +284,13 @@ func (v *verifier) scanSpan(ctx context.Context, s *span) error {
 	})
 }
 
-// compareRange reads a range from both clusters in step, so it holds only one page of each in memory. From time to
-// time, and at the end, it calls checkpoint with a token and with what it has found between the previous one and that.
+// compareRange reads a range from both clusters in step, so it holds only one page of each in memory. Periodically, and
+// at the end, it calls checkpoint with a token and with the results for the rows since the previous checkpoint.
 func (v *verifier) compareRange(
 	ctx context.Context, r token.Range, checkpoint func(found *Comparison, upTo token.Token),
 ) (err error) {
 	defer assert.Recover(&err) // the source chooses the types and values, which may contradict its schema
+
 	var next [2]func() (*record, error, bool)
 	var heads pair
 	advance := func(side int) {
@@ -291,6 +298,7 @@ func (v *verifier) compareRange(
 		heads[side], failed, _ = next[side]()
 		err = cmp.Or(err, failed)
 	}
+
 	for side, s := range v.sides {
 		q := v.onSide[side].scan(r)
 		q.level, q.pageSize = v.Consistency, v.PageSize
@@ -299,6 +307,7 @@ func (v *verifier) compareRange(
 		defer stop()
 		advance(side)
 	}
+
 	part := &stretch{}
 	for err == nil && heads != (pair{}) {
 		p := heads
@@ -307,7 +316,8 @@ func (v *verifier) compareRange(
 				p[(1-order)/2] = nil // the later row is compared in a later round
 			}
 		}
-		// A scan can start only after a token, so a checkpoint must not divide the rows of one.
+
+		// A scan can start only after a token, so a checkpoint must not fall between rows that have the same token.
 		if part.found.Rows >= checkpointPages*int64(v.PageSize) && part.last != nil {
 			if last := v.token(part.last); last.Compare(v.token(cmp.Or(p[0], p[1]))) < 0 {
 				if err := v.settle(ctx, part); err != nil {
@@ -317,9 +327,11 @@ func (v *verifier) compareRange(
 				part = &stretch{}
 			}
 		}
+
 		if err := v.add(ctx, part, p); err != nil {
 			return err
 		}
+
 		for side := range p {
 			if p[side] != nil {
 				advance(side)
@@ -329,6 +341,7 @@ func (v *verifier) compareRange(
 	if err != nil {
 		return err
 	}
+
 	if err := v.settle(ctx, part); err != nil {
 		return err
 	}
@@ -386,15 +399,17 @@ func (v *verifier) read(ctx context.Context, key *record, level helenus.Consiste
 	return p, err
 }
 
-// settle reads the suspects of a stretch again until they are equal or their differences are confirmed, and records
-// the latter.
+// settle reads the suspect rows of a stretch again until they are equal or their differences are confirmed. It records
+// the confirmed differences.
 func (v *verifier) settle(ctx context.Context, part *stretch) error {
 	suspects := part.suspects
 	part.suspects, part.suspectBytes = nil, 0
+
 	for look := 1; len(suspects) > 0; look++ {
 		if look > 1 && !pause.For(ctx, v.RecheckDelay) {
 			return ctx.Err()
 		}
+
 		var open []*suspect
 		for _, s := range suspects {
 			p, err := v.read(ctx, s.key, v.Consistency)
@@ -404,6 +419,7 @@ func (v *verifier) settle(ctx context.Context, part *stretch) error {
 			if s.difference = v.difference(p); s.difference == "" {
 				continue
 			}
+
 			if digest := v.digest(p); digest != s.digest {
 				s.digest, s.repeats = digest, 0
 			}

@@ -54,11 +54,13 @@ func (l *loader) countWritesOf(ctx context.Context, side string, c Cluster) (map
 		return nil, fmt.Errorf("%s: %w", side, err)
 	}
 	members := ring.Members
+
 	cluster, err := operation.DescribeCluster.Ask(ctx, c.Node, report.Empty{})
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", side, err)
 	}
 	hasOtherCoordinator := len(nodesWithoutTokens(cluster, members)) > 0
+
 	nodes, paused := make([]nodeWrites, len(members)), l.paused()
 	if err := forEach(side, members, func(i int, member report.Member) error {
 		nodes[i] = nodeWrites{Address: member.Address, Tables: map[string]tableWrites{}}
@@ -66,6 +68,7 @@ func (l *loader) countWritesOf(ctx context.Context, side string, c Cluster) (map
 		if err != nil {
 			return err
 		}
+
 		isCassandra := false
 		for _, t := range paused {
 			s := all[t.name]
@@ -76,6 +79,7 @@ func (l *loader) countWritesOf(ctx context.Context, side string, c Cluster) (map
 				CASCommits: casCommits(s)}
 			isCassandra = isCassandra || s.CASCommits != nil
 		}
+
 		if isCassandra {
 			latencies, err := operation.ProxyHistograms.Ask(ctx, c.Member(member.HostID), report.Empty{})
 			if err != nil {
@@ -83,6 +87,7 @@ func (l *loader) countWritesOf(ctx context.Context, side string, c Cluster) (map
 			}
 			nodes[i].LWTs = latencies.CASWrite.Count
 		}
+
 		// This is read last, so that it shows any restart that has reset the counts.
 		info, err := operation.Info.Ask(ctx, c.Member(member.HostID), report.Empty{})
 		nodes[i].Generation = info.Generation
@@ -90,6 +95,7 @@ func (l *loader) countWritesOf(ctx context.Context, side string, c Cluster) (map
 	}); err != nil {
 		return nil, err
 	}
+
 	out := map[string]nodeWrites{}
 	for i, member := range members {
 		out[member.HostID] = nodes[i]
@@ -164,15 +170,19 @@ func findWriter(side string, before, after map[string]nodeWrites) string {
 				before[id].Address)
 		}
 	}
+
 	ids := slices.Sorted(maps.Keys(after))
-	// One node without a count could have coordinated a write to the replicas on any other.
+	// If even one node does not count client writes, it could have coordinated a write to the replicas on any other
+	// node.
 	countsClients := allCountClients(before) && allCountClients(after)
+
 	lwtCoordinator := ""
 	for _, id := range ids {
 		if after[id].LWTs != before[id].LWTs {
 			lwtCoordinator = after[id].Address
 		}
 	}
+
 	for _, id := range ids {
 		node := side + " node " + after[id].Address
 		for _, table := range slices.Sorted(maps.Keys(after[id].Tables)) {
@@ -187,13 +197,14 @@ func findWriter(side string, before, after map[string]nodeWrites) string {
 					pauseWriters)
 			case countsClients && *now.Client != *old.Client:
 				return fmt.Sprintf("%s has coordinated a write to %s: %s", node, table, pauseWriters)
-			// Either count alone could be that of a SERIAL read, or of a transaction in another table.
+			// Either count alone could have been raised by a SERIAL read, or by a transaction in another table.
 			case lwtCoordinator != "" && now.CASCommits != old.CASCommits:
 				return fmt.Sprintf("%s has stored a lightweight transaction in %s, and %s has coordinated one: %s",
 					node, table, lwtCoordinator, pauseWriters)
 			}
 		}
 	}
+
 	return ""
 }
 

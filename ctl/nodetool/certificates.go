@@ -42,9 +42,11 @@ func joinTokenCmd(c *cli.Context) *cobra.Command {
 				hosts, t.Expires.Format(time.RFC3339), t.Address, t.Token, t.ID)
 		},
 	)
+
 	create.Flags().DurationVar(&ttl, "ttl", time.Hour, "How long the token is valid, at most 168h")
 	create.Flags().IntVar(&uses, "uses", 1, "Number of nodes that can join with the token")
 	create.Flags().BoolVarP(&quiet, "quiet", "q", false, "Print only the token")
+
 	return cli.Parent(
 		cli.Define("create", "Create a join token, and print the command that uses it",
 			"ctl join-token create\nctl join-token create --uses 2 --ttl 10m", create),
@@ -121,6 +123,7 @@ func issueCmd(c *cli.Context) *cobra.Command {
 			if len(args) != 2 {
 				return cli.Usagef("expected a role and a file name")
 			}
+
 			key, err := pki.NewKey()
 			if err != nil {
 				return err
@@ -130,11 +133,13 @@ func issueCmd(c *cli.Context) *cobra.Command {
 			if err := cmp.Or(err1, err2); err != nil {
 				return err
 			}
+
 			// The file is created first, so that no certificate is issued that cannot be saved.
 			file, err := os.OpenFile(args[1], os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 			if err != nil {
 				return cli.Usagef("%v", err)
 			}
+
 			issued, err := operation.Verified(operation.IssueCertificate).Ask(cmd.Context(), c.Node(),
 				report.IssueRequest{Role: args[0],
 					PublicKey: string(public), LifetimeSeconds: int64(lifetime / time.Second)})
@@ -144,11 +149,13 @@ func issueCmd(c *cli.Context) *cobra.Command {
 			if err = cmp.Or(err, file.Close()); err != nil {
 				return errors.Join(err, os.Remove(args[1]))
 			}
+
 			return c.Print(issued, func(w io.Writer) {
 				fmt.Fprintf(w, "Wrote %s for identity %s. It expires at %s.\n", args[1], issued.Identity,
 					issued.Expires.Format(time.RFC3339))
 			})
 		}}
+
 	cmd.Flags().DurationVar(&lifetime, "lifetime", 365*24*time.Hour, "How long the certificate is valid")
 	return cmd
 }

@@ -144,11 +144,13 @@ func printCompaction(w io.Writer, s report.CompactionStats, human, verbose bool)
 	for _, p := range s.Pending {
 		pending += p.Tasks
 	}
+
 	t.Add("concurrent compactors", strconv.Itoa(s.Concurrent))
 	t.Add("pending tasks", strconv.Itoa(pending))
 	for _, p := range s.Pending {
 		t.Add(p.Keyspace, p.Table, strconv.Itoa(p.Tasks))
 	}
+
 	t.Add("compactions completed", strconv.FormatUint(s.Completed, 10))
 	t.Add("data compacted", formatBytes(int64(s.DataBytes), human))
 	t.Add("compressed data compacted",
@@ -160,6 +162,7 @@ func printCompaction(w io.Writer, s report.CompactionStats, human, verbose bool)
 	if s.DroppedSSTables != nil {
 		t.Add("sstables dropped from compaction", strconv.FormatInt(*s.DroppedSSTables, 10))
 	}
+
 	t.Add("15 minute rate", fmt.Sprintf("%.2f/minute", s.Last15Minutes/15))
 	t.Add("mean rate", fmt.Sprintf("%.2f/hour", ratio(float64(s.Completed)*3600, s.UptimeSeconds)))
 	throughput := "throttling disabled (0)"
@@ -167,6 +170,7 @@ func printCompaction(w io.Writer, s report.CompactionStats, human, verbose bool)
 		throughput = javaDouble(float64(s.ThroughputBytes) / (1 << 20))
 	}
 	t.Add("compaction throughput (MiB/s)", throughput)
+
 	addActiveCompactions(t, s, human, verbose)
 	t.Write(w, " ")
 }
@@ -177,12 +181,14 @@ func addActiveCompactions(t *cli.Columns, s report.CompactionStats, human, verbo
 	if len(s.Active) == 0 {
 		return
 	}
+
 	if verbose {
 		t.Add("keyspace", "table", "task id", "completion ratio", "kind", "progress", "sstables", "total",
 			"total compressed", "unit", "target directory")
 	} else {
 		t.Add("id", "compaction type", "keyspace", "table", "completed", "total", "unit", "progress")
 	}
+
 	var left int64
 	for _, a := range s.Active {
 		share := fmt.Sprintf("%.2f%%", 100*ratio(float64(a.CompletedBytes), float64(a.TotalBytes)))
@@ -196,6 +202,7 @@ func addActiveCompactions(t *cli.Columns, s report.CompactionStats, human, verbo
 		}
 		left += a.TotalBytes - a.CompletedBytes
 	}
+
 	remaining := "n/a"
 	if s.ThroughputBytes > 0 {
 		seconds := left / s.ThroughputBytes

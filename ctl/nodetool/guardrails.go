@@ -94,6 +94,7 @@ func getGuardrailsCmd(c *cli.Context) *cobra.Command {
 		case category != "" && len(args) > 0:
 			return cli.Usagef("Do not specify additional arguments when --category/-c is set.")
 		}
+
 		return cli.PrintResult(cmd.Context(), c, func(ctx context.Context) ([]guardrail, error) {
 			if len(args) > 0 {
 				g, err := findGuardrail(ctx, c.Node(), args[0])
@@ -115,6 +116,7 @@ func getGuardrailsCmd(c *cli.Context) *cobra.Command {
 			t.Write(w, " ")
 		})
 	}}
+
 	cmd.Long = "A threshold is printed as [fail, warn]."
 	cmd.Flags().StringVarP(&category, "category", "c", "",
 		"Print only one category: "+strings.Join(guardrailCategories, ", "))
@@ -127,11 +129,13 @@ func setGuardrailsCmd(c *cli.Context) *cobra.Command {
 		if len(args) < 2 {
 			return cli.Usagef("setguardrailsconfig requires a guardrail and its values")
 		}
+
 		ctx, values := cmd.Context(), args[1:]
 		g, err := findGuardrail(ctx, c.Target(), args[0])
 		if err != nil {
 			return err
 		}
+
 		if g.Category == "values" {
 			values = []string{strings.Join(values, ",")}
 		}
@@ -139,6 +143,7 @@ func setGuardrailsCmd(c *cli.Context) *cobra.Command {
 			return cli.Usagef("%s is expecting %d argument values. Getting %d instead.", g.Name, len(g.Settings),
 				len(values))
 		}
+
 		for i, value := range values {
 			if value == "null" || value == "[]" {
 				value = ""
@@ -152,6 +157,7 @@ func setGuardrailsCmd(c *cli.Context) *cobra.Command {
 		}
 		return c.Print(report.Empty{}, func(io.Writer) {})
 	}}
+
 	cmd.Long = `A threshold takes two values: first the one that fails a request, then the one that warns. -1
 removes a limit on a count, and null a limit on a size or time; null also empties a list.`
 	return cmd

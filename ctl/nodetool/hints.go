@@ -80,6 +80,7 @@ func printHints(w io.Writer, list report.HintList) {
 		fmt.Fprintln(w, "This node does not have any pending hints")
 		return
 	}
+
 	t := &cli.Columns{}
 	t.Add("Host ID", "Address", "Rack", "DC", "Status", "Total files", "Newest", "Oldest")
 	for _, h := range list.Hints {
@@ -91,6 +92,7 @@ func printHints(w io.Writer, list report.HintList) {
 			strconv.Itoa(h.Files), hintTimeOf(h.Newest), hintTimeOf(h.Oldest))
 	}
 	t.Write(w, " ")
+
 	for _, h := range list.Hints {
 		for _, m := range h.Missed {
 			table := m.Table

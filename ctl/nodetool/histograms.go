@@ -64,6 +64,7 @@ func tableHistogramsCmd(c *cli.Context) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			return c.Print(list, func(w io.Writer) {
 				for i := range list.Tables {
 					t := &list.Tables[i]
@@ -82,6 +83,7 @@ func tableHistogramsCmd(c *cli.Context) *cobra.Command {
 						}
 						t.PartitionCells = t.PartitionBytes
 					}
+
 					fmt.Fprintf(w, "%s/%s histograms\n", t.Keyspace, t.Table)
 					printHistogram(w, 18, []histogramColumn{
 						{"Read Latency", "(micros)", 2, &t.ReadLatency},

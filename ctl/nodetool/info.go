@@ -30,6 +30,7 @@ func printInfo(w io.Writer, i report.Info, allTokens bool) {
 	line := func(name, format string, args ...any) {
 		fmt.Fprintf(w, "%-23s: %s\n", name, fmt.Sprintf(format, args...))
 	}
+
 	const mb = 1 << 20
 	line("ID", "%s", i.HostID)
 	line("Gossip active", "%t", i.GossipActive)
@@ -44,10 +45,12 @@ func printInfo(w io.Writer, i report.Info, allTokens bool) {
 	line("Data Center", "%s", i.Datacenter)
 	line("Rack", "%s", i.Rack)
 	line("Exceptions", "%d", i.Exceptions)
+
 	for _, cache := range i.Caches {
 		line(title(cache.Name)+" Cache", "%s", formatCache(cache))
 	}
 	line("Percent Repaired", "%s%%", javaDouble(math.Round(i.Repaired*10000)/100))
+
 	switch {
 	case len(i.Tokens) == 1:
 		line("Token", "%s", i.Tokens[0])
@@ -58,6 +61,7 @@ func printInfo(w io.Writer, i report.Info, allTokens bool) {
 	default:
 		line("Token", "(invoke with -T/--tokens to see all %d tokens)", len(i.Tokens))
 	}
+
 	line("Bootstrap state", "%s", measured(i.Unmeasured, "bootstrap_state", i.BootstrapState))
 	if i.BootstrapFailed != nil {
 		line("Bootstrap failed", "%t", *i.BootstrapFailed)
@@ -112,6 +116,7 @@ func printCluster(c *cli.Context, w io.Writer, r report.Cluster) {
 	fmt.Fprintf(w, "Cluster Information:\n\tName: %s\n\tSnitch: %s\n\tDynamicEndPointSnitch: %s\n\tPartitioner: %s\n"+
 		"\tSchema versions:\n",
 		r.Name, r.Snitch, dynamic, r.Partitioner)
+
 	for _, s := range r.Schemas {
 		who := s.Addresses
 		if c.PrintPort && len(s.Endpoints) > 0 {
@@ -119,16 +124,20 @@ func printCluster(c *cli.Context, w io.Writer, r report.Cluster) {
 		}
 		fmt.Fprintf(w, "\t\t%s: [%s]\n\n", s.Version, strings.Join(sortedAddresses(who), ", "))
 	}
+
 	fmt.Fprintf(w, "Stats for all nodes:\n\tLive: %d\n\tJoining: %d\n\tMoving: %d\n\tLeaving: %d\n\tUnreachable: %d\n",
 		r.Live, r.Joining, r.Moving, r.Leaving, r.Unreachable)
+
 	fmt.Fprint(w, "\nData Centers: \n")
 	for _, d := range r.Datacenters {
 		fmt.Fprintf(w, "\t%s #Nodes: %d #Down: %d\n", d.Name, d.Nodes, d.Down)
 	}
+
 	fmt.Fprint(w, "\nDatabase versions:\n")
 	for _, one := range r.Releases {
 		fmt.Fprintf(w, "\t%s: [%s]\n", one.Release, strings.Join(sortedAddresses(one.Endpoints), ", "))
 	}
+
 	fmt.Fprint(w, "\nKeyspaces:\n")
 	for _, k := range r.Keyspaces {
 		var options []string
@@ -138,6 +147,7 @@ func printCluster(c *cli.Context, w io.Writer, r report.Cluster) {
 		sort.Strings(options)
 		fmt.Fprintf(w, "\t%s -> Replication class: %s {%s}\n", k.Name, k.Class, strings.Join(options, ", "))
 	}
+
 	if r.Note != "" {
 		fmt.Fprintf(w, "\nNote: %s\n", r.Note)
 	}

@@ -71,6 +71,7 @@ func printMetadata(c *cli.Context, w io.Writer, m report.Metadata) {
 	if m.Leader != "" {
 		leader = m.Leader
 	}
+
 	rows := [][]string{}
 	voters := slices.Clone(m.Voters)
 	endpoint := func(v report.Voter) string { return net.JoinHostPort(v.Address, strconv.Itoa(v.Port)) }
@@ -82,11 +83,13 @@ func printMetadata(c *cli.Context, w io.Writer, m report.Metadata) {
 		}
 		rows = append(rows, []string{address, title(string(v.Liveness)), role, v.Datacenter, v.Rack, v.HostID})
 	}
+
 	if m.Available && m.Leader == "" {
 		decided = "not until the voters elect a leader"
 	} else if m.Available {
 		decided = "yes"
 	}
+
 	line := func(name, value string) {
 		if value != "" {
 			fmt.Fprintf(w, "%-17s: %s\n", name, value)
@@ -102,6 +105,7 @@ func printMetadata(c *cli.Context, w io.Writer, m report.Metadata) {
 	line("Term", strconv.FormatUint(m.Term, 10))
 	line("Applied", strconv.FormatUint(m.Applied, 10))
 	line("Changes possible", decided)
+
 	fmt.Fprintf(w, "\nVoters\n")
 	cli.WriteTable(w, []string{"Address", "Status", "Role", "Datacenter", "Rack", "Host ID"}, rows)
 }

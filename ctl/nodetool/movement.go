@@ -259,11 +259,12 @@ const (
 	receiverTimeout = 3 * time.Second
 )
 
-// printReceivers prints the progress of the nodes that are copying. It leaves out those that do not respond, which the
-// report m names already.
+// printReceivers prints the progress of the nodes that are copying. It omits nodes that do not respond, because the
+// report m already names them.
 func printReceivers(ctx context.Context, w io.Writer, gateway operation.Node, m report.DataMovement) {
 	ctx, cancel := context.WithTimeout(ctx, receiverTimeout)
 	defer cancel()
+
 	names := m.Waits[:min(len(m.Waits), receiversShown)]
 	reports := make([]report.DataMovement, len(names))
 	var queries sync.WaitGroup
@@ -273,10 +274,12 @@ func printReceivers(ctx context.Context, w io.Writer, gateway operation.Node, m 
 		})
 	}
 	queries.Wait()
+
 	for i, r := range reports {
 		if r.Phase == "" {
 			continue
 		}
+
 		fmt.Fprintf(w, "\n%-13s: %s\n", "Receiver", names[i])
 		if r.TotalBytes == 0 {
 			fmt.Fprintf(w, "%-13s: nothing yet; it is comparing its sources, or waiting for them\n", "Copied")
@@ -291,6 +294,7 @@ func printReceivers(ctx context.Context, w io.Writer, gateway operation.Node, m 
 			fmt.Fprintf(w, "%-13s: about %s\n", "Time left", overview.Long(time.Duration(*r.ETASeconds)*time.Second))
 		}
 	}
+
 	if more := len(m.Waits) - len(names); more > 0 {
 		fmt.Fprintf(w, "\n%d more nodes are copying; ctl netstats on one of them shows its progress.\n", more)
 	}

@@ -52,6 +52,7 @@ func commands(c *cli.Context) []*cobra.Command {
 		cli.InTopic(cli.TopicSecurity, auditCommands(c)...),
 		cli.InTopic(cli.TopicStatistics, queryLogCommands(c)...),
 	)
+
 	for _, cmd := range all {
 		if !slices.Contains(singleNode, cmd.Name()) {
 			c.Selection.AddFlags(cmd)
@@ -67,6 +68,7 @@ func commands(c *cli.Context) []*cobra.Command {
 		}
 		acceptQualifiedTables(cmd)
 	}
+
 	return slices.Concat(all, unsupportedCommands())
 }
 
@@ -268,6 +270,7 @@ func hintCommands(c *cli.Context) []*cobra.Command {
 	change := func(r report.HintChange) *cobra.Command {
 		return call(c, operation.ChangeHints, fixed(r), printNothing)
 	}
+
 	return []*cobra.Command{
 		cli.Define("statushandoff", "Print whether hinted handoff is enabled", "ctl statushandoff",
 			statusHandoffCmd(c)),

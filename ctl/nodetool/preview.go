@@ -118,6 +118,7 @@ func printPreview(w io.Writer, p report.Preview) {
 		fmt.Fprintln(w, "No node would receive data.")
 		return
 	}
+
 	rows := [][]string{}
 	for _, r := range p.Receivers {
 		during, left := "?", "?"
@@ -133,6 +134,7 @@ func printPreview(w io.Writer, p report.Preview) {
 	}
 	cli.WriteTable(w, []string{"node", "ranges", "receives (est.)", "free disk now", "free during", "free afterwards"},
 		rows)
+
 	took := "as fast as the disks and network allow"
 	long := overview.Long(time.Duration(p.Seconds) * time.Second)
 	switch {

@@ -57,6 +57,7 @@ func profileLoadCmd(c *cli.Context) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			p, err := operation.ProfileLoad.Ask(cmd.Context(), c.Node(), r)
 			if err != nil {
 				return err
@@ -64,6 +65,7 @@ func profileLoadCmd(c *cli.Context) *cobra.Command {
 			return c.Print(p, func(w io.Writer) { printProfile(w, p, wanted) })
 		},
 	}
+
 	cmd.Flags().IntVarP(&o.capacity, "size", "s", 256,
 		"Number of partitions each sampler tracks (at most 1024); larger is more accurate")
 	cmd.Flags().IntVarP(&o.count, "top", "k", 10, "Number of partitions to print")

@@ -113,11 +113,13 @@ func printRepaired(w io.Writer, p report.RepairProofs, verbose bool) {
 		fmt.Fprintln(w, "no stats")
 		return
 	}
+
 	t := &cli.Columns{}
 	t.Add("keyspace", "table", "min_repaired", "max_repaired")
 	if verbose {
 		t.Extend("detail")
 	}
+
 	for left := p.Ranges; len(left) > 0; {
 		first, n := left[0], 0
 		var least, most int64
@@ -133,12 +135,14 @@ func printRepaired(w io.Writer, p report.RepairProofs, verbose bool) {
 			least, most = min(least, at), max(most, at)
 			details = append(details, fmt.Sprintf("(%s,%s]=%d", left[n].Start, left[n].End, at))
 		}
+
 		t.Add(first.Keyspace, first.Table, strconv.FormatInt(least, 10), strconv.FormatInt(most, 10))
 		if verbose {
 			t.Extend(strings.Join(details, ", "))
 		}
 		left = left[n:]
 	}
+
 	t.Write(w, " | ")
 }
 

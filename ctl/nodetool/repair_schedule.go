@@ -49,6 +49,7 @@ func repairScheduleCmd(c *cli.Context) *cobra.Command {
 	cmd := &cobra.Command{
 		Long: "Changes apply to all tables, unless keyspaces or tables are named.",
 	}
+
 	f := cmd.Flags()
 	f.StringVar(&interval, "interval", "", "Maximum time between repairs of a range, such as 7d or 12h, or auto")
 	f.StringArrayVar(&blackouts, "blackout", nil,
@@ -57,6 +58,7 @@ func repairScheduleCmd(c *cli.Context) *cobra.Command {
 		"Fraction of a node's time to spend on repair when no deadline is near, up to 1 (0 for the default)")
 	f.BoolVar(&off, "off", false, "Disable automatic repair for the named tables")
 	f.BoolVar(&reset, "default", false, "Return the named tables to the default schedule")
+
 	cmd.RunE = func(cmd *cobra.Command, names []string) error {
 		var change report.RepairScheduleChange
 		var seconds int64
@@ -67,6 +69,7 @@ func repairScheduleCmd(c *cli.Context) *cobra.Command {
 			}
 			seconds = int64(d / time.Second)
 		}
+
 		switch all := f.Changed("blackout") || f.Changed("intensity"); {
 		case len(names) == 0 && (off || reset):
 			return cli.Usagef("--off and --default require tables, as in ctl repair schedule shop.carts --off; " +
@@ -80,6 +83,7 @@ func repairScheduleCmd(c *cli.Context) *cobra.Command {
 				return operation.RepairSchedule.Ask(ctx, c.Node(), report.Empty{})
 			}, printSchedule)
 		}
+
 		for _, name := range names {
 			change.Rules = append(change.Rules, report.RepairRule{Name: name, Off: off, IntervalSeconds: seconds})
 		}
@@ -95,6 +99,7 @@ func repairScheduleCmd(c *cli.Context) *cobra.Command {
 		if f.Changed("intensity") {
 			change.Intensity = &intensity
 		}
+
 		return cli.PrintResult(cmd.Context(), c, func(ctx context.Context) (report.RepairSchedule, error) {
 			return operation.RepairOrder.Ask(ctx, c.Node(), change)
 		}, printSchedule)
@@ -126,6 +131,7 @@ func printRepairStatus(w io.Writer, s report.RepairStatus) {
 	if s.Waits != "" {
 		fmt.Fprintln(w, "Repairs are blocked: "+s.Waits)
 	}
+
 	if len(s.Running) > 0 {
 		fmt.Fprintln(w)
 	}
@@ -133,6 +139,7 @@ func printRepairStatus(w io.Writer, s report.RepairStatus) {
 		fmt.Fprintf(w, "Running: %s, ranges: %d, by %s for %s%s\n", strings.Join(r.Tables, ", "), r.Ranges,
 			r.Coordinator, cmp.Or(cli.FormatSeconds(r.Seconds), "a moment"), formatRepairProgress(r.Run))
 	}
+
 	if len(s.Tables) == 0 {
 		return
 	}
@@ -147,12 +154,14 @@ func printRepairStatus(w io.Writer, s report.RepairStatus) {
 		if one.Since != nil {
 			since = one.Since.Format(time.DateTime)
 		}
+
 		deadline := ""
 		if one.Deadline != nil {
 			deadline = one.Deadline.Format(time.DateTime)
 		} else {
 			since = ""
 		}
+
 		t.Add(one.Keyspace+"."+one.Table, cmp.Or(cli.FormatSeconds(one.IntervalSeconds), "off"),
 			strconv.Itoa(one.Ranges),
 			since, deadline, strconv.Itoa(one.Late), one.Waits)

@@ -240,14 +240,17 @@ func printRing(c *cli.Context, w io.Writer, ring report.Ring) {
 		width = max(width, len(c.HostName(m.Address))+1+len(strconv.Itoa(m.Port)))
 		vnodes = vnodes || len(m.Tokens) > 1
 	}
+
 	line := func(address, rack, status, state, load, owns, token string) {
 		fmt.Fprintf(w, "%-*s  %-12s%-7s%-8s%-16s%-20s%-44s\n", width, address, rack, status, state, load, owns, token)
 	}
+
 	fmt.Fprintln(w)
 	names, groups := datacenters(ring.Members)
 	for _, name := range names {
 		fmt.Fprintf(w, "Datacenter: %s\n==========\n", name)
 		line("Address", "Rack", "Status", "State", "Load", "Owns", "Token")
+
 		tokens := inRingOrder(groups[name])
 		if len(tokens) > 1 {
 			line("", "", "", "", "", "", tokens[len(tokens)-1].token)
@@ -261,6 +264,7 @@ func printRing(c *cli.Context, w io.Writer, ring report.Ring) {
 		}
 		fmt.Fprintln(w)
 	}
+
 	if vnodes {
 		fmt.Fprint(w, "  Warning: \"nodetool ring\" is used to output all the tokens of a node.\n"+
 			"  To view status related info of a node use \"nodetool status\" instead.\n\n")

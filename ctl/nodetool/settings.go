@@ -25,6 +25,7 @@ func configCmd(c *cli.Context) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			some := report.Settings{Settings: []report.Setting{}}
 			for _, s := range all.Settings {
 				if (!hot || s.Hot) && (len(args) == 0 ||
@@ -32,6 +33,7 @@ func configCmd(c *cli.Context) *cobra.Command {
 					some.Settings = append(some.Settings, s)
 				}
 			}
+
 			if len(some.Settings) == 0 {
 				return cli.Usagef("no setting starts with %s", strings.Join(args, " or "))
 			}
@@ -39,6 +41,7 @@ func configCmd(c *cli.Context) *cobra.Command {
 		},
 	}
 	get.Flags().BoolVar(&hot, "hot", false, "Print only settings that can be changed at runtime")
+
 	return cli.Parent(
 		cli.Define("get [name...]", "Print the current settings and the source of each value",
 			"ctl config get compaction", get),

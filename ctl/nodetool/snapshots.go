@@ -144,6 +144,7 @@ func printSnapshots(w, additions io.Writer, list report.SnapshotList, ephemeral 
 		fmt.Fprintln(w, "There are no snapshots")
 		return
 	}
+
 	t := &cli.Columns{}
 	add := func(flag string, cells ...string) {
 		if ephemeral {
@@ -153,6 +154,7 @@ func printSnapshots(w, additions io.Writer, list report.SnapshotList, ephemeral 
 	}
 	add("Ephemeral", "Snapshot name", "Keyspace name", "Column family name", "True size", "Size on disk",
 		"Creation time", "Expiration time")
+
 	total := int64(0)
 	for _, x := range list.Snapshots {
 		total += x.TrueSSTableBytes
@@ -162,8 +164,10 @@ func printSnapshots(w, additions io.Writer, list report.SnapshotList, ephemeral 
 	if list.TrueBytes != nil {
 		total = *list.TrueBytes
 	}
+
 	t.Write(w, " ")
 	fmt.Fprintf(w, "\nTotal TrueDiskSpaceUsed: %s\n\n", bytesize.Format(total))
+
 	// The directories follow nodetool's output instead of adding a column to it, because scripts parse that table.
 	heading := "Snapshot directories:\n"
 	for _, x := range list.Snapshots {

@@ -61,6 +61,7 @@ func printPools(w io.Writer, p report.Pools, verbose bool) {
 		t.Add(cells...)
 	}
 	t.Write(w, " ")
+
 	fmt.Fprint(w, "\nLatencies waiting in queue (micros) per dropped message types\n")
 	t = &cli.Columns{}
 	t.Add("Message type", "Dropped    ", "50%     ", "95%     ", "99%     ", "Max")

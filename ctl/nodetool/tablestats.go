@@ -72,6 +72,7 @@ func tableStats() []tableStat {
 	type stats = report.TableStats
 	whole := func(of func(*stats) int64) func(*stats) any { return func(t *stats) any { return of(t) } }
 	fraction := func(of func(*stats) float64) func(*stats) any { return func(t *stats) any { return of(t) } }
+
 	return []tableStat{
 		{"sstable_count", "SSTable count", whole(func(t *stats) int64 { return int64(t.SSTables) }), "", false},
 		{"old_sstable_count", "Old SSTable count", whole(func(t *stats) int64 { return int64(t.OldSSTables) }), "",
@@ -196,6 +197,7 @@ func tableStatsCmd(c *cli.Context) *cobra.Command {
 	var o tableOptions
 	cmd := &cobra.Command{Aliases: []string{"cfstats"}}
 	getFormat := addFormatFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		format, err := getFormat()
 		if err != nil {
@@ -208,6 +210,7 @@ func tableStatsCmd(c *cli.Context) *cobra.Command {
 			return cli.Usagef("argument for sort must be one of: %s, %s, %s", sortByName, sortByTable,
 				strings.Join(sortKeys(), ", "))
 		}
+
 		list, err := chosenTables(cmd.Context(), c, args, o.ignore)
 		if err != nil {
 			return err
@@ -215,11 +218,13 @@ func tableStatsCmd(c *cli.Context) *cobra.Command {
 		if err := addLargePartitions(cmd.Context(), c, list.Tables); err != nil {
 			return err
 		}
+
 		if c.AsNodetool() {
 			for i := range list.Tables {
 				removeAdditions(&list.Tables[i])
 			}
 		}
+
 		switch {
 		case format != "":
 			return cli.Encode(c.Out, format, tablesShape(list.Tables, o.human))
@@ -228,6 +233,7 @@ func tableStatsCmd(c *cli.Context) *cobra.Command {
 		}
 		return c.Print(list, func(w io.Writer) { printTables(w, list.Tables, o.human) })
 	}
+
 	flags := cmd.Flags()
 	flags.BoolVarP(&o.human, "human-readable", "H", false, "Print sizes in KiB, MiB, GiB or TiB")
 	flags.BoolVarP(&o.ignore, "ignore", "i", false, "Print all tables except the named ones")

@@ -31,6 +31,7 @@ func (r *rolling) prepare(ctx context.Context, m report.Member) error {
 	if r.prepared[m.HostID] || (r.isResumed(m) && !r.responds(ctx, m)) {
 		return nil
 	}
+
 	_, isInstalled := r.journal.Begun[m.HostID]
 	installs := r.action == upgrade && r.command != "" && !r.dryRun && !isInstalled
 	if installs {
@@ -38,6 +39,7 @@ func (r *rolling) prepare(ctx context.Context, m report.Member) error {
 			return err
 		}
 	}
+
 	if !r.skipCheck {
 		next, err := operation.CheckRestart.Ask(ctx, r.member(m), report.Empty{})
 		if mightNotStart(err) {
@@ -46,6 +48,7 @@ func (r *rolling) prepare(ctx context.Context, m report.Member) error {
 		if err != nil {
 			return err
 		}
+
 		// Without a supervisor, the operator may also replace the binary while the node is down.
 		byOperator := r.action == upgrade && r.command == "" && next.Supervised && !isInstalled
 		if installs || byOperator {
@@ -54,6 +57,7 @@ func (r *rolling) prepare(ctx context.Context, m report.Member) error {
 			}
 		}
 	}
+
 	r.prepared[m.HostID] = true
 	return nil
 }

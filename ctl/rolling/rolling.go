@@ -44,19 +44,23 @@ func (r *rolling) run(ctx context.Context) error {
 	r.node = r.c.AnyNode()
 	r.prepared = map[string]bool{}
 	r.c.Announce(ctx)
+
 	cluster, err := operation.Metadata.Ask(ctx, r.node, report.Empty{})
 	if err != nil {
 		return err
 	}
-	// This comes before --install, which would leave a node with a build that refuses its data.
+	// Check the level before --install runs, which could otherwise leave a node with a build that refuses to open its
+	// data.
 	if err := meta.Level(cluster.Level).CheckSupported("the cluster"); err != nil {
 		return cli.Errorf("no node was stopped, because %v", err)
 	}
+
 	if r.journal, err = r.openJournal(cluster.ClusterID); err != nil {
 		return err
 	}
 	defer r.journal.close()
 	r.owner = r.journal.Owner
+
 	groups, err := r.plan(ctx)
 	if err != nil {
 		return err
@@ -64,12 +68,14 @@ func (r *rolling) run(ctx context.Context) error {
 	if r.dryRun {
 		return r.preview(ctx, groups)
 	}
+
 	if err := r.confirmSlowNodes(ctx, groups); err != nil {
 		return err
 	}
 	if err := r.takeAll(ctx, groups); err != nil {
 		return err
 	}
+
 	if r.action == drain && r.hasBegun {
 		r.printf("After the maintenance, restart the nodes and run: ctl maintenance end --all --owner %s", r.owner)
 	}
@@ -77,6 +83,7 @@ func (r *rolling) run(ctx context.Context) error {
 		return cli.Errorf("%d of %d nodes were left out; run the same command again when they can be taken:\n%s",
 			len(r.leftOut), r.total, strings.Join(r.leftOut, "\n"))
 	}
+
 	if r.action == drain {
 		return nil // its leases remain, so a repeated command must have the same owner
 	}
@@ -108,13 +115,14 @@ func (r *rolling) confirmSlowNodes(ctx context.Context, groups [][]report.Member
 	return nil
 }
 
-// plan checks the nodes that remain to be done, and returns them in groups that stop together, in order.
+// plan checks the remaining nodes and returns them in order, in groups that stop together.
 func (r *rolling) plan(ctx context.Context) ([][]report.Member, error) {
 	members, err := r.which.Members(ctx, r.node)
 	if err != nil {
 		return nil, err
 	}
 	r.total = len(members)
+
 	leases, err := operation.Leases.Ask(ctx, r.node, report.Empty{})
 	if err != nil {
 		return nil, err
@@ -125,6 +133,7 @@ func (r *rolling) plan(ctx context.Context) ([][]report.Member, error) {
 			r.isLeased[l.HostID] = true
 		}
 	}
+
 	members = r.remaining(ctx, members)
 	if done := r.total - len(members); done > 0 {
 		r.printf("Resuming: %d of %d nodes are done. To take them again, use --start-over.", done, r.total)
@@ -132,12 +141,14 @@ func (r *rolling) plan(ctx context.Context) ([][]report.Member, error) {
 	if members, err = r.inspect(ctx, members, leases.Leases); err != nil {
 		return nil, err
 	}
-	// Drained nodes do not return, so a drain that cannot end must not begin.
+
+	// Drained nodes do not come back, so do not begin a drain that cannot finish.
 	if r.action == drain && len(members) > 0 {
 		if err := r.check(ctx, members); outlookOf(err) == report.OutlookNever {
 			return nil, cli.Errorf("no node was drained, because %v", err)
 		}
 	}
+
 	info, err := operation.Info.Ask(ctx, r.node, report.Empty{})
 	if err != nil {
 		return nil, err
@@ -175,8 +186,9 @@ func (r *rolling) inspect(
 	versions, errs := cli.AskEach(ctx, r.node, members, operation.Version)
 	var responding []report.Member
 	for i, m := range members {
-		// A leased node is this run's to bring back, or will be back by its turn. Once the operator has ended the
-		// lease, the node is down like any other, or no run would get past it. Only --force stops a node without one.
+		// A leased node is either brought back by this run, or will be back before its turn. Once the operator has
+		// ended the lease, the node counts as down like any other; otherwise no run could get past it. Only --force
+		// stops a node without a lease.
 		hasLease := slices.ContainsFunc(leases, func(l report.Lease) bool { return l.HostID == m.HostID })
 		isExpected := hasLease || (r.force && r.isResumed(m))
 		switch {
@@ -194,9 +206,11 @@ func (r *rolling) inspect(
 			out = append(out, m)
 		}
 	}
+
 	if r.skipCheck {
 		return out, nil
 	}
+
 	var problems []string
 	_, errs = cli.AskEach(ctx, r.node, responding, operation.CheckRestart)
 	for i, err := range errs {
@@ -204,6 +218,7 @@ func (r *rolling) inspect(
 			problems = append(problems, fmt.Sprintf("%s: %v", describe(responding[i]), err))
 		}
 	}
+
 	if len(problems) > 0 {
 		return nil, cli.Errorf("no node was stopped, because %d might not start again:\n%s", len(problems),
 			strings.Join(problems, "\n"))
@@ -347,10 +362,12 @@ func (r *rolling) acquire(ctx context.Context, group []report.Member) error {
 		outlook := outlookOf(err)
 		return isTransient(err) && (outlook == "" || outlook == report.OutlookWait)
 	}
+
 	return r.until(ctx, "the lease of "+describe(group...), retries, func() error {
 		if err := r.check(ctx, group); err != nil {
 			return err
 		}
+
 		restarts := map[string]int64{}
 		for _, m := range group {
 			was, err := r.observe(ctx, m)
@@ -365,6 +382,7 @@ func (r *rolling) acquire(ctx context.Context, group []report.Member) error {
 				restarts[m.HostID] = was.Generation
 			}
 		}
+
 		// Without the owner in the journal, no later run could take over the leases.
 		if err := r.journal.save(); err != nil {
 			return err

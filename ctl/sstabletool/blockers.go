@@ -85,6 +85,7 @@ func gcGraceIn(fsys vfs.FS, dir string) int64 {
 func (r *blockersReport) fill(x *tool, found []transfer.Location) error {
 	state := compact.State{Now: time.Now().Unix(), MemtableMinTimestamp: compact.NoMemtable}
 	gcBefore := token.Times{Plus: state.Now - r.GCGraceSeconds}
+
 	var infos []compact.Info
 	byID := map[sstable.Descriptor]*blocker{}
 	for i, at := range found {
@@ -100,12 +101,14 @@ func (r *blockersReport) fill(x *tool, found []transfer.Location) error {
 			return cli.Errorf("cannot read %s: %w", dataPath(at), err)
 		}
 	}
+
 	for _, blocked := range compact.ExpiryBlockers(infos, state, compact.Options{}) {
 		for _, id := range blocked.By {
 			b := byID[id]
 			b.Blocks, b.BlockedBytes = append(b.Blocks, byID[blocked.ID].timeSpan), b.BlockedBytes+blocked.Bytes
 		}
 	}
+
 	for i := range infos {
 		if b := byID[infos[i].ID]; len(b.Blocks) > 0 {
 			r.Blockers = append(r.Blockers, *b)

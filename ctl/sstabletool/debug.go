@@ -46,6 +46,7 @@ func (d *debugFormat) row(r *row.Row, position int64) {
 		d.text(" del=" + deletionText(r.Deletion))
 	}
 	d.text(" ]: ")
+
 	if r.Static {
 		d.text("STATIC")
 	} else {
@@ -54,6 +55,7 @@ func (d *debugFormat) row(r *row.Row, position int64) {
 		})
 	}
 	d.text(" | ")
+
 	var last *schema.Column
 	begin := func(c *schema.Column) {
 		if last != nil && last != c {

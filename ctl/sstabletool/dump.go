@@ -41,6 +41,7 @@ corruption begins, and the error gives the offset.`,
 			if x.Output == "yaml" && cmd.Flags().Changed("output") {
 				return cli.Usagef("dump cannot print YAML")
 			}
+
 			err = x.with(found[0], func(t *sstable.Table) error {
 				if !o.keysOnly && !o.debug && slices.Contains(t.Schema().Flags(), "counter") {
 					fmt.Fprintln(x.Err, "ctl: warning: as in sstabledump, the JSON does not show the totals of "+
@@ -54,6 +55,7 @@ corruption begins, and the error gives the offset.`,
 			return nil
 		},
 	}
+
 	o.addFlags(cmd)
 	f := cmd.Flags()
 	f.BoolVarP(&o.keysOnly, "keys-only", "e", false, "Print only the partition keys")

@@ -262,6 +262,7 @@ func (j *jsonFormat) row(r *row.Row, position int64) {
 		j.number("position", position)
 		j.clusteringField(r.Clustering, len(j.def.Clustering))
 	}
+
 	if l := r.Liveness; !l.IsEmpty() {
 		j.field("liveness_info")
 		j.openInline('{')
@@ -272,6 +273,7 @@ func (j *jsonFormat) row(r *row.Row, position int64) {
 		j.close('}')
 	}
 	j.deletion(r.Deletion)
+
 	j.field("cells")
 	j.open('[')
 	j.eachCell(r, func(c *schema.Column, d row.Deletion) {

@@ -155,7 +155,7 @@ func describeColumns(columns []*schema.Column) []string {
 	return out
 }
 
-// print uses the labels of sstablemetadata, for which scripts search.
+// print uses the same labels as sstablemetadata, because scripts search for them.
 func (m *metadata) print(w io.Writer) {
 	field := func(name string, value any) { printf(w, "%s: %v\n", name, value) }
 	date := func(t time.Time) string { return t.UTC().Format("01/02/2006 15:04:05") }
@@ -173,6 +173,7 @@ func (m *metadata) print(w io.Writer) {
 			printf(w, "  up to %-32s %d\n", limit(b.Limit), b.Count)
 		}
 	}
+
 	field("SSTable", strings.TrimSuffix(m.Path, "-"+string(sstable.Data)))
 	field("Partitioner", m.Partitioner)
 	field("Bloom Filter FP chance", m.FilterChance)
@@ -180,6 +181,7 @@ func (m *metadata) print(w io.Writer) {
 	field("Maximum timestamp", timestamp(m.MaxTimestamp))
 	field("SSTable min local deletion time", deletion(m.MinLocalTime))
 	field("SSTable max local deletion time", deletion(m.MaxLocalTime))
+
 	if m.Compressor == "" {
 		field("Compressor", "-")
 	} else {
@@ -190,12 +192,14 @@ func (m *metadata) print(w io.Writer) {
 		bytesize.Format(m.DiskBytes)))
 	field("TTL min", m.MinTTL)
 	field("TTL max", m.MaxTTL)
+
 	field("First token", m.First.Token+" ("+m.First.Key+")")
 	field("Last token", m.Last.Token+" ("+m.Last.Key+")")
 	field("Covered clusterings",
 		"["+strings.Join(m.First.Clustering, ":")+", "+strings.Join(m.Last.Clustering, ":")+"]")
 	field("Estimated droppable tombstones",
 		types.Native(types.Double).FormatLiteral(types.AppendDouble(nil, m.Droppable)))
+
 	field("SSTable Level", m.Level)
 	if m.RepairedAt == 0 {
 		field("Repaired at", 0)
@@ -204,12 +208,14 @@ func (m *metadata) print(w io.Writer) {
 	}
 	field("Originating host id", cmp.Or(m.HostID, "--"))
 	field("Pending repair", cmp.Or(m.PendingRepair, "--"))
+
 	field("totalColumnsSet", m.Columns)
 	field("totalRows", m.Rows)
 	histogram("Estimated tombstone drop times", m.DropTimes, deletion)
 	histogram("Partition Size", m.PartitionSizes, bytesize.Format)
 	histogram("Column Count", m.PartitionCells, func(n int64) string { return fmt.Sprint(n) })
 	field("Estimated cardinality", m.Partitions)
+
 	field("KeyType", list(m.KeyTypes))
 	field("ClusteringTypes", "["+list(m.ClusteringTypes)+"]")
 	field("StaticColumns", list(m.Statics))

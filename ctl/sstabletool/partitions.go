@@ -94,6 +94,7 @@ and tombstones. Each SSTable is examined by itself, so a partition in several SS
 			if o.csv && x.Output != "text" {
 				return cli.Usagef("--csv cannot be combined with --output %s", x.Output)
 			}
+
 			progress := io.Discard
 			if x.Output == "text" {
 				progress = x.Out
@@ -101,12 +102,14 @@ and tombstones. Each SSTable is examined by itself, so a partition in several SS
 			if o.csv {
 				fmt.Fprintln(x.Out, csvHeader)
 			}
+
 			return x.forEach(cmd.Context(), paths, func(at transfer.Location) (result, error) {
 				r := &partitionsReport{Path: dataPath(at), Matches: []partitionStats{}, options: &o}
 				return r, x.with(at, func(t *sstable.Table) error { return r.fill(cmd.Context(), t, progress) })
 			})
 		},
 	}
+
 	o.addFlags(cmd)
 	f := cmd.Flags()
 	f.StringVarP(&minSize, "min-size", "t", "", "List partitions of at least this uncompressed size, such as 100MiB")
@@ -152,6 +155,7 @@ func (r *partitionsReport) fill(ctx context.Context, t *sstable.Table, w io.Writ
 		printf(w, "\nProcessing %s (%s uncompressed, %s on disk)\n", r.Path, bytesize.Format(t.DataBytes()),
 			bytesize.Format(t.StoredBytes()))
 	}
+
 	var d distribution
 	err := o.each(ctx, t, func(p partition) error {
 		var s partitionStats
@@ -160,6 +164,7 @@ func (r *partitionsReport) fill(ctx context.Context, t *sstable.Table, w io.Writ
 		}
 		r.Partitions++
 		d.add(&s.measures)
+
 		named := func() *partitionStats {
 			named := s
 			named.Key, named.KeyHex = t.Schema().FormatKey(p.Key().Bytes), hex.EncodeToString(p.Key().Bytes)
@@ -171,12 +176,14 @@ func (r *partitionsReport) fill(ctx context.Context, t *sstable.Table, w io.Writ
 		if s.Tombstones > 0 && (r.MostTombstones == nil || s.Tombstones > r.MostTombstones.Tombstones) {
 			r.MostTombstones = named()
 		}
+
 		if l := &o.least; s.SizeBytes < l.SizeBytes && s.Rows < l.Rows && s.Cells < l.Cells &&
 			s.Tombstones < l.Tombstones {
 			return nil
 		}
 		return r.addMatch(w, named())
 	})
+
 	r.Distribution = d.percentiles()
 	return err
 }
@@ -233,6 +240,7 @@ func (s *partitionStats) read(ctx context.Context, p partition, now int64) error
 			return err
 		}
 	}
+
 	for {
 		u, err := p.Next()
 		if err = cmp.Or(err, ctx.Err()); err != nil {
@@ -241,10 +249,12 @@ func (s *partitionStats) read(ctx context.Context, p partition, now int64) error
 		if u == nil {
 			break
 		}
+
 		if u.Marker != nil {
 			s.RangeTombstones++
 			continue
 		}
+
 		s.Rows++
 		if !u.Row.Deletion.IsLive() {
 			s.RowTombstones++
@@ -256,6 +266,7 @@ func (s *partitionStats) read(ctx context.Context, p partition, now int64) error
 			return err
 		}
 	}
+
 	start, read := p.Offsets()
 	s.Offset, s.SizeBytes = start, read+1-start // the byte that ends the partition is never read
 	s.Tombstones = s.RowTombstones + s.RangeTombstones + s.ComplexTombstones + s.CellTombstones + s.ExpiredRows +

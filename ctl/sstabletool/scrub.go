@@ -80,7 +80,7 @@ func (s *scrubber) newID() sstable.ID {
 }
 
 // scrub treats a copy of an SSTable as a node would. Opening the copy rebuilds the components that can be derived from
-// others. Only if that is not enough are the rows rewritten.
+// others. The rows are rewritten only if that is not enough.
 func (s *scrubber) scrub(ctx context.Context, from transfer.Location) (*scrubbed, error) {
 	r := &scrubbed{Path: dataPath(from), Outputs: []string{}}
 	to := transfer.Location{Dir: s.dir, Descriptor: from.Descriptor}
@@ -88,6 +88,7 @@ func (s *scrubber) scrub(ctx context.Context, from transfer.Location) (*scrubbed
 	if err := s.fs.MkdirAll(s.dir); err != nil {
 		return nil, err
 	}
+
 	err := transfer.Link(s.fs, from, to, false)
 	if err == nil {
 		// An SSTable of another version is not repaired in place. Its conversion needs neither summary nor filter.
@@ -100,6 +101,7 @@ func (s *scrubber) scrub(ctx context.Context, from transfer.Location) (*scrubbed
 			return t.Verify(true)
 		})
 	}
+
 	switch {
 	case err == nil:
 		r.Outputs = append(r.Outputs, dataPath(to))
@@ -107,6 +109,7 @@ func (s *scrubber) scrub(ctx context.Context, from transfer.Location) (*scrubbed
 		r.Corruption = err.Error()
 		err = s.with(to, func(t *sstable.Table) error { return s.salvage(ctx, t, r) })
 	}
+
 	if err != nil {
 		_ = transfer.Remove(s.fs, to) // the copy may be incomplete, and the first error matters more
 	}

@@ -126,6 +126,7 @@ func (x *tool) findAt(path string) ([]transfer.Location, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if !info.IsDir {
 		d, _, ok := sstable.ParseFile(filepath.Base(path))
 		if !ok {
@@ -134,16 +135,19 @@ func (x *tool) findAt(path string) ([]transfer.Location, error) {
 		}
 		return []transfer.Location{{Dir: filepath.Dir(path), Descriptor: d}}, nil
 	}
+
 	out, err := transfer.List(x.fs, path)
 	if err != nil || (!x.recursive && !x.snapshots && !x.backups) {
 		return out, err
 	}
+
 	names, err := x.fs.List(path)
 	for _, name := range names {
 		// Cassandra keeps secondary indexes in hidden directories. Their SSTables are not ordered by token.
 		if (name == "snapshots" && !x.snapshots) || (name == "backups" && !x.backups) || name[0] == '.' {
 			continue
 		}
+
 		below := filepath.Join(path, name)
 		if info, err := x.fs.Stat(below); err == nil && info.IsDir {
 			more, err := x.findAt(below)

@@ -79,10 +79,12 @@ func classicCmd(c *cli.Context) *cobra.Command {
 			if len(args) == 2 && args[1] == "--help" {
 				args = []string{"help", args[0]}
 			}
+
 			s, err := classic.Parse(args)
 			if err != nil {
 				return classicUsageError(withBuiltinHint(c, args, err))
 			}
+
 			switch s.Command {
 			case "help":
 				if err := classic.Help(c.Out, s.Topic); err != nil {
@@ -96,6 +98,7 @@ func classicCmd(c *cli.Context) *cobra.Command {
 				printDistribution(c.Out, s.Distribution)
 				return nil
 			}
+
 			env, err := campaignEnv(cmd.Context(), c, s)
 			if err != nil {
 				return err

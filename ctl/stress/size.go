@@ -81,12 +81,14 @@ func (f *sizeFlags) size(cmd *cobra.Command, c *cli.Context, file string) error 
 	for _, t := range tables {
 		f.need.Tables = append(f.need.Tables, &t.Table)
 	}
+
 	if err := f.measure(cmd.Context(), c, tables); err != nil {
 		return err
 	}
 	if f.verify {
 		return f.runVerification(cmd.Context(), c, catalog)
 	}
+
 	plan, err := sizing.Solve(&f.need, catalog, f.choice)
 	if err != nil {
 		return cli.Error(err)
@@ -96,6 +98,7 @@ func (f *sizeFlags) size(cmd *cobra.Command, c *cli.Context, file string) error 
 			plan.Verify = append(plan.Verify, f.verifyCommand(cmd, &a))
 		}
 	}
+
 	if c.Output == "tfvars" && len(plan.Best()) > 1 {
 		return cli.Usagef("-o tfvars describes one datacenter; choose it with --datacenter")
 	}
@@ -104,6 +107,7 @@ func (f *sizeFlags) size(cmd *cobra.Command, c *cli.Context, file string) error 
 			return cli.Errorf("--html: %v", err)
 		}
 	}
+
 	if c.Output == "tfvars" {
 		return c.Print(plan, plan.WriteTFVars)
 	}
@@ -152,11 +156,13 @@ func (f *sizeFlags) measure(ctx context.Context, c *cli.Context, tables []*table
 	if len(missing) == 0 {
 		return nil
 	}
+
 	for _, t := range missing {
 		if err := f.need.CheckAvailability(&t.Table, t.workload.Consistency); err != nil {
 			return cli.Error(err)
 		}
 	}
+
 	cluster, err := f.prepareExperiment(ctx, c)
 	if err != nil {
 		return err
@@ -167,12 +173,14 @@ func (f *sizeFlags) measure(ctx context.Context, c *cli.Context, tables []*table
 	if err := f.checkWorkloads(ctx, cluster, tables); err != nil {
 		return err
 	}
+
 	for i, t := range missing {
 		file := t.workload.Profile.File
 		fmt.Fprintf(c.Err, "Measuring %s (%d of %d)\n", file, i+1, len(missing))
 		if t.Measurement, err = sizing.Measure(ctx, cluster, f.experiment, t.workload); err != nil {
 			return cli.Errorf("measure %s: %v", file, err)
 		}
+
 		if err := writeFile(
 			t.save,
 			func(w io.Writer) error { return cli.Encode(w, "json", t.Measurement) },

@@ -47,6 +47,7 @@ func newTableFlags() *tableFlags {
 	t := &tableFlags{flags: pflag.NewFlagSet("", pflag.ContinueOnError)}
 	flags := t.flags
 	flags.SortFlags = false
+
 	define(
 		flags,
 		&t.Rates,
@@ -64,6 +65,7 @@ func newTableFlags() *tableFlags {
 	define(flags, &t.TTL, func(text string) (*time.Duration, error) { d, err := parseTime(text); return &d, err },
 		"ttl", "", "The `time` after which rows expire, or 0 (default: that of the table)")
 	define(flags, &t.Hot, parsePercent, "hot", "100%", "The part of the partitions that is ever read, in `percent`")
+
 	flags.StringVar(
 		&t.workload.Mix,
 		"ops",

@@ -235,8 +235,8 @@ func printSurvey(w io.Writer, s *survey.Survey) {
 	}
 }
 
-// nextSteps returns the instructions for sizing a need file. It reads the file as ctl size does, so that the commands
-// are not refused for too few nodes or replicas.
+// nextSteps returns the instructions for sizing a need file. It reads the file as ctl size does, so that the suggested
+// commands do not fail for having too few nodes or replicas.
 func nextSteps(file string) (string, error) {
 	data, err := os.ReadFile(file)
 	if err != nil {
@@ -247,12 +247,14 @@ func nextSteps(file string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	var need sizing.Need
 	nodes := 3
 	for _, t := range tables {
 		need.Tables = append(need.Tables, &t.Table)
 		nodes = max(nodes, t.workload.Replicas)
 	}
+
 	unavailable := func(t *tableFlags) bool { return need.CheckAvailability(&t.Table, t.workload.Consistency) != nil }
 	// Find the worst failure that all tables survive.
 	for _, failure := range []sizing.Failure{sizing.ZoneFailure, sizing.NodeFailure, sizing.NoFailure} {
@@ -261,12 +263,14 @@ func nextSteps(file string) (string, error) {
 			break
 		}
 	}
+
 	var warning string
 	size := "ctl size " + escape.Shell(file)
 	if need.Survive != sizing.ZoneFailure {
 		warning = "\nA table's replicas cannot survive the failure of a zone. Change them, or keep --survive below.\n"
 		size += " --survive " + string(need.Survive)
 	}
+
 	return fmt.Sprintf(
 		"%s\nWrote the need and the profiles. Check them, and then measure them on a Helenus cluster:\n\n"+
 			"    ctl up --nodes %d\n    %s\n",

@@ -20,14 +20,15 @@ import (
 	"helenus/stress/sizing"
 )
 
-// readTables returns the tables of ctl size's argument, which is a need file, a profile or a saved measurement. Those
-// that must be measured have no Measurement yet.
+// readTables returns the tables of ctl size's argument, which is a need file, a profile or a saved measurement. Tables
+// that still have to be measured have no Measurement.
 func (f *sizeFlags) readTables(cmd *cobra.Command, file string) ([]*tableFlags, error) {
 	data, err := readFileOrURL(file)
 	if err != nil {
 		return nil, cli.Error(err)
 	}
 	f.saved = file
+
 	if list, isNeed := tablesOf(data); isNeed {
 		err := allowOnly(cmd, "a need file; set it there for each table", func(name string) bool {
 			return f.table.flags.Lookup(name) == nil && name != "save"
@@ -37,6 +38,7 @@ func (f *sizeFlags) readTables(cmd *cobra.Command, file string) ([]*tableFlags, 
 		}
 		return readNeed(file, list)
 	}
+
 	t := f.table
 	if err := t.check(); err != nil {
 		return nil, cli.UsageError(err)
@@ -45,11 +47,13 @@ func (f *sizeFlags) readTables(cmd *cobra.Command, file string) ([]*tableFlags, 
 	if err := t.read(file, data); err != nil {
 		return nil, cli.Error(err)
 	}
+
 	if t.Measurement != nil {
 		return []*tableFlags{t}, allowOnly(cmd, "a saved measurement", func(name string) bool {
 			return f.measuring.Lookup(name) == nil && (f.verify || f.running.Lookup(name) == nil)
 		})
 	}
+
 	f.saved = t.save
 	if f.verify { // a new measurement would change the plan, so that an interrupted load could not be resumed
 		t.reuseMeasurement()
@@ -89,11 +93,12 @@ func readNeed(file string, list yaml.Node) (tables []*tableFlags, err error) {
 	return tables, nil
 }
 
-// readNeedEntry reads a table, whose keys are profile and the names of the flags for a table.
+// readNeedEntry reads one table of a need file. Its keys are "profile" and the names of the per-table flags.
 func readNeedEntry(dir string, entry yaml.Node) (*tableFlags, error) {
 	t := newTableFlags()
 	var name string
 	t.flags.StringVar(&name, "profile", "", "")
+
 	settings, err := entry.Entries()
 	if err != nil {
 		return nil, err
@@ -109,6 +114,7 @@ func readNeedEntry(dir string, entry yaml.Node) (*tableFlags, error) {
 			return nil, err
 		}
 	}
+
 	if name == "" {
 		return nil, errors.New("profile is missing")
 	}
@@ -116,10 +122,12 @@ func readNeedEntry(dir string, entry yaml.Node) (*tableFlags, error) {
 		name = filepath.Join(dir, name)
 	}
 	t.save = measurementFile(name)
+
 	data, err := os.ReadFile(name)
 	if err = cmp.Or(err, t.check()); err == nil {
 		err = t.read(name, data)
 	}
+
 	switch {
 	case err != nil:
 		return nil, err

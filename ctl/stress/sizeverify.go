@@ -26,11 +26,13 @@ func (f *sizeFlags) runVerification(ctx context.Context, c *cli.Context, catalog
 	if err != nil {
 		return err
 	}
+
 	v, err := sizing.Verify(ctx, cluster, f.experiment, candidate, f.extent)
 	if v == nil {
 		return cli.Errorf("verify %s: %v", candidate.Title(), err)
 	}
-	// The verdict has taken hours, so it is printed whatever else has failed.
+
+	// Reaching the verdict has taken hours, so print it even if something else has failed.
 	if printErr := c.Print(v, v.WriteText); printErr != nil {
 		return printErr
 	}
@@ -39,6 +41,7 @@ func (f *sizeFlags) runVerification(ctx context.Context, c *cli.Context, catalog
 			return cli.Errorf("--html: %v", err)
 		}
 	}
+
 	switch {
 	case err != nil:
 		return cli.Error(err)

@@ -216,10 +216,12 @@ func (f *stressFlags) complete(kind string) error {
 			return cli.Usagef("--%s: %v", n.flag, err)
 		}
 	}
+
 	var err error
 	if f.cfg.Consistency, err = helenus.ParseConsistency(f.level); err != nil {
 		return cli.Usagef("--cl: %v", err)
 	}
+
 	switch strings.ToLower(f.compression) {
 	case "none":
 	case "lz4":
@@ -227,6 +229,7 @@ func (f *stressFlags) complete(kind string) error {
 	default:
 		return cli.Usagef("invalid --compression %q; use none or lz4", f.compression)
 	}
+
 	switch f.driver {
 	case "", "helenus":
 	case "gocql":
@@ -236,6 +239,7 @@ func (f *stressFlags) complete(kind string) error {
 	default:
 		return cli.Usagef("invalid --driver %q; use helenus or gocql", f.driver)
 	}
+
 	switch f.order {
 	case "":
 		if kind != "write" {
@@ -250,12 +254,14 @@ func (f *stressFlags) complete(kind string) error {
 	if w.Table.Window > 0 && w.Order == preset.Uniform {
 		return cli.Usagef("--window requires --order sequential")
 	}
+
 	if w.Table.Name == "" {
 		w.Table.Name = "standard"
 		if w.Table.Rows > 1 {
 			w.Table.Name = "wide"
 		}
 	}
+
 	f.cfg.Addresses = nil
 	nodes := f.nodes
 	if len(nodes) == 0 {
@@ -267,6 +273,7 @@ func (f *stressFlags) complete(kind string) error {
 		}
 		f.cfg.Addresses = append(f.cfg.Addresses, node)
 	}
+
 	return f.mix(kind)
 }
 
@@ -322,6 +329,7 @@ func runStress(ctx context.Context, c *cli.Context, kind string, f *stressFlags)
 	if err := f.cfg.Check(); err != nil {
 		return cli.UsageError(err)
 	}
+
 	c.Access.Username = cmp.Or(f.cfg.Username, c.Access.Username)
 	s := classic.Preset(&f.cfg)
 	f.reports.Routing = s.Own.Routing
@@ -330,6 +338,7 @@ func runStress(ctx context.Context, c *cli.Context, kind string, f *stressFlags)
 	s.Log.File, s.Log.HDR = f.log.File, f.log.HDR
 	s.Line = builtinCommand + " " + kind
 	s.Nodes.Listed = len(f.nodes) > 0
+
 	env, err := campaignEnv(ctx, c, s)
 	if err != nil {
 		return err
@@ -340,6 +349,7 @@ func runStress(ctx context.Context, c *cli.Context, kind string, f *stressFlags)
 	if c.Output != "text" {
 		env.Out, env.Terminal = c.Err, false
 	}
+
 	f.cfg.Addresses = s.Nodes.Addresses
 	f.cfg.Dial = env.Dial
 	f.cfg.Username = s.Mode.User
@@ -349,6 +359,7 @@ func runStress(ctx context.Context, c *cli.Context, kind string, f *stressFlags)
 			return err
 		}
 	}
+
 	res, err := campaign.RunPreset(ctx, s, env)
 	if res == nil {
 		return withExitCode(err)
@@ -356,6 +367,7 @@ func runStress(ctx context.Context, c *cli.Context, kind string, f *stressFlags)
 	if kind == "write" {
 		f.saveWritten(ctx, c.Err, res)
 	}
+
 	if shown := c.Print(res, func(io.Writer) {}); shown != nil { // the text has been printed already
 		return shown
 	}

@@ -18,6 +18,7 @@ func (f *stressFlags) loadWritten(ctx context.Context) error {
 	if f.given.Changed("partitions") || f.missing {
 		return nil
 	}
+
 	written, err := preset.LoadWritten(ctx, f.cfg)
 	switch {
 	case err != nil:
@@ -29,6 +30,7 @@ func (f *stressFlags) loadWritten(ctx context.Context) error {
 			"if the rows exist, specify --partitions",
 			w.Table.Keyspace, w.Table.Name)
 	}
+
 	recorded := &written.Table
 	for _, flag := range []struct {
 		name            string
@@ -42,10 +44,12 @@ func (f *stressFlags) loadWritten(ctx context.Context) error {
 				recorded.Keyspace, recorded.Name, flag.name, flag.recorded)
 		}
 	}
+
 	w.Table = *recorded
 	if !f.given.Changed("revision") {
 		w.Revision = written.Revision
 	}
+
 	if written.All() {
 		return nil
 	}

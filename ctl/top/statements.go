@@ -29,6 +29,7 @@ func statementsCmd(c *cli.Context) *cobra.Command {
 	for _, column := range columns {
 		keys = append(keys, column.Key)
 	}
+
 	cmd := &cobra.Command{
 		Long: `Each entry is one statement of one role, without its values, in the last four to five minutes.
 Time is the sum of the latencies at all coordinators. The columns from ROWS to BYTES are means per call.
@@ -42,6 +43,7 @@ ctl doctor says how to fix the statements that cost more than they should.`,
 			if f.limit < 0 {
 				return cli.Usagef("--limit %d is negative; use 0 to list all statements", f.limit)
 			}
+
 			all, err := operation.Statements.Ask(cmd.Context(), c.Node(), report.StatementsRequest{Total: f.total})
 			if err != nil {
 				return err
@@ -50,11 +52,13 @@ ctl doctor says how to fix the statements that cost more than they should.`,
 				return cli.Errorf("--role needs the access level administer; a role finds its own statements in " +
 					"system_views.statements")
 			}
+
 			columns[sortBy].Sort(all.Statements)
 			f.choose(&all)
 			return c.Print(all, func(w io.Writer) { printStatements(w, &all) })
 		},
 	}
+
 	cmd.Flags().BoolVar(&f.total, "total", false, "Count all calls since the nodes started")
 	cmd.Flags().IntVar(&f.limit, "limit", 20, "List at most this many statements; 0 lists all")
 	cmd.Flags().StringVar(&f.sort, "sort", keys[0], "Sort by this `column`: "+strings.Join(keys, ", "))
@@ -86,6 +90,7 @@ func printStatements(w io.Writer, all *report.Statements) {
 	for _, c := range columns {
 		header = append(header, strings.ToUpper(c.Title))
 	}
+
 	rows := cli.Columns{}
 	rows.Add(append(header, "ID", "TABLE", "ROLE")...)
 	for i := range all.Statements {
@@ -96,6 +101,7 @@ func printStatements(w io.Writer, all *report.Statements) {
 		}
 		rows.Add(append(cells, s.ShortID(), s.QualifiedTable(), s.Role)...)
 	}
+
 	const unlimited = 1 << 20
 	for i, line := range lineUp(&rows, unlimited, style{}) {
 		fmt.Fprintln(w, line)
@@ -103,6 +109,7 @@ func printStatements(w io.Writer, all *report.Statements) {
 			fmt.Fprintf(w, "  %s\n", escape.Line(overview.StatementName(&all.Statements[i-1])))
 		}
 	}
+
 	if all.Others.Calls > 0 {
 		fmt.Fprintf(w, "Calls of other statements: %s.\n", overview.Count(float64(all.Others.Calls)))
 	}

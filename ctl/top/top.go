@@ -92,6 +92,7 @@ func collect(ctx context.Context, c *cli.Context) (*overview.Cluster, error) {
 func watch(ctx context.Context, c *cli.Context, delay time.Duration) error {
 	ctx, quit := context.WithCancel(ctx)
 	defer quit()
+
 	hint := "Press Ctrl-C to exit"
 	if keys, restore, ok := c.Keys(); ok {
 		defer restore()
@@ -101,9 +102,11 @@ func watch(ctx context.Context, c *cli.Context, delay time.Duration) error {
 			quit()
 		}()
 	}
+
 	terminal := escape.Raw(c.Out)
 	fmt.Fprint(terminal, enterAltScreen)
 	defer fmt.Fprint(terminal, leaveAltScreen)
+
 	colors := style{on: c.Getenv("NO_COLOR") == ""}
 	for {
 		width, height := defaultWidth, defaultHeight
@@ -112,10 +115,12 @@ func watch(ctx context.Context, c *cli.Context, delay time.Duration) error {
 				width, height = w, h
 			}
 		}
+
 		now, err := collect(ctx, c)
 		if ctx.Err() != nil {
 			return nil
 		}
+
 		var out bytes.Buffer
 		out.WriteString(toTop)
 		lines := []string{colors.bad("Cannot query the node: ") + escape.Line(fmt.Sprint(err))}
@@ -128,9 +133,11 @@ func watch(ctx context.Context, c *cli.Context, delay time.Duration) error {
 			out.WriteString(clearLine + "\r\n")
 		}
 		out.WriteString(colors.soft(hint) + clearRest)
+
 		if _, err := terminal.Write(out.Bytes()); err != nil {
 			return cli.Errorf("%v", err)
 		}
+
 		if !pause.For(ctx, delay) {
 			return nil
 		}
@@ -167,6 +174,7 @@ func (s style) bad(text string) string  { return s.paint("31", text) }
 func screen(c *overview.Cluster, width, height int, s style) []string {
 	title := s.bold(escape.Line(c.About.Name)) + "  " + escape.Line(c.Summary())
 	lines := []string{title + "  " + s.soft(c.At.Format("15:04:05")+" UTC"), ""}
+
 	series := &c.Series
 	for _, row := range []struct {
 		name            string
@@ -182,6 +190,7 @@ func screen(c *overview.Cluster, width, height int, s style) []string {
 	if failed := c.Latest(series.Errors); failed > 0 {
 		lines = append(lines, s.bad("errors")+fmt.Sprintf(" %9s/s", overview.Rate(failed)))
 	}
+
 	for _, r := range c.Remarks() {
 		paint := map[overview.Weight]func(string) string{
 			overview.Trouble: s.bad,
@@ -190,9 +199,11 @@ func screen(c *overview.Cluster, width, height int, s style) []string {
 		}[r.Weight]
 		lines = append(lines, paint("! ")+truncate(r.Text+" "+r.Do, width-2))
 	}
+
 	work, tables := c.Work(), c.UserTables()
 	overview.Busiest(tables)
-	// The nodes come first, but leave one row each to jobs, statements and busy tables. All sections share the rest.
+	// The nodes have priority, but must leave one row each for jobs, statements and busy tables. All sections share the
+	// rest.
 	forWork := section{rows: len(work), frame: 1}
 	forStatements := section{rows: len(c.Statements.Statements), frame: 2}
 	forTables := section{rows: len(tables), frame: 2}
@@ -203,6 +214,7 @@ func screen(c *overview.Cluster, width, height int, s style) []string {
 		forNodes -= forTables.minHeight()
 	}
 	lines = append(append(lines, ""), nodeLines(c, max(forNodes, nodesMin), width, s)...)
+
 	shareLines(height-len(lines), &forWork, &forStatements, &forTables, &forEvents)
 	if forTables.shown > 0 {
 		lines = append(append(lines, ""), tableLines(tables[:forTables.shown], width, s)...)
@@ -210,6 +222,7 @@ func screen(c *overview.Cluster, width, height int, s style) []string {
 	if forStatements.shown > 0 {
 		lines = append(append(lines, ""), statementLines(&c.Statements, forStatements.shown, width, s)...)
 	}
+
 	if forWork.shown > 0 {
 		lines = append(lines, "")
 	}
@@ -220,9 +233,11 @@ func screen(c *overview.Cluster, width, height int, s style) []string {
 		}
 		lines = append(lines, truncate(fmt.Sprintf("%s  %-16s %s  %s", done, w.At, w.What, w.Left), width))
 	}
+
 	if forEvents.shown > 0 {
 		lines = append(append(lines, ""), eventLines(c.Events[:forEvents.shown], width, s)...)
 	}
+
 	return lines[:min(len(lines), max(height, 1))]
 }
 

@@ -51,6 +51,7 @@ func (t *lz4Table) compress(dst, src []byte) int {
 		width := min(max(bits.Len(uint(len(src)))-1, lz4TableBitsMin), lz4TableBits)
 		clear(t[:1<<width])
 		shift := uint(64 - width)
+
 		for s := 1; s <= end; {
 			x := binary.LittleEndian.Uint64(src[s:])
 			ref, found := t.seen(src, x, s, shift)
@@ -66,10 +67,13 @@ func (t *lz4Table) compress(dst, src []byte) int {
 				s += 2 + (s-anchor)>>lz4SkipShift
 				continue
 			}
+
+			// Extend the match backward into the pending literals.
 			for ref > 0 && s > anchor && src[ref-1] == src[s-1] {
 				ref--
 				s--
 			}
+
 			n := lz4MatchMin + lz4Equal(src[:len(src)-lz4TailBytes], s+lz4MatchMin, ref+lz4MatchMin)
 			d = lz4Sequence(dst, d, src, anchor, s, s-ref, n)
 			s += n

@@ -175,16 +175,19 @@ func settings(c *Cluster) (out []report.Finding) {
 			byName[s.Name][n] = s
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
 		if slices.Contains(perNodeSettings, name) {
 			continue
 		}
+
 		of := byName[name]
 		have := slices.DeleteFunc(slices.Clone(nodes), func(n *Node) bool { return of[n].Name == "" })
 		text, odd := disagreement(have, func(n *Node) string { return canonical(of[n].Value) })
 		if len(odd) == 0 {
 			continue
 		}
+
 		f := report.Finding{
 			Severity: report.Warning,
 			Nodes:    odd,
@@ -309,6 +312,7 @@ func certificates(c *Cluster) (out []report.Finding) {
 				cert.Expires.Sub(cert.Issued), why, fix, n.Address)...)
 		}
 	}
+
 	newest := map[string]report.Certificate{} // a client's older certificates have been replaced
 	for _, cert := range c.Certificates.Certificates {
 		switch {
@@ -318,6 +322,7 @@ func certificates(c *Cluster) (out []report.Finding) {
 			newest[cert.Name] = cert
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(newest)) {
 		// The cluster does not know whether a client certificate is still in use, so this is only ever a warning.
 		cert := newest[name]
@@ -330,6 +335,7 @@ func certificates(c *Cluster) (out []report.Finding) {
 			})
 		}
 	}
+
 	if c.Certificates.Rotating {
 		out = append(out, report.Finding{
 			Severity: report.Warning,

@@ -151,11 +151,13 @@ func keyspaces(ctx context.Context, here operation.Node) (out []Keyspace, _ erro
 	if err != nil {
 		return nil, err
 	}
+
 	shares := map[string]map[string]float64{} // keyspaces with the same replication have the same ownership
 	for _, ks := range about.Keyspaces {
 		if ddl.IsSystemKeyspace(ks.Name) {
 			continue
 		}
+
 		replication := fmt.Sprint(ks.Class, ks.Options)
 		if shares[replication] == nil {
 			ring, err := operation.Status.Ask(ctx, here, report.KeyspaceRequest{Keyspace: ks.Name})
@@ -182,11 +184,13 @@ func query(
 ) (Node, error) {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
+
 	n := Node{Member: m}
 	at, err := member(m.HostID)
 	if err != nil {
 		return n, err
 	}
+
 	if n.Version, err = operation.Version.Ask(ctx, at, report.Empty{}); err != nil {
 		return n, err
 	}
@@ -195,6 +199,7 @@ func query(
 			return n, err
 		}
 	}
+
 	if n.Compactions, err = operation.CompactionStats.Ask(ctx, at, report.Empty{}); err != nil {
 		return n, err
 	}
@@ -206,16 +211,20 @@ func query(
 		return n, err
 	}
 	n.Settings = settings.Settings
+
 	if n.Version.IsCassandra() {
 		err = queryCassandra(ctx, at, &n)
 		return n, err
 	}
+
 	if hasBackup {
 		if n.Backup, err = operation.BackupNode.Ask(ctx, at, report.Empty{}); err != nil {
 			return n, err
 		}
 	}
-	// This starts a process, so it comes last. A node that is too busy for that is not unavailable.
+
+	// This starts a process, so it comes last. Its error is ignored, because a node that is too busy for it is still
+	// available.
 	n.Restart, _ = operation.PreviewRestart.Ask(ctx, at, report.Empty{})
 	return n, nil
 }

@@ -198,6 +198,7 @@ func Diagnose(c *Cluster) report.Diagnosis {
 			skipped = append(skipped, r.name)
 			continue
 		}
+
 		known := map[[3]string]int{}
 		for _, f := range r.check(c) {
 			f.Rule = r.name
@@ -213,10 +214,12 @@ func Diagnose(c *Cluster) report.Diagnosis {
 			out.Findings = append(out.Findings, f)
 		}
 	}
+
 	rank := func(f report.Finding) int {
 		return slices.Index([]report.Severity{report.Critical, report.Warning}, f.Severity)
 	}
 	slices.SortStableFunc(out.Findings, func(a, b report.Finding) int { return cmp.Compare(rank(a), rank(b)) })
+
 	if lab {
 		out.Skipped = []string{strings.Join(skipped, ", ") + ": all nodes are on loopback addresses, as in a lab"}
 	}

@@ -316,6 +316,7 @@ func limits(n *Node) (out []report.Finding) {
 	if s == nil {
 		return nil
 	}
+
 	nearly := func(used, most int64) bool { return most > 0 && used*100 >= most*limitCriticalPercent }
 	files := report.Finding{
 		Severity: report.Critical,
@@ -330,6 +331,7 @@ func limits(n *Node) (out []report.Finding) {
 		files.Severity, files.Problem = report.Warning, fmt.Sprintf("The node may open only %d files.", s.OpenFilesMax)
 		out = append(out, files)
 	}
+
 	if nearly(s.MemoryMaps, s.MemoryMapsMax) {
 		out = append(out, report.Finding{
 			Severity: report.Critical,

@@ -214,6 +214,7 @@ func racks(c *Cluster) (out []report.Finding) {
 		if s.datacenter == "" || racks < 2 || len(s.nodes) < s.factor { // one rack means that racks are not in use
 			continue
 		}
+
 		perRack := (s.factor + racks - 1) / racks
 		least, most := rackSizes(s.nodes)
 		switch {
@@ -280,14 +281,15 @@ func (c *Cluster) peerGroups() (out []replicaSet) {
 // alone makes nodes differ by more than the usual tolerance.
 const actualDeviationMin = 0.25
 
-// skew reports the node whose token ranges are farthest beyond the tolerance, and the nodes that are far from their share
-// for another cause.
+// skew reports the node whose token ranges exceed the tolerance the most, and the nodes that are far from their share
+// for some other reason.
 func skew(c *Cluster) (out []report.Finding) {
 	const why = "The busiest node limits the throughput of the cluster, and the fullest disk its capacity."
 	describe := func(n report.NodeLoad) string {
 		return fmt.Sprintf("The node has %.2f times its share of %s (%s), and %.2f times is expected from its token "+
 			"ranges. Causes: %s.", n.ActualRatio, c.Loads.By, c.Loads.Format(n.Actual), n.ExpectedRatio, c.Loads.Why(n))
 	}
+
 	if k := c.Balance.Skew; k != nil && k.Exceeds {
 		f := report.Finding{
 			Severity: report.Warning,
@@ -305,6 +307,7 @@ func skew(c *Cluster) (out []report.Finding) {
 		}
 		out = append(out, f)
 	}
+
 	for _, n := range c.Loads.Outliers() {
 		cause := n.MainCause
 		ofRing := cause == report.CauseRanges || cause == report.CausePartition

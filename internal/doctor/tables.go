@@ -217,6 +217,7 @@ func staleRanges(c *Cluster) (out []report.Finding) {
 		if len(tables) == 0 {
 			continue
 		}
+
 		nodes, datacenters := c.describeDown(awaited)
 		f := report.Finding{
 			Severity: report.Critical,
@@ -232,6 +233,7 @@ func staleRanges(c *Cluster) (out []report.Finding) {
 				"ctl recover --accept-loss KEYSPACE. The node then lacks the writes that no other replica in its " +
 				"datacenter has, until the next full repair."
 		}
+
 		f.Problem = fmt.Sprintf("The node has lost recent writes to %s, and their repair waits for %s.", list(tables),
 			list(nodes))
 		out = append(out, f)

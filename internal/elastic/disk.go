@@ -84,16 +84,18 @@ func (p *diskPacer) limitLocked(now time.Time) float64 {
 	return p.cutTo * doubled(now.Sub(p.cutAt), limitDoubling)
 }
 
-// NoteSync reports how long a small sync of the commit log has taken, for which a write was waiting.
+// NoteSync records the duration of a small commit log sync that a write was waiting for.
 func (s *Scheduler) NoteSync(took time.Duration) {
 	if s == nil {
 		return
 	}
+
 	p, now := &s.disk, time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	elapsed := now.Sub(p.lastSync)
 	p.lastSync = now
+
 	p.fastest *= doubled(elapsed, fastestDoubling)
 	if p.fastest == 0 || took.Seconds() < p.fastest {
 		p.fastest = took.Seconds()
@@ -102,6 +104,7 @@ func (s *Scheduler) NoteSync(took time.Duration) {
 	if took >= slowMin && took.Seconds() >= slowFactor*p.fastest {
 		slow = took.Seconds()
 	}
+
 	observed := min(elapsed, idleAfter).Seconds() // time without syncs says nothing about the disk
 	if p.isQuietLocked(now) {
 		p.baseline *= math.Exp(-observed / baselineWindow.Seconds())
@@ -109,6 +112,7 @@ func (s *Scheduler) NoteSync(took time.Duration) {
 	} else {
 		p.baseline *= math.Exp(-observed / baselineMemory.Seconds())
 	}
+
 	allowed := slowShare + baselineFactor*p.baseline
 	p.excess = max(p.excess-allowed*elapsed.Seconds(), 0) + slow
 	if p.excess > allowed*slowWindow.Seconds() {

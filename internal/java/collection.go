@@ -173,6 +173,7 @@ func (f *frame) put(d *dict, key, value any) (old any) {
 		old, e.value = e.value, value
 		return old
 	}
+
 	f.allocate(128 + 2*addSize(0, key))
 	e := &entry{key: key, value: value}
 	if d.hashed {
@@ -183,6 +184,7 @@ func (f *frame) put(d *dict, key, value any) (old any) {
 		e.hash = uint32(h) ^ uint32(h)>>16
 		*d.chain(e)++
 	}
+
 	d.index[id], d.order = e, append(d.order, e)
 	if d.hashed && *d.chain(e) > 8 {
 		// When a bucket has more than 8 entries, Java doubles a small hash table. In a large table it turns the bucket
@@ -193,6 +195,7 @@ func (f *frame) put(d *dict, key, value any) (old any) {
 			d.unordered = true
 		}
 	}
+
 	d.changes++
 	if len(d.index) > len(d.buckets)*3/4 {
 		d.resize(2 * len(d.buckets))
@@ -351,6 +354,7 @@ func mapMethods() table {
 		"E Entry.getKey()":                      func(e *entry) any { return e.key },
 		"V Entry.getValue()":                    func(e *entry) any { return e.value },
 	}
+
 	for class, hashed := range map[string]bool{"Hash": true, "LinkedHash": false} {
 		newMap := "static " + class + "Map<E,V> " + class + "Map.new"
 		t[newMap+"()"] = func(f *frame) *dict { return f.newDict(false, hashed) }

@@ -461,6 +461,7 @@ func (c *compiler) try() statement {
 	if c.is("(") {
 		c.fail("try-with-resources is not supported")
 	}
+
 	before := c.path
 	s := c.block()
 	if !c.is("finally") {
@@ -468,13 +469,18 @@ func (c *compiler) try() statement {
 		c.at--
 	}
 	s = c.catches(s, before)
+
 	if !c.accept("finally") {
 		return s
 	}
+
+	// The finally block can be entered from anywhere in the try block, so it is compiled with the path from before the
+	// try.
 	after := c.path
 	c.path = before
 	finally := c.block()
 	c.path = path{after.reachable && c.path.reachable, after.unassigned & c.path.unassigned}
+
 	return func(f *frame) flow {
 		how, e := catching(f, s)
 		result := f.result
@@ -494,6 +500,7 @@ func (c *compiler) catches(body statement, before path) statement {
 	var handlers []func(*frame, *Exception) flow // one per element of caught
 	for c.accept("catch") {
 		leave, after := c.nest(), c.path
+
 		c.expect("(")
 		v, first := variable{final: c.accept("final")}, len(caught)
 		for more := true; more; more = c.accept("|") {
@@ -507,6 +514,7 @@ func (c *compiler) catches(body statement, before path) statement {
 			v.typ, v.final = "RuntimeException", true
 		}
 		c.expect(")")
+
 		c.path = before
 		slot, handler := c.declare(v), c.block()
 		for len(handlers) < len(caught) {
@@ -515,6 +523,7 @@ func (c *compiler) catches(body statement, before path) statement {
 		c.path = c.path.join(after)
 		leave()
 	}
+
 	return func(f *frame) flow {
 		how, e := catching(f, body)
 		if e == nil {

@@ -71,6 +71,7 @@ func (f *frame) fromCQL(t *types.Type, b []byte) any {
 	case class.arity() > 0:
 		return f.collectionFromCQL(t, b)
 	}
+
 	v, _ := types.Decode(t, b)
 	switch v := v.(type) {
 	case int:
@@ -154,6 +155,7 @@ func toCQL(t *types.Type, v any) (b []byte) {
 	default:
 		b, err = types.Encode(t, v)
 	}
+
 	if err != nil {
 		raise(fmt.Errorf("cannot convert the value to %s: %w", t, err))
 	}
@@ -258,6 +260,7 @@ func recordMethods() table {
 			}
 		}
 	}
+
 	for class, kind := range map[string]types.Kind{"TupleValue": types.Tuple, "UDTValue": types.UDT} {
 		create := func(f *frame, of []*types.Type, i int) *record {
 			if i < 0 || i >= len(of) || of[i].Kind != kind {
@@ -297,6 +300,7 @@ func addAccessors(t table, class, id, accessor string, value typ) {
 		}
 		return zero(value)
 	}
+
 	getter, param := " "+class+".get"+accessor+"("+id, value
 	switch value.arity() {
 	case 0:
@@ -312,6 +316,7 @@ func addAccessors(t table, class, id, accessor string, value typ) {
 			return get(f, c, r, id)
 		}
 	}
+
 	if !value.primitive() {
 		param += "?"
 	}
@@ -351,10 +356,12 @@ func otherMethods() table {
 			return &buffer{bytes: make([]byte, n)}
 		},
 	}
+
 	for _, class := range append([]typ{tString, "BigInteger", "BigDecimal", "UUID", "Date"}, boxes...) {
 		t[fmt.Sprintf("boolean %s.equals(%[1]s?)", class)] = equal
 		t[fmt.Sprintf("int %s.compareTo(%[1]s)", class)] = compare
 	}
+
 	for class := range supertypes {
 		if class.extends("RuntimeException") {
 			create := func(f *frame, message str) any { return f.newException(class, message.String()) }
@@ -362,6 +369,7 @@ func otherMethods() table {
 			t[fmt.Sprintf("static %s %[1]s.new(String?)", class)] = create
 		}
 	}
+
 	t["static RuntimeException RuntimeException.new(String?, Throwable?)"] = func(f *frame, message str, _ any) any {
 		return f.newException("RuntimeException", message.String())
 	}

@@ -66,6 +66,7 @@ func bigMethods() table {
 			return new(big.Int).Exp(x, big.NewInt(int64(n)), nil)
 		},
 	}
+
 	for name, op := range map[string]func(z, x, y *big.Int) *big.Int{"add": (*big.Int).Add, "subtract": (*big.Int).Sub,
 		"multiply": (*big.Int).Mul, "divide": (*big.Int).Quo, "remainder": (*big.Int).Rem, "mod": (*big.Int).Mod} {
 		t["BigInteger BigInteger."+name+"(BigInteger)"] = func(f *frame, x, y *big.Int) *big.Int {
@@ -78,6 +79,7 @@ func bigMethods() table {
 			return op(new(big.Int), x, y)
 		}
 	}
+
 	addDecimalMethods(t)
 	return t
 }
@@ -121,6 +123,7 @@ func addDecimalMethods(t table) {
 	}) {
 		t[signature] = body
 	}
+
 	for name, op := range map[string]func(z, x, y *inf.Dec) *inf.Dec{"add": (*inf.Dec).Add, "subtract": (*inf.Dec).Sub,
 		"multiply": (*inf.Dec).Mul, "divide": (*inf.Dec).QuoExact} {
 		t["BigDecimal BigDecimal."+name+"(BigDecimal)"] = func(f *frame, x, y *inf.Dec) *inf.Dec {
@@ -227,12 +230,14 @@ func (f *frame) floatDigits(x float64, precision int, twoDigits bool) *inf.Dec {
 	mantissa >>= bits.TrailingZeros64(mantissa)
 	used := bits.Len64(mantissa)
 	precision = min(precision, exp+map[int]int{24: 150, 53: 1075}[precision]) // subnormal numbers have fewer bits
+
 	if used <= exp+1 && exp < 63 {
 		// Java prints an integer that fits in a long exactly, except that it rounds away the low digits that are far
 		// below the precision of x.
 		dropped := len(intPower(2, exp-precision-1).String()) - 1
 		return new(inf.Dec).Round(inf.NewDec(int64(x), 0), inf.Scale(-dropped), inf.RoundHalfUp)
 	}
+
 	// Represent x as the fraction rest/unit * 10^exp10. On the same scale, margin/unit is half the distance from x to
 	// the neighboring floating-point number. exp10 is an estimate, and can be one too large. The float64 conversions
 	// keep the compiler from using fused multiply-add, which would round differently than Java.
@@ -242,6 +247,7 @@ func (f *frame) floatDigits(x float64, precision int, twoDigits bool) *inf.Dec {
 	if used == 1 {
 		margin2--
 	}
+
 	unit2 := -min(rest2, margin2, 0)
 	scaled := func(fives, twos int) *big.Int { n := intPower(5, fives); return n.Lsh(n, uint(twos)) }
 	rest := scaled(-exp10, rest2+unit2)
@@ -266,6 +272,7 @@ func generateDigits(rest, unit, margin *big.Int, exp10, width int, twoDigits boo
 		}
 		return n
 	}
+
 	ten, digit := big.NewInt(10), new(big.Int)
 	tenUnits := new(big.Int).Mul(unit, ten)
 	var digits int64
@@ -285,6 +292,7 @@ func generateDigits(rest, unit, margin *big.Int, exp10, width int, twoDigits boo
 			low, high = false, false
 		}
 	}
+
 	half := rest.Lsh(rest, 1).Cmp(tenUnits)
 	if high && (!low || half > 0 || (half == 0 && digits%2 == 1)) {
 		digits++

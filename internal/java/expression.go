@@ -171,6 +171,7 @@ func (c *compiler) conditionalType(x, y operand) typ {
 		return k.typ == tInt && k.constant != nil && t.subtype(tInt) && integer(cast(k.constant,
 			t)) == integer(k.constant)
 	}
+
 	switch {
 	case x.typ == y.typ && a != "void":
 		return x.typ
@@ -192,6 +193,7 @@ func (c *compiler) conditionalType(x, y operand) typ {
 	case a != b && b.subtype(a):
 		return a
 	}
+
 	c.fail("a conditional with the types %s and %s is not supported", x.typ, y.typ)
 	return ""
 }
@@ -219,6 +221,7 @@ func (c *compiler) operator(op string, x, y operand) operand {
 		return folded(result, func(f *frame) any { f.step(1); return do(f, x.eval(f), y.eval(f)) }, x, y)
 	}
 	calculated := func(_ *frame, a, b any) any { return calculate(op, a, b) }
+
 	switch {
 	case op == "+" && (a == tString || b == tString):
 		for _, t := range []typ{a, b} {
@@ -257,6 +260,7 @@ func (c *compiler) operator(op string, x, y operand) operand {
 		t := promoted(a, b)
 		return apply(t, t, t, calculated)
 	}
+
 	c.fail("bad operand types %s and %s for operator %s", x.typ, y.typ, op)
 	return operand{}
 }
@@ -304,6 +308,7 @@ func (c *compiler) unary() operand {
 		}
 		c.at--
 	}
+
 	return c.postfix(c.primary())
 }
 
@@ -353,6 +358,7 @@ func (c *compiler) primary() operand {
 	case c.accept("udfContext"):
 		return operand{typ: "UDFContext", eval: constant("", c.signature).eval}
 	}
+
 	class := c.class()
 	if class == "" {
 		c.unknown()
@@ -361,6 +367,7 @@ func (c *compiler) primary() operand {
 	if c.accept("class") {
 		return operand{typ: generic("Class", class.boxed()), eval: constant("", class).eval}
 	}
+
 	name := c.name()
 	if c.is("(") {
 		return c.call(class, name, nil)
@@ -400,6 +407,7 @@ func (c *compiler) creation() operand {
 	default:
 		t = c.typeArguments(t)
 	}
+
 	if !c.is("[") {
 		return c.call(t, "new", nil)
 	}
@@ -409,12 +417,14 @@ func (c *compiler) creation() operand {
 		c.at--
 		return c.initializer(t)
 	}
+
 	c.at++
 	length := c.assigned(c.expression(), tInt)
 	c.expect("]")
 	if c.is("[") || strings.Contains(string(t), "<") {
 		c.fail("creating a multidimensional or generic array is not supported")
 	}
+
 	return operand{typ: t + "[]", eval: func(f *frame) any {
 		n := int(length.eval(f).(int32))
 		if n < 0 {

@@ -27,6 +27,7 @@ func parseFormat(format str, args []typ) (out []directive) {
 		if i < 0 {
 			return append(out, directive{text: rest})
 		}
+
 		d := directive{text: rest[:i:i], precision: -1}
 		m := directiveSyntax.FindStringSubmatch(rest[i:min(i+16, len(rest))].String())
 		switch {
@@ -49,6 +50,7 @@ func parseFormat(format str, args []typ) (out []directive) {
 			}
 			args = args[1:]
 		}
+
 		out, rest = append(out, d), rest[i+len(m[0]):]
 	}
 }
@@ -115,6 +117,7 @@ func (f *frame) formatNumber(d directive, v any) string {
 	default:
 		s = unsigned(v, 16)
 	}
+
 	s, negative := strings.CutPrefix(s, "-")
 	sign := ""
 	if negative {
@@ -125,6 +128,7 @@ func (f *frame) formatNumber(d directive, v any) string {
 	if s == "NaN" || s == "Infinity" {
 		return sign + s
 	}
+
 	if d.has(",") {
 		for i := strings.IndexByte(s+".", '.') - 3; i > 0; i -= 3 {
 			f.step(len(s) / 64)

@@ -72,7 +72,7 @@ func Compile(body string, s Signature) (*Function, error) {
 }
 
 // Call runs the function with valid serialized arguments. If state is not nil, it is the first argument, and the call
-// may modify it. The error is an *Exception, ErrSteps, ErrBytes or that of env.Memory, or wraps
+// may modify it. The error is an *Exception, ErrSteps, ErrBytes, an error from env.Memory, or an error that wraps
 // ErrUnsupported.
 func (p *Function) Call(env Env, state *Value, args [][]byte) (Value, error) {
 	out := Value{typ: p.signature.Returns}
@@ -89,12 +89,15 @@ func (p *Function) Call(env Env, state *Value, args [][]byte) (Value, error) {
 				f.vars[0] = f.fromCQL(state.typ, state.serialized)
 			}
 		}
+
+		// The step and byte limits apply only from here on, so converting the arguments does not count against them.
 		f.Env = env
 		p.body(f)
 		out.value = f.result
 		if state == nil {
 			return
 		}
+
 		out.size, out.allocated = state.size, out.allocated+state.allocated+env.Bytes-f.Bytes
 		if out.allocated > out.size {
 			out.size, out.allocated = addSize(0, out.value), 0

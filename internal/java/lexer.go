@@ -113,6 +113,7 @@ func scan(src string, i int) (token, int, error) {
 		}
 		return token{kind: word, text: src[i:j], start: i}, j, nil
 	}
+
 	for _, s := range signs {
 		if strings.HasPrefix(src[i:], s) {
 			return token{kind: sign, text: s, start: i}, i + len(s), nil
@@ -144,6 +145,7 @@ func scanQuoted(src string, i int) (token, int, error) {
 			value, rest = append(value, newStr(rest[:n])...), rest[n:]
 			continue
 		}
+
 		e := escape.FindString(rest)
 		if e == "" {
 			return token{}, 0, fmt.Errorf("illegal escape in %.20s", rest)
@@ -156,9 +158,11 @@ func scanQuoted(src string, i int) (token, int, error) {
 		}
 		value, rest = append(value, char(unit)), rest[len(e):]
 	}
+
 	if rest == "" || rest[0] != quote {
 		return token{}, 0, fmt.Errorf("unclosed literal")
 	}
+
 	next := len(src) - len(rest) + 1
 	t := token{kind: quoted, text: src[i:next], value: value, start: i}
 	if quote == '\'' {
@@ -170,8 +174,8 @@ func scanQuoted(src string, i int) (token, int, error) {
 	return t, next, nil
 }
 
-// numberLiteral returns the value of a numeric literal, or nil if it is malformed or out of range. negated says that a
-// minus sign precedes it, which makes 2147483648 and 9223372036854775808L valid.
+// numberLiteral returns the value of a numeric literal, or nil if it is malformed or out of range. negated is true if a
+// minus sign precedes the literal, which makes 2147483648 and 9223372036854775808L valid.
 func numberLiteral(s string, negated bool) any {
 	s = strings.ToLower(s)
 	if integerLiteral.MatchString(s) {
@@ -189,6 +193,7 @@ func numberLiteral(s string, negated bool) any {
 		}
 		return int32(n)
 	}
+
 	bits := 64
 	if strings.HasSuffix(s, "f") {
 		bits = 32

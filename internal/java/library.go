@@ -114,7 +114,7 @@ const (
 	variadicPhase
 )
 
-// applicable returns m with its types for a call, or nil if it does not accept the arguments in this phase.
+// applicable returns m with its types resolved for a call, or nil if m does not accept the arguments in this phase.
 func (m *method) applicable(owner typ, args []operand, phase int) *resolved {
 	if m.variadic != (phase == variadicPhase) || (len(args) != len(m.params) && (!m.variadic ||
 		len(args) < len(m.params)-1)) {
@@ -125,11 +125,13 @@ func (m *method) applicable(owner typ, args []operand, phase int) *resolved {
 		// remove(Object) only for the element type, so any other boxed argument must fail instead of being unboxed.
 		return nil
 	}
+
 	b := bindings{}
 	_, given := owner.split()
 	for i, t := range given {
 		b[typ("EV"[i:i+1])] = t
 	}
+
 	r := &resolved{method: m}
 	for i, x := range args {
 		param := m.params[min(i, len(m.params)-1)]
@@ -145,6 +147,7 @@ func (m *method) applicable(owner typ, args []operand, phase int) *resolved {
 		}
 		r.params = append(r.params, t)
 	}
+
 	var ok bool
 	if r.result, ok = b.apply(m.result); !ok {
 		if !strings.Contains(m.signature, ".new(") {
@@ -164,6 +167,7 @@ func (c *compiler) resolve(owner typ, name string, static bool, args []operand) 
 			break
 		}
 	}
+
 	for phase := strictPhase; phase <= variadicPhase; phase++ {
 		var found []*resolved
 		for _, m := range overloads {
@@ -181,6 +185,7 @@ func (c *compiler) resolve(owner typ, name string, static bool, args []operand) 
 			break
 		}
 	}
+
 	var given, known []string
 	for _, x := range args {
 		given = append(given, string(x.typ))
@@ -188,6 +193,7 @@ func (c *compiler) resolve(owner typ, name string, static bool, args []operand) 
 	for _, m := range overloads {
 		known = append(known, m.signature)
 	}
+
 	what, hint := "the method "+string(owner)+"."+name, ""
 	if name == "new" {
 		what = "the constructor " + string(owner)
@@ -207,16 +213,19 @@ func (c *compiler) call(owner typ, name string, receiver *operand) operand {
 		args = append(args, c.expression())
 	}
 	c.expect(")")
+
 	if name == "toString" && receiver != nil && args == nil && owner.printable() && !owner.primitive() {
 		return operand{typ: tString, effect: true, eval: func(f *frame) any {
 			f.step(1)
 			return f.text(notNull(receiver.eval(f)))
 		}}
 	}
+
 	r := c.resolve(owner, name, receiver == nil, args)
 	if err := attempt(func() { checkConstants(r, args) }); err != nil {
 		c.fail("%s.%s: %v", owner, name, err)
 	}
+
 	for i := range args {
 		args[i] = converted(args[i], r.params[i])
 	}
@@ -256,10 +265,12 @@ func (r *resolved) invocation(args []operand, nullable []bool) expression {
 		f.step(4 + len(args))
 		in := make([]reflect.Value, goType.NumIn())
 		copy(in[:extra], []reflect.Value{reflect.ValueOf(f), reflect.ValueOf(r)})
+
 		values := make([]any, len(args))
 		for i, x := range args {
 			values[i] = x.eval(f)
 		}
+
 		for i, v := range values {
 			switch v.(type) {
 			case nil:
@@ -276,6 +287,7 @@ func (r *resolved) invocation(args []operand, nullable []bool) expression {
 			}
 			in[extra+i] = reflect.ValueOf(v)
 		}
+
 		if out := r.body.Call(in); len(out) > 0 {
 			return out[0].Interface()
 		}

@@ -240,10 +240,12 @@ func addNumberMethods(p typ, add func(string, any)) {
 	for _, to := range []typ{tByte, tShort, tInt, tLong, tFloat, tDouble} {
 		add(string(to+" @."+to+"Value()"), func(v any) any { return cast(v, to) })
 	}
+
 	parse := func(s any) any { return parseNumber(s, 10, p) }
 	name := "parse" + strings.ToUpper(string(p[:1])) + string(p[1:])
 	add("static # @."+name+"(String?)", parse)
 	add("static @ @.valueOf(String?)", parse)
+
 	switch p {
 	case tInt, tLong:
 		add("static # @."+name+"(String?, int)", func(s any, radix int32) any { return parseNumber(s, radix, p) })

@@ -38,6 +38,7 @@ func parseRegex(pattern str) *regex {
 	if len(pattern) > patternMax {
 		unsupported("a pattern of more than %d characters", patternMax)
 	}
+
 	r, rest := &regex{}, wellFormed(pattern)
 	var out strings.Builder
 	for previous := ""; rest != ""; {
@@ -47,6 +48,7 @@ func parseRegex(pattern str) *regex {
 		}
 		r.branches = r.branches || t == "|" || (previous == ")" && strings.ContainsAny(t[:1], "*+?{"))
 		previous, rest = t, rest[len(t):]
+
 		switch {
 		case t == ".":
 			t = `[^\n\r\x{85}\x{2028}\x{2029}]`
@@ -61,6 +63,7 @@ func parseRegex(pattern str) *regex {
 		}
 		out.WriteString(t)
 	}
+
 	var err error
 	r.source = out.String()
 	if r.tree, err = syntax.Parse(r.source, syntax.Perl); err != nil {

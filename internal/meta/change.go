@@ -82,10 +82,12 @@ func Apply(s *State, c Change) (*State, error) {
 	if err := s.checkMinLevel(c); err != nil {
 		return nil, err
 	}
+
 	proposal := proposalOf(c)
 	if err := s.checkAuthorized(proposal); err != nil {
 		return nil, err
 	}
+
 	c = proposal.Change
 	next, err := s.transition(c)
 	if err != nil {
@@ -94,6 +96,7 @@ func Apply(s *State, c Change) (*State, error) {
 	if next == s {
 		return s, nil
 	}
+
 	if proposal.Planned != 0 && s.PlanOutdated(proposal.Planned) {
 		return nil, errPlanOutdated
 	}
@@ -106,6 +109,7 @@ func Apply(s *State, c Change) (*State, error) {
 	if proposal.VotersChecked != nil && *proposal.VotersChecked != s.Group {
 		return nil, errVotersUnchecked
 	}
+
 	next.Epoch = max(next.Epoch, s.Epoch+1) // Recover has set a higher epoch itself
 	if changesContent(s, next, c) {
 		next.ContentEpoch = next.Epoch
@@ -113,6 +117,7 @@ func Apply(s *State, c Change) (*State, error) {
 	if changesAccess(s, next, c) {
 		next.AccessEpoch = next.Epoch
 	}
+
 	next.setReplicaEpochs()
 	next.revokeOnDropped(c)
 	next.revokeTokensOfDropped(s)
@@ -121,11 +126,13 @@ func Apply(s *State, c Change) (*State, error) {
 	if err := s.checkOwners(next); err != nil {
 		return nil, err
 	}
+
 	next.pruneRepairs(s)
 	next.prunePurgeRecords()
 	if proposal.Second != 0 {
 		next.recordPurgeHorizons(s, proposal.Second)
 	}
+
 	// A TRUNCATE changes no definition, so drivers need not wait for agreement.
 	_, truncates := c.(Truncate)
 	if (next.Schema != s.Schema && !truncates) || s.SchemaEpoch == 0 {

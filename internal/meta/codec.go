@@ -139,6 +139,7 @@ func EncodeState(dst []byte, s *State) []byte {
 	if s.Roles != nil && len(s.Roles.identities) > 0 {
 		e.Identities = s.Roles.identities
 	}
+
 	var distinct []token.Times
 	index := func(times token.Times) uint32 {
 		i := slices.IndexFunc(distinct, times.Equal)
@@ -148,12 +149,14 @@ func EncodeState(dst []byte, s *State) []byte {
 		}
 		return uint32(i)
 	}
+
 	for _, r := range s.RepairRecords {
 		e.Repaired = append(e.Repaired, encodedRepairRecord{Table: r.Table, Times: index(r.Times),
 			Released: index(r.Released), Cutoffs: index(r.Cutoffs), Discarded: index(r.Discarded), Since: r.Since,
 			Earlier: r.Earlier})
 	}
 	e.RepairBounds, e.RepairTimes = encodeTimes(distinct)
+
 	return codec.Append(dst, &e)
 }
 
@@ -194,10 +197,12 @@ func decodeState(b []byte, local []*schema.Keyspace) (_ *State, err error) {
 	if err := decode(b, &e); err != nil {
 		return nil, err
 	}
+
 	s := e.State.clone()
 	if s.Partitioner, err = token.ByName(e.PartitionerName); err != nil {
 		return nil, err
 	}
+
 	all := New(local).Schema.Keyspaces
 	for name, ks := range e.Keyspaces {
 		if all[name] != nil || ks.Name != name {
@@ -206,6 +211,7 @@ func decodeState(b []byte, local []*schema.Keyspace) (_ *State, err error) {
 		all[name] = ks
 	}
 	s.Schema = schema.New(all).WithStaged(e.Staged)
+
 	if len(e.RoleList)+len(e.CIDRGroups) > 0 {
 		s.Roles = s.Roles.clone()
 		maps.Copy(s.Roles.groups, e.CIDRGroups)
@@ -214,6 +220,7 @@ func decodeState(b []byte, local []*schema.Keyspace) (_ *State, err error) {
 			s.Roles.byName[role.Name] = role
 		}
 	}
+
 	lists, err := decodeTimes(e.RepairBounds, e.RepairTimes)
 	if err != nil {
 		return nil, err
@@ -232,9 +239,11 @@ func decodeState(b []byte, local []*schema.Keyspace) (_ *State, err error) {
 		}
 		s.RepairRecords = append(s.RepairRecords, derived.with(r, lists[p.Times], p.Since))
 	}
+
 	if err := s.validate(); err != nil {
 		return nil, err
 	}
+
 	// A valid input is exactly what EncodeState would write. Encoding the decoded State and comparing the bytes
 	// therefore detects unsorted lists, duplicates, and stored values that contradict the derived ones.
 	s.derive(nil)

@@ -59,6 +59,7 @@ func (c EditDenylist) apply(s *State) (*State, error) {
 		return nil, helenus.Invalid("Cannot denylist a partition of %q.%q: there is no such user table", c.Keyspace,
 			c.Table)
 	}
+
 	removed := map[string]bool{}
 	for _, key := range c.Remove {
 		removed[string(key)] = true
@@ -66,22 +67,26 @@ func (c EditDenylist) apply(s *State) (*State, error) {
 	next := slices.DeleteFunc(slices.Clone(s.Denylist), func(p DeniedPartition) bool {
 		return p.Keyspace == c.Keyspace && p.Table == c.Table && (c.Clear || removed[string(p.Key)])
 	})
+
 	for _, key := range c.Add {
 		if len(key) == 0 {
 			return nil, helenus.Invalid("Key may not be empty")
 		}
 		next = append(next, DeniedPartition{c.Keyspace, c.Table, key})
 	}
+
 	same := func(a, b DeniedPartition) bool { return compareDenied(a, b) == 0 }
 	slices.SortFunc(next, compareDenied)
 	next = slices.CompactFunc(next, same)
 	if slices.EqualFunc(next, s.Denylist, same) {
 		return s, nil
 	}
+
 	if next.sizeBytes() > denylistBytesMax {
 		return nil, helenus.Invalid("The partition denylist would exceed %d MiB; delete some of its rows",
 			denylistBytesMax>>20)
 	}
+
 	n := s.clone()
 	n.Denylist = nil
 	if len(next) > 0 {

@@ -157,9 +157,10 @@ func checkNode(s *State, n *Node) error {
 	if err := s.CheckLevel(n.Level); err != nil {
 		return fmt.Errorf("meta: node %s: %w", n.HostID, err)
 	}
+
 	mayMove := s.Node(n.HostID) != nil
-	// A member may have moved to a token of a node that is waiting to join. That blocks only the join, and neither the
-	// restart of the two nodes nor their replacement.
+	// A member may have moved to a token of a node that is waiting to join. That blocks only the join. It must not
+	// prevent either node from restarting or from being replaced.
 	claimsTokens := !mayMove && s.Replaced(n) == nil
 	for _, other := range s.Nodes {
 		if other.HostID == n.HostID || s.Succeeds(n, other.HostID) || s.Succeeds(other, n.HostID) {

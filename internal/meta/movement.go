@@ -196,6 +196,7 @@ func (c BeginMovement) start(s, n *State, before []KeyspaceReplication, running 
 			leaving = append(leaving, id)
 		}
 	}
+
 	for _, id := range c.Joining {
 		if err := n.checkMayJoin(id); err != nil {
 			return nil, err
@@ -205,9 +206,11 @@ func (c BeginMovement) start(s, n *State, before []KeyspaceReplication, running 
 			leaving = append(leaving, dead.HostID)
 		}
 	}
+
 	for _, id := range leaving {
 		m.Nodes = append(m.Nodes, Relocation{Host: id})
 	}
+
 	for _, r := range c.Moving {
 		if len(r.Tokens) == 0 {
 			return nil, fmt.Errorf("meta: node %s needs at least one token to move to", r.Host)
@@ -217,10 +220,12 @@ func (c BeginMovement) start(s, n *State, before []KeyspaceReplication, running 
 		m.Nodes = append(m.Nodes, r)
 	}
 	slices.SortFunc(m.Nodes, func(a, b Relocation) int { return bytes.Compare(a.Host[:], b.Host[:]) })
+
 	n.Nodes = slices.Clone(n.Nodes)
 	if len(n.Nodes) < len(s.Nodes) && len(m.Nodes)+len(before) == 0 {
 		return n, nil
 	}
+
 	if err := n.setMemberStates(m.Nodes, c.Joining); err != nil {
 		return nil, err
 	}
@@ -268,10 +273,12 @@ func (s *State) startMovement(old *State, m *Movement, running []helenus.HostID,
 	if len(m.Nodes)+len(m.Before) == 0 {
 		return nil, fmt.Errorf("meta: the movement is empty")
 	}
+
 	s.Movement = m
 	if m.Began == 0 {
 		m.Began = old.Epoch + 1
 	}
+
 	before, after := s.rings()
 	if len(after.Tokens()) == 0 {
 		return nil, helenus.Invalid("the last node that owns tokens cannot leave")
@@ -283,21 +290,25 @@ func (s *State) startMovement(old *State, m *Movement, running []helenus.HostID,
 	if owned != len(after.Tokens()) {
 		return nil, s.errSharedToken()
 	}
+
 	if err := s.checkEnoughNodes(after); err != nil && !force {
 		return nil, err
 	}
 	if err := s.checkReplicasRemain(before, after); err != nil {
 		return nil, err
 	}
+
 	// From this epoch on, replicas reject writes that were planned without the new replicas. Such a write could
 	// otherwise be stored after its source has streamed, and would never reach them.
 	s.writersChange = true
+
 	// The donors must be set before the receivers are computed. A node that receives data only from a donor would
 	// otherwise be missing from Waits, and the donor would delete a range that it has not streamed.
 	m.Donors, m.Released = s.donors(running), nil
 	if m.Waits = s.receivers(); len(m.Waits) == 0 {
 		m.Phase, s.readersChange = Switched, true
 	}
+
 	unclean := slices.DeleteFunc(slices.Clone(m.Waits), func(id helenus.HostID) bool { return !s.NeedsCleanup(id) })
 	// The data of system keyspaces can be recreated, so it is no reason to rewrite a node's SSTables.
 	if err := s.checkCleanedUp(s.userDataReceivers(unclean)); err != nil {
@@ -436,6 +447,7 @@ func (s *State) Copies() []KeyspaceCopies {
 	if s.Movement == nil {
 		return nil
 	}
+
 	before, after := s.rings()
 	shared := map[string][]ring.RangeFetch{}
 	var out []KeyspaceCopies
@@ -443,12 +455,14 @@ func (s *State) Copies() []KeyspaceCopies {
 		if ddl.IsLocal(ks) {
 			continue
 		}
+
 		key := s.placementKey(ks)
 		roles := ring.Roles{Donors: s.Movement.Donors, Substitutes: s.Movement.Late}
 		if IsSystemKeyspace(ks.Name) { // its data can be recreated
 			key += "\nsystem"
 			roles.Donors = nil
 		}
+
 		copies, ok := shared[key]
 		if !ok {
 			copies = ring.FetchesBetween(placementOf(s.replicationBefore(ks), before),
@@ -460,6 +474,7 @@ func (s *State) Copies() []KeyspaceCopies {
 			}
 			shared[key] = copies
 		}
+
 		if len(copies) > 0 {
 			out = append(out, KeyspaceCopies{ks, copies})
 		}
@@ -532,9 +547,11 @@ func (s *State) finishMovement() *State {
 	n.Nodes = nil
 	n.Movement = nil
 	n.writersChange = true
+
 	// The nodes that lose ranges are recorded in the same change. Otherwise the next movement could give a range back
 	// to a node that still has its stale rows.
 	defer func() { n.addLeftovers(s.nodesLosingData()) }()
+
 	for _, node := range s.Nodes {
 		r := s.Movement.relocation(node.HostID)
 		if r == nil {
@@ -544,6 +561,7 @@ func (s *State) finishMovement() *State {
 		if len(r.Tokens) == 0 {
 			continue
 		}
+
 		settled := *node
 		settled.State = ring.Normal
 		settled.Tokens = r.Tokens
@@ -552,12 +570,14 @@ func (s *State) finishMovement() *State {
 		settled.Interrupted = false
 		n.Nodes = append(n.Nodes, &settled)
 	}
+
 	// A replacement that has waited for this movement takes over the tokens that its member has now.
 	for _, r := range s.Movement.Nodes {
 		if waiting := n.ReplacementOf(r.Host); waiting != nil && len(r.Tokens) > 0 {
 			n.updateNode(waiting.HostID, func(node *Node) { node.Tokens = r.Tokens })
 		}
 	}
+
 	if len(s.ViewBuilds) > 0 {
 		n.addBuilders(s.receivers())
 	}
@@ -613,6 +633,7 @@ func (c AbortMovement) apply(s *State) (*State, error) {
 	if s.Movement.Phase == Returning {
 		return s, nil // already being aborted
 	}
+
 	n := s.clone()
 	for _, node := range s.Nodes {
 		isOrdinaryJoin := s.Movement.Changes(node.HostID) && s.Replaced(node) == nil
@@ -625,11 +646,13 @@ func (c AbortMovement) apply(s *State) (*State, error) {
 			})
 		}
 	}
+
 	// Once reads have switched, coordinators may be reading from the new replicas, so writes must reach those until
 	// enough have confirmed the abort. After an immediate rollback, such a read could miss an acknowledged write.
 	if !s.readsHaveSwitched() {
 		return n.rollBackMovement(), nil
 	}
+
 	m := *s.Movement
 	m.Phase, n.readersChange = Returning, true
 	m.Waits = nil

@@ -21,18 +21,21 @@ func (p PurgePolicy) CheckHorizon(now int64, horizon token.Times) error {
 	case mode == schema.GCImmediate:
 		latest = now
 	}
+
 	for _, l := range p.record().Running {
 		latest = min(latest, l.Cap)
 	}
 	for _, c := range p.record().Caps {
 		latest = min(latest, c.Before)
 	}
+
 	waitsForRepair := mode == schema.GCRepair || (mode == "" && grace > 0)
 	needsRepair := waitsForRepair && !IsSystemKeyspace(t.Keyspace) && s.hasSeveralCopies(t.Keyspace)
 	repaired := s.RepairedTimes(t.ID)
 	if discarded := s.repairRecord(t.ID).Discarded; len(discarded.Steps) > 0 {
 		repaired = repaired.Max(discarded) // a time that was only slightly ahead still allows purging
 	}
+
 	for part, time := range horizon.Parts(token.Whole()) {
 		switch {
 		case time <= 0: // nothing is that old

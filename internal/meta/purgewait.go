@@ -25,7 +25,7 @@ type PurgeWait struct {
 	GraceUntil int64
 }
 
-// Wait returns what keeps the purge horizon from reaching the time horizon in all ranges.
+// Wait returns what prevents the purge horizon from reaching the given time, horizon, in all ranges.
 func (p PurgePolicy) Wait(horizon, now int64) PurgeWait {
 	w, r := PurgeWait{GraceUntil: horizon + p.current().Delay}, p.record()
 	for _, l := range r.Running {
@@ -42,14 +42,17 @@ func (p PurgePolicy) Wait(horizon, now int64) PurgeWait {
 			w.LoadUntil = p.liftsAt(c)
 		}
 	}
+
 	if !p.WaitsForRepair() {
 		return w
 	}
+
 	w.BaseRepair = p.baseRepairedBefore() < horizon
 	isReleased := p.released(now).Least(token.Whole()) >= horizon
 	if isReleased && !w.BaseRepair {
 		return w
 	}
+
 	repairs := p.s.repairRecord(p.id)
 	first := repairs.Since
 	if first == neverRepaired {

@@ -217,6 +217,7 @@ func (c BeginRepair) apply(s *State) (*State, error) {
 	r.Began = s.Epoch + 1
 	slices.SortFunc(r.Tables, compareTables)
 	r.Tables = slices.Compact(r.Tables)
+
 	switch {
 	case r.ID == (RepairID{}) || r.ID == UnregisteredRepair || s.Repair(r.ID) != nil:
 		return nil, fmt.Errorf("meta: a repair needs a unique id")
@@ -229,6 +230,7 @@ func (c BeginRepair) apply(s *State) (*State, error) {
 	case len(s.Repairs) >= RepairsMax:
 		return nil, helenus.Invalid("%d repairs are already running: wait for some to finish", len(s.Repairs))
 	}
+
 	for _, id := range r.Tables {
 		t := s.Schema.Table(id)
 		if t == nil {
@@ -240,6 +242,7 @@ func (c BeginRepair) apply(s *State) (*State, error) {
 		if err := s.CheckNotMoving(t, r.Ranges); err != nil {
 			return nil, err
 		}
+
 		// Repairs must not overlap. The success of one would move the repair time during the other, whose replicas would
 		// then disagree about which tombstones are purgeable.
 		if other := s.repairOf(id, r.Ranges); other != nil {
@@ -252,12 +255,13 @@ func (c BeginRepair) apply(s *State) (*State, error) {
 				t.QualifiedName(), by, other.ID)
 		}
 	}
+
 	n := s.clone()
 	r.Cutoff = Cutoff{r.Began, r.Before}
 	n.noteCutoff(r.Cutoff)
 	n.Repairs = append(slices.Clone(s.Repairs), r)
 	for _, id := range r.Tables {
-		// With a clock that is behind, the view's earlier repairs would otherwise seem to follow this one.
+		// Without the max, a clock that is behind would make the view's earlier repairs appear to follow this one.
 		n.noteBaseRepair(s.Schema.Table(id), max(r.Before, s.LatestRepair(id)))
 	}
 	return n, nil

@@ -86,6 +86,7 @@ func EncodeRepairDelta(dst []byte, before, s *State) []byte {
 		}
 		return indexes[key]
 	}
+
 	for _, r := range s.RepairRecords {
 		if old := before.repairRecord(r.Table); !r.sameAs(&old) {
 			d.Changed = append(d.Changed, encodedRepairRecord{
@@ -99,11 +100,13 @@ func EncodeRepairDelta(dst []byte, before, s *State) []byte {
 			})
 		}
 	}
+
 	for _, old := range before.RepairRecords {
 		if _, kept := s.findRepairRecord(old.Table); !kept {
 			d.Removed = append(d.Removed, old.Table)
 		}
 	}
+
 	return codec.Append(dst, &d)
 }
 
@@ -146,6 +149,7 @@ func (d *repairDelta) applyTo(s *State) error {
 		}
 		return results[key]
 	}
+
 	for _, c := range d.Changed {
 		if int(max(c.Times, c.Released, c.Cutoffs, c.Discarded)) >= len(d.Edits) {
 			return errors.New("an edit is missing")
@@ -154,6 +158,7 @@ func (d *repairDelta) applyTo(s *State) error {
 		if !found {
 			s.RepairRecords = slices.Insert(s.RepairRecords, i, RepairRecord{Table: c.Table})
 		}
+
 		r := &s.RepairRecords[i]
 		r.Times = edited(r.Times, c.Times)
 		r.Released = edited(r.Released, c.Released)
@@ -162,6 +167,7 @@ func (d *repairDelta) applyTo(s *State) error {
 		r.Since = c.Since
 		r.Earlier = c.Earlier
 	}
+
 	s.RepairRecords = slices.DeleteFunc(s.RepairRecords,
 		func(r RepairRecord) bool { return slices.Contains(d.Removed, r.Table) })
 	s.PurgeRecords = d.PurgeRecords

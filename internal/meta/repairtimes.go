@@ -118,6 +118,7 @@ func (s *State) recordRepairs(repairs []Repair) {
 			covering[id] = append(covering[id], &repairs[i])
 		}
 	}
+
 	s.RepairRecords = slices.Clone(s.RepairRecords)
 	raise, derived := timesRaiser{done: map[raisedKey][]raisedTimes{}}, derivedTimes{}
 	for _, id := range slices.SortedFunc(maps.Keys(covering), compareTables) {
@@ -126,21 +127,25 @@ func (s *State) recordRepairs(repairs []Repair) {
 			s.RepairRecords = slices.Insert(s.RepairRecords, i, RepairRecord{Table: id, Since: neverRepaired})
 		}
 		r := &s.RepairRecords[i]
+
 		next, since := raise.by(r.Times, covering[id], repairTime), r.Since
 		if since == neverRepaired {
 			since = covering[id][0].Before + covering[id][0].LoweredBy
 		}
 		r.Earlier = max(r.Earlier, next.earlier)
 		r.Cutoffs = raise.by(r.Cutoffs, covering[id], cutoffEpoch).times
+
 		released := repairTime // the usual case needs no further work
 		if slices.ContainsFunc(covering[id], func(x *Repair) bool { return releasedTime.of(x) < x.Before }) {
 			released = releasedTime
 		}
 		r.Released = raise.by(r.Released, covering[id], released).times
+
 		*r = derived.with(*r, next.times, since)
 		if r.supersedesDiscarded() {
 			r.Discarded = token.Times{}
 		}
+
 		s.liftRepairedCaps(id, r.Released)
 		s.settleBaseRepair(id, r.Released)
 	}

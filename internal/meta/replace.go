@@ -85,6 +85,7 @@ func (c AdmitReplacement) apply(s *State) (*State, error) {
 	if err := s.checkMayJoin(c.Host); err != nil {
 		return nil, err
 	}
+
 	dead := s.Replaced(s.Node(c.Host))
 	if dead == nil {
 		return nil, fmt.Errorf("meta: node %s replaces no member", c.Host)
@@ -96,6 +97,7 @@ func (c AdmitReplacement) apply(s *State) (*State, error) {
 	if err := s.checkCleanedUp([]helenus.HostID{c.Host}); err != nil {
 		return nil, err
 	}
+
 	n := s.clone()
 	n.Movement = s.Movement.replacing(dead, c.Host)
 	if dead.State == ring.Joining {
@@ -103,9 +105,11 @@ func (c AdmitReplacement) apply(s *State) (*State, error) {
 	} else {
 		n.updateNode(dead.HostID, func(node *Node) { node.State = ring.Leaving })
 	}
+
 	// The replacement copies only after its sources have applied this epoch. A write that was planned without it could
 	// otherwise be stored later, and be acknowledged by the dead node, which may only be cut off.
 	n.writersChange = true
+
 	m := n.Movement
 	if slices.Contains(n.receivers(), c.Host) {
 		m.Waits = append(m.Waits, c.Host)

@@ -291,6 +291,7 @@ func (c AlterRole) apply(s *State) (*State, error) {
 	if old == nil {
 		return s.missingRole("Role "+c.Name, c.IfExists)
 	}
+
 	role := *old
 	if c.Superuser != nil {
 		role.Superuser = *c.Superuser
@@ -310,6 +311,7 @@ func (c AlterRole) apply(s *State) (*State, error) {
 	if c.Groups != nil {
 		role.Groups = sorted(c.Groups.Names)
 	}
+
 	if role.Superuser == old.Superuser && role.Login == old.Login && role.Hash == old.Hash &&
 		slices.Equal(role.Datacenters, old.Datacenters) && slices.Equal(role.Groups, old.Groups) {
 		return s, nil
@@ -390,10 +392,12 @@ func (c Creation) apply(s *State) (*State, error) {
 	if err != nil || n == s {
 		return n, err
 	}
+
 	role := n.Roles.Find(c.By)
 	if role == nil {
 		return n, nil
 	}
+
 	var made []Resource
 	switch m := c.Change.(type) {
 	case ddl.CreateKeyspace:
@@ -409,6 +413,7 @@ func (c Creation) apply(s *State) (*State, error) {
 	case CreateRole:
 		made = []Resource{RoleResource(m.Name)}
 	}
+
 	for _, r := range made {
 		if !r.Exists(s) { // replacing a function does not create it
 			role = role.withPermissions(r, r.Applicable())

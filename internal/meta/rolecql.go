@@ -23,10 +23,13 @@ func (s *State) RoleStatements() string {
 		}
 		b.WriteByte('\n')
 	}
+
 	roles := r.Sorted()
 	for _, role := range roles {
 		b.WriteString(role.createStatement() + "\n")
 	}
+
+	// Grants follow in a second pass, because they can name any of the roles.
 	for _, role := range roles {
 		for _, above := range role.MemberOf {
 			fmt.Fprintf(&b, "GRANT %s TO %s;\n", schema.Literal(above), schema.Literal(role.Name))
@@ -38,6 +41,7 @@ func (s *State) RoleStatements() string {
 			fmt.Fprintf(&b, "GRANT %s ON %s TO %s;\n", g.Permissions, g.Resource.cql(), schema.Literal(role.Name))
 		}
 	}
+
 	for _, name := range r.Identities() {
 		fmt.Fprintf(&b, "ADD IDENTITY IF NOT EXISTS %s TO ROLE %s;\n", schema.Literal(name),
 			schema.Literal(r.identities[name].Role))

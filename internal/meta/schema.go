@@ -30,9 +30,11 @@ func (s *State) applyDDL(statement ddl.Statement) (*State, error) {
 	if err := validateDefinitions(s.Schema, next); err != nil {
 		return nil, err
 	}
+
 	n := s.clone()
 	n.Schema = next
 	n.noteDrop(s.Schema, statement)
+
 	switch c := statement.(type) {
 	case ddl.AlterKeyspace:
 		if slices.ContainsFunc(c.Properties, func(p ddl.Property) bool { return p.Name == "replication" }) {
@@ -49,6 +51,7 @@ func (s *State) applyDDL(statement ddl.Statement) (*State, error) {
 	case ddl.CreateView:
 		n = n.withBuilds(append(slices.Clone(s.ViewBuilds), s.newViewBuild(next.Find(c.Keyspace, c.Name).ID)))
 	}
+
 	if len(n.ViewBuilds) > 0 {
 		n.ViewBuilds = n.withBuilds(n.ViewBuilds).ViewBuilds // a DROP ends a view's build
 	}
@@ -89,13 +92,14 @@ func Warnings(old, new *State, c Change) []string {
 	return warnings
 }
 
-// CheckProposal makes the checks that are not part of Apply, and can therefore become stricter without a new feature
-// level. A node calls it before it proposes a change to s. It checks the feature level too, because the leader may run
-// an earlier release, which does not know what the change needs.
+// CheckProposal runs the checks that are not part of Apply and can therefore become stricter without a new feature
+// level. A node calls it before it proposes a change to s. It also checks the feature level, because the leader may run
+// an earlier release that does not know which level the change needs.
 func CheckProposal(s *State, c Change) error {
 	if err := s.checkMinLevel(c); err != nil {
 		return err
 	}
+
 	switch c := c.(type) {
 	case Proposal:
 		if err := s.checkAuthorized(c); err != nil { // first, because the other checks are expensive

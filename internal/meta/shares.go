@@ -84,9 +84,11 @@ func usageOf(s *State) usage {
 			u.total += len(buf)
 		}
 	}
+
 	roles := s.Roles.Export("")
 	for i, role := range roles.Roles {
-		// The grants in shares are not encoded. ALTER TYPE can make them huge, in any number of roles.
+		// Grants that count toward a keyspace's share are not encoded here, because ALTER TYPE can make them huge, in
+		// any number of roles.
 		rest := *role
 		rest.Grants = nil
 		for _, g := range role.Grants {
@@ -101,6 +103,7 @@ func usageOf(s *State) usage {
 		}
 		roles.Roles[i] = &rest
 	}
+
 	u.roles = len(codec.Append(buf[:0], roles))
 	u.total += u.roles
 	return u

@@ -101,11 +101,13 @@ func (c Stage) apply(s *State) (*State, error) {
 	if err != nil || (len(c.Keyspaces) == 0 && s.Staging == nil) {
 		return n, err
 	}
+
 	staged, ids := map[string]*schema.Keyspace{}, map[schema.TableID]bool{}
 	for _, ks := range c.Keyspaces {
 		if IsSystemKeyspace(ks.Name) || staged[ks.Name] != nil {
 			return nil, helenus.Invalid("cannot stage keyspace %s: it is a system keyspace or is listed twice", ks.Name)
 		}
+
 		bare := &schema.Keyspace{Name: ks.Name, Replication: ks.Replication, Tables: map[string]*schema.Table{}}
 		for _, def := range ks.SortedTables() {
 			if s.Schema.UsesID(def.ID) || ids[def.ID] {
@@ -123,10 +125,12 @@ func (c Stage) apply(s *State) (*State, error) {
 		}
 		staged[ks.Name] = bare
 	}
+
 	n.Schema, n.Staging = s.Schema.WithStaged(nil), nil
 	if len(staged) == 0 {
 		return n, nil
 	}
+
 	n.Schema, n.Staging = s.Schema.WithStaged(staged), &Staging{Job: c.Job.Job.Kind, Epoch: s.Epoch + 1}
 	if !n.StagedInPlace() || s.WritersEpoch > c.Planned {
 		return nil, errReplicasChange
@@ -145,6 +149,7 @@ func (c Publish) apply(s *State) (*State, error) {
 	if !s.StagedInPlace() {
 		return nil, errReplicasChange
 	}
+
 	n.Schema, n.Staging = s.Schema.WithStaged(nil), nil
 	builds, keyspaces := slices.Clone(s.ViewBuilds), slices.Clone(c.Keyspaces)
 	for i, ks := range keyspaces {
@@ -163,10 +168,12 @@ func (c Publish) apply(s *State) (*State, error) {
 			n.recordPublished(t.ID, c.Millis/1000)
 		}
 	}
+
 	if n.Schema, err = n.Merged(keyspaces); err != nil {
 		return nil, err
 	}
 	n.addDrops(c.Millis, s.Schema.Sorted()...)
+
 	if c.Roles != nil {
 		n.Roles = s.Roles.with(c.Roles, s.Epoch+1)
 		if err := n.Roles.validate(); err != nil {

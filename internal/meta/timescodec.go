@@ -11,9 +11,9 @@ import (
 
 // encodeTimes returns the stored form of some lists of repair times. It is exact: no time is rounded.
 //
-// The lists change their times at mostly the same tokens, those of the ring. So these tokens are stored once, in
-// bounds. A list consists of runs of steps that begin at consecutive bounds. A run is the number of bounds to skip, the
-// number of its steps, and the difference of each step's time from the one before.
+// The times in the lists change at mostly the same tokens, those of the ring, so these tokens are stored once, in
+// bounds. A list consists of runs of steps that begin at consecutive bounds. A run is stored as the number of bounds to
+// skip, the number of its steps, and the difference between each step's time and the previous one.
 func encodeTimes(lists []token.Times) (bounds []token.Token, encoded [][]byte) {
 	index := map[token.Token]int{}
 	for _, times := range lists {
@@ -21,10 +21,12 @@ func encodeTimes(lists []token.Times) (bounds []token.Token, encoded [][]byte) {
 			index[step.Left] = 0
 		}
 	}
+
 	bounds = slices.SortedFunc(maps.Keys(index), token.Token.Compare)
 	for i, bound := range bounds {
 		index[bound] = i
 	}
+
 	for _, times := range lists {
 		out := []byte{}
 		var next int // the bound that follows the last run
@@ -34,12 +36,14 @@ func encodeTimes(lists []token.Times) (bounds []token.Token, encoded [][]byte) {
 			for count < len(steps) && steps[count].Left == bounds[first+count] {
 				count++
 			}
+
 			out = types.AppendUnsignedVInt(out, uint64(first-next))
 			out = types.AppendUnsignedVInt(out, uint64(count))
 			for _, step := range steps[:count] {
 				out = types.AppendVInt(out, step.Time-time)
 				time = step.Time
 			}
+
 			next = first + count
 			steps = steps[count:]
 		}

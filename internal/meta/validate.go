@@ -60,9 +60,9 @@ func validateChanged[T any](old, next map[string]*T) (err error) {
 	return err
 }
 
-// validateTree uses reflection to validate a value and everything that it contains, children first. decoded says that
-// the value has just been decoded, in which case the derived fields of its tables are computed as well. Otherwise the
-// value is not modified.
+// validateTree uses reflection to validate a value and everything that it contains, children first. If decoded is true,
+// the value has just been decoded, and the derived fields of its tables are computed as well. Otherwise the value is
+// not modified.
 //
 // A nil pointer is invalid as an element of a slice or map. It is valid as a struct field, unless it is a pointer to a
 // CQL type.
@@ -73,6 +73,7 @@ func validateTree(v reflect.Value, decoded bool) error {
 		}
 		return validateTree(e, decoded)
 	}
+
 	switch v.Kind() {
 	case reflect.Pointer:
 		if t, ok := v.Interface().(*types.Type); ok {
@@ -140,6 +141,7 @@ func validateStruct(v any, decoded bool) error {
 			ascending(v.Groups, strings.Compare) &&
 			ascending(v.Grants, func(a, b Grant) int { return cmp.Compare(a.Resource, b.Resource) })
 	}
+
 	if !valid {
 		return fmt.Errorf("invalid %T", v)
 	}
@@ -169,6 +171,7 @@ func validateType(t *types.Type, depth int, parts *int) error {
 	if *parts++; *parts > typePartsMax {
 		return fmt.Errorf("a type has more than %d nested fields and elements", typePartsMax)
 	}
+
 	var valid bool
 	switch t.Kind {
 	case types.List, types.Set, types.Vector:
@@ -182,12 +185,14 @@ func validateType(t *types.Type, depth int, parts *int) error {
 	default:
 		valid = len(t.Elems) == 0
 	}
+
 	needsName := t.Kind == types.UDT || t.Kind == types.Custom
 	strayFields := t.Kind != types.UDT && (len(t.FieldNames) > 0 || t.Keyspace != "")
 	strayDimension := t.Kind != types.Vector && t.Dimension != 0
 	if !valid || (t.Name != "") != needsName || strayFields || strayDimension {
 		return fmt.Errorf("malformed %s type", t.Kind)
 	}
+
 	for _, e := range t.Elems {
 		if err := validateType(e, depth+1, parts); err != nil {
 			return err
@@ -237,6 +242,7 @@ func validateTable(t *schema.Table) error {
 			ids[c.ID], names[c.Name] = true, true
 		}
 	}
+
 	for _, d := range t.Dropped {
 		droppable := d.Kind == schema.Static || d.Kind == schema.Regular
 		idReused := ids[d.ID] && !names[d.Name]
@@ -244,11 +250,13 @@ func validateTable(t *schema.Table) error {
 			return invalid("dropped column " + d.Name)
 		}
 	}
+
 	for i, x := range t.Indexes {
 		if !names[x.Column] || (i > 0 && t.Indexes[i-1].Name >= x.Name) {
 			return invalid("index " + x.Name)
 		}
 	}
+
 	switch {
 	case len(t.PartitionKey) == 0:
 		return invalid("partition key")
@@ -296,12 +304,14 @@ func (s *State) validate() error {
 	}):
 		return errors.New("invalid repair times")
 	}
+
 	for i, r := range s.Repairs {
 		if s.findRepair(r.ID) != i || !ascending(r.Tables, compareTables) ||
 			!slices.Equal(token.Normalize(r.Ranges), r.Ranges) || r.Began > s.Epoch {
 			return fmt.Errorf("invalid repair %s", r.ID)
 		}
 	}
+
 	return cmp.Or(s.validateStaged(), s.Roles.validate())
 }
 

@@ -37,10 +37,12 @@ func unlock(store []byte, password string) ([]byte, error) {
 			write(&out, b.Type, content)
 			continue
 		}
+
 		locked = true
 		if password == "" {
 			return nil, errors.New("the private key is encrypted but no password is configured")
 		}
+
 		var err error
 		if isOld {
 			//nolint:staticcheck // old, but many keys are written so
@@ -57,6 +59,7 @@ func unlock(store []byte, password string) ([]byte, error) {
 		}
 		write(&out, strings.TrimPrefix(b.Type, "ENCRYPTED "), content)
 	}
+
 	if !locked {
 		return store, nil
 	}

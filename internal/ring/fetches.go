@@ -65,8 +65,9 @@ func FetchesBetween(before, after *Placement, roles Roles) []RangeFetch {
 // fetches lists what the new replicas of one range must copy.
 func (r Roles) fetches(h *Handover) []RangeFetch {
 	isBystander := func(n *Node) bool { return !slices.Contains(r.Donors, n.HostID) }
-	// The other receivers must keep the sources that they had before a substitute came. They may have finished, and if
-	// two of them exchanged predecessors, both would end up with the data of the same one.
+
+	// The other receivers must keep the sources that they had before a substitute was admitted. They may have finished,
+	// and if two of them swapped predecessors, both would end up with the data of the same predecessor.
 	planned := *h
 	planned.To = slices.Clone(h.To)
 	var substitutes, dead []*Node
@@ -81,6 +82,7 @@ func (r Roles) fetches(h *Handover) []RangeFetch {
 		substitutes = append(substitutes, n)
 		dead = append(dead, &replaced)
 	}
+
 	out := appendFetches(nil, h.Range, h.fromStrategy, h.toStrategy, h.From, planned.To)
 	for _, n := range slices.DeleteFunc(planned.Leaving(), isBystander) {
 		if len(h.To) > 0 {
@@ -88,8 +90,9 @@ func (r Roles) fetches(h *Handover) []RangeFetch {
 		}
 	}
 	out = slices.DeleteFunc(out, func(f RangeFetch) bool { return hasNode(dead, f.To) })
+
 	// A substitute has no predecessor. The dead node has acknowledged writes for the new ring that no particular old
-	// replica needs to have, and one at ONE may now be on any of the donors alone.
+	// replica is guaranteed to have, and a write at ONE may now exist on just one of the donors.
 	for _, n := range substitutes {
 		out = append(out, RangeFetch{
 			Range:  h.Range,

@@ -83,6 +83,7 @@ func (h *Handover) CoveredBy(has func(*Node) bool) bool {
 			unreachable += len(g.Nodes)
 		}
 	}
+
 	factor, present := h.fromStrategy.Factor(), count(h.From, has)
 	if !short || present >= quorum(factor) {
 		return true
@@ -90,6 +91,7 @@ func (h *Handover) CoveredBy(has func(*Node) bool) bool {
 	if !sameStrategy(h.fromStrategy, h.toStrategy) || len(h.From) != len(h.To) {
 		return false
 	}
+
 	leaving := h.Leaving()
 	missing, missingLeavers := len(h.From)-present, len(leaving)-count(leaving, has)
 	switch {
@@ -101,6 +103,7 @@ func (h *Handover) CoveredBy(has func(*Node) bool) bool {
 	case missing < quorum(factor):
 		return true
 	}
+
 	// The missing nodes could form a quorum by themselves. That is safe in one case: they are a single leaving replica
 	// plus whole datacenters that hold exactly half of the replicas, as when one of two equal datacenters is down.
 	// Every quorum then includes a node of those datacenters, and no later movement can drop a write that all their

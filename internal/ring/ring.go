@@ -69,6 +69,7 @@ func NewTopology(nodes []Node) *Topology {
 		t.nodes = append(t.nodes, &n)
 	}
 	slices.SortFunc(t.nodes, func(a, b *Node) int { return bytes.Compare(a.HostID[:], b.HostID[:]) })
+
 	type claim struct {
 		token token.Token
 		node  *Node
@@ -89,6 +90,8 @@ func NewTopology(nodes []Node) *Topology {
 			claims = append(claims, claim{tok, n})
 		}
 	}
+
+	// The sort is stable, so the first claim to a token is that of the node with the lowest host ID.
 	slices.SortStableFunc(claims, func(a, b claim) int { return a.token.Compare(b.token) })
 	for i, c := range claims {
 		if i > 0 && claims[i-1].token == c.token {

@@ -165,18 +165,22 @@ func (s *Network) replicas(dst []*Node, t *Topology, i int) []*Node {
 		quotas[dc] = &quota{left: min(rf, d.nodes), repeats: rf - len(d.racks), racks: make(map[helenus.Rack]bool)}
 		open++
 	}
+
 	for n := 0; n < len(t.owners) && open > 0; n++ {
 		owner := t.owners[(i+n)%len(t.owners)]
 		q := quotas[owner.Datacenter]
 		if q == nil || q.left == 0 || slices.Contains(dst, owner) {
 			continue
 		}
+
+		// A rack is used more than once only if the datacenter has fewer racks than replicas.
 		if q.racks[owner.Rack] {
 			if q.repeats <= 0 {
 				continue
 			}
 			q.repeats--
 		}
+
 		q.racks[owner.Rack] = true
 		dst = append(dst, owner)
 		if q.left--; q.left == 0 {

@@ -156,6 +156,7 @@ func (r *Reserve) retry(name string, needBytes int64, op func() error) error {
 func (r *Reserve) draw(name string, needBytes, slackBytes int64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	dir, u, ok := r.dirFor(name)
 	if !ok {
 		return false
@@ -165,6 +166,7 @@ func (r *Reserve) draw(name string, needBytes, slackBytes int64) bool {
 		return false
 	}
 	defer f.Close()
+
 	size, err := f.Size()
 	release := max(0, needBytes-int64(u.Free)) + slackBytes
 	// Keep the last quarter of the reserve for small writes, so that a commit log segment cannot take the space that
@@ -172,14 +174,17 @@ func (r *Reserve) draw(name string, needBytes, slackBytes int64) bool {
 	if err != nil || size == 0 || (needBytes > r.sizeBytes/4 && size-release < r.sizeBytes/4) {
 		return false
 	}
+
 	size = max(0, size-release)
 	r.full.Store(false)
 	if f.Truncate(size) != nil {
 		return false
 	}
+
 	// A journaling file system may not reuse the freed blocks until they are synced. The error is ignored, because the
 	// caller's retry shows whether space was freed.
 	_ = f.Sync()
+
 	if onDraw := r.onDraw.Load(); onDraw != nil {
 		(*onDraw)(r.shortError(dir, size))
 	}

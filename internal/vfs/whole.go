@@ -53,6 +53,8 @@ func WriteFile(fsys FS, name string, data []byte) error {
 	if err != nil {
 		return err
 	}
+
+	// Sync before the rename, or a crash could leave incomplete content under the final name.
 	_, err = f.Write(data)
 	if err == nil {
 		err = f.Sync()
@@ -67,6 +69,7 @@ func WriteFile(fsys FS, name string, data []byte) error {
 	if err != nil {
 		return err
 	}
+
 	if err := fsys.Rename(tmp, name); err != nil {
 		return err
 	}

@@ -123,7 +123,8 @@ func (b *builder) entries(values []*ast.MappingValueNode, isRoot bool) ([]Entry,
 			merged = append(merged, source.entries...)
 		}
 	}
-	// A mapping's own keys beat the merged ones, of which the first wins.
+
+	// A mapping's own keys take precedence over merged keys. Among the merged keys, the first wins.
 	all, isSet := own, map[string]bool{}
 	for _, e := range own {
 		isSet[e.Key] = true
@@ -134,6 +135,7 @@ func (b *builder) entries(values []*ast.MappingValueNode, isRoot bool) ([]Entry,
 			all = append(all, e)
 		}
 	}
+
 	for i := range all {
 		all[i].isPath = b.isConfig && isRoot && strings.Count(all[i].Key, ".") <= pathDotsMax
 	}
@@ -170,12 +172,14 @@ func (b *builder) unique(entries []Entry) (out []Entry, err error) {
 		if !isDotted {
 			key = e.Key
 		}
+
 		i, isRepeated := positions[key]
 		if !isRepeated {
 			i = len(out)
 			positions[key] = i
 			out = append(out, Entry{Key: key, Line: e.Line, Column: e.Column})
 		}
+
 		switch {
 		case isDotted:
 			e.Key = rest
@@ -194,6 +198,7 @@ func (b *builder) unique(entries []Entry) (out []Entry, err error) {
 		out[i] = e
 		delete(extended, i)
 	}
+
 	for i := range out {
 		if extended[i] {
 			if out[i].Value.entries, err = b.unique(out[i].Value.entries); err != nil {
@@ -202,7 +207,8 @@ func (b *builder) unique(entries []Entry) (out []Entry, err error) {
 		}
 		out[i].isPath = false
 	}
-	// Without spare capacity, extend copies the entries instead of writing to those that an alias shares.
+
+	// Clip the slice, so that extend copies the entries instead of writing to an array that an alias shares.
 	return slices.Clip(out), nil
 }
 

@@ -160,6 +160,7 @@ func (s *shard) evictLocked(class int) bool {
 	if len(s.slabs) == 0 {
 		return false
 	}
+
 	h := &s.hands[class-classMin]
 	// Two passes, since the first may only clear the recent bits.
 	for visited := 0; visited <= 2*len(s.slabs); {
@@ -172,12 +173,14 @@ func (s *shard) evictLocked(class int) bool {
 			visited++
 			continue
 		}
+
 		i := sl.slots[h.slot]
 		h.slot++
 		at := &s.slots[i]
 		if at.pins > 0 || !at.cached {
 			continue
 		}
+
 		if at.linked {
 			s.collectHitsLocked(i)
 		}
@@ -185,6 +188,7 @@ func (s *shard) evictLocked(class int) bool {
 			at.recent = false
 			continue
 		}
+
 		s.evictions++
 		h.evictions++
 		s.dropLocked(i)

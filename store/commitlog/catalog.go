@@ -185,6 +185,7 @@ func (l *Log) writeCatalog(segments []*segment, firstLive uint64) error {
 			b = appendSegmentEntry(b, seg.segmentHeader, seg.slot.number)
 		}
 	}
+
 	for table, upTo := range l.covered {
 		if upTo.Segment < firstLive {
 			delete(l.covered, table)
@@ -193,11 +194,13 @@ func (l *Log) writeCatalog(segments []*segment, firstLive uint64) error {
 	for _, table := range sortedTables(l.covered) {
 		b = appendCoveredEntry(b, table, l.covered[table])
 	}
+
 	l.catalog.corruptions = slices.DeleteFunc(l.catalog.corruptions,
 		func(d Corruption) bool { return d.Segment < firstLive })
 	for _, d := range l.catalog.corruptions {
 		b = appendCorruptionEntry(b, d)
 	}
+
 	if l.catalogFile != nil {
 		err := l.catalogFile.Close()
 		l.catalogFile = nil
@@ -205,12 +208,14 @@ func (l *Log) writeCatalog(segments []*segment, firstLive uint64) error {
 			return err
 		}
 	}
+
 	if err := vfs.WriteFile(l.fs, l.catalogPath(), b); err != nil {
 		return err
 	}
 	if err := l.writeWitness(); err != nil {
 		return err
 	}
+
 	var err error
 	l.catalogFile, err = l.fs.OpenReadWrite(l.catalogPath())
 	return err

@@ -118,16 +118,19 @@ func (l *Log) append(tables []TableID, w Waiter, waits bool, parts [][]byte) (Po
 	if err := l.checkSize(payload, size, len(tables)); err != nil {
 		return Position{}, err
 	}
+
 	var now reading
 	if l.archive.on.Load() {
 		now = l.readClock()
 	}
+
 	l.mu.Lock()
 	g, err := l.reserveLocked(frameSize+size, w)
 	if err != nil {
 		l.mu.Unlock()
 		return Position{}, err
 	}
+
 	kind := byte(kindData)
 	if l.archive.on.Load() {
 		kind = kindDatedData
@@ -137,12 +140,14 @@ func (l *Log) append(tables []TableID, w Waiter, waits bool, parts [][]byte) (Po
 	for _, t := range tables {
 		g.seg.dirty[t] = pos.Offset
 	}
+
 	if !g.wanted && !g.corked {
 		g.corked = l.opts.Cork.Hold(syncRequest{l})
 		if !g.corked {
 			l.requestSyncLocked(g)
 		}
 	}
+
 	if w != nil && waits {
 		g.waiters = append(g.waiters, w)
 		l.stats.Waiting++
@@ -152,6 +157,7 @@ func (l *Log) append(tables []TableID, w Waiter, waits bool, parts [][]byte) (Po
 		}
 	}
 	l.mu.Unlock()
+
 	if w != nil && !waits {
 		w.Synced(nil)
 	}
@@ -186,6 +192,7 @@ func (l *Log) reserveLocked(size int, w Waiter) (*group, error) {
 		if err := l.usableLocked(); err != nil {
 			return nil, err
 		}
+
 		if l.lateLocked() {
 			if l.filling != nil { // nobody has asked to sync a group that has only markers
 				l.requestSyncLocked(l.filling)
@@ -195,6 +202,7 @@ func (l *Log) reserveLocked(size int, w Waiter) (*group, error) {
 			}
 			continue
 		}
+
 		g := l.filling
 		if g == nil {
 			if g = l.newGroupLocked(); g == nil {
@@ -205,6 +213,7 @@ func (l *Log) reserveLocked(size int, w Waiter) (*group, error) {
 			}
 			l.filling = g
 		}
+
 		// The segment's last block is reserved for the closing record.
 		blocks := g.blocksFor(size+l.archive.markBytes, l.opts.BlockSize)
 		end := int(g.start) + len(g.buf) + blocks*l.opts.BlockSize

@@ -67,11 +67,13 @@ func (l *Log) scanDir() error {
 	if err != nil {
 		return fmt.Errorf("commitlog: open: %w", err)
 	}
+
 	a := &l.archive
 	a.exists = slices.Contains(names, continuityName)
 	a.mayExist = a.exists
 	a.gap = a.gap || !a.exists
 	a.markDue = true
+
 	var all []foundSegment
 	var headless []*slot
 	for _, name := range names {
@@ -90,6 +92,7 @@ func (l *Log) scanDir() error {
 			headless = append(headless, s)
 		}
 	}
+
 	headless, err = l.chooseLive(all, headless)
 	if err != nil {
 		return err
@@ -140,6 +143,7 @@ func (l *Log) chooseLive(all []foundSegment, headless []*slot) ([]*slot, error) 
 			Reason:  fmt.Sprintf("segment header has an implausible first live segment %d", newest.firstLive),
 		}
 	}
+
 	for id := newest.firstLive; id <= newest.id && id > 0; id++ {
 		seg, err := l.findSegment(id, all, headless)
 		if err != nil {
@@ -148,6 +152,7 @@ func (l *Log) chooseLive(all []foundSegment, headless []*slot) ([]*slot, error) 
 		headless = slices.DeleteFunc(headless, func(s *slot) bool { return s == seg.slot })
 		l.found.live = append(l.found.live, seg)
 	}
+
 	old := slices.DeleteFunc(all, func(seg foundSegment) bool { return seg.id >= newest.firstLive })
 	for _, seg := range old {
 		l.found.free = append(l.found.free, seg.slot)
@@ -176,6 +181,7 @@ func (l *Log) findSegment(id uint64, all []foundSegment, headless []*slot) (foun
 	if out != nil {
 		return *out, nil
 	}
+
 	for _, s := range headless {
 		if listed && s.number == known.slot {
 			return foundSegment{known.segmentHeader, s, true}, nil
@@ -189,6 +195,7 @@ func (l *Log) findSegment(id uint64, all []foundSegment, headless []*slot) (foun
 			return foundSegment{h, s, true}, nil
 		}
 	}
+
 	h := known.segmentHeader
 	if !listed {
 		h = segmentHeader{

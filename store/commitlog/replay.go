@@ -60,6 +60,7 @@ func (l *Log) Replay(fn func(r *Record) error) (ReplayStats, error) {
 	if !ready {
 		return stats, errors.New("commitlog: replay: called twice or after Close")
 	}
+
 	l.TrimArchive(0)
 	ends, covered, err := l.collect(&stats)
 	if err != nil {
@@ -68,6 +69,7 @@ func (l *Log) Replay(fn func(r *Record) error) (ReplayStats, error) {
 	if err := l.checkReached(ends, &stats); err != nil {
 		return stats, err
 	}
+
 	if err := l.syncFound(); err != nil {
 		return stats, fmt.Errorf("commitlog: replay: %w", err)
 	}
@@ -75,17 +77,20 @@ func (l *Log) Replay(fn func(r *Record) error) (ReplayStats, error) {
 	if err != nil {
 		return stats, err
 	}
+
 	l.covered = covered
 	first, err := l.firstSegment()
 	if err != nil {
 		return stats, fmt.Errorf("commitlog: replay: %w", err)
 	}
+
 	if err := l.recordCorruptions(&stats); err != nil {
 		return stats, fmt.Errorf("commitlog: replay: save corrupt data: %w", err)
 	}
 	if err := l.lowerWitness(); err != nil {
 		return stats, fmt.Errorf("commitlog: replay: %w", err)
 	}
+
 	// Read finds most corruption by itself, but not the loss of the log's end. Only the catalog can show that the
 	// newest segment is missing, and a crash tears at most its last entries.
 	l.archive.gap = l.archive.gap || len(live) == 0 || len(l.catalog.segments) == 0 ||
@@ -93,16 +98,19 @@ func (l *Log) Replay(fn func(r *Record) error) (ReplayStats, error) {
 	if err := l.syncContinuity(); err != nil {
 		return stats, err
 	}
+
 	if n := len(live); n > 0 {
 		if err := l.writeCatalog(live, live[0].id); err != nil {
 			return stats, fmt.Errorf("commitlog: replay: write the catalog: %w", err)
 		}
 	}
+
 	// Sync the directory before any free file is reused. A process that crashed may have created the file without
 	// syncing the directory.
 	if err := l.fs.SyncDir(l.dir); err != nil {
 		return stats, fmt.Errorf("commitlog: replay: %w", err)
 	}
+
 	l.start(live, last, first)
 	return stats, nil
 }
@@ -119,16 +127,19 @@ func (l *Log) collect(stats *ReplayStats) (ends []uint32, covered map[TableID]Po
 			l.collectSegment(i, &all[i])
 		}
 	}
+
 	var others sync.WaitGroup
 	for range l.collectors() - 1 {
 		others.Go(work)
 	}
 	work()
 	others.Wait()
+
 	covered = map[TableID]Position{}
 	for table, upTo := range l.catalog.covered {
 		covered[table] = upTo
 	}
+
 	for i := range all {
 		c := &all[i]
 		if c.err != nil {
@@ -281,6 +292,7 @@ func (l *Log) deliver(
 		}
 		live = append(live, seg)
 		l.archive.last.second = cmp.Or(found.lastSecond, l.archive.last.second)
+
 		book := dirtyTracker{seg: seg}
 		s := &scanner{
 			log:     l,
@@ -295,6 +307,7 @@ func (l *Log) deliver(
 			if body[0] != kindData && body[0] != kindDatedData {
 				return nil
 			}
+
 			var ok bool
 			rec.Pos = pos
 			if rec.tables, rec.Payload, ok = parseData(body, rec.tables[:0]); !ok {
@@ -304,6 +317,7 @@ func (l *Log) deliver(
 				stats.Covered++
 				return nil
 			}
+
 			stats.Records++
 			stats.Bytes += int64(len(rec.Payload))
 			if err := fn(rec); err != nil {
@@ -311,6 +325,7 @@ func (l *Log) deliver(
 			}
 			return nil
 		})
+
 		book.flush()
 		if err == nil && s.checked && len(s.corruptions) > 0 {
 			err = fmt.Errorf("commitlog: replay: data changed between two reads: %s; check for faulty disk or memory",
@@ -383,6 +398,7 @@ func (l *Log) syncFound() error {
 func (l *Log) start(live []*segment, last Position, first uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.live = live
 	l.appended = last
 	l.synced = last
@@ -392,16 +408,19 @@ func (l *Log) start(live []*segment, last Position, first uint64) {
 			l.clean = append(l.clean, &segment{slot: surplus})
 		}
 	}
+
 	if len(live) == 0 {
 		l.live = []*segment{l.newSegment(first, first, 0)}
 	} else {
 		l.rollLocked()
 	}
+
 	l.found = openScan{}
 	if l.archive.on.Load() {
 		l.archive.last.jumps = l.readClock().jumps
 	}
 	l.replayed = true
+
 	go l.run()
 	go l.runCompleter()
 	if l.opts.Mode == Periodic || l.opts.PreparePause < 0 { // Periodic mode syncs too rarely to benefit

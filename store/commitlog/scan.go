@@ -249,6 +249,7 @@ func (s *scanner) parseRecords(off, at uint32, h blockHeader, body []byte, fn fu
 		if len(s.record) == 0 {
 			s.recordAt = at
 		}
+
 		need := frameSize
 		if have := s.record; len(have) >= frameSize || (len(have) == 0 && len(body) >= frameSize) {
 			if len(have) == 0 {
@@ -261,6 +262,7 @@ func (s *scanner) parseRecords(off, at uint32, h blockHeader, body []byte, fn fu
 			}
 			need += int(size)
 		}
+
 		n := min(need-len(s.record), len(body))
 		part := body[:n:n]
 		body = body[n:]
@@ -269,6 +271,7 @@ func (s *scanner) parseRecords(off, at uint32, h blockHeader, body []byte, fn fu
 			s.record = append(s.record, part...)
 			part = s.record
 		}
+
 		if len(part) == need && need > frameSize {
 			if err := s.emit(part, fn); err != nil {
 				return err
@@ -276,6 +279,7 @@ func (s *scanner) parseRecords(off, at uint32, h blockHeader, body []byte, fn fu
 			s.record = s.record[:0]
 		}
 	}
+
 	s.group, s.inGroup = h.group, h.flags&flagLast == 0
 	if !s.inGroup && len(s.record) > 0 {
 		s.openGap(off, off, "record is truncated at the end of its group")

@@ -105,11 +105,13 @@ func (l *Log) openSegment(seg *segment) error {
 				return err
 			}
 		}
+
 		s, err := l.takeSlot()
 		if err != nil {
 			return stalledBy(err)
 		}
 		l.active = s
+
 		header := make([]byte, 0, l.opts.BlockSize)
 		header = appendSegmentHeader(header, seg.segmentHeader)
 		if _, err := s.file.WriteAt(header[:l.opts.BlockSize], 0); err != nil {
@@ -118,16 +120,19 @@ func (l *Log) openSegment(seg *segment) error {
 		if err := s.file.Sync(); err != nil {
 			return err
 		}
+
 		l.mu.Lock()
 		s.seg, seg.slot = seg, s
 		l.mu.Unlock()
 	}
+
 	if err := l.beginCatalog(seg); err != nil {
 		return stalledBy(err)
 	}
 	if err := l.freeBefore(seg.firstLive); err != nil {
 		return err
 	}
+
 	l.begun = seg
 	notify(l.prepare)
 	return nil
@@ -136,6 +141,7 @@ func (l *Log) openSegment(seg *segment) error {
 // takeSlot returns a recycled file or creates a new one. On error the pool is unchanged.
 func (l *Log) takeSlot() (*slot, error) {
 	l.TrimArchive(0)
+
 	l.mu.Lock()
 	if len(l.files) > 0 {
 		s := l.files[0]
@@ -151,6 +157,7 @@ func (l *Log) takeSlot() (*slot, error) {
 		l.mu.Unlock()
 		return s, nil
 	}
+
 	s := &slot{number: l.nextSlot, size: int64(l.opts.SegmentSize)}
 	l.nextSlot++
 	l.mu.Unlock()
@@ -159,6 +166,7 @@ func (l *Log) takeSlot() (*slot, error) {
 		return nil, err
 	}
 	s.file = f
+
 	// The file's length is synced together with the header.
 	if err = f.Preallocate(s.size); err == nil {
 		err = l.fs.SyncDir(l.dir)

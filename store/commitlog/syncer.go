@@ -180,12 +180,15 @@ func (l *Log) runCompleter() {
 		case <-l.stopped:
 			stop = true
 		}
+
 		l.mu.Lock()
 		batch, l.done = l.done, batch[:0]
 		l.mu.Unlock()
+
 		for _, c := range batch {
 			l.opts.OnSynced(c.ws, c.err)
 		}
+
 		l.mu.Lock()
 		for i, c := range batch {
 			clear(c.ws)
@@ -195,6 +198,7 @@ func (l *Log) runCompleter() {
 			batch[i] = completion{}
 		}
 		l.mu.Unlock()
+
 		if stop {
 			return
 		}

@@ -163,10 +163,12 @@ func ParseOptions(m map[string]string) (Options, error) {
 		Resolution:         1e6,
 		Unified:            defaultUnified(),
 	}
+
 	var err error
 	if o.Strategy, err = strategyOf(m); err != nil {
 		return o, err
 	}
+
 	isTrue := func(v string) bool { return strings.EqualFold(v, "true") }
 	for k, v := range m {
 		var err error
@@ -198,6 +200,8 @@ func ParseOptions(m map[string]string) (Options, error) {
 			return o, fmt.Errorf("compact: option %s: %w", k, err)
 		}
 	}
+
+	// The size multiplies the window unit, which is known only after the loop.
 	if n := m["compaction_window_size"]; n != "" && o.Strategy == TimeWindow {
 		size, err := parseClamped(n, 0, math.MaxInt32)
 		if err != nil || size < 1 {
@@ -205,10 +209,12 @@ func ParseOptions(m map[string]string) (Options, error) {
 		}
 		o.WindowSeconds *= int64(size)
 	}
+
 	for _, k := range []string{"tombstone_compaction_interval", "tombstone_threshold",
 		"unchecked_tombstone_compaction"} {
 		o.WindowTombstones = o.WindowTombstones || m[k] != ""
 	}
+
 	if o.Strategy == Leveled { // CREATE TABLE does not validate the bucket options for this strategy
 		o.BucketHigh = max(o.BucketHigh, o.BucketLow+0.1)
 	}

@@ -208,6 +208,7 @@ func (l *levels) pickLevelZero(s State, o Options) (chosen []Info, level int) {
 			busy = append(busy, t)
 		}
 	}
+
 	oldest := func(a, b Info) int {
 		return cmp.Or(cmp.Compare(a.MaxTimestamp, b.MaxTimestamp), cmp.Compare(a.ID.String(), b.ID.String()))
 	}
@@ -226,8 +227,10 @@ func (l *levels) pickLevelZero(s State, o Options) (chosen []Info, level int) {
 			}
 		}
 	}
+
 	slices.SortFunc(chosen, oldest)
 	chosen = chosen[:min(len(chosen), most)]
+
 	// An output that is cut into shards must leave level 0 too. Its parts would otherwise be merged again, without end.
 	if bytesOf(chosen) > min(o.TableBytes, cmp.Or(o.ShardBytes, o.TableBytes)) {
 		above := overlapping(chosen, l[1], s)
@@ -238,6 +241,7 @@ func (l *levels) pickLevelZero(s State, o Options) (chosen []Info, level int) {
 	} else {
 		chosen = lowestTier(chosen, s, o)
 	}
+
 	if len(chosen) < 2 {
 		return nil, 0
 	}

@@ -340,9 +340,10 @@ func fullyExpired(candidates, all []Info, s State, o Options) []Info {
 	if o.IgnoreOverlaps || len(out) == 0 {
 		return out
 	}
-	// An SSTable that has to stay keeps those that may shadow its data, which then have to stay as well. The dead ones
-	// end that chain. Consecutive flushes overlap by a moment, so it would otherwise reach from the newest time window
-	// back to the oldest.
+
+	// An SSTable that has to stay also retains the SSTables that may shadow its data, and those retain others in turn.
+	// A dead SSTable ends the chain. Consecutive flushes overlap briefly, so the chain would otherwise reach from the
+	// newest time window back to the oldest.
 	dropped := newestFirst(out)
 	stay := slices.DeleteFunc(without(all, out), func(t Info) bool { return t.isDead(s) })
 	var blocked []Info
@@ -363,6 +364,7 @@ func fullyExpired(candidates, all []Info, s State, o Options) []Info {
 			dropped = append(kept, dropped[n:]...)
 		}
 	}
+
 	return without(out, blocked)
 }
 

@@ -94,6 +94,7 @@ func RetentionOf(tables []Info, s State, o Options) (r Retention) {
 			r.Unrepaired += dead
 			continue
 		}
+
 		// An expired cell is purged by the time of its write, which is at least MinTTL before its expiry.
 		purgeable, _ := t.DropTimes.Through(min(s.Now, t.GCBefore+t.MinTTL))
 		r.Purgeable, r.Retained = r.Purgeable+purgeable, r.Retained+dead-purgeable
@@ -101,16 +102,19 @@ func RetentionOf(tables []Info, s State, o Options) (r Retention) {
 			r.Horizon = max(r.Horizon, latest-t.MinTTL+1)
 			r.RetainedBytes += int64(float64(t.Bytes) * t.shareOf(dead-purgeable, s.Now))
 		}
+
 		if t.GCBefore <= t.MaxLocalTime && t.MaxLocalTime <= s.Now {
 			r.Expired.add(t)
 			r.Horizon = max(r.Horizon, t.MaxLocalTime+1)
 		}
 	}
+
 	// ExpiryBlockers is too costly here: its lists grow with the square of the number of blocked SSTables.
 	blocked, stay := blockedAmong(tables, s, o)
 	for i := range blocked {
 		r.Blocked.add(&blocked[i])
 	}
+
 	sorted := newestFirst(blocked)
 	for i := range stay {
 		other := &stay[i]

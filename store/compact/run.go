@@ -135,6 +135,7 @@ func (j *Job) writeShards(ctx context.Context, txn *sstable.Txn) ([]sstable.Desc
 		open := row.Bound{Open: true}
 		return j.write(j.writerOptions(ctx, txn), j.merged(ctx, open, open, math.MaxInt64))
 	}
+
 	outputs := make([][]sstable.Descriptor, len(shards))
 	g, ctx := errgroup.WithContext(ctx)
 	running, ended := 0, make(chan struct{}, len(shards))
@@ -144,10 +145,12 @@ func (j *Job) writeShards(ctx context.Context, txn *sstable.Txn) ([]sstable.Desc
 			<-ended
 			running--
 		}
+
 		// The remaining shards are not written, so this must be an error even if all started ones have succeeded.
 		if err := ctx.Err(); err != nil {
 			return nil, cmp.Or(g.Wait(), err)
 		}
+
 		running++
 		g.Go(func() (err error) {
 			defer func() { ended <- struct{}{} }()
@@ -155,6 +158,7 @@ func (j *Job) writeShards(ctx context.Context, txn *sstable.Txn) ([]sstable.Desc
 			return err
 		})
 	}
+
 	err := g.Wait()
 	return slices.Concat(outputs...), err
 }
@@ -213,6 +217,7 @@ func (j *Job) write(o sstable.WriterOptions, ps row.Partitions) (out []sstable.D
 		}
 		err = errors.Join(err, ps.Close())
 	}()
+
 	var keysLeft int64
 	for _, t := range j.Inputs {
 		keysLeft += t.Keys()
@@ -228,6 +233,7 @@ func (j *Job) write(o sstable.WriterOptions, ps row.Partitions) (out []sstable.D
 		}
 		return err
 	}
+
 	add := func(p row.Partition) (err error) {
 		if w == nil {
 			o.Descriptor.ID = j.NewID()
@@ -238,6 +244,7 @@ func (j *Job) write(o sstable.WriterOptions, ps row.Partitions) (out []sstable.D
 				return errors.Join(err, p.Close())
 			}
 		}
+
 		if err := errors.Join(w.Append(p), p.Close()); err != nil {
 			return err
 		}
@@ -246,6 +253,7 @@ func (j *Job) write(o sstable.WriterOptions, ps row.Partitions) (out []sstable.D
 		}
 		return nil
 	}
+
 	j.Scheduler.Repeat(elastic.Compaction, func() bool {
 		var p row.Partition
 		switch p, err = ps.Next(); {
@@ -274,6 +282,7 @@ func (j *Job) writerOptions(ctx context.Context, txn *sstable.Txn) sstable.Write
 		Limits:           j.Limits,
 	}
 	o.Inherit(j.Inputs)
+
 	var bytes int64
 	o.RepairedAt = math.MaxInt64
 	for _, t := range j.Inputs {
@@ -287,6 +296,7 @@ func (j *Job) writerOptions(ctx context.Context, txn *sstable.Txn) sstable.Write
 		}
 	}
 	o.Intervals = mergeIntervals(o.Intervals)
+
 	// Size each output's bloom filter for its share of the keys.
 	if j.MaxBytes > 0 && bytes > j.MaxBytes {
 		o.Keys = min(o.Keys, int64(keysMargin*float64(o.Keys)*float64(j.MaxBytes)/float64(bytes))+1)
@@ -325,15 +335,18 @@ func (j *Job) merged(ctx context.Context, start, end row.Bound, dataBytes int64)
 			p.at = append(p.at, at)
 		}
 	}
+
 	ps := row.MergePartitions(j.Partitioner.CompareTie, false, sources...)
 	if j.Garbage != KeepGarbage {
 		// A whole SSTable may be garbage, so check for cancellation before the empty partitions are skipped.
 		ps = j.withoutGarbage(&cancellable{Partitions: ps, ctx: ctx, progress: p})
 	}
+
 	keep := j.rowFilter(j.maxPurgeable())
 	if keep != nil {
 		ps = &keptRows{&cancellable{Partitions: ps, ctx: ctx, progress: p}, keptPartition{keep: keep}}
 	}
+
 	// Purging comes after the merge, in which each tombstone removes what it shadows in the other inputs. Purging an
 	// input on its own would let that data into the outputs.
 	if j.mayPurge() {

@@ -49,6 +49,7 @@ func (j *Job) trim(
 		return nil, err
 	}
 	defer e.Close()
+
 	o := sstable.WriterOptions{
 		FS:               j.FS,
 		Dir:              j.Dir,
@@ -65,6 +66,7 @@ func (j *Job) trim(
 	if j.Throttle != nil {
 		o.Wrote = func(n int64) error { return j.Throttle(ctx, n) }
 	}
+
 	w := sstable.NewExcerptWriter(o)
 	buf := make([]byte, trimPiece)
 	for w.Received() < e.Size() {
@@ -82,6 +84,7 @@ func (j *Job) trim(
 		}
 		progress(int64(float64(t.DataBytes()) * float64(w.Received()) / float64(e.Size())))
 	}
+
 	d, err := w.Finish()
 	return &d, err
 }

@@ -78,6 +78,7 @@ func (u *Unified) parse(k, v string) (err error) {
 		*to = n
 		return nil
 	}
+
 	switch k {
 	case "scaling_parameters":
 		u.Scaling = nil
@@ -173,10 +174,12 @@ func ownedRangesOf(s State) ownedRanges {
 	if s.Owned != nil {
 		owned = s.Owned()
 	}
+
 	// A node that owns nothing will soon move or remove its data, so any choice will do. Use the whole ring.
 	if len(owned) == 0 {
 		owned = []token.Range{token.Whole()}
 	}
+
 	var all ownedRanges
 	for _, r := range owned {
 		for _, r := range r.Unwrap() {
@@ -191,7 +194,10 @@ func ownedRangesOf(s State) ownedRanges {
 			})
 		}
 	}
+
+	// Express the size of each range, and the total size of the ranges before it, as fractions of all that is owned.
 	slices.SortFunc(all, func(a, b ownedRange) int { return cmp.Compare(a.first, b.first) })
+
 	sum := 0.0
 	for i := range all {
 		all[i].before = sum
@@ -331,6 +337,7 @@ func (u *Unified) overThreshold(level int, tables []Info, s State) (out []overla
 		if len(all[i]) < u.threshold(level) {
 			continue
 		}
+
 		from := i
 		to := i + 1
 		taken := all[i]
@@ -347,6 +354,7 @@ func (u *Unified) overThreshold(level int, tables []Info, s State) (out []overla
 		for ; to < len(all) && joins(all[to]); to++ {
 			taken = union(taken, all[to])
 		}
+
 		most := 0
 		for _, section := range all[from:to] {
 			most = max(most, len(section))
@@ -368,6 +376,7 @@ func (u *Unified) choose(x *overlapSet) []Info {
 	if u.TablesMax > 0 {
 		limit = max(f, min(limit, u.TablesMax))
 	}
+
 	if x.most > f*u.fanout(x.level+1) {
 		step, level := f, x.level+1
 		for step*u.fanout(level) <= limit {
@@ -379,9 +388,11 @@ func (u *Unified) choose(x *overlapSet) []Info {
 		}
 		limit = step
 	}
+
 	if limit >= x.most {
 		return x.tables
 	}
+
 	oldest := slices.SortedFunc(slices.Values(x.tables), func(a, b Info) int {
 		return cmp.Or(cmp.Compare(a.MaxTimestamp, b.MaxTimestamp), cmp.Compare(a.ID.String(), b.ID.String()))
 	})

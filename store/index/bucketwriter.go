@@ -133,10 +133,12 @@ func (w *bucketWriter) writeRun() (err error) {
 			return err
 		}
 	}
+
 	run := runReader{file: w.file, by: w.s.opts.Partitioner, first: w.buffer[0].rank}
 	if len(w.runs) > 0 {
 		run.offset = w.runs[len(w.runs)-1].end
 	}
+
 	slices.SortFunc(w.buffer, func(a, b rankedEntry) int { return a.compare(b.Entry) })
 	w.packed = w.packed[:0]
 	var block []byte
@@ -147,6 +149,7 @@ func (w *bucketWriter) writeRun() (err error) {
 			w.packed, block = append(w.packed, block...), block[:0]
 		}
 	}
+
 	run.end = run.offset + int64(len(w.packed))
 	w.runs = append(w.runs, run)
 	w.buffer = w.buffer[:0]

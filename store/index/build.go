@@ -69,10 +69,12 @@ func (t *Set) indexFiles(ctx context.Context, files []*sstable.Table, all []*Ind
 			total += f.Bytes()
 		}
 	}
+
 	end := func(error) {}
 	if indexing := t.storage.opts.Building; progress == nil && indexing != nil && total >= reportedBuildBytes {
 		progress, end = indexing(t.def.Load(), total)
 	}
+
 	var reporting checked.Mutex
 	err := errors.Join(append(errs, inParallel(todo, t.storage.opts.Builders(), func(m missingEntries) error {
 		err := t.indexFile(ctx, m, elastic.IndexBuild)

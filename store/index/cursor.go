@@ -298,6 +298,7 @@ func (r *Cursor) filterPartition(k row.Key, filter *row.Filter) error {
 		followed.expect(row.Slice{}, &r.nextEntry)
 		return nil
 	}
+
 	within := filter.Slices
 	rowsMax, sizeBytes := r.pointReadRows(), 0
 	r.slices = r.slices[:0]
@@ -309,6 +310,7 @@ func (r *Cursor) filterPartition(k row.Key, filter *row.Filter) error {
 		if isBeyond(within, order) {
 			break
 		}
+
 		if slices.ContainsFunc(within, func(s row.Slice) bool { return s.Contains(order) }) {
 			one := row.RowSlice(c.Table, row.Clustering{Order: order})
 			if len(r.slices) == rowsMax || sizeBytes > pointReadBytesMax {
@@ -319,6 +321,7 @@ func (r *Cursor) filterPartition(k row.Key, filter *row.Filter) error {
 			followed.expect(one, &r.nextEntry)
 			sizeBytes += len(order)
 		}
+
 		if err := r.readEntry(); err != nil {
 			return err
 		}

@@ -53,6 +53,7 @@ func (t *Set) writeEntrySet(x *Index, base *sstable.Table, terms int64, ps row.P
 	if err != nil {
 		return errors.Join(err, ps.Close())
 	}
+
 	if x.Vectors == nil {
 		ps = &bucketWriter{s: s, x: x, terms: ps, name: to + "/" + SortingPrefix + d.String() + ".runs",
 			hasBuckets: x.servesRanges() && terms > s.shape.fanout}
@@ -74,6 +75,7 @@ func (t *Set) writeEntrySet(x *Index, base *sstable.Table, terms int64, ps row.P
 	if err != nil {
 		return errors.Join(err, txn.Abort())
 	}
+
 	if err := txn.Commit(); err != nil {
 		return err
 	}
@@ -98,6 +100,7 @@ func (t *Set) openEntrySet(f *sstable.Table, x *Index) error {
 	if errors.Is(err, fs.ErrNotExist) { // not built yet
 		return err
 	}
+
 	set, err := sstable.Open(sstable.OpenOptions{FS: s.opts.FS, Dir: dir, Descriptor: f.Descriptor(), Table: x.Table,
 		Partitioner: Partitioner{}, Cache: s.opts.Cache, OnCorruption: t.onCorruption, Limits: s.opts.Limits})
 	if err != nil {
@@ -107,11 +110,13 @@ func (t *Set) openEntrySet(f *sstable.Table, x *Index) error {
 		}
 		return err
 	}
+
 	if !slices.Equal(set.Meta().Intervals, stampOf(f)) {
 		s.opts.Log.Info("index entries lack the fingerprint of their SSTable, will rebuild them", "index", x.Name,
 			"file", f.Path())
 		return errors.Join(fmt.Errorf("index: %s was not built from %s", set.Path(), f.Path()), set.Unref())
 	}
+
 	t.mu.Lock()
 	if t.entries == nil {
 		t.entries = map[*sstable.Table]map[string]*sstable.Table{}
@@ -122,6 +127,7 @@ func (t *Set) openEntrySet(f *sstable.Table, x *Index) error {
 	corrupt := t.entries[f][x.Name]
 	t.entries[f][x.Name] = set
 	t.mu.Unlock()
+
 	if corrupt == nil {
 		return nil
 	}
@@ -217,10 +223,12 @@ func (t *Set) Recover() error {
 		if err != nil {
 			return err
 		}
+
 		sets, _, err := sstable.List(fsys, dir)
 		if err != nil {
 			return err
 		}
+
 		for _, name := range names {
 			of := dir + "/" + DirName + "/" + name
 			if !slices.ContainsFunc(t.All(), func(x *Index) bool { return x.Name == name }) {
@@ -234,6 +242,7 @@ func (t *Set) Recover() error {
 				return err
 			}
 		}
+
 		// Make the deletions durable. A new SSTable may reuse the name of a deleted one, and must not inherit its
 		// entries after a power failure.
 		if err := fsys.SyncDir(dir + "/" + DirName); err != nil {

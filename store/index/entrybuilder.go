@@ -139,6 +139,7 @@ func (b *entryBuilder) addRun(terms int64, entries row.Partitions) error {
 	}, entries); err != nil {
 		return err
 	}
+
 	f, err := sstable.Open(sstable.OpenOptions{
 		FS:          s.opts.FS,
 		Dir:         b.dir,

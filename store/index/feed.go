@@ -49,6 +49,7 @@ func (f *Feed) Partition(t *schema.Table, p row.Partition) error {
 	k := p.Key()
 	binary.BigEndian.PutUint64(f.token[:], k.Prefix)
 	f.key = append(f.key[:0], k.Bytes...)
+
 	switch f.x.kind {
 	case schema.Static:
 		if err := f.row(t, p.StaticRow(), nil); err != nil {
@@ -62,6 +63,7 @@ func (f *Feed) Partition(t *schema.Table, p row.Partition) error {
 		})
 		return f.End()
 	}
+
 	deleted := !p.Deletion().IsLive()
 	for {
 		u, err := p.Next()
@@ -75,6 +77,7 @@ func (f *Feed) Partition(t *schema.Table, p row.Partition) error {
 			deleted = true
 			continue
 		}
+
 		if err := f.row(t, u.Row, u.Row.Clustering.Order); err != nil {
 			return err
 		}
@@ -84,6 +87,7 @@ func (f *Feed) Partition(t *schema.Table, p row.Partition) error {
 			}
 		}
 	}
+
 	if deleted && f.x.OfClustering() {
 		f.add(deletedTerm, f.token[:], f.key, nil)
 	}

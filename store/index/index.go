@@ -74,6 +74,7 @@ func newIndex(t *schema.Table, x *schema.Index, unicode fold.Unicode) *Index {
 	if col == nil || col.Type.Kind == types.Counter || (col.Kind == schema.PartitionKey && len(t.PartitionKey) == 1) {
 		return nil
 	}
+
 	i := &Index{Declared: *x, column: col.ID, kind: col.Kind, at: col.Position, part: x.Part, folds: x.Folds()}
 	elems := col.Type.Elems
 	switch x.Part {
@@ -89,6 +90,9 @@ func newIndex(t *schema.Table, x *schema.Index, unicode fold.Unicode) *Index {
 	if x.Part != "" && x.Part != "full" && !col.IsComplex() {
 		i.frozen = col.Type
 	}
+
+	// The hash is part of the index's name, so entries that were built with a different format or definition are not
+	// reused.
 	h := fnv.New64a()
 	fmt.Fprintf(h, "%d %x %d %s %s", formatVersion, t.ID, col.ID, col.Type, x.Part)
 	if i.folds != 0 {
@@ -105,11 +109,12 @@ func newIndex(t *schema.Table, x *schema.Index, unicode fold.Unicode) *Index {
 		fmt.Fprintf(h, " like %s %+v", i.likes.Mode, i.likes.Analysis)
 		hashUnicode(h, unicode, i.likes.Analysis)
 	}
+
 	i.Name = fmt.Sprintf("%s-%016x", safeName(x.Name), h.Sum64())
 	i.Table = table(t, i.Name, h.Sum64())
 	if i.Vectors != nil {
-		// A search reads single vectors, so a chunk is one page of the disk. It asks only for blocks that exist, so
-		// there is no Bloom filter.
+		// A search reads single vectors, so a chunk is the size of one disk page. A search also requests only blocks
+		// that exist, so there is no Bloom filter.
 		i.Table.Options.Compression["chunk_length_in_kb"], i.Table.Options.BloomFilterFPChance = "4", 1
 	}
 	return i
@@ -255,6 +260,7 @@ func (x *Index) Spans(ps []row.Predicate, i int) (out []Span) {
 	if x.hasTextTerms() {
 		return x.likeSpans(p)
 	}
+
 	if p.Op == row.Equal || p.Op == row.Contains || p.Op == row.ContainsKey {
 		for _, v := range p.Values {
 			values := [][]byte{v}
@@ -266,6 +272,7 @@ func (x *Index) Spans(ps []row.Predicate, i int) (out []Span) {
 		}
 		return out
 	}
+
 	var common Span
 	for _, bound := range ps {
 		if !x.Serves(&bound) || len(bound.Values) != 1 {
@@ -300,6 +307,7 @@ func (x *Index) Each(t *schema.Table, r *row.Row, scratch []byte, found func(ter
 	if r == nil || r.Static != (x.kind == schema.Static) || x.kind == schema.PartitionKey {
 		return scratch, nil
 	}
+
 	if x.kind == schema.Clustering {
 		vs := row.ReadValues(t.ClusteringTypes(), len(t.Clustering), r.Clustering.Values)
 		for range x.at {
@@ -311,6 +319,7 @@ func (x *Index) Each(t *schema.Table, r *row.Row, scratch []byte, found func(ter
 		}
 		return x.eachOf(orEmpty(v), scratch, found)
 	}
+
 	col := t.ColumnByID(x.column)
 	if col == nil {
 		return scratch, nil
@@ -320,6 +329,7 @@ func (x *Index) Each(t *schema.Table, r *row.Row, scratch []byte, found func(ter
 		if int(c.Column) != col.Position || c.Flags&row.Tombstone != 0 {
 			continue
 		}
+
 		var err error
 		v := orEmpty(c.Value)
 		switch {

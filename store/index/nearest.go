@@ -136,6 +136,7 @@ func (n *nearestSearch) searchSegments() (unindexed []source, err error) {
 	if !n.c.End.Open {
 		search.TagMax = tagOf(Entry{Key: n.c.End.Key}) | (1<<tagRowBits - 1)
 	}
+
 	reader := &segmentReader{filter: &row.Filter{Slices: row.AllRows(), Meter: n.from.Meter}}
 	defer func() { err = errors.Join(err, reader.close()) }()
 	for _, f := range slices.Concat(n.from.Files.Between(n.c.Start, n.c.End)...) {
@@ -145,6 +146,7 @@ func (n *nearestSearch) searchSegments() (unindexed []source, err error) {
 			return nil, err
 		}
 	}
+
 	for {
 		if search.Accept == nil && n.filter != nil && n.filter.complete() {
 			search.Accept = n.filter.accepts
@@ -153,6 +155,7 @@ func (n *nearestSearch) searchSegments() (unindexed []source, err error) {
 		if !ok {
 			return unindexed, err
 		}
+
 		block, err := reader.segments[candidate.Segment].row(candidate.Block)
 		if err != nil {
 			return nil, err
@@ -344,6 +347,7 @@ func (r *vectorRows) next() ([]byte, error) {
 			}
 			r.p = p
 		}
+
 		u, err := r.p.Next()
 		switch {
 		case err != nil:

@@ -203,6 +203,7 @@ func (f *entryFinder) estimateMemtable(g *Memtable) (cost, error) {
 	if g.rows.IsEmpty() {
 		return cost{}, nil
 	}
+
 	stats := g.rows.Stats()
 	rows := float64(max(stats.Rows, int64(stats.Partitions)))
 	rowsPerPartition := rows / float64(stats.Partitions)
@@ -210,6 +211,7 @@ func (f *entryFinder) estimateMemtable(g *Memtable) (cost, error) {
 	if terms == nil {
 		return scanCost(rows), nil
 	}
+
 	entries, complete := 0.0, true
 	for i := 0; i < len(f.spans) && complete; i++ {
 		var err error
@@ -223,6 +225,7 @@ func (f *entryFinder) estimateMemtable(g *Memtable) (cost, error) {
 	if complete {
 		return c, nil
 	}
+
 	matches, _ := f.sampleRows(memtableSource{g.rows, f.r.from.Command.Table}, sampleWork)
 	c.rows = max(c.rows, rows*float64(matches)/sampleWork)
 	c.work = c.rows

@@ -89,6 +89,7 @@ func (f *entryFinder) appendFileRange(parts []entryIterator, set fileSource, s S
 	if terms := set.file.Keys() - 1; terms <= shape.fanout { // endTerm does not count
 		return f.appendEachTerm(parts, set, s)
 	}
+
 	from, upTo, err := f.ranksOf(set, s)
 	if err != nil || upTo <= from {
 		return parts, err
@@ -97,6 +98,7 @@ func (f *entryFinder) appendFileRange(parts []entryIterator, set fileSource, s S
 	if err != nil {
 		return parts, err
 	}
+
 	if level == 0 {
 		sorted, err := f.sortEntries(set, s, math.MaxInt)
 		if err != nil {
@@ -104,6 +106,7 @@ func (f *entryFinder) appendFileRange(parts []entryIterator, set fileSource, s S
 		}
 		return append(parts, sorted), nil
 	}
+
 	size, filter := shape.bucketEntries(level), f.filterFor(s)
 	for first := from / size * size; first < upTo; first += size {
 		p, err := set.get(Key(bucketKey(level, first/size)), filter)

@@ -37,6 +37,7 @@ func (l *rowScan) next() (*Entry, error) {
 			}
 			l.p = p
 		}
+
 		order, err := l.nextMatch()
 		if err != nil {
 			return nil, err
@@ -44,6 +45,7 @@ func (l *rowScan) next() (*Entry, error) {
 		if order != nil {
 			return l.entry(l.p.Key(), order), nil
 		}
+
 		p := l.p
 		l.p = nil
 		if l.whole {

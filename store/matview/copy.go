@@ -71,11 +71,13 @@ func (c *Copy) Pieces(ps row.Partitions, bytesMax int) ([][]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	f := Feed{base: c.base, now: c.command.Now, pieceBytesMax: bytesMax}
 	f.parts = types.SplitKey(nil, c.command.Keys[0].Bytes, len(c.base.PartitionKey))
 	if err := f.setClustering(c.known.Clustering); err != nil {
 		return nil, err
 	}
+
 	versions, after := []*row.Row{&c.known}, c.command.Filter.AfterCell
 	var last *row.Cell
 	if stored != nil {
@@ -87,6 +89,7 @@ func (c *Copy) Pieces(ps row.Partitions, bytesMax int) ([][]byte, error) {
 	if after != nil || last != nil { // the row cannot be written atomically anyway, so prefer small mutations
 		f.pieceBytesMax = min(bytesMax, row.PieceBytes)
 	}
+
 	f.builder.Reset()
 	// A build may find that the row has been deleted or truncated since.
 	if page := f.merger.Merge(versions, c.deletion); page != nil && (stored != nil || !c.build) {
@@ -105,6 +108,7 @@ func (c *Copy) Pieces(ps row.Partitions, bytesMax int) ([][]byte, error) {
 			}
 		}
 	}
+
 	f.finishPiece()
 	c.command.Filter.AfterCell, c.done = last, last == nil
 	return f.pieces, nil
@@ -134,6 +138,7 @@ func (f *Feed) neededCells(r, written *row.Row, bytesMax int) (_ *row.Row, parti
 		return !written.HasCell(&c) &&
 			!slices.ContainsFunc(f.views, func(v *schema.Table) bool { return v.View.Added == name })
 	}
+
 	var arena row.Arena
 	kept, size := f.needed.Cells[:0], 0
 	err := r.EachPiece(func(cells []row.Cell) error {
@@ -160,6 +165,7 @@ func (f *Feed) neededCells(r, written *row.Row, bytesMax int) (_ *row.Row, parti
 	if errors.Is(err, errNoMoreNeeded) {
 		err = nil
 	}
+
 	f.needed = *r
 	f.needed.Cells, f.needed.Pieces = kept, nil
 	return &f.needed, partial, err

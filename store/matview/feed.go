@@ -89,6 +89,7 @@ func (f *Feed) setAffectedSlices() error {
 		if u == nil {
 			break
 		}
+
 		if u.Row != nil {
 			// A row within the range needs no slice. It would get the range's end, and leave the range without one.
 			if !inRange {
@@ -97,6 +98,7 @@ func (f *Feed) setAffectedSlices() error {
 			f.selectWritten(u.Row)
 			continue
 		}
+
 		inRange = !u.Marker.After.IsLive()
 		at := row.Clustering{Order: f.arena.Bytes(u.Marker.Bound.Order), Values: f.arena.Bytes(u.Marker.Bound.Values)}
 		if n := len(affected); n > 0 && !u.Marker.Before.IsLive() {
@@ -109,6 +111,7 @@ func (f *Feed) setAffectedSlices() error {
 			affected = append(affected, row.Slice{Start: at.Order, StartValues: at.Values, StartSize: u.Marker.Size})
 		}
 	}
+
 	if !f.update.Deletion().IsLive() || (len(f.base.Clustering) == 0 && len(affected) > 0) {
 		affected = row.AllRows()
 	}
@@ -252,12 +255,14 @@ func (f *Feed) build(ps row.Partitions, pieceBytesMax int) error {
 	f.copies = nil
 	f.builtBytes = 0
 	f.pieceBytesMax = pieceBytesMax
+
 	f.update.Rewind()
 	if err := f.written.read(&f.update, &f.arena); err != nil {
 		return err
 	}
 	f.builder.Reset()
 	f.parts = types.SplitKey(f.parts[:0], f.update.Key().Bytes, len(f.base.PartitionKey))
+
 	if ps == nil {
 		return f.newRows(nil, row.Live())
 	}
@@ -267,6 +272,7 @@ func (f *Feed) build(ps row.Partitions, pieceBytesMax int) error {
 	} else if p == nil {
 		return f.newRows(nil, row.Live())
 	}
+
 	for around := p.Deletion(); ; {
 		u, err := p.Next()
 		switch {
@@ -317,6 +323,7 @@ func (f *Feed) row(order []byte, stored *row.Row, around row.Deletion) error {
 	if c.written != nil && (stored != nil || !around.IsLive()) { // this replica may have sent an earlier version
 		f.dateExpired(c.written)
 	}
+
 	if stored != nil {
 		needed, partial, err := f.neededCells(stored, c.written, min(f.pieceBytesMax, row.PieceBytes))
 		if err != nil {
@@ -324,6 +331,7 @@ func (f *Feed) row(order []byte, stored *row.Row, around row.Deletion) error {
 		}
 		c.existing, c.partial = needed, partial
 	}
+
 	var both [2]*row.Row
 	some := both[:0]
 	for _, r := range []*row.Row{c.existing, c.written} {
@@ -332,15 +340,19 @@ func (f *Feed) row(order []byte, stored *row.Row, around row.Deletion) error {
 			c.deletion = newerDeletion(c.deletion, r.Deletion)
 		}
 	}
-	// The builder points to the values beyond the next read. What the update deletes needs no copy.
+
+	// The builder keeps pointers to the values after the next read, so they are copied. Cells that the update deletes
+	// need no copy.
 	if c.now = f.merger.Merge(some, c.deletion); c.now != nil && stored != nil {
 		for i := range c.now.Cells {
 			f.arena.Cell(&c.now.Cells[i])
 		}
 	}
+
 	if err := f.setClustering(some[0].Clustering); err != nil {
 		return err
 	}
+
 	var incomplete []*schema.Table
 	for _, v := range f.views {
 		switch {
@@ -436,10 +448,11 @@ func (f *Feed) unusuallySpelled(v *schema.Table) *schema.Column {
 }
 
 // CheckKeys returns an error if the update writes a row whose key in one of the views would be too long, or not
-// canonical. It accepts deletions, so that a row from before the view can still be removed.
+// canonical. It accepts deletions, so that a row that predates the view can still be removed.
 func (f *Feed) CheckKeys() error {
 	f.update.Rewind()
 	f.parts = types.SplitKey(f.parts[:0], f.update.Key().Bytes, len(f.base.PartitionKey))
+
 	for {
 		u, err := f.update.Next()
 		if u == nil || err != nil {
@@ -448,6 +461,7 @@ func (f *Feed) CheckKeys() error {
 		if u.Row == nil || !writesValues(u.Row) {
 			continue
 		}
+
 		if err := f.setClustering(u.Row.Clustering); err != nil {
 			return err
 		}

@@ -107,6 +107,7 @@ func lowerBound(s []uint64, x, first, next uint64) int {
 	if span := (next - first) >> 32; span > 0 {
 		guess = min(int((x-first)>>32*uint64(len(s))/span), len(s)-1)
 	}
+
 	lo, hi := guess, guess // s[:lo] < x <= s[hi:]
 	if s[guess] < x {
 		for step := 4; ; step *= 2 {
@@ -128,6 +129,7 @@ func lowerBound(s []uint64, x, first, next uint64) int {
 			}
 		}
 	}
+
 	for lo < hi {
 		mid := int(uint(lo+hi) / 2)
 		if s[mid] < x {

@@ -65,6 +65,7 @@ func (w *largeWriter) apply(record []byte, e row.Encoding, p row.Partition, st *
 	w.e.LocalTime = i64(record, recordLocal)
 	w.e.Form = row.Bare
 	w.sequence = uint64(i64(record, largeSequence)) + 1
+
 	a := &w.s.arena
 	if d := p.Deletion(); d.Supersedes(getDeletion(record[largeDeletion:])) {
 		if i64(record, largeGreatest) < d.Timestamp {
@@ -72,6 +73,7 @@ func (w *largeWriter) apply(record []byte, e row.Encoding, p row.Partition, st *
 		}
 		putDeletion(record[largeDeletion:], d)
 	}
+
 	w.rows = list{a, ref(i64(record, largeRows))}
 	w.marks = list{a, ref(i64(record, largeMarkers))}
 	if s := p.StaticRow(); s != nil {
@@ -79,6 +81,7 @@ func (w *largeWriter) apply(record []byte, e row.Encoding, p row.Partition, st *
 			return err
 		}
 	}
+
 	open := row.Live()
 	for {
 		u, err := p.Next()
@@ -88,12 +91,14 @@ func (w *largeWriter) apply(record []byte, e row.Encoding, p row.Partition, st *
 		if u == nil {
 			break
 		}
+
 		if u.Row != nil {
 			if err := w.putRow(u.Row); err != nil {
 				return err
 			}
 			continue
 		}
+
 		if !open.IsLive() {
 			w.deleteRange(&w.start, u.Marker, open)
 		}
@@ -101,6 +106,7 @@ func (w *largeWriter) apply(record []byte, e row.Encoding, p row.Partition, st *
 		w.from.Reset()
 		w.from.Marker(&w.start, u.Marker)
 	}
+
 	w.compactMarks()
 	setI64(record, largeSequence, int64(w.sequence))
 	setI64(record, recordLeast, min(i64(record, recordLeast), st.MinTimestamp))
@@ -243,6 +249,7 @@ func (w *largeWriter) deleteRange(start, end *row.Marker, d row.Deletion) {
 			break
 		}
 	}
+
 	n := w.marks.from(start.Bound.Order)
 	if n != 0 && bytes.Equal(w.marks.order(n), start.Bound.Order) {
 		before, after, ok := w.markAt(n)
@@ -255,12 +262,14 @@ func (w *largeWriter) deleteRange(start, end *row.Marker, d row.Deletion) {
 	} else {
 		w.mark(0, start, open, newerDeletion(open, d))
 	}
+
 	for ; n != 0 && bytes.Compare(w.marks.order(n), end.Bound.Order) < 0; n = w.marks.next(n, 0) {
 		if before, after, ok := w.markAt(n); ok {
 			w.mark(n, nil, newerDeletion(before, d), newerDeletion(after, d))
 			open = after
 		}
 	}
+
 	before, after := open, open
 	if n != 0 && bytes.Equal(w.marks.order(n), end.Bound.Order) {
 		if b, a, ok := w.markAt(n); ok {

@@ -93,6 +93,7 @@ func (r *largeReader) read(n ref, m *row.RowMerger, versions *[]row.Scratch) (*r
 			// into it.
 			*versions = append(slices.Clip(*versions), row.Scratch{})
 		}
+
 		data := r.rows.data(v)
 		scratch := &(*versions)[len(r.group)]
 		scratch.Meter, scratch.PieceBytes = r.meter, r.piece
@@ -103,9 +104,11 @@ func (r *largeReader) read(n ref, m *row.RowMerger, versions *[]row.Scratch) (*r
 		if err != nil {
 			return nil, err
 		}
+
 		u.Row.Clustering = r.rows.clustering(n)
 		r.group = append(r.group, u.Row)
 	}
+
 	switch {
 	case len(r.group) == 0:
 		return nil, nil
@@ -156,6 +159,7 @@ func (r *largeReader) Next() (*row.Unfiltered, error) {
 				return u, err
 			}
 		}
+
 		n, isMark := r.nearest()
 		if n == 0 {
 			r.inside = false
@@ -165,6 +169,7 @@ func (r *largeReader) Next() (*row.Unfiltered, error) {
 			}
 			continue
 		}
+
 		if isMark {
 			r.mark = r.step(r.marks, n)
 			if err := r.meter.Spend(1); err != nil {
@@ -175,12 +180,14 @@ func (r *largeReader) Next() (*row.Unfiltered, error) {
 			}
 			continue
 		}
+
 		r.row = r.step(r.rows, n)
 		r.rows.a.prefetch(r.row)
 		out, err := r.read(n, &r.merge, &r.versions)
 		if err != nil {
 			return nil, err
 		}
+
 		// The lists still hold rows that later deletions cover. They must be filtered here, because row.Merge returns a
 		// single source as it is, and a View does not apply deletions.
 		if active := newerDeletion(r.deletion, r.open); out != nil && !active.IsLive() {
@@ -218,6 +225,7 @@ func (r *largeReader) enterSlice() (*row.Unfiltered, error) {
 	r.inside = true
 	near, _ := r.ends()
 	r.row = r.seek(r.rows, near)
+
 	edge := ref(0)
 	if len(near) > 0 {
 		// Find the last marker at or before the bound.
@@ -227,8 +235,9 @@ func (r *largeReader) enterSlice() (*row.Unfiltered, error) {
 			edge = r.marks.before(near)
 		}
 	}
-	// A node that was removed, or added after the snapshot, does not say which deletion is open. Stopping at one would
-	// miss a range deletion that starts earlier and covers the slice.
+
+	// A node that was removed, or added after the snapshot, does not record which deletion is open. Stopping at such a
+	// node would miss a range deletion that starts earlier and covers the slice.
 	for edge != 0 && !r.exists(edge) {
 		if r.reversed {
 			edge = r.marks.next(edge, 0)
@@ -236,6 +245,7 @@ func (r *largeReader) enterSlice() (*row.Unfiltered, error) {
 			edge = r.marks.prev(edge)
 		}
 	}
+
 	// One marker can precede several slices. It is applied only if the read has not passed it yet, because the output
 	// must not go back to an earlier position.
 	if edge != 0 && (r.lastMark == 0 || r.ahead(r.marks.order(r.lastMark), r.marks.order(edge))) {
@@ -248,6 +258,7 @@ func (r *largeReader) enterSlice() (*row.Unfiltered, error) {
 		r.mark = r.step(r.marks, edge)
 		return r.applyMarker(edge)
 	}
+
 	if r.lastMark != 0 {
 		r.mark = r.step(r.marks, r.lastMark)
 	} else {

@@ -101,6 +101,7 @@ func (m *Memtable) Settle(t *schema.Table) error {
 func (s *shard) settle(m *Memtable, t *schema.Table) error {
 	s.lock(m)
 	defer s.unlock(m)
+
 	l := s.loading
 	s.loading = nil
 	all := l.sort(&s.index)
@@ -108,6 +109,7 @@ func (s *shard) settle(m *Memtable, t *schema.Table) error {
 		s.arena.release(int64(cap(c)) * int64(unsafe.Sizeof(entry{})))
 	}
 	s.arena.release(int64(len(s.index.leaves)) * int64(unsafe.Sizeof(leaf{})))
+
 	before := s.index.count
 	s.index = index{}
 	for len(all) > 0 {
@@ -120,6 +122,7 @@ func (s *shard) settle(m *Memtable, t *schema.Table) error {
 		if n > 1 {
 			slices.SortFunc(same, func(a, b entry) int { return compareTie(m.partitioner, s.keyAt(a.r), s.keyAt(b.r)) })
 		}
+
 		for len(same) > 0 {
 			n := 1
 			for n < len(same) && string(s.keyAt(same[n].r)) == string(s.keyAt(same[0].r)) {
@@ -133,6 +136,7 @@ func (s *shard) settle(m *Memtable, t *schema.Table) error {
 			same = same[n:]
 		}
 	}
+
 	s.arena.charge(int64(len(s.index.leaves)) * int64(unsafe.Sizeof(leaf{})))
 	m.partitions.Add(int64(s.index.count - before))
 	return nil
@@ -153,6 +157,7 @@ func (l *loading) sort(x *index) []entry {
 		}
 		chunks = append(chunks[:len(chunks):len(chunks)], have)
 	}
+
 	count := 0
 	least, most := uint64(math.MaxUint64), uint64(0)
 	for _, c := range chunks {
@@ -161,9 +166,12 @@ func (l *loading) sort(x *index) []entry {
 			least, most = min(least, e.prefix), max(most, e.prefix)
 		}
 	}
+
 	buckets := uint64(count/bucketSize + 1)
 	shift := bits.LeadingZeros64(most - least)
 	bucket := func(e entry) uint64 { hi, _ := bits.Mul64((e.prefix-least)<<shift, buckets); return hi }
+
+	// Count the entries of each bucket, and turn the counts into offsets in the result.
 	ends := make([]uint32, buckets)
 	for _, c := range chunks {
 		for _, e := range c {
@@ -175,6 +183,7 @@ func (l *loading) sort(x *index) []entry {
 		ends[i] = at // holds the bucket's start until it is filled
 		at += n
 	}
+
 	sorted := make([]entry, count)
 	for _, c := range chunks {
 		for _, e := range c {
@@ -183,6 +192,7 @@ func (l *loading) sort(x *index) []entry {
 			ends[b]++
 		}
 	}
+
 	start := uint32(0)
 	for _, end := range ends {
 		slices.SortFunc(sorted[start:end], func(a, b entry) int { return cmp.Compare(a.prefix, b.prefix) })
@@ -225,6 +235,7 @@ func (s *shard) merge(m *Memtable, t *schema.Table, l *loading, group []entry) (
 	if w.group == nil {
 		w.group = make([]smallReader, groupMax)
 	}
+
 	if first[0] == kindSmall {
 		l.sources = l.sources[:0]
 		least := int64(math.MaxInt64)
@@ -236,6 +247,7 @@ func (s *shard) merge(m *Memtable, t *schema.Table, l *loading, group []entry) (
 			}
 			l.sources = append(l.sources, &w.group[i])
 		}
+
 		merged, fits, err := appendSmall(w.record[:0], t, w.merger.Reset(false, l.sources), nil, base, local,
 			m.smallMax)
 		w.record = merged
@@ -252,6 +264,7 @@ func (s *shard) merge(m *Memtable, t *schema.Table, l *loading, group []entry) (
 	} else {
 		group = group[1:]
 	}
+
 	for _, e := range group {
 		p := &w.group[0]
 		if err := p.reset(s.arena.from(e.r), t, prefix, all); err != nil {

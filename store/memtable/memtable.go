@@ -93,6 +93,7 @@ func New(o Options) *Memtable {
 	if o.Pools == nil {
 		o.Pools = NewPools()
 	}
+
 	m := &Memtable{
 		partitioner: o.Partitioner,
 		shards:      make([]shard, o.Shards),
@@ -105,6 +106,7 @@ func New(o Options) *Memtable {
 	}
 	m.refs.Store(1)
 	m.readers.New = func() any { return new(reader) }
+
 	for i := range m.shards {
 		s := &m.shards[i]
 		s.stats = emptyStats()

@@ -84,17 +84,20 @@ func appendSmall(
 	setI64(dst, recordBase, base)
 	setI64(dst, recordLocal, local)
 	dst = append(dst, key...)
+
 	start := len(dst)
 	if d := p.Deletion(); !d.IsLive() {
 		dst[1] |= flagDeleted
 		dst = append(dst, make([]byte, 16)...)
 		putDeletion(dst[start:], d)
 	}
+
 	e := row.Encoding{Table: t, Timestamp: base, LocalTime: local, Form: row.Ordered}
 	if s := p.StaticRow(); s != nil {
 		dst[1] |= flagStatic
 		dst = e.AppendRow(dst, s)
 	}
+
 	for {
 		if len(dst)-start > bodyMax {
 			return dst, false, nil
@@ -107,6 +110,7 @@ func appendSmall(
 			binary.LittleEndian.PutUint32(dst[recordBodyLen:], uint32(len(dst)-start))
 			return dst, true, nil
 		}
+
 		switch {
 		case u.Marker != nil:
 			dst = e.AppendMarker(dst, u.Marker)
@@ -161,6 +165,7 @@ func (s *smallReader) reset(record []byte, t *schema.Table, prefix uint64, f row
 	s.filter = f
 	at := smallKey + len(s.key.Bytes)
 	s.body = record[at : at+int(binary.LittleEndian.Uint32(record[recordBodyLen:]))]
+
 	s.deletion, s.static = row.Live(), nil
 	if record[1]&flagDeleted != 0 {
 		s.deletion = getDeletion(s.body)
@@ -177,8 +182,11 @@ func (s *smallReader) reset(record []byte, t *schema.Table, prefix uint64, f row
 			s.static = u.Row
 		}
 	}
+
 	s.rest = s.body
 	s.offsets = s.offsets[:0]
+
+	// Rows can only be decoded forwards, so a reversed read first records where each one starts.
 	if f.Reversed {
 		for rest := s.body; len(rest) > 0; {
 			s.offsets = append(s.offsets, uint32(len(s.body)-len(rest)))

@@ -63,10 +63,12 @@ func (s *scan) Next() (row.Partition, error) {
 		if s.next == s.n && !s.fill() {
 			return nil, nil
 		}
+
 		i := s.next
 		s.next++
 		sh := &s.m.shards[s.shard]
 		k := row.Key{Prefix: s.prefixes[i], Bytes: recordKey(sh.arena.from(s.refs[i]))}
+
 		if !s.begun && !s.start.AfterStart(k, s.m.partitioner) {
 			s.last = k
 			continue
@@ -77,6 +79,7 @@ func (s *scan) Next() (row.Partition, error) {
 			s.next = 0
 			return nil, nil
 		}
+
 		s.begun, s.last = true, k
 		if err := s.f.Meter.Spend(1); err != nil {
 			return nil, err
@@ -110,12 +113,14 @@ func (s *scan) fill() bool {
 			// Start at the first key with this prefix. Next checks each key against the bound.
 			at, _ = sh.index.search(s.start.Key.Prefix, func(ref) int { return -1 })
 		}
+
 		s.n, s.next = 0, 0
 		for ; s.n < scanBatch && !sh.index.end(at); at = sh.index.next(at) {
 			s.prefixes[s.n], s.refs[s.n] = sh.index.at(at)
 			s.n++
 		}
 		sh.mu.RUnlock()
+
 		if s.n > 0 {
 			return true
 		}

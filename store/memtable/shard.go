@@ -150,6 +150,7 @@ func (s *shard) replace(m *Memtable, t *schema.Table, u *row.Update, at position
 	if err := w.old.reset(record, t, key.Prefix, all); err != nil {
 		return err
 	}
+
 	w.counted.reset(u, &w.st)
 	w.sources = [2]row.Partition{&w.old, &w.counted}
 	base, local := i64(record, recordBase), i64(record, recordLocal)
@@ -158,27 +159,35 @@ func (s *shard) replace(m *Memtable, t *schema.Table, u *row.Update, at position
 	if err != nil {
 		return err
 	}
+
 	if fits {
 		least := min(w.st.MinTimestamp, i64(record, recordLeast))
 		s.stats.Wasted += int64(smallKey + len(key.Bytes) + len(w.old.body))
 		s.index.set(at, s.copyRecord(merged, least))
 		return nil
 	}
+
+	// The merged partition is too big for a small record. Move the old rows to a large record, and apply the update
+	// there.
 	if err := u.Check(); err != nil {
 		return err
 	}
+
 	r, large := w.large.newLarge(key.Bytes, base, local)
 	if err := w.old.reset(record, t, key.Prefix, all); err != nil {
 		return err
 	}
+
 	// The old rows are already in the shard's statistics. They are counted again only to find their timestamps.
 	w.counted.reset(&w.old, &w.st)
 	if err := w.large.apply(large, row.Encoding{Table: t}, &w.counted, &w.st); err != nil {
 		return err
 	}
+
 	if err := s.applyToLarge(t, u, large); err != nil {
 		return err
 	}
+
 	s.stats.Wasted += int64(smallKey + len(key.Bytes) + len(w.old.body))
 	s.index.set(at, r)
 	return nil

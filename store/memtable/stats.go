@@ -73,9 +73,11 @@ func (s *Stats) row(r *row.Row) {
 			s.ttl(l.TTL)
 		}
 	}
+
 	for _, d := range r.Complex {
 		s.deletion(d.Deletion)
 	}
+
 	s.Cells += int64(len(r.Cells))
 	for i := range r.Cells {
 		c := &r.Cells[i]

@@ -123,6 +123,7 @@ func (s *savedHashes) decode(text []byte) error {
 	if err != nil {
 		return err
 	}
+
 	in := field.Read(body)
 	*s = savedHashes{
 		entries:    s.entries,
@@ -135,9 +136,11 @@ func (s *savedHashes) decode(text []byte) error {
 	for n := in.Count(8); n > 0; n-- {
 		s.files = append(s.files, in.Uint64())
 	}
+
 	count := in.Count(entryHeadBytes)
 	// Leave spare capacity for new partitions.
 	s.entries = slices.Grow(s.entries[:0], int(count+count/16))[:count]
+
 	rest, before := in.Rest(), s.first-1
 	for i := range s.entries {
 		e := &s.entries[i]
@@ -157,11 +160,13 @@ func (s *savedHashes) decode(text []byte) error {
 				return err
 			}
 		}
+
 		if e.prefix <= before || e.prefix > s.last {
 			return vfs.ErrCorrupt
 		}
 		before = e.prefix
 	}
+
 	if len(rest) > 0 {
 		return vfs.ErrCorrupt
 	}

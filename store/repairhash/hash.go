@@ -199,15 +199,18 @@ func (s *Hasher) Hash(ctx context.Context, t Table, q *Request) (*Hashes, error)
 		out:    &Hashes{},
 		hasher: row.Hasher{BlockBytes: q.BlockBytes},
 	}
+
 	if h.buf, _ = s.buffers.Get().(*buffers); h.buf == nil {
 		h.buf = new(buffers)
 	}
 	defer s.buffers.Put(h.buf)
+
 	isThrottled := s.Throttle != nil && !q.ForStream
 	for i := range q.Grids {
 		throttled := h.out.ReadBytes
 		clear(h.buf.details)
 		h.buf.details = h.buf.details[:0]
+
 		var err error
 		if h.v, err = t.View(); err != nil {
 			return nil, err
@@ -316,12 +319,14 @@ func (h *hashing) read(
 	all := h.v.Read(q.Table, ranges, q.Now, files)
 	purged := row.PurgePartitions(all, &row.Purger{Table: q.Table, Now: q.Now, GCBefore: q.GCBefore})
 	defer func() { err = cmp.Or(err, purged.Close()) }()
+
 	var one partitionHash
 	for {
 		p, err := purged.Next()
 		if err = cmp.Or(err, ctx.Err()); p == nil || err != nil {
 			return err
 		}
+
 		sum, err := h.hasher.Partition(q.Table, p, q.Now)
 		if err != nil {
 			return err
@@ -336,6 +341,7 @@ func (h *hashing) read(
 		if len(h.hasher.Blocks) > 0 {
 			one.large = h.withinLimit(LargePartition{bytes.Clone(p.Key().Bytes), h.hasher.Blocks})
 		}
+
 		h.out.ReadPartitions++
 		h.out.ReadBytes += one.bytes
 		visit(p.Key(), &one)

@@ -169,6 +169,7 @@ func (h *hashing) updateSaved(ctx context.Context, s span) (*savedHashes, error)
 		gcBefore:   h.q.GCBefore.MostBetween(s.first, s.last),
 		definition: fingerprint(append(columnLines(h.q.Table), fmt.Sprint(h.q.BlockBytes))),
 	}
+
 	var files []*sstable.Table
 	// List the oldest SSTables first. They change least often, so most keep their index and thus their fileBit.
 	for _, f := range slices.Backward(h.v.Files.Tables()) {
@@ -176,6 +177,7 @@ func (h *hashing) updateSaved(ctx context.Context, s span) (*savedHashes, error)
 			files, next.files = append(files, f), append(next.files, f.Fingerprint())
 		}
 	}
+
 	old, changed := h.loadHashFiles(s), false
 	for _, piece := range h.usablePieces(old, next) {
 		entries, err := h.carryOver(piece, files)
@@ -192,10 +194,12 @@ func (h *hashing) updateSaved(ctx context.Context, s span) (*savedHashes, error)
 		}
 		next.entries = entries
 	}
+
 	if !changed && len(old) == 1 && old[0].span == s && len(old[0].entries) == len(next.entries) &&
 		slices.Equal(old[0].files, next.files) {
 		return next, nil // the saved file is already up to date
 	}
+
 	// A hash may include a write that arrived in a memtable while the rows were being read, and a crash may still lose
 	// that write. So look at the memtables again and add inMemtable to the sources of their tokens, which forces the
 	// next call to reread them.
@@ -206,6 +210,7 @@ func (h *hashing) updateSaved(ctx context.Context, s span) (*savedHashes, error)
 	var empty savedHash
 	next.details.set(&empty, &partitionHash{})
 	next.entries = withSources(next.entries, late, empty.detail)
+
 	h.saveHashFile(next, old)
 	return next, nil
 }
@@ -268,12 +273,14 @@ func (h *hashing) carryOver(piece *savedHashes, files []*sstable.Table) ([]saved
 		bitNow[bits.TrailingZeros64(fileBit(old))] |= fileBit(i)
 		kept[i] = true
 	}
+
 	same := uint64(0) // the bits that stay as they are
 	for i, now := range bitNow {
 		if now == 1<<i {
 			same |= now
 		}
 	}
+
 	entries, emptied := piece.entries, false
 	for i := range entries {
 		e := &entries[i]
@@ -283,12 +290,14 @@ func (h *hashing) carryOver(piece *savedHashes, files []*sstable.Table) ([]saved
 		if e.sources&^same == 0 && e.sources != 0 {
 			continue
 		}
+
 		sources := uint64(0)
 		for rest := e.sources; rest != 0; rest &= rest - 1 {
 			sources |= bitNow[bits.TrailingZeros64(rest)&63]
 		}
 		e.sources, emptied = sources, emptied || sources == 0
 	}
+
 	added, err := h.inMemtables(piece.span)
 	var prefixes []uint64
 	for i := 0; i < len(files) && err == nil; i++ {
@@ -297,6 +306,7 @@ func (h *hashing) carryOver(piece *savedHashes, files []*sstable.Table) ([]saved
 			added = addSource(added, prefixes, fileBit(i))
 		}
 	}
+
 	entries = withSources(entries, added, staleHash)
 	if emptied {
 		entries = slices.DeleteFunc(entries, func(e savedHash) bool { return e.sources == 0 })
@@ -399,12 +409,14 @@ func (h *hashing) readStale(ctx context.Context, entries []savedHash, files []*s
 	if ranges == nil {
 		return false, nil
 	}
+
 	var some []*sstable.Table
 	for i, f := range files {
 		if sources&fileBit(i) != 0 {
 			some = append(some, f)
 		}
 	}
+
 	var sum partitionHash // accumulates the hash for stale[0]
 	next := func() {
 		h.buf.details.set(stale[0], &sum)

@@ -91,6 +91,7 @@ func DifferingSpans(copies [][]Block) (out []Span) {
 			after = string(b.End.Order)
 		}
 	}
+
 	var after Clustering
 	equal := true
 	for _, b := range copies[0] {

@@ -70,6 +70,7 @@ func (v *Values) Next() (value []byte, ok bool) {
 	if v.next >= v.size || !v.cur.OK() {
 		return nil, false
 	}
+
 	i := v.next % valuesGroup
 	if i == 0 {
 		v.header = v.cur.Uvint()
@@ -78,6 +79,7 @@ func (v *Values) Next() (value []byte, ok bool) {
 			v.cur.Failf("clustering header %#x has more than %d components", v.header, group)
 		}
 	}
+
 	bits := v.header >> (2 * i) & 3
 	t := v.ts[v.next]
 	v.next++
@@ -90,6 +92,7 @@ func (v *Values) Next() (value []byte, ok bool) {
 		v.cur.Failf("clustering component is marked both null and empty")
 		return nil, false
 	}
+
 	if n := t.FixedLength(); n >= 0 {
 		value = v.cur.Take(uint64(n))
 	} else {

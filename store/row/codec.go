@@ -132,7 +132,7 @@ func (e *Encoding) AppendPieces(dst []byte, r *Row) ([]byte, error) {
 	return dst, err
 }
 
-// appendRowHead appends all that precedes the cells of a row, and initializes last.
+// appendRowHead appends everything that precedes the cells of a row, and initializes last.
 func (e *Encoding) appendRowHead(dst []byte, r *Row, cellCount int, last *previousTimes) []byte {
 	var flags byte
 	if !r.Liveness.IsEmpty() {
@@ -151,9 +151,11 @@ func (e *Encoding) appendRowHead(dst []byte, r *Row, cellCount int, last *previo
 		flags |= flagStatic
 	}
 	dst = append(dst, flags)
+
 	if !r.Static {
 		dst = e.appendClustering(dst, r.Clustering)
 	}
+
 	*last = previousTimes{e.Timestamp, e.LocalTime, 0}
 	if flags&flagLiveness != 0 {
 		dst = types.AppendVInt(dst, r.Liveness.Timestamp-e.Timestamp)
@@ -164,6 +166,7 @@ func (e *Encoding) appendRowHead(dst []byte, r *Row, cellCount int, last *previo
 			dst = types.AppendVInt(dst, last.localTime-e.LocalTime)
 		}
 	}
+
 	if flags&flagDeletion != 0 {
 		dst = e.appendDeletion(dst, r.Deletion)
 	}
@@ -175,6 +178,7 @@ func (e *Encoding) appendRowHead(dst []byte, r *Row, cellCount int, last *previo
 			dst = e.appendDeletion(dst, d.Deletion)
 		}
 	}
+
 	return types.AppendUnsignedVInt(dst, uint64(cellCount))
 }
 
@@ -199,6 +203,7 @@ func (e *Encoding) appendCell(dst []byte, columns []*schema.Column, c *Cell, las
 	if c.Flags&CounterCell != 0 {
 		flags |= cellCounter
 	}
+
 	if c.Timestamp == last.timestamp {
 		flags |= cellSameTime
 	}
@@ -215,6 +220,7 @@ func (e *Encoding) appendCell(dst []byte, columns []*schema.Column, c *Cell, las
 		flags |= cellNoValue
 	}
 	dst = append(dst, flags)
+
 	dst = types.AppendUnsignedVInt(dst, uint64(columns[c.Column].ID))
 	if flags&cellSameTime == 0 {
 		dst = types.AppendVInt(dst, c.Timestamp-e.Timestamp)
@@ -227,6 +233,7 @@ func (e *Encoding) appendCell(dst []byte, columns []*schema.Column, c *Cell, las
 		}
 		last.localTime, last.ttl = c.LocalTime, c.TTL
 	}
+
 	if flags&cellPath != 0 {
 		dst = field.AppendBlock(dst, c.Path)
 	}
@@ -352,6 +359,7 @@ func (e *Encoding) readRow(c *field.Reader, flags byte, s *Scratch) {
 		c.Failf("invalid row flags %#x", flags)
 		return
 	}
+
 	r := &s.row
 	*r = Row{Static: flags&flagStatic != 0, Whole: e.Table.NeedsMarkers(), Liveness: NoLiveness(), Deletion: Live(),
 		Complex: r.Complex[:0], Cells: r.Cells[:0]}
@@ -359,6 +367,7 @@ func (e *Encoding) readRow(c *field.Reader, flags byte, s *Scratch) {
 		r.Clustering = e.readOrdered(c, len(e.Table.Clustering), false, false, s)
 	}
 	s.body, s.paths = c.Peek(), false
+
 	last := previousTimes{e.Timestamp, e.LocalTime, 0}
 	if flags&flagLiveness != 0 {
 		r.Liveness.Timestamp = c.Vint() + e.Timestamp
@@ -372,12 +381,14 @@ func (e *Encoding) readRow(c *field.Reader, flags byte, s *Scratch) {
 			last.ttl, last.localTime = r.Liveness.TTL, r.Liveness.LocalTime
 		}
 	}
+
 	if flags&flagDeletion != 0 {
 		r.Deletion = e.readDeletion(c)
 	}
 	if flags&flagComplex != 0 {
 		e.readComplex(c, r)
 	}
+
 	n := c.Uvint()
 	if size := s.PieceBytes; size > 0 && n > 1 && c.OK() && (n > uint64(PieceCells(size)) || c.Len() > 2*size) {
 		first := cellPosition{in: *c, left: n, last: last}
@@ -554,6 +565,7 @@ func (e *Encoding) readCell(c *field.Reader, static bool, out *Cell, last *previ
 		c.Failf("invalid cell flags %#x", flags)
 		return false
 	}
+
 	*out = Cell{Flags: CellFlags(flags & (cellTombstone | cellExpiring | cellCounter)), LocalTime: NoDeletionTime}
 	if flags&cellSameTime == 0 {
 		last.timestamp = c.Vint() + e.Timestamp
@@ -571,6 +583,7 @@ func (e *Encoding) readCell(c *field.Reader, static bool, out *Cell, last *previ
 			c.Failf("cell flags %#x do not match TTL %d", flags, out.TTL)
 		}
 	}
+
 	if flags&cellPath != 0 {
 		s.paths = true
 		out.Path = c.Block()
@@ -584,6 +597,7 @@ func (e *Encoding) readCell(c *field.Reader, static bool, out *Cell, last *previ
 	} else if flags&cellTombstone == 0 {
 		out.Value = []byte{}
 	}
+
 	if col == nil || !c.OK() {
 		e.checkDropped(c, id, out.Timestamp)
 		return false
@@ -595,6 +609,7 @@ func (e *Encoding) readCell(c *field.Reader, static bool, out *Cell, last *previ
 	if out.Timestamp <= col.DroppedMicros {
 		return false
 	}
+
 	out.Column = int32(col.Position)
 	if flags&cellPath != 0 && e.Form == Raw && col.Type.Kind != types.UDT {
 		from := len(s.bytes)

@@ -121,6 +121,7 @@ func (x *Collector) collect(to *collectedRow, r *Row) (*Row, error) {
 	to.row.Cells, to.row.Pieces = cells, nil
 	x.live.reset()
 	x.dead.reset()
+
 	column := int32(noColumn)
 	from := 0
 	arrival := 0
@@ -131,10 +132,12 @@ func (x *Collector) collect(to *collectedRow, r *Row) (*Row, error) {
 				x.endSample(to, from)
 				column, from = c.Column, len(to.row.Cells)
 			}
+
 			isSelected := x.c.Filter.selectsCell(r.Static, &c)
 			if !isSelected && c.Value != nil {
 				c.Value = []byte{}
 			}
+
 			arrival++
 			if !isSelected && x.c.SampleSize > 0 && c.Path != nil {
 				if c.IsLive(x.c.Now) {
@@ -147,6 +150,7 @@ func (x *Collector) collect(to *collectedRow, r *Row) (*Row, error) {
 				}
 				continue
 			}
+
 			to.bytes += CellBytes + len(c.Path) + len(c.Value)
 			if err := x.charge(to); err != nil {
 				return err
@@ -158,6 +162,7 @@ func (x *Collector) collect(to *collectedRow, r *Row) (*Row, error) {
 		}
 		return nil
 	})
+
 	x.endSample(to, from)
 	return &to.row, err
 }

@@ -70,8 +70,10 @@ func AppendCommand(dst []byte, c *Command) []byte {
 	set(commandLimits, c.Limits != Limits{})
 	set(commandMatching, len(c.Predicates) > 0)
 	set(commandNearest, c.Nearest != nil)
+
 	dst = append(append(dst, flags), c.Table.ID[:]...)
 	dst = types.AppendVInt(dst, c.Now)
+
 	if c.Keys != nil {
 		dst = types.AppendUnsignedVInt(dst, uint64(len(c.Keys)))
 		for i := range c.Keys {
@@ -80,18 +82,21 @@ func AppendCommand(dst []byte, c *Command) []byte {
 	} else {
 		dst = appendRangeBound(appendRangeBound(dst, &c.Start), &c.End)
 	}
+
 	dst = types.AppendUnsignedVInt(dst, uint64(len(c.Filter.Slices)))
 	for i := range c.Filter.Slices {
 		s := &c.Filter.Slices[i]
 		dst = appendEdge(dst, s.Start, s.StartValues, s.StartSize)
 		dst = appendEdge(dst, s.End, s.EndValues, s.EndSize)
 	}
+
 	if c.Filter.SkipStatic {
 		dst = types.AppendUnsignedVInt(dst, skipStaticCount)
 	} else {
 		dst = appendMask(dst, c.Table.Statics, c.Filter.Statics)
 	}
 	dst = appendMask(dst, c.Table.Regulars, c.Filter.Regulars)
+
 	if c.After != nil {
 		dst = field.AppendBlock(field.AppendBlock(dst, c.After), c.AfterValues)
 	}
@@ -217,21 +222,25 @@ func (r *CommandReader) Read(b []byte, find func(schema.TableID) *schema.Table, 
 	if !c.OK() {
 		return nil, fmt.Errorf("row: decode command: %w", c.Err())
 	}
+
 	t := find(id)
 	if t == nil {
 		return nil, fmt.Errorf("row: decode command for table %s: %w", id, ErrNoTable)
 	}
+
 	r.command = Command{Table: t, Now: c.Vint()}
 	r.keys = r.keys[:0]
 	r.slices = r.slices[:0]
 	r.masks = r.masks[:0]
 	r.scratch.bytes = r.scratch.bytes[:0]
+
 	out := &r.command
 	if flags&commandKeys != 0 {
 		r.readKeys(&c, p)
 	} else {
 		out.Start, out.End = readRangeBound(&c, p), readRangeBound(&c, p)
 	}
+
 	r.readSlices(&c, t)
 	out.Filter.Reversed = flags&commandReversed != 0
 	if flags&commandStatics != 0 {
@@ -245,6 +254,7 @@ func (r *CommandReader) Read(b []byte, find func(schema.TableID) *schema.Table, 
 	if flags&commandRegulars != 0 {
 		out.Filter.Regulars = r.readMask(&c, t, t.Regulars, c.Uvint())
 	}
+
 	if flags&commandAfter != 0 {
 		readAfter(&c, out)
 	}
@@ -259,6 +269,7 @@ func (r *CommandReader) Read(b []byte, find func(schema.TableID) *schema.Table, 
 	if flags&commandNearest != 0 {
 		r.readNearest(&c, t)
 	}
+
 	if c.OK() && c.Len() > 0 {
 		out.SampleSize, out.RowBytesMax = int(c.UvintUpTo(math.MaxInt32)), int(c.UvintUpTo(math.MaxInt32))
 		if c.OK() && out.SampleSize == 0 && out.RowBytesMax == 0 {
@@ -266,6 +277,7 @@ func (r *CommandReader) Read(b []byte, find func(schema.TableID) *schema.Table, 
 		}
 		out.Filter.Elements = readElementRanges(&c, t)
 	}
+
 	if c.Len() > 0 {
 		c.Failf("%d trailing bytes", c.Len())
 	}
@@ -417,6 +429,7 @@ func (r *CommandReader) readPredicates(c *field.Reader, t *schema.Table) {
 	if n >>= 1; n > uint64(c.Len()) || n == 0 {
 		c.Failf("invalid predicate count %d with %d bytes remaining", n, c.Len())
 	}
+
 	for i := uint64(0); i < n && c.OK(); i++ {
 		id := c.Uvint()
 		p := Predicate{}
@@ -428,6 +441,7 @@ func (r *CommandReader) readPredicates(c *field.Reader, t *schema.Table) {
 		if op&predicateElement != 0 {
 			p.Element = orEmpty(c.Block())
 		}
+
 		from, count := len(r.values), c.Uvint()
 		if count > uint64(c.Len()) {
 			c.Failf("value count %d exceeds the remaining %d bytes", count, c.Len())
@@ -436,6 +450,7 @@ func (r *CommandReader) readPredicates(c *field.Reader, t *schema.Table) {
 			r.values = append(r.values, orEmpty(c.Block()))
 		}
 		p.Values = r.values[from:len(r.values):len(r.values)]
+
 		if !c.OK() {
 			return
 		}

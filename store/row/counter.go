@@ -111,6 +111,7 @@ func appendShards(dst []shard, context []byte) []shard {
 	if len(context) < markBytes {
 		return dst
 	}
+
 	n := int(int16(binary.BigEndian.Uint16(context)))
 	// A negative count means that Cassandra streamed the context from another node. The shards that were local on that
 	// node count as copies here.
@@ -119,6 +120,7 @@ func appendShards(dst []shard, context []byte) []shard {
 	if n > len(context) {
 		return dst
 	}
+
 	marks, context := context[:n], context[n:]
 	for place := 0; len(context) >= shardBytes; place++ {
 		s := shard{

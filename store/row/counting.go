@@ -75,10 +75,12 @@ func (u *CounterUpdate) Reset(b []byte, t *schema.Table, p token.Partitioner, no
 	if err := u.update.Reset(b, t, p); err != nil {
 		return err
 	}
+
 	u.slices, u.bytes = u.slices[:0], u.bytes[:0]
 	u.shards = nil
 	static := u.update.StaticRow()
 	u.mixed = !u.update.Deletion().IsLive() || (static != nil && !hasOnlyIncrements(static))
+
 	for {
 		un, err := u.update.Next()
 		if err != nil {
@@ -87,6 +89,7 @@ func (u *CounterUpdate) Reset(b []byte, t *schema.Table, p token.Partitioner, no
 		if un == nil {
 			break
 		}
+
 		u.mixed = u.mixed || un.Row == nil || !hasOnlyIncrements(un.Row)
 		if un.Row == nil || !hasIncrement(un.Row) {
 			continue
@@ -95,6 +98,7 @@ func (u *CounterUpdate) Reset(b []byte, t *schema.Table, p token.Partitioner, no
 			return err
 		}
 	}
+
 	u.keys[0] = u.update.Key()
 	u.command = Command{Table: t, Now: now, Keys: u.keys[:], Filter: Filter{Slices: u.slices}}
 	if len(u.slices) == 0 {
@@ -282,11 +286,13 @@ func (p *countedPartition) applyIncrements(r, before *Row) []Cell {
 		if !ok {
 			continue
 		}
+
 		if p.sum != nil {
 			out[i].Value = p.sum.shards[counterCell{r.Static, string(r.Clustering.Order), out[i].Column}]
 			assert.That(out[i].Value != nil, "row: a sum of counter updates lacks one of their counters")
 			continue
 		}
+
 		s := p.next
 		if c := before.SimpleCell(out[i].Column); c != nil {
 			clock, part := CounterPart(c.Value, s.id)
@@ -294,6 +300,7 @@ func (p *countedPartition) applyIncrements(r, before *Row) []Cell {
 			// from the current time, so that it keeps increasing even if a deletion has removed the existing shard.
 			s.clock, s.part = max(s.clock, clock+1), part
 		}
+
 		// The new shard replaces this node's old one in a merge, so it must hold the total. The increment alone would
 		// lose the node's earlier increments.
 		s.part += delta

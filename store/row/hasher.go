@@ -58,6 +58,7 @@ func (h *Hasher) row(e *Encoding, r *Row, now int64) (own token.Murmur3Stream, e
 	for _, d := range r.Complex {
 		h.noteLocalTime(d.Deletion.LocalTime, 0, now)
 	}
+
 	count := 0
 	err = r.EachPiece(func(cells []Cell) error {
 		count += len(cells)
@@ -69,10 +70,12 @@ func (h *Hasher) row(e *Encoding, r *Row, now int64) (own token.Murmur3Stream, e
 	if err != nil {
 		return own, err
 	}
+
 	if r.Pieces == nil {
 		h.buf = e.AppendRow(h.buf, r)
 		return own, nil
 	}
+
 	var last previousTimes
 	from := len(h.buf)
 	h.buf = e.appendRowHead(h.buf, r, count, &last)
@@ -96,6 +99,7 @@ func (h *Hasher) Partition(t *schema.Table, p Partition, now int64) (uint64, err
 	h.Expires = 0
 	h.Deleted = 0
 	h.spilled = token.Murmur3Stream{}
+
 	h.buf = field.AppendBlock(h.buf[:0], p.Key().Bytes)
 	h.buf = e.appendDeletion(h.buf, p.Deletion())
 	h.noteLocalTime(p.Deletion().LocalTime, 0, now)
@@ -104,6 +108,7 @@ func (h *Hasher) Partition(t *schema.Table, p Partition, now int64) (uint64, err
 			return 0, err
 		}
 	}
+
 	for {
 		u, err := p.Next()
 		if err != nil {
@@ -114,6 +119,7 @@ func (h *Hasher) Partition(t *schema.Table, p Partition, now int64) (uint64, err
 			h.endBlocks()
 			return h.sum, nil
 		}
+
 		from := len(h.buf)
 		var own token.Murmur3Stream
 		if u.Row != nil {
@@ -125,6 +131,7 @@ func (h *Hasher) Partition(t *schema.Table, p Partition, now int64) (uint64, err
 			h.noteLocalTime(u.Marker.Before.LocalTime, 0, now)
 			h.noteLocalTime(u.Marker.After.LocalTime, 0, now)
 		}
+
 		if h.BlockBytes > 0 {
 			var unhashed []byte
 			if own.Len() == 0 {

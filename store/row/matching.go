@@ -166,6 +166,7 @@ func (m *predicateFilter) next() (*Unfiltered, error) {
 		if err := m.test.canceled(); err != nil {
 			return nil, err
 		}
+
 		m.scanned++
 		if u.Marker != nil {
 			// The coordinator rereads single rows only for a predicate on a regular column. In all other cases it needs
@@ -186,6 +187,7 @@ func (m *predicateFilter) next() (*Unfiltered, error) {
 				m.filtered++
 			}
 		}
+
 		if err := m.counter.count.check(m.c.Table, m.tombstonesMax); err != nil {
 			return nil, err
 		}

@@ -97,6 +97,7 @@ func (m *Merger) begin(reversed bool, sources []Partition) {
 	m.heap = m.heap[:0]
 	m.consumed = m.consumed[:0]
 	m.group = m.group[:0]
+
 	for i, p := range m.from {
 		if i == 0 {
 			m.key = p.Key()
@@ -107,6 +108,7 @@ func (m *Merger) begin(reversed bool, sources []Partition) {
 		if s := p.StaticRow(); s != nil {
 			m.group = append(m.group, s)
 		}
+
 		m.inputs = append(m.inputs, input{p: p, open: Live()})
 		if d, ok := p.(Deferred); ok {
 			m.inputs[i].order = d.Bound()
@@ -116,6 +118,7 @@ func (m *Merger) begin(reversed bool, sources []Partition) {
 		}
 		m.consumed = append(m.consumed, int32(i))
 	}
+
 	// The static rows are merged only when the newest partition deletion is known, because one source's deletion covers
 	// the static cells of the others.
 	m.hasStatic = len(m.group) > 0 && m.static.Merge(m.group, m.deletion) != nil
@@ -313,6 +316,7 @@ func (m *Merger) applyMarkers() bool {
 			at = mk
 		}
 	}
+
 	// All inputs are considered, not only those with a marker here. When the newest deletion ends, an older one that is
 	// open in another source applies again.
 	now := Live()
@@ -324,6 +328,7 @@ func (m *Merger) applyMarkers() bool {
 	if m.diff != nil {
 		m.diff.applyMarkers(m, at, now)
 	}
+
 	if now == m.open {
 		return false
 	}

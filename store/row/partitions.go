@@ -88,12 +88,14 @@ func (m *partitionsMerger) Next() (Partition, error) {
 	if len(m.heap) == 0 {
 		return nil, nil
 	}
+
 	m.group = m.group[:0]
 	m.pop()
 	key := m.keys[m.consumed[0]]
 	for len(m.heap) > 0 && CompareKeys(m.keys[m.heap[0]], key, m.tie) == 0 {
 		m.pop()
 	}
+
 	if m.merger.diff != nil {
 		p := m.mergeWithPlaceholders(key)
 		if err := m.merger.diff.err; err != nil {
@@ -101,6 +103,7 @@ func (m *partitionsMerger) Next() (Partition, error) {
 		}
 		return p, nil
 	}
+
 	for _, i := range m.consumed {
 		m.group = append(m.group, m.current[i])
 	}

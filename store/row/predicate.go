@@ -209,6 +209,7 @@ func (p *Predicate) cell(c *Cell) bool {
 	case p.Element != nil:
 		return t.Elems[0].Compare(c.Path, p.Element) == 0 && p.compares(t.Elems[1], orEmpty(c.Value))
 	}
+
 	v := orEmpty(c.Value)
 	elem := t.Elems[len(t.Elems)-1]
 	part := "values"
@@ -218,6 +219,7 @@ func (p *Predicate) cell(c *Cell) bool {
 	if p.Op == ContainsKey {
 		part = "keys"
 	}
+
 	rules := p.Column.FoldsOf(part)
 	for _, want := range p.Values {
 		if rules != 0 && string(rules.Fold(v)) == string(rules.Fold(want)) {

@@ -149,6 +149,7 @@ func (x *Purger) row(r *Row, buf *purgedRow) *Row {
 		}
 		return r
 	}
+
 	buf.out = Row{
 		Static:     r.Static,
 		Whole:      r.Whole,
@@ -165,6 +166,7 @@ func (x *Purger) row(r *Row, buf *purgedRow) *Row {
 		}
 		buf.out.Liveness = NoLiveness()
 	}
+
 	buf.complex = buf.complex[:0]
 	for _, d := range r.Complex {
 		if d.Deletion = x.purged(d.Deletion); !d.Deletion.IsLive() {
@@ -176,6 +178,7 @@ func (x *Purger) row(r *Row, buf *purgedRow) *Row {
 	if r.Pieces != nil {
 		buf.out.setPieces(&purgedPieces{Pieces: r.Pieces, x: x, static: r.Static})
 	}
+
 	if buf.out.isEmpty() {
 		return nil
 	}
@@ -270,6 +273,7 @@ func (x *Purger) Next() (u *Unfiltered, err error) {
 		if u == nil || err != nil {
 			return nil, err
 		}
+
 		if u.Marker != nil {
 			x.marker = *u.Marker
 			// A marker can close one range tombstone and open another, so each side is purged separately. Dropping the
@@ -281,6 +285,7 @@ func (x *Purger) Next() (u *Unfiltered, err error) {
 			x.u = Unfiltered{Marker: &x.marker}
 			return &x.u, nil
 		}
+
 		gcBefore := x.gcBefore
 		// For Thrift, the tombstones of this row also hide the static cell of the same name, which the merge has left
 		// in place. Purging them would bring that cell back.
@@ -289,6 +294,7 @@ func (x *Purger) Next() (u *Unfiltered, err error) {
 		}
 		r := x.row(u.Row, &x.rows)
 		x.gcBefore = gcBefore
+
 		if r == u.Row {
 			return u, nil
 		}

@@ -20,6 +20,7 @@ func reconcile(a, b *Cell) bool {
 			return tb != 0
 		}
 	}
+
 	if a.Timestamp != b.Timestamp {
 		return b.Timestamp > a.Timestamp
 	}
@@ -33,11 +34,13 @@ func reconcile(a, b *Cell) bool {
 		// Of two cells that expire at the same time, the one with the shorter TTL was written later.
 		return tb < ta
 	}
+
 	if a.TTL != b.TTL {
-		// One value has been dropped. That cell loses, or a compaction on one node whose clock is ahead would take a
-		// live value from all replicas.
+		// The value of one cell has been dropped. That cell loses. Otherwise a compaction on one node whose clock is
+		// ahead would remove a live value from all replicas.
 		return a.TTL&ttlValueDropped != 0
 	}
+
 	if d := bytes.Compare(a.Value, b.Value); d != 0 {
 		return d < 0
 	}
@@ -94,6 +97,7 @@ func (m *RowMerger) Merge(rows []*Row, active Deletion) *Row {
 	if first.Whole {
 		rows = m.withNewestMarker(rows)
 	}
+
 	m.contexts = m.contexts[:0]
 	m.out = Row{
 		Static:     first.Static,
@@ -104,6 +108,7 @@ func (m *RowMerger) Merge(rows []*Row, active Deletion) *Row {
 		Complex:    m.out.Complex[:0],
 		Cells:      m.out.Cells[:0],
 	}
+
 	inPieces := false
 	for _, r := range rows {
 		inPieces = inPieces || r.Pieces != nil
@@ -118,6 +123,7 @@ func (m *RowMerger) Merge(rows []*Row, active Deletion) *Row {
 			m.out.Deletion = r.Deletion
 		}
 	}
+
 	// The row deletion of one version covers the marker and cells of all versions. It is dropped only if the partition
 	// or range deletion is at least as new, and so covers the same data.
 	if m.out.Deletion.Supersedes(active) {
@@ -128,6 +134,7 @@ func (m *RowMerger) Merge(rows []*Row, active Deletion) *Row {
 	if active.Covers(m.out.Liveness.Timestamp) {
 		m.out.Liveness = NoLiveness()
 	}
+
 	// Complex deletions are merged before the cells, because keepCell looks them up in m.out. In the other order, the
 	// old elements of an overwritten collection would survive.
 	m.mergeComplex(rows, active)
@@ -136,6 +143,7 @@ func (m *RowMerger) Merge(rows []*Row, active Deletion) *Row {
 	} else {
 		m.mergeCells(rows, active)
 	}
+
 	if m.out.isEmpty() {
 		return nil
 	}
@@ -180,6 +188,7 @@ func (m *RowMerger) mergeComplex(rows []*Row, active Deletion) {
 	if total == 0 {
 		return
 	}
+
 	m.start(len(rows))
 	for {
 		column := int32(math.MaxInt32)
@@ -191,6 +200,7 @@ func (m *RowMerger) mergeComplex(rows []*Row, active Deletion) {
 		if column == math.MaxInt32 {
 			return
 		}
+
 		best := active
 		for i, r := range rows {
 			if m.at[i] < len(r.Complex) && r.Complex[m.at[i]].Column == column {
@@ -211,10 +221,12 @@ func (m *RowMerger) mergeCells(rows []*Row, active Deletion) {
 		m.filterCells(rows[0].Cells, active)
 		return
 	}
+
 	m.start(len(rows))
 	for _, r := range rows { // the result is rarely smaller than the largest version
 		m.out.Cells = slices.Grow(m.out.Cells, len(r.Cells))
 	}
+
 	cx := 0
 	for {
 		var win *Cell
@@ -234,11 +246,13 @@ func (m *RowMerger) mergeCells(rows []*Row, active Deletion) {
 		if win == nil {
 			return
 		}
+
 		// The version that wins by timestamp may lack shards that the others have. Keeping it alone would lose their
 		// increments.
 		if win.Flags&CounterCell != 0 {
 			win = m.mergeCounter(rows, win, active)
 		}
+
 		for i, r := range rows {
 			if m.at[i] < len(r.Cells) && compareCells(&r.Cells[m.at[i]], win) == 0 {
 				m.at[i]++

@@ -223,12 +223,13 @@ func (l *RepairDiff) diffVersions(merged *Row) {
 	}
 }
 
-// diffPieces is diffVersions for a large row. If that has Pieces, it cannot read the merged cells and those of the
-// versions at the same time, so it takes the latter from the windows of the merge.
+// diffPieces is diffVersions for a large row. If the row has Pieces, the merged cells and the cells of the versions
+// cannot be read at the same time, so diffPieces takes the versions' cells from the windows of the merge.
 func (l *RepairDiff) diffPieces(merged *Row) error {
 	p, _ := merged.Pieces.(*mergedPieces)
 	var last *Cell // of the previous piece, if p is nil
 	counted := make([]bool, len(l.sources))
+
 	diff := func(piece *Row, head bool) error {
 		for i, version := range l.versions {
 			s, own := &l.sources[i], Row{Liveness: piece.Liveness, Deletion: Live()}
@@ -244,6 +245,7 @@ func (l *RepairDiff) diffPieces(merged *Row) error {
 			case version != nil && (!merged.Whole || version.Liveness == merged.Liveness):
 				own.Cells = CellsAfter(version.Cells, last)
 			}
+
 			before := s.rows
 			l.diff(s, piece, &own)
 			if counted[i] {
@@ -251,16 +253,19 @@ func (l *RepairDiff) diffPieces(merged *Row) error {
 			}
 			counted[i] = counted[i] || s.rows > before
 		}
+
 		if l.Sink == nil || l.SizeBytes() <= l.SplitBytes {
 			return nil
 		}
 		return l.Sink.TakeDiff()
 	}
+
 	piece := *merged
 	piece.Cells = nil
 	if err := diff(&piece, true); err != nil {
 		return err
 	}
+
 	piece.Deletion, piece.Complex = Live(), nil
 	return merged.EachPiece(func(cells []Cell) error {
 		for len(cells) > 0 {
@@ -318,10 +323,12 @@ func (l *RepairDiff) applyMarkers(m *Merger, at *Marker, now Deletion) {
 	for _, i := range m.consumed {
 		l.evidence.passMarker(int(i), m.inputs[i].u.Marker)
 	}
-	// The copies of markers below have no Order, so their Size alone must say whether they have values.
+
+	// The markers that are copied below have no Order, so their Size alone must indicate whether they have values.
 	if !at.HasValues() {
 		at = &Marker{Size: NoSize}
 	}
+
 	for i := range l.sources {
 		s := &l.sources[i]
 		need := now
@@ -331,6 +338,7 @@ func (l *RepairDiff) applyMarkers(m *Merger, at *Marker, now Deletion) {
 		if need == s.need {
 			continue
 		}
+
 		l.close(s, m.reversed, at)
 		s.need = need
 		if !need.IsLive() {
@@ -344,6 +352,7 @@ func (l *RepairDiff) applyMarkers(m *Merger, at *Marker, now Deletion) {
 			}
 		}
 	}
+
 	if l.missingOpen > 0 && at.Size != NoSize {
 		l.remember(at.Bound.Values, at.Size, at.AfterPrefix)
 	}
@@ -355,17 +364,20 @@ func (l *RepairDiff) close(s *sourceDiff, reversed bool, at *Marker) {
 	if s.need.IsLive() {
 		return
 	}
+
 	d := s.need
 	l.missingOpen--
 	s.need = Live()
 	if at == nil || at.Size == NoSize {
 		at = &l.last
 	}
+
 	// Without clustering values for both ends, the range is not repaired. Any wider range could delete rows that the
 	// original tombstone does not cover.
 	if !s.known || at.Size == NoSize {
 		return
 	}
+
 	from, to := &s.start, at
 	if reversed {
 		from, to = to, from
@@ -373,14 +385,17 @@ func (l *RepairDiff) close(s *sourceDiff, reversed bool, at *Marker) {
 	if (from.Size == 0 && from.AfterPrefix) || (to.Size == 0 && !to.AfterPrefix) {
 		return // the range is empty
 	}
-	// So is one between two pages of a response, which close and open a range tombstone at the same position.
+	// A range between two pages of a response is also empty, because the pages close and open a range tombstone at the
+	// same position.
 	if from.Size == to.Size && from.AfterPrefix == to.AfterPrefix && bytes.Equal(from.Bound.Values, to.Bound.Values) {
 		return
 	}
+
 	start, end := l.components(from), l.components(to)
 	if !l.allows(l.evidence.checkRange(l.table, l.filter.Slices, start, !from.AfterPrefix, end, to.AfterPrefix, d)) {
 		return
 	}
+
 	l.begin(s)
 	s.b.DeleteRange(start, !from.AfterPrefix, end, to.AfterPrefix, d)
 	s.rows++
@@ -408,12 +423,14 @@ func (l *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
 	if version == merged {
 		return
 	}
+
 	s.inRow = false
 	// A new marker replaces a Whole row entirely. The source must therefore get all cells again, including those that
 	// it has under its old marker.
 	if version == nil || (merged.Whole && version.Liveness != merged.Liveness) {
 		version = &Row{Liveness: NoLiveness(), Deletion: Live()}
 	}
+
 	mask, columns := l.filter.columns(merged.Static), ColumnsOf(l.table, merged.Static)
 	if !merged.Liveness.IsEmpty() && merged.Liveness != version.Liveness {
 		l.beginRow(s, merged)
@@ -424,6 +441,7 @@ func (l *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
 		l.beginRow(s, merged)
 		s.b.DeleteRow(merged.Deletion)
 	}
+
 	at := 0
 	for _, d := range merged.Complex {
 		for at < len(version.Complex) && version.Complex[at].Column < d.Column {
@@ -436,6 +454,7 @@ func (l *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
 		l.beginRow(s, merged)
 		s.b.DeleteComplex(columns[d.Column], d.Deletion)
 	}
+
 	at = 0
 	for i := range merged.Cells {
 		c := &merged.Cells[i]
@@ -448,6 +467,7 @@ func (l *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
 		if !needed || (at < len(version.Cells) && version.Cells[at].Equal(c)) {
 			continue
 		}
+
 		if s.inRow && l.SplitBytes > 0 && s.size > l.SplitBytes {
 			s.splitRow()
 		}
@@ -457,6 +477,7 @@ func (l *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
 		s.b.Cell(columns[c.Column], cell)
 		s.size += len(c.Path) + len(c.Value) + 16
 	}
+
 	if s.inRow {
 		s.b.EndRow()
 	}

@@ -129,12 +129,14 @@ func (a *Response) Write(ps Partitions, c *Command, o ResponseOptions) error {
 	a.purger.GCBefore = o.GCBefore
 	a.purger.sampled = c
 	a.counter = tombstoneCounter{c: c, count: &a.TombstoneCount, pastGraceBefore: o.PastGraceBefore}
+
 	a.purged.ps, a.purged.x = ps, &a.purger
 	from := Partitions(&a.purged)
 	if len(c.Predicates) > 0 {
 		a.match.reset(&a.purged, c, &o, &a.counter)
 		from = &a.match
 	}
+
 	a.plan()
 	for !a.full() {
 		p, err := from.Next()
@@ -149,6 +151,7 @@ func (a *Response) Write(ps Partitions, c *Command, o ResponseOptions) error {
 			return err
 		}
 	}
+
 	// A limit has ended the response. The coordinator may lose some of these rows to other replicas' tombstones, and
 	// asks for further partitions only if More is set.
 	a.More = true
@@ -224,6 +227,7 @@ func (a *Response) partition(p Partition) error {
 	if err := a.coverRow(p.StaticRow(), a.c.Filter.Statics); err != nil {
 		return err
 	}
+
 	a.begin(p)
 	parts := a.parts
 	for more := true; more && !a.cut; {
@@ -234,6 +238,7 @@ func (a *Response) partition(p Partition) error {
 		if u == nil {
 			break
 		}
+
 		if err := a.coverRow(u.Row, a.c.Filter.Regulars); err != nil {
 			return err
 		}
@@ -246,9 +251,11 @@ func (a *Response) partition(p Partition) error {
 			return budget.ErrNoMemory
 		}
 	}
+
 	if err := a.checkMessage(len(a.Data)); err != nil {
 		return err
 	}
+
 	// The input may end while a range deletion is open. It must be emitted and closed in each remaining slice, where
 	// other replicas may have rows that it covers.
 	for !a.cut && a.inSlices() {
@@ -257,12 +264,14 @@ func (a *Response) partition(p Partition) error {
 	if a.rows > 0 && a.parts == parts {
 		a.parts++
 	}
+
 	// Leave out a partition that has nothing to report. At the scan limit keep it, because its key tells the
 	// coordinator how far the scan got.
 	if !a.nonEmpty && !a.match.scanLimitReached() {
 		a.Data, a.hashed = a.Data[:dataFrom], a.hashed[:hashFrom]
 		return nil
 	}
+
 	end := byte(responseEnd)
 	if a.cut {
 		end = responseEndCut
@@ -334,6 +343,7 @@ func (a *Response) begin(p Partition) {
 	if f.Reversed {
 		a.at = len(a.slices) - 1
 	}
+
 	a.deletion = p.Deletion()
 	a.counter.gcBefore = a.purger.gcBefore
 	a.rows = 0
@@ -344,6 +354,7 @@ func (a *Response) begin(p Partition) {
 	// A partition deletion is sent even if the partition has no rows here, because other replicas may still have the
 	// rows that it covers.
 	a.nonEmpty = !a.deletion.IsLive() || static != nil
+
 	a.e, a.he = Encoding{Table: a.c.Table}, Encoding{Table: a.c.Table}
 	if a.o.Data {
 		var first *Unfiltered
@@ -356,6 +367,7 @@ func (a *Response) begin(p Partition) {
 	if a.o.Digest {
 		a.hashed = field.AppendBlock(a.hashed, p.Key().Bytes)
 	}
+
 	if static == nil {
 		return
 	}
@@ -413,6 +425,7 @@ func (a *Response) emit(u *Unfiltered, hashFrom int) bool {
 	if !a.inSlices() {
 		return false
 	}
+
 	near := a.slices[a.at].Start
 	if reversed {
 		near = a.slices[a.at].End
@@ -421,6 +434,7 @@ func (a *Response) emit(u *Unfiltered, hashFrom int) bool {
 	if inside {
 		a.enterSlice()
 	}
+
 	if m := u.Marker; m != nil {
 		// Markers outside the slices are not emitted, but must be followed. A range deletion that starts before a slice
 		// still covers rows inside it.
@@ -433,6 +447,7 @@ func (a *Response) emit(u *Unfiltered, hashFrom int) bool {
 		}
 		return true
 	}
+
 	if inside {
 		a.row(u.Row, hashFrom)
 	}
@@ -564,6 +579,7 @@ func (a *Response) row(r *Row, hashFrom int) {
 	if a.o.Data {
 		a.Data = a.e.AppendRow(a.Data, a.data.withoutValues(r, f.Regulars))
 	}
+
 	alone := len(a.c.Table.Clustering) == 0 || onlyRow(a.slices, r.Clustering.Order)
 	if a.o.Digest {
 		out := a.form.digested(r, f.Regulars, a.c.Now)
@@ -577,14 +593,17 @@ func (a *Response) row(r *Row, hashFrom int) {
 		}
 		a.hashed = a.he.AppendRow(a.hashed, out)
 	}
+
 	if live {
 		a.rows++
 		a.Rows++
 	}
+
 	n := a.c.Limits.PerPartition
 	if alone || (!(live && a.full()) && !(n > 0 && a.rows >= n) && !a.overLimit()) {
 		return
 	}
+
 	a.cut = true
 	// Close any open range deletion just past the row. The next page reopens it.
 	at := append(a.after[:0], r.Clustering.Order...)

@@ -141,6 +141,7 @@ func (p *responsePartition) begin(b []byte, c *Command, by token.Partitioner) er
 	if n := len(p.key.Bytes); cur.OK() && (n == 0 || n > KeySizeMax) {
 		cur.Failf("invalid partition key length %d", n)
 	}
+
 	p.e = Encoding{Table: c.Table, Timestamp: cur.Vint(), LocalTime: cur.Vint(), received: true, pruned: true}
 	p.deletion = Live()
 	p.static = nil
@@ -152,6 +153,7 @@ func (p *responsePartition) begin(b []byte, c *Command, by token.Partitioner) er
 	p.ended = false
 	p.cut = false
 	p.err = nil
+
 	if flags&responseDeletion != 0 {
 		p.deletion = p.e.readDeletion(&cur)
 	}
@@ -167,6 +169,7 @@ func (p *responsePartition) begin(b []byte, c *Command, by token.Partitioner) er
 		}
 		cur.Skip(cur.Len() - len(rest))
 	}
+
 	if !cur.OK() {
 		return cur.Err()
 	}

@@ -78,19 +78,22 @@ func (s *Shadow) under(m *RowMerger, r, same *Row) *Row {
 	if r.Whole {
 		return r // its marker decides which version counts, even when the marker is deleted; see Row.Whole
 	}
+
 	active := s.other.Deletion()
 	if s.open.Supersedes(active) {
 		active = s.open
 	}
-	// A row deletion that both versions have must not count. It would remove itself from each of them, if each is
-	// filtered by the other at the same time.
+	// A row deletion that both versions have must not count. Otherwise, if each version is filtered by the other at the
+	// same time, the deletion would be removed from both.
 	if same != nil && same.Deletion != r.Deletion && same.Deletion.Supersedes(active) {
 		active = same.Deletion
 	}
+
 	out := m.Under(r, active)
 	if out == nil || same == nil || !s.Cells {
 		return out
 	}
+
 	// The comparison is strict. With equal timestamps this marker may be the one that wins the merge.
 	if same.Liveness.Timestamp > out.Liveness.Timestamp {
 		out.Liveness = NoLiveness()
@@ -103,6 +106,7 @@ func (s *Shadow) under(m *RowMerger, r, same *Row) *Row {
 		p.windows[1].Complex, out.Cells = same.Complex, nil
 		out.setPieces(p)
 	}
+
 	if out.isEmpty() {
 		return nil
 	}

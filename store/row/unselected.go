@@ -77,6 +77,7 @@ func (l *RepairDiff) checkUnselected(merged *Row) error {
 	if len(l.filter.Elements) == 0 && !slices.Contains(l.filter.columns(merged.Static), false) {
 		return nil
 	}
+
 	if merged.Whole {
 		// A new marker with only some of its cells would erase the others.
 		lacksMarker := func(version *Row) bool { return version == nil || version.Liveness != merged.Liveness }
@@ -85,10 +86,12 @@ func (l *RepairDiff) checkUnselected(merged *Row) error {
 		}
 		return nil
 	}
+
 	// The marker is always repaired, and a live one makes the row exist on every replica whatever its cells are.
 	if merged.Liveness.IsLive(l.Now) {
 		return nil
 	}
+
 	var live, expired *Cell // unselected cells that a source needs in order to see the row, or to stop seeing it
 	for i := range merged.Cells {
 		c := &merged.Cells[i]
@@ -108,6 +111,7 @@ func (l *RepairDiff) checkUnselected(merged *Row) error {
 	if c := cmp.Or(live, expired); c != nil {
 		return &UnselectedError{ColumnsOf(l.table, merged.Static)[c.Column], bytes.Clone(c.PathOrder)}
 	}
+
 	l.rowIsDead = true
 	return nil
 }

@@ -29,6 +29,7 @@ func AppendUpdate(dst []byte, t *schema.Table, p Partition) ([]byte, error) {
 	if err != nil {
 		return dst, err
 	}
+
 	e := Encoding{Table: t}
 	e.Timestamp, e.LocalTime = bases(p, first)
 	var flags byte
@@ -38,6 +39,7 @@ func AppendUpdate(dst []byte, t *schema.Table, p Partition) ([]byte, error) {
 	if p.StaticRow() != nil {
 		flags |= updateStatic
 	}
+
 	dst = append(dst, UpdateVersion, flags)
 	dst = append(dst, t.ID[:]...)
 	dst = field.AppendBlock(dst, p.Key().Bytes)
@@ -49,6 +51,7 @@ func AppendUpdate(dst []byte, t *schema.Table, p Partition) ([]byte, error) {
 	if flags&updateStatic != 0 {
 		dst = e.AppendRow(dst, p.StaticRow())
 	}
+
 	for u := first; u != nil; {
 		if u.Row != nil {
 			dst = e.AppendRow(dst, u.Row)

@@ -123,11 +123,12 @@ func (v *View) Close() error { return v.ps.Close() }
 // begin finds the first live row of p and reports whether p is visible.
 func (v *View) begin(p Partition) (bool, error) {
 	f := v.c.FilterFor(p.Key(), v.buf)
-	// Only the slices of a resumed partition are in v.buf. Those of any other are the command's own, and using them as
-	// the buffer would overwrite them.
+	// Only the slices of a resumed partition are in v.buf. The slices of any other partition are the command's own, and
+	// using them as the buffer would overwrite them.
 	if v.c.Continues(p.Key()) {
 		v.buf = f.Slices
 	}
+
 	v.p = p
 	v.slices = f.Slices
 	v.returned = 0
@@ -136,11 +137,13 @@ func (v *View) begin(p Partition) (bool, error) {
 	if f.Reversed {
 		v.slice = len(v.slices) - 1
 	}
+
 	v.hasStatic = false
 	v.counter.c = nil
 	if s := p.StaticRow(); s != nil {
 		v.hasStatic = v.visiblePart(s, &v.static, v.c.Filter.Statics) != nil
 	}
+
 	if err := v.test.canceled(); err != nil {
 		return false, err
 	}
@@ -148,12 +151,14 @@ func (v *View) begin(p Partition) (bool, error) {
 		v.scan.Filtered++
 		return false, v.checkTombstoneLimit()
 	}
+
 	var err error
 	// The first live row is read before the partition is returned. A partition with only deleted rows would otherwise
 	// count towards the limit on partitions.
 	if v.ahead, err = v.nextLive(); err != nil || v.ahead != nil {
 		return v.ahead != nil, err
 	}
+
 	// A resumed partition has returned rows on an earlier page. If none remain, its static row must not appear as an
 	// extra row with null columns.
 	if v.hasStatic && v.staticCounts && !v.c.Continues(p.Key()) && (len(v.c.Predicates) == 0 || v.test.row(nil)) {
@@ -174,6 +179,7 @@ func (v *View) nextLive() (*Row, error) {
 	if n := v.c.Limits.Rows; n > 0 && v.rows >= n {
 		return nil, nil
 	}
+
 	for {
 		if err := v.checkTombstoneLimit(); err != nil {
 			return nil, err
@@ -181,6 +187,7 @@ func (v *View) nextLive() (*Row, error) {
 		if v.slice < 0 || v.slice >= len(v.slices) {
 			return nil, nil
 		}
+
 		u, err := v.p.Next()
 		if u == nil || err != nil {
 			return nil, err
@@ -189,6 +196,7 @@ func (v *View) nextLive() (*Row, error) {
 			v.tombstones().addMarker(u.Marker)
 			continue
 		}
+
 		if !v.inSlice(u.Row.Clustering.Order) {
 			continue
 		}
@@ -203,6 +211,7 @@ func (v *View) nextLive() (*Row, error) {
 				v.scan.Filtered++
 				continue
 			}
+
 			v.returned++
 			v.rows++
 			v.scan.Rows++
@@ -244,6 +253,7 @@ func (v *View) visiblePart(r *Row, buf *visibleRow, selected []bool) *Row {
 	if r.Pieces != nil {
 		return v.visiblePieces(r, buf, selected)
 	}
+
 	now := v.c.Now
 	live := 0
 	keep := 0
@@ -257,6 +267,7 @@ func (v *View) visiblePart(r *Row, buf *visibleRow, selected []bool) *Row {
 			keep++
 		}
 	}
+
 	isDead := (live == 0 || v.c.Table.NeedsMarkers()) && !r.Liveness.IsLive(now)
 	if isDead || live < len(r.Cells) {
 		v.tombstones().addRow(r)
@@ -264,6 +275,7 @@ func (v *View) visiblePart(r *Row, buf *visibleRow, selected []bool) *Row {
 	if isDead {
 		return nil
 	}
+
 	buf.out = Row{
 		Static:     r.Static,
 		Whole:      r.Whole,
@@ -275,6 +287,7 @@ func (v *View) visiblePart(r *Row, buf *visibleRow, selected []bool) *Row {
 	if !r.Liveness.IsLive(now) {
 		buf.out.Liveness = NoLiveness()
 	}
+
 	if keep < len(r.Cells) {
 		buf.cells = buf.cells[:0]
 		for i := range r.Cells {

@@ -26,6 +26,7 @@ func Backup(fsys vfs.FS, dir string, d sstable.Descriptor) error {
 	if err := fsys.MkdirAll(to); err != nil {
 		return err
 	}
+
 	var linked []string
 	link := func(name string) {
 		if err == nil {
@@ -34,6 +35,7 @@ func Backup(fsys vfs.FS, dir string, d sstable.Descriptor) error {
 			}
 		}
 	}
+
 	toc := d.File(sstable.TOC)
 	for _, name := range names {
 		if of, _, ok := sstable.ParseFile(name); ok && of == d && name != toc {
@@ -43,12 +45,14 @@ func Backup(fsys vfs.FS, dir string, d sstable.Descriptor) error {
 	if slices.Contains(names, toc) { // an imported SSTable may have none
 		link(toc) // last, so that a visible TOC implies a complete backup
 	}
+
 	if err == nil {
 		err = fsys.SyncDir(to)
 	}
 	if err == nil {
 		return nil
 	}
+
 	for _, name := range linked {
 		if e := fsys.Remove(to + "/" + name); e != nil {
 			err = errors.Join(err, e)

@@ -46,6 +46,7 @@ func CheckComplete(fsys vfs.FS, dirs []string) error {
 		if unclaimed[dir], err = dataNames(fsys, dir); err != nil {
 			return err
 		}
+
 		text, err := vfs.ReadFile(fsys, dir+"/"+manifestName, manifestBytesMax)
 		if errors.Is(err, fs.ErrNotExist) {
 			withoutManifest = append(withoutManifest, dir)
@@ -58,6 +59,7 @@ func CheckComplete(fsys vfs.FS, dirs []string) error {
 			return fmt.Errorf("cannot use %s/%s: %w. %s", dir, manifestName, err, remedy)
 		}
 	}
+
 	for _, dir := range slices.Sorted(maps.Keys(listed)) {
 		places := append([]string{dir}, withoutManifest...)
 		var missing []string
@@ -69,6 +71,7 @@ func CheckComplete(fsys vfs.FS, dirs []string) error {
 			}
 			delete(unclaimed[places[i]], name)
 		}
+
 		if len(missing) > 0 {
 			return fmt.Errorf("snapshot %s is incomplete: it lacks %d of the %d SSTables in its %s, such as %q; "+
 				"copy it again, or if it spans several data directories, name them all. %s",

@@ -244,6 +244,7 @@ func (x *snapshotDir) readManifest(fsys vfs.FS) error {
 		if err != nil {
 			return err
 		}
+
 		var m manifest
 		if err := json.Unmarshal(text, &m); err != nil {
 			return err
@@ -257,6 +258,7 @@ func (x *snapshotDir) readManifest(fsys vfs.FS) error {
 		}
 		return nil
 	}
+
 	if empty {
 		x.Expires = time.Unix(0, 0) // a crash left it empty while it was being created or removed
 	}
@@ -267,7 +269,7 @@ func (x *Info) expired(now time.Time) bool {
 	return !x.held && !x.Expires.IsZero() && !x.Expires.After(now)
 }
 
-// measure sums up the sizes of the files.
+// measure adds up the sizes of the files.
 func (x *snapshotDir) measure(fsys vfs.FS) error {
 	for i, dir := range x.dirs {
 		names, err := fsys.List(dir)
@@ -277,10 +279,12 @@ func (x *snapshotDir) measure(fsys vfs.FS) error {
 		if err != nil {
 			return err
 		}
+
 		live, err := fsys.List(x.of.Dirs[i])
 		if err != nil {
 			return err
 		}
+
 		x.Dirs = append(x.Dirs, dir)
 		for _, name := range names {
 			if sstable.IsData(name) {
@@ -293,6 +297,7 @@ func (x *snapshotDir) measure(fsys vfs.FS) error {
 			if info.IsDir {
 				continue
 			}
+
 			x.DiskBytes += info.Size
 			if _, there := slices.BinarySearch(live, name); there || isClusterFile(name) {
 				continue
@@ -384,6 +389,7 @@ func (s *Catalog) link(t Table, tag string, ttl time.Duration) (err error) {
 			err = fmt.Errorf("store: snapshot %s of %s: %w", tag, def.QualifiedName(), err)
 		}
 	}()
+
 	created := s.opts.Now().UTC().Truncate(time.Millisecond)
 	// Until the snapshot is complete, its manifest says that it expired in 1970. It then counts as expired after a
 	// crash, even if the clock has been set back.
@@ -392,6 +398,7 @@ func (s *Catalog) link(t Table, tag string, ttl time.Duration) (err error) {
 	if err := s.opts.FS.MkdirAll(dir); err != nil {
 		return err
 	}
+
 	err = m.write(s.opts.FS, dir)
 	if err == nil {
 		m.Files, err = s.linkFiles(t, dirs)
@@ -403,6 +410,7 @@ func (s *Catalog) link(t Table, tag string, ttl time.Duration) (err error) {
 	if err == nil { // this also syncs the directory
 		err = vfs.WriteFile(s.opts.FS, dir+"/"+schemaName, []byte(t.Schema.SnapshotStatements(def)))
 	}
+
 	if err == nil {
 		m.ExpiresAt = nil
 		if ttl > 0 {
@@ -412,6 +420,7 @@ func (s *Catalog) link(t Table, tag string, ttl time.Duration) (err error) {
 		}
 		err = m.write(s.opts.FS, dir)
 	}
+
 	if err != nil {
 		return errors.Join(err, s.removeSnapshot(dirs))
 	}
@@ -429,21 +438,25 @@ func (s *Catalog) linkFiles(t Table, dirs []string) (sets []string, err error) {
 	for _, f := range t.Files {
 		wanted[f.Descriptor()] = f.Dir()
 	}
+
 	sets = []string{}
 	for _, from := range slices.Sorted(slices.Values(sstable.Dirs(t.Files))) {
 		// A link must stay on its volume. The SSTable may be staged in a subdirectory.
 		i := slices.IndexFunc(t.Dirs, func(dir string) bool { return strings.HasPrefix(from+"/", dir+"/") })
 		assert.That(i >= 0, "snapshot: %s is not a directory of the table", from)
+
 		names, err := fsys.List(from)
 		if err != nil {
 			return nil, err
 		}
+
 		linked := 0
 		for _, name := range names {
 			d, component, ok := sstable.ParseFile(name)
 			if !ok || wanted[d] != from {
 				continue
 			}
+
 			if linked++; linked == 1 {
 				if err := fsys.MkdirAll(dirs[i]); err != nil {
 					return nil, err
@@ -456,6 +469,7 @@ func (s *Catalog) linkFiles(t Table, dirs []string) (sets []string, err error) {
 				sets = append(sets, name)
 			}
 		}
+
 		if linked > 0 {
 			if err := fsys.SyncDir(dirs[i]); err != nil {
 				return nil, err
@@ -572,6 +586,7 @@ func (s *Catalog) removeSnapshot(dirs []string) error {
 			return err
 		}
 	}
+
 	// Remove the first directory last, because it holds the manifest.
 	for _, dir := range slices.Backward(dirs) {
 		names, err := fsys.List(dir)
@@ -581,6 +596,7 @@ func (s *Catalog) removeSnapshot(dirs []string) error {
 		if err != nil {
 			return err
 		}
+
 		for _, name := range names {
 			if dir == dirs[0] && name == manifestName {
 				continue
@@ -589,6 +605,7 @@ func (s *Catalog) removeSnapshot(dirs []string) error {
 				return err
 			}
 		}
+
 		if err := fsys.SyncDir(dir); err != nil {
 			return err
 		}

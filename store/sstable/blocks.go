@@ -129,6 +129,7 @@ func (f *blockFile) load(i int64, dst []byte, nonBlocking bool) error {
 	if err != nil {
 		return err
 	}
+
 	if f.info == nil {
 		if err = f.readAt(dst, at.offset, nonBlocking); err == nil {
 			err = f.unpack(at, dst, dst)
@@ -140,6 +141,7 @@ func (f *blockFile) load(i int64, dst []byte, nonBlocking bool) error {
 		}
 		return err
 	}
+
 	buf, _ := f.raw.Get().(*[]byte)
 	if buf == nil {
 		buf = new([]byte)
@@ -149,6 +151,7 @@ func (f *blockFile) load(i int64, dst []byte, nonBlocking bool) error {
 		*buf = make([]byte, at.size)
 	}
 	raw := (*buf)[:at.size]
+
 	if err := f.readAt(raw, at.offset, nonBlocking); err != nil {
 		return err
 	}
@@ -363,6 +366,7 @@ func (w *window) peek(n int) ([]byte, error) {
 	if int64(n) > w.left() {
 		return nil, w.f.corrupt(w.pos, errShort)
 	}
+
 	if len(w.buf) == 0 {
 		block, err := w.load(w.pos / w.f.blockSize)
 		if err != nil {
@@ -372,6 +376,7 @@ func (w *window) peek(n int) ([]byte, error) {
 			return w.buf, nil
 		}
 	}
+
 	// The bytes span blocks, so collect them in joined. buf may point into joined itself or into a block; append
 	// handles both cases.
 	if n > max(cap(w.joined), joinedKeepBytes) {
@@ -385,6 +390,7 @@ func (w *window) peek(n int) ([]byte, error) {
 		w.metered += size - cap(w.joined)
 		w.joined = make([]byte, 0, size)
 	}
+
 	w.joined = append(w.joined[:0], w.buf...)
 	for len(w.joined) < n {
 		at := w.pos + int64(len(w.joined))
@@ -446,11 +452,15 @@ func (r *readAhead) load(f *blockFile, i int64, once bool) ([]byte, error) {
 	if r.index == i {
 		return r.block, nil
 	}
+
 	at, err := f.locate(i, false)
 	if err != nil {
 		return nil, err
 	}
 	offset, size := at.offset, at.size
+
+	// If the block is not buffered, refill the buffer. Read ahead only while the reads are sequential, by up to twice
+	// as much as the last time.
 	if offset < r.from || offset+size > r.from+int64(len(r.raw)) {
 		n := int64(0)
 		if had := int64(len(r.raw)); offset >= r.from && offset <= r.from+had {
@@ -464,6 +474,7 @@ func (r *readAhead) load(f *blockFile, i int64, once bool) ([]byte, error) {
 			r.raw = make([]byte, n)
 		}
 		r.raw, r.from = r.raw[:n], offset
+
 		if once {
 			err = f.readOnce(r.raw, offset)
 		} else {
@@ -478,6 +489,7 @@ func (r *readAhead) load(f *blockFile, i int64, once bool) ([]byte, error) {
 			return nil, err
 		}
 	}
+
 	n := f.blockLen(i)
 	if cap(r.block) < n {
 		r.block = make([]byte, f.blockSize)

@@ -259,12 +259,14 @@ func scanChecksums(r io.ReaderAt, size int64, paged *checksumsFile) (checksums, 
 		n := int(next(2).u16())
 		return Component(next(int64(n)).take(n))
 	}
+
 	if magic := next(int64(len(checksumsMagic)) + 3).take(len(checksumsMagic)); string(magic) != checksumsMagic {
 		d.failf("bad magic number")
 	}
 	if version := d.u8(); version != checksumsVersion {
 		d.failf("unsupported version %d", version)
 	}
+
 	c, copies := checksums{}, map[Component]span{}
 	for range d.u16() {
 		of := name()
@@ -273,6 +275,7 @@ func scanChecksums(r io.ReaderAt, size int64, paged *checksumsFile) (checksums, 
 			d.failf("%s: invalid size %d or block size %d", of, s.bytes, s.block)
 			break
 		}
+
 		if paged != nil && (of == Data || of == Index) {
 			s.file, s.at = paged, skip(4*s.blocks()).from
 			paged.size = at
@@ -287,10 +290,12 @@ func scanChecksums(r io.ReaderAt, size int64, paged *checksumsFile) (checksums, 
 		}
 		c[of] = s
 	}
+
 	for range next(2).u16() {
 		of := name()
 		copies[of] = skip(int64(next(4).u32()))
 	}
+
 	if at != size-4 {
 		d.failf("%d trailing bytes", size-4-at)
 	}

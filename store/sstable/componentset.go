@@ -147,6 +147,7 @@ func (cs *componentSet) openFile(c Component) (*blockFile, error) {
 		}
 		return nil, err
 	}
+
 	f := cs.newFile(c, 0)
 	f.file = file
 	f.noteRead = cs.o.NoteRead
@@ -155,6 +156,7 @@ func (cs *componentSet) openFile(c Component) (*blockFile, error) {
 		p.DisableReadahead()
 		f.prefetcher = p
 	}
+
 	if f.stored, err = file.Size(); err != nil {
 		return f, err
 	}
@@ -165,6 +167,7 @@ func (cs *componentSet) openFile(c Component) (*blockFile, error) {
 		cs.sizeErr = f.corrupt(-1, fmt.Errorf("file is %d bytes, expected %d", f.stored, want.bytes))
 		f.stored = want.bytes // Go by the expected size, so that the blocks that do exist remain readable.
 	}
+
 	f.size = f.stored
 	if f.size == 0 {
 		return f, f.corrupt(0, errShort)

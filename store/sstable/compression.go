@@ -34,6 +34,7 @@ func ChunkingOf(options map[string]string) (Chunking, error) {
 	if options["enabled"] == "false" || (options["class"] == "" && options["sstable_compression"] == "") {
 		return Chunking{}, nil
 	}
+
 	for k, v := range options {
 		var err error
 		switch k {
@@ -62,6 +63,7 @@ func ChunkingOf(options map[string]string) (Chunking, error) {
 			return Chunking{}, fmt.Errorf("sstable: compression option %s: %w", k, err)
 		}
 	}
+
 	if c.MaxStored < 0 {
 		c.MaxStored = int32((int64(c.ChunkBytes)*1000 - int64(c.MaxStored) - 1) / -int64(c.MaxStored))
 	}
@@ -139,6 +141,7 @@ func decodeCompression(d *decoder, fileBytes int64, l layout) (*compressionInfo,
 		k := d.utf()
 		c.Options[k] = d.utf()
 	}
+
 	c.ChunkBytes, c.MaxStored = int(d.i32()), math.MaxInt32
 	if l.cassandra3 {
 		delete(c.Options, "crc_check_chance") // It was a compression option before 3.0, and upgraded tables keep it.
@@ -151,6 +154,7 @@ func decodeCompression(d *decoder, fileBytes int64, l layout) (*compressionInfo,
 	if d.err != nil {
 		return nil, d.err
 	}
+
 	if err := c.check(); err != nil {
 		return nil, err
 	}

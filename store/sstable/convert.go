@@ -106,10 +106,12 @@ func (c *Converter) Add(fsys vfs.FS, dir string, d Descriptor) error {
 			}
 		}
 	}
+
 	var err error
 	if s.t, err = Open(o); err != nil {
 		return err
 	}
+
 	filter := allRows()
 	counters := slices.ContainsFunc(slices.Concat(c.table.Statics, c.table.Regulars), isCounter)
 	if s.super || s.declared != nil || counters {
@@ -117,6 +119,7 @@ func (c *Converter) Add(fsys vfs.FS, dir string, d Descriptor) error {
 	}
 	s.Partitions = s.t.Scan(filter, ReadOptions{Sequential: true})
 	c.sources, c.scans = append(c.sources, s.t), append(c.scans, s)
+
 	if s.super {
 		return s.t.checkSuperTarget(c.table)
 	}
@@ -191,6 +194,7 @@ func (c *Converter) Write(o WriterOptions, dataBytes int64) (out Converted, ok b
 	if c.ended {
 		return out, false, nil
 	}
+
 	o.Table = c.table
 	o.Partitioner = c.partitioner
 	o.Level = 0
@@ -199,11 +203,13 @@ func (c *Converter) Write(o WriterOptions, dataBytes int64) (out Converted, ok b
 	}
 	o.Inherit(c.sources)
 	o.legacyShards = false // see copiedCounters
+
 	for _, t := range c.sources {
 		out.TotalBytes += t.DataBytes()
 	}
 	// Too low an estimate only makes the bloom filter less selective.
 	o.Keys = int64(math.Ceil(float64(o.Keys) * min(1, 1.25*float64(dataBytes)/float64(out.TotalBytes))))
+
 	w, err := NewWriter(o)
 	if err != nil {
 		return out, false, err
@@ -212,6 +218,7 @@ func (c *Converter) Write(o WriterOptions, dataBytes int64) (out Converted, ok b
 		w.Abort()
 		return out, false, err
 	}
+
 	for _, s := range c.scans {
 		out.ReadBytes += s.(*convertedScan).Partitions.(*tableRange).Position()
 	}

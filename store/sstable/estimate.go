@@ -32,6 +32,7 @@ func (t *Table) keysUpTo(prefix uint64) float64 {
 	case prefix >= last:
 		return keys
 	}
+
 	at, begin, err := t.summary.floor(prefix, false)
 	next := last
 	if err == nil && at+1 < t.summary.count {
@@ -40,12 +41,14 @@ func (t *Table) keysUpTo(prefix uint64) float64 {
 	if err != nil {
 		return keys / 2 // The error has been recorded as corruption.
 	}
+
 	// Each sample represents the same number of partitions, except the last, which represents the remainder.
 	each := float64(intervalOf(t.o.Table))
 	// If the number of samples does not fit the table's interval, the SSTable was written with a different one.
 	if each*(sampled-1) >= keys || each*sampled < keys {
 		each = keys / sampled
 	}
+
 	size := each
 	if at+1 == t.summary.count {
 		size = keys - each*float64(at)

@@ -154,12 +154,14 @@ func (t *Table) spans(ranges []token.Range) (out []span, err error) {
 	if t.unreadable != nil {
 		return nil, t.unreadable
 	}
+
 	first, last := t.o.Partitioner.Token(t.FirstKey().Bytes), t.o.Partitioner.Token(t.LastKey().Bytes)
 	for _, r := range ranges {
 		s := span{0, t.data.size}
 		if r.Contains(first) && r.Contains(last) {
 			return []span{s}, nil
 		}
+
 		if !r.Left.IsMin() {
 			if s.from, err = t.offsetAfter(r.Left); err != nil {
 				return nil, err
@@ -170,6 +172,7 @@ func (t *Table) spans(ranges []token.Range) (out []span, err error) {
 				return nil, err
 			}
 		}
+
 		switch n := len(out); {
 		case s.from == s.to:
 		case n > 0 && out[n-1].to == s.from:
@@ -246,6 +249,7 @@ func (e *Excerpt) initPartial(spans []span) error {
 	if err != nil {
 		return err
 	}
+
 	var packing []byte
 	if t.info != nil {
 		packing = (&compressionInfo{Chunking: t.info.Chunking}).encode()
@@ -253,6 +257,7 @@ func (e *Excerpt) initPartial(spans []span) error {
 	body := appendBlock32([]byte(t.o.Descriptor.Version), stats)
 	body = appendU32(appendBlock32(body, packing), uint32(f.blockSize))
 	body = appendU64(appendU64(body, uint64(e.partitions)), uint64(e.dataBytes))
+
 	blocks := max(1, sectionBytes/f.blockSize)
 	var sentUntil int64 // the uncompressed offset at which the last block so far ends
 	for _, s := range spans {
@@ -264,11 +269,13 @@ func (e *Excerpt) initPartial(spans []span) error {
 			e.sections = append(e.sections, x)
 			from += x.wanted
 		}
+
 		for from < s.to {
 			x := section{c: Data, first: from / f.blockSize, skip: from % f.blockSize}
 			to := min(s.to, (x.first+blocks)*f.blockSize)
 			x.blocks, x.wanted = (to+f.blockSize-1)/f.blockSize-x.first, to-from
 			x.header = sectionHead + 4*x.blocks + 4
+
 			first, err := f.locate(x.first, false)
 			if err != nil {
 				return err
@@ -277,12 +284,14 @@ func (e *Excerpt) initPartial(spans []span) error {
 			if err != nil {
 				return err
 			}
+
 			x.offset, x.size = first.offset, last.offset+last.size-first.offset
 			e.sections = append(e.sections, x)
 			sentUntil = (x.first + x.blocks) * f.blockSize
 			from = to
 		}
 	}
+
 	e.begin(excerptBlocks, body)
 	return nil
 }

@@ -261,6 +261,7 @@ func (w *ExcerptWriter) beginBlocks(d *decoder) error {
 	if d.err != nil {
 		return d.err
 	}
+
 	l, err := w.set.Version.layout()
 	if err != nil {
 		return err
@@ -276,6 +277,7 @@ func (w *ExcerptWriter) beginBlocks(d *decoder) error {
 		w.o.Keys > meta.Partitions() {
 		return fmt.Errorf("invalid stream header: %d partitions, %d bytes, block size %d", w.o.Keys, w.left, w.block)
 	}
+
 	if len(packing) > 0 {
 		info, err := decodeCompression(&decoder{all: packing}, int64(len(packing)), l)
 		if err != nil {
@@ -287,6 +289,7 @@ func (w *ExcerptWriter) beginBlocks(d *decoder) error {
 		}
 		w.plain = make([]byte, 0, w.block)
 	}
+
 	w.o.Bases, w.o.DataBytes = meta.Bases(), w.left
 	if w.w, err = NewWriter(w.o); err != nil {
 		return err
@@ -294,10 +297,12 @@ func (w *ExcerptWriter) beginBlocks(d *decoder) error {
 	if w.Uncached && w.left >= uncachedBytesMin {
 		w.w.data.out.bypassCache()
 	}
+
 	w.w.from = meta
 	to := &w.w.data.info.Chunking
 	w.sameChunking = w.codec != nil && w.w.data.codec != nil && to.Class == w.info.Class && to.ChunkBytes == w.block &&
 		to.MaxStored == w.info.MaxStored
+
 	if err := w.walk.begin(w.w, meta); err != nil {
 		return err
 	}
@@ -311,6 +316,7 @@ func (w *ExcerptWriter) sectionStart(b []byte) error {
 	w.last = int(d.u32())
 	w.skip = int(d.u32())
 	w.wanted = d.i64()
+
 	bytes := int64(max(n-1, 0))*int64(w.block) + int64(w.last)
 	lacksBlock := n == 0 && w.last != len(w.plain)
 	if n < 0 || lacksBlock || n > sectionBlocksMax || w.last < 1 || w.last > w.block || w.skip < 0 ||
@@ -319,11 +325,13 @@ func (w *ExcerptWriter) sectionStart(b []byte) error {
 		return fmt.Errorf("%w: invalid section header: %d blocks, %d bytes at offset %d", ErrCorrupt, n, w.wanted,
 			w.skip)
 	}
+
 	sum := crc32.Checksum(b, castagnoli)
 	w.expect(4*n+4, func(b []byte) error {
 		if crc32.Update(sum, castagnoli, b[:4*n]) != binary.BigEndian.Uint32(b[4*n:]) {
 			return fmt.Errorf("%w: section header checksum mismatch", ErrCorrupt)
 		}
+
 		w.blocks, w.next = w.blocks[:0], 0
 		if n == 0 {
 			return w.appendWanted(nil, w.plain)

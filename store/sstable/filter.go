@@ -253,6 +253,7 @@ func (t *Table) checkFilter() error {
 	if f == nil {
 		return nil
 	}
+
 	var r spanReader
 	for from, step := int64(filterHeadBytes), t.o.Limits.writer(); from < f.file.size; from += step {
 		to := min(from+step, f.file.size)
@@ -263,6 +264,7 @@ func (t *Table) checkFilter() error {
 		} else if piece, err = r.read(f.file, from, to); err != nil {
 			return err
 		}
+
 		if err := t.eachEntry(func(_ int64, e *indexEntry, _ uint64) error {
 			h := HashKey(e.key)
 			for range f.hashes {

@@ -184,6 +184,7 @@ func resolveColumns(t *schema.Table, in []headerColumn, now []*schema.Column, ol
 			return nil, fmt.Errorf("duplicate column %q", hc.name)
 		}
 		known[hc.name] = true
+
 		ft, _, err := types.ParseClass(hc.class)
 		if err != nil {
 			return nil, fmt.Errorf("column %q: %w", hc.name, err)
@@ -197,6 +198,7 @@ func resolveColumns(t *schema.Table, in []headerColumn, now []*schema.Column, ol
 		// As in Cassandra, the type of the whole column decides whether values have a length prefix. The elements of a
 		// collection therefore always have one, even if the element type has a fixed length.
 		f.fixedLength = ft.FixedLength()
+
 		dropped := false // possibly at NoTimestamp
 		for j := range t.Dropped {
 			if t.Dropped[j].Name == hc.name {
@@ -208,6 +210,7 @@ func resolveColumns(t *schema.Table, in []headerColumn, now []*schema.Column, ol
 				f.column, f.position = c, int32(c.Position)
 			}
 		}
+
 		switch {
 		case f.column == nil && !dropped && !older:
 			return nil, fmt.Errorf("column %q (%s) is not in %s and was not dropped from it", hc.name, hc.class,
@@ -215,6 +218,7 @@ func resolveColumns(t *schema.Table, in []headerColumn, now []*schema.Column, ol
 		case f.column != nil && f.column.IsComplex() != f.complex:
 			return nil, fmt.Errorf("column %q is %s in the file", hc.name, hc.class)
 		}
+
 		if f.column != nil {
 			if f.position < last {
 				return nil, fmt.Errorf("column %q is out of order in the header", hc.name)
@@ -236,6 +240,7 @@ func (h *header) schema() (*schema.Table, error) {
 			&schema.Column{ID: t.NextColumnID, Name: name, Kind: kind, Type: ct, Reversed: reversed})
 		t.NextColumnID++
 	}
+
 	key, err := types.ParseKeyClass(h.key)
 	if err != nil {
 		return nil, err
@@ -243,6 +248,7 @@ func (h *header) schema() (*schema.Table, error) {
 	for i, ct := range key {
 		add(&t.PartitionKey, fmt.Sprintf("(key %d)", i), schema.PartitionKey, ct, false)
 	}
+
 	for i, class := range h.clustering {
 		ct, reversed, err := types.ParseClass(class)
 		if err != nil {
@@ -250,6 +256,7 @@ func (h *header) schema() (*schema.Table, error) {
 		}
 		add(&t.Clustering, fmt.Sprintf("(clustering %d)", i), schema.Clustering, ct, reversed)
 	}
+
 	for _, g := range []struct {
 		to   *[]*schema.Column
 		kind schema.ColumnKind

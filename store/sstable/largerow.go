@@ -52,6 +52,7 @@ func (p *partition) takeLarge(reader **largeRow, d *rowDecoder, h *head) (*row.U
 	if int64(h.total) > p.w.left() {
 		return nil, p.corrupt(errShort)
 	}
+
 	if *reader == nil {
 		*reader = &largeRow{p: p}
 		(*reader).w.open(p.w.f, p.w.o)
@@ -62,6 +63,7 @@ func (p *partition) takeLarge(reader **largeRow, d *rowDecoder, h *head) (*row.U
 		return nil, err
 	}
 	p.w.seek(l.end)
+
 	if after := p.filter.AfterCell; after != nil && h.static == (len(p.filter.Slices) == 0) {
 		if err := l.resume(d, after); err != nil {
 			return nil, err
@@ -69,6 +71,7 @@ func (p *partition) takeLarge(reader **largeRow, d *rowDecoder, h *head) (*row.U
 		d.u = row.Unfiltered{Row: &d.row}
 		return &d.u, nil
 	}
+
 	cells, err := l.Next()
 	if err != nil {
 		return nil, err
@@ -85,6 +88,7 @@ func (p *partition) takeLarge(reader **largeRow, d *rowDecoder, h *head) (*row.U
 			d.row.Complex = append(d.row.Complex[:0], l.d.row.Complex...)
 		}
 	}
+
 	d.u = (row.Unfiltered{Row: &d.row})
 	if isEmpty(&d.row) {
 		return nil, nil
@@ -171,18 +175,21 @@ func (l *largeRow) readPiece() error {
 	l.d.row.Cells = l.d.row.Cells[:0]
 	l.d.bytes = l.d.bytes[:0]
 	l.copied = l.copied[:0]
+
 	pieceBytes, copiedBytes := l.p.filter.PieceBytes, 0
 	for read := 0; ; read++ {
 		if err := l.nextColumn(); err != nil {
 			return err
 		}
-		// A short rest joins this piece, so that a row with one large value needs no Pieces.
+
+		// If little of the row remains, it is added to this piece, so that a row with one large value needs no Pieces.
 		n := len(l.d.row.Cells)
 		full := n >= row.PieceCells(pieceBytes) ||
 			(n > 0 && copiedBytes >= pieceBytes && l.end-l.w.pos > int64(pieceBytes))
 		if full || l.column == len(l.columns) {
 			return l.w.meter.Spend(row.PieceWork(read, copiedBytes))
 		}
+
 		f := &l.columns[l.column]
 		l.d.wantValues = f.column != nil && (l.selected == nil || l.selected[f.position])
 		cell, err := l.copyCell(f, l.d.wantValues)
@@ -192,6 +199,7 @@ func (l *largeRow) readPiece() error {
 		if err != nil {
 			return err
 		}
+
 		if len(l.d.row.Cells) > n {
 			copiedBytes += len(cell)
 		} else {
@@ -270,6 +278,7 @@ func (l *largeRow) copyCell(f *fileColumn, withValue bool) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	flags := c.byte()
 	if flags&cellRowTimestamp == 0 {
 		c.uvint()
@@ -287,10 +296,12 @@ func (l *largeRow) copyCell(f *fileColumn, withValue bool) ([]byte, error) {
 	if c.bad || pathBytes > uint64(l.end-l.w.pos) {
 		return nil, l.p.corrupt(errShort)
 	}
+
 	from := len(l.copied)
 	if from, err = l.copy(from, uint64(c.at)+pathBytes); err != nil || flags&cellEmpty != 0 {
 		return l.copied[from:], err
 	}
+
 	valueBytes := uint64(f.fixedLength)
 	if f.fixedLength < 0 {
 		if c, err = l.peek(types.UnsignedVIntMax); err != nil {
@@ -301,6 +312,7 @@ func (l *largeRow) copyCell(f *fileColumn, withValue bool) ([]byte, error) {
 	if c.bad || valueBytes > uint64(l.end-l.w.pos) {
 		return nil, l.p.corrupt(errShort)
 	}
+
 	if !withValue {
 		l.copied[from] |= cellEmpty
 		l.w.seek(l.w.pos + int64(valueBytes))
@@ -405,6 +417,7 @@ func (w *Writer) encodeLarge(r *row.Row, previous int64) error {
 	if err != nil {
 		return err
 	}
+
 	missing := e.markPresent(r, len(columns))
 	starts := make([][]byte, len(columns))
 	for i, n := range counts {
@@ -418,6 +431,7 @@ func (w *Writer) encodeLarge(r *row.Row, previous int64) error {
 			size += int64(len(starts[i]))
 		}
 	}
+
 	flags := e.rowFlags(r, missing)
 	if buf, err = e.appendRowStart(nil, r, flags, missing, previous); err != nil {
 		return err
@@ -426,6 +440,7 @@ func (w *Writer) encodeLarge(r *row.Row, previous int64) error {
 	if err := e.checkRowSize(size); err != nil {
 		return err
 	}
+
 	w.data.pending = appendUvint(appendRowHead(w.data.pending, r, flags), uint64(size))
 	end := w.data.size() + size
 	w.data.pending = append(w.data.pending, buf...)

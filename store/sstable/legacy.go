@@ -101,6 +101,7 @@ func (p *tidyPartition) join() (err error) {
 	p.arena.Reset()
 	clear(p.parts)
 	p.parts, p.heldBytes = p.parts[:0], 0
+
 	if p.ahead.Row != nil {
 		p.u = row.Unfiltered{Row: p.hold(&p.first, p.ahead.Row)}
 		defer p.mergeParts()
@@ -108,6 +109,7 @@ func (p *tidyPartition) join() (err error) {
 		p.arena.Marker(&p.marker, p.ahead.Marker)
 		p.u = row.Unfiltered{Marker: &p.marker}
 	}
+
 	for {
 		if p.ahead, err = p.Partition.Next(); p.ahead == nil || err != nil {
 			return err

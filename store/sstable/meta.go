@@ -168,15 +168,18 @@ func (d *decoder) position() Position { return Position{d.i64(), d.i32()} }
 func (m *Meta) appendStats(dst []byte, l layout, clustering []*types.Type) []byte {
 	dst = m.PartitionSizes.append(dst)
 	dst = m.PartitionCells.append(dst)
+
 	lower, upper := Position{Segment: -1}, Position{Segment: -1}
 	if n := len(m.Intervals); n > 0 {
 		lower, upper = m.Intervals[0].Start, m.Intervals[n-1].End
 	}
 	dst = appendPosition(dst, upper)
+
 	dst = appendU64(appendU64(dst, uint64(m.MinTimestamp)), uint64(m.MaxTimestamp))
 	dst = l.appendLocalTime(l.appendLocalTime(dst, m.MinLocalTime), m.MaxLocalTime)
 	dst = appendU32(appendU32(dst, uint32(m.MinTTL)), uint32(m.MaxTTL))
 	dst = appendFloat(dst, m.CompressionRatio)
+
 	dst = appendU32(appendU32(dst, dropTimesMax), uint32(len(m.DropTimes)))
 	for _, b := range m.DropTimes {
 		if l.longDeletionTime {
@@ -185,10 +188,12 @@ func (m *Meta) appendStats(dst []byte, l layout, clustering []*types.Type) []byt
 			dst = appendU64(appendFloat(dst, float64(b.LocalTime)), uint64(b.Count))
 		}
 	}
+
 	dst = appendU64(appendU32(dst, uint32(m.Level)), uint64(m.RepairedAt))
 	dst = m.appendCovered(dst, l, clustering)
 	dst = appendBool(dst, m.legacyShards)
 	dst = appendU64(appendU64(dst, uint64(m.Columns)), uint64(m.Rows))
+
 	dst = appendPosition(dst, m.coverage.mark(lower))
 	dst = appendU32(dst, uint32(len(m.Intervals)))
 	for _, in := range m.Intervals {
@@ -197,6 +202,7 @@ func (m *Meta) appendStats(dst []byte, l layout, clustering []*types.Type) []byt
 	dst = appendOptionalID(dst, m.PendingRepair)
 	dst = appendBool(dst, m.Transient)
 	dst = appendOptionalID(dst, m.HostID)
+
 	if l.improvedMinMax {
 		dst = appendBool(dst, m.HasPartitionDeletions)
 		dst = appendBlockV(appendBlockV(dst, m.FirstKey), m.LastKey)
@@ -277,11 +283,13 @@ func metaParts(b []byte, l layout) (parts [metaKinds][]byte, err error) {
 	if summed {
 		sumBytes = 4
 	}
+
 	n := d.u32()
 	sum := crc32.ChecksumIEEE(b[:d.at])
 	if (summed && d.u32() != sum) || n != metaKinds {
 		return parts, errors.New("corrupt component count at offset 0")
 	}
+
 	var offsets [metaKinds + 1]int
 	for i := range metaKinds {
 		at := d.at
@@ -298,6 +306,7 @@ func metaParts(b []byte, l layout) (parts [metaKinds][]byte, err error) {
 	if d.err != nil {
 		return parts, fmt.Errorf("table of contents at offset %d: %w", 4+sumBytes, d.err)
 	}
+
 	offsets[metaKinds] = len(b)
 	for i := range parts {
 		from, to := offsets[i], offsets[i+1]-sumBytes
@@ -318,10 +327,12 @@ func (m *Meta) decodeStats(b []byte, l layout) error {
 	d := decoder{all: b}
 	m.PartitionSizes, m.PartitionCells = d.histogram(), d.histogram()
 	d.position() // commit log upper bound, implied by the intervals
+
 	m.MinTimestamp, m.MaxTimestamp = d.i64(), d.i64()
 	m.MinLocalTime, m.MaxLocalTime = d.localTime(l), d.localTime(l)
 	m.MinTTL, m.MaxTTL = d.i32(), d.i32()
 	m.CompressionRatio = d.float()
+
 	d.u32() // maximum number of bins
 	n := d.u32()
 	if l.longDeletionTime {
@@ -333,12 +344,14 @@ func (m *Meta) decodeStats(b []byte, l layout) error {
 			m.DropTimes = append(m.DropTimes, DropTime{int64(d.float()), d.i64()})
 		}
 	}
+
 	m.labels.level = d.at
 	m.Level, m.RepairedAt = d.i32(), d.i64()
 	m.decodeCovered(&d, l)
 	m.legacyShards = d.flag()
 	m.Columns, m.Rows = d.i64(), d.i64()
 	m.decodeOrigin(&d, l)
+
 	if l.improvedMinMax {
 		m.HasPartitionDeletions = d.flag()
 		m.FirstKey, m.LastKey = d.blockV(), d.blockV()
@@ -351,6 +364,7 @@ func (m *Meta) decodeStats(b []byte, l layout) error {
 			}
 		}
 	}
+
 	d.end()
 	if d.err == nil && len(m.MinClustering) > len(m.header.clustering) {
 		d.failf("%d minimum clustering values for %d clustering columns", len(m.MinClustering),
@@ -390,6 +404,7 @@ func (m *Meta) decodeCovered(d *decoder, l layout) {
 		}
 		return
 	}
+
 	var ts []*types.Type
 	for range d.count(d.uvint(), 1) {
 		t, _, err := types.ParseClass(string(d.blockV()))
@@ -399,12 +414,14 @@ func (m *Meta) decodeCovered(d *decoder, l layout) {
 		}
 		ts = append(ts, t)
 	}
+
 	for _, values := range []*[][]byte{&m.MinClustering, &m.MaxClustering} {
 		d.u8()
 		size := int(d.u16())
 		if d.err != nil {
 			return
 		}
+
 		vs := row.ReadValues(ts, size, d.all[d.at:])
 		for v, ok := vs.Next(); ok; v, ok = vs.Next() {
 			*values = append(*values, v)

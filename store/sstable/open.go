@@ -103,22 +103,26 @@ func (t loader) openRows() (err error) {
 	if err != nil {
 		return err
 	}
+
 	if err := t.readMeta(); err != nil {
 		return err
 	}
 	if t.data, err = t.files.openFile(Data); err != nil {
 		return err
 	}
+
 	if t.layout.trie {
 		t.index = t.files.residentFile(Index, nil)
 	} else if t.index, err = t.files.openFile(Index); err != nil {
 		return err
 	}
+
 	if t.foreign = t.files.sums == nil; t.foreign {
 		if err := t.files.sumAll(); err != nil {
 			return err
 		}
 	}
+
 	if err := t.readCompression(); err != nil {
 		return err
 	}
@@ -127,6 +131,7 @@ func (t loader) openRows() (err error) {
 	} else {
 		err = t.useChecksums()
 	}
+
 	if err == nil && t.layout.cassandra3 {
 		t.freezeUDTs()
 		err = t.useSchema()

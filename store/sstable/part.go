@@ -137,6 +137,7 @@ func (m *segmentBuilder) readWanted(t *Table, at int, ranges []token.Range) erro
 	if end-from > segmentReadBytes {
 		return m.read(t, at)
 	}
+
 	m.prefixes, m.locations = m.prefixes[:0], m.locations[:0]
 	b, err := m.index.read(t.index, from, end)
 	if err != nil {
@@ -145,6 +146,7 @@ func (m *segmentBuilder) readWanted(t *Table, at int, ranges []token.Range) erro
 	if m.starts = appendEntryStarts(m.starts[:0], b); len(m.starts) == 0 {
 		return m.read(t, at) // malformed; let read report the error
 	}
+
 	for rest := m.starts; len(rest) > 0; rest = rest[1:] {
 		skipped := len(rest) - 1
 		if len(ranges) > 0 {
@@ -157,6 +159,7 @@ func (m *segmentBuilder) readWanted(t *Table, at int, ranges []token.Range) erro
 				return t.o.Partitioner.Prefix(key[2:][:binary.BigEndian.Uint16(key)]) >= left
 			})
 		}
+
 		rest = rest[skipped:]
 		if err := m.addNext(t, from, &byteCursor{b: b, at: int(rest[0])}); err != nil {
 			return err

@@ -289,6 +289,7 @@ func (p *partition) peekHead(d *rowDecoder, h *head, bytesMax int) error {
 			return err
 		}
 	}
+
 	for {
 		complete, err := d.head(b, h)
 		if err != nil {
@@ -297,6 +298,7 @@ func (p *partition) peekHead(d *rowDecoder, h *head, bytesMax int) error {
 		if complete && (h.total <= len(b) || (h.total > bytesMax && h.flags&flagMarker == 0)) {
 			return nil
 		}
+
 		if !ok {
 			return p.corrupt(errShort)
 		}
@@ -475,6 +477,7 @@ func (p *partition) next() (*row.Unfiltered, error) {
 		if err := p.peek(); err != nil {
 			return nil, err
 		}
+
 		h := &p.head
 		if !p.inside {
 			if !h.end && len(s.Start) > 0 && bytes.Compare(h.clustering.Order, s.Start) <= 0 {
@@ -490,6 +493,7 @@ func (p *partition) next() (*row.Unfiltered, error) {
 				return p.boundMarker(s.Start, row.Live(), p.open), nil
 			}
 		}
+
 		if h.end && !p.open.IsLive() {
 			return nil, p.corrupt(errDeletion)
 		}
@@ -507,6 +511,7 @@ func (p *partition) next() (*row.Unfiltered, error) {
 			}
 			continue
 		}
+
 		u, err := p.take()
 		if u != nil || err != nil {
 			return u, err

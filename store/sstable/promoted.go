@@ -25,6 +25,7 @@ func readEntry(w *window, e *indexEntry, dataSize int64) error {
 	b := w.buf
 	ok := true
 	var err error
+
 	for {
 		c := byteCursor{b: b}
 		n := c.take(2)
@@ -43,6 +44,7 @@ func readEntry(w *window, e *indexEntry, dataSize int64) error {
 			}
 			return nil
 		}
+
 		if !ok {
 			return w.f.corrupt(w.pos, errShort)
 		}
@@ -96,12 +98,14 @@ func (x *promotedIndex) parse(l layout) error {
 	if x.count >= 0 {
 		return nil
 	}
+
 	const headMax = 9 + deletionSizeMax + 9
 	x.w.seek(x.entry.promoted)
 	b, err := x.w.peek(int(min(headMax, x.entry.size)))
 	if err != nil {
 		return err
 	}
+
 	c := byteCursor{b: b}
 	x.headerBytes = c.uvint()
 	if !c.bad {
@@ -115,6 +119,7 @@ func (x *promotedIndex) parse(l layout) error {
 	if c.bad || count == 0 || count > uint64(x.entry.size)/8 {
 		return x.w.f.corrupt(x.entry.promoted, errPromoted)
 	}
+
 	x.count, x.infos = int(count), x.entry.promoted+int64(c.at)
 	x.offsets = x.entry.promoted + x.entry.size - 4*int64(count)
 	if x.offsets <= x.infos {
@@ -189,12 +194,14 @@ func (x *promotedIndex) info(p *partition, i int) (blockInfo, error) {
 	if err != nil {
 		return blockInfo{}, err
 	}
+
 	c := byteCursor{b: b}
 	for range 2 {
 		if _, err := x.prefix(&c, p); err != nil {
 			return blockInfo{}, x.w.f.corrupt(x.w.pos, err)
 		}
 	}
+
 	offset, width := c.uvint(), c.uvint()
 	out := blockInfo{offset: int64(offset), open: row.Live()}
 	out.width = int64(width>>1) ^ -int64(width&1) + indexBlockWidthBase
@@ -206,6 +213,7 @@ func (x *promotedIndex) info(p *partition, i int) (blockInfo, error) {
 		}
 		c.at += n
 	}
+
 	left := p.w.f.size - p.start
 	if c.bad || c.at != len(b) || hasOpen > 1 || out.offset < 0 || out.offset > left ||
 		out.width <= 0 || out.width > left-out.offset {

@@ -21,6 +21,7 @@ func rebuild(o OpenOptions) (rebuilt []Component, err error) {
 	if t.layout, err = o.Descriptor.Version.layout(); err != nil {
 		return nil, err
 	}
+
 	copied, err := t.files.readChecksums()
 	if errors.Is(err, ErrCorrupt) {
 		// Open computes new checksums, which would vouch for whatever the files contain. So Data must pass Cassandra's
@@ -34,9 +35,11 @@ func rebuild(o OpenOptions) (rebuilt []Component, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if t.foreign = t.files.sums == nil; t.foreign {
 		return []Component{Index}, t.rebuildForeign()
 	}
+
 	for _, c := range slices.Sorted(maps.Keys(copied)) {
 		switch err := t.check(c); {
 		case err == nil:
@@ -49,6 +52,7 @@ func rebuild(o OpenOptions) (rebuilt []Component, err error) {
 		}
 		rebuilt = append(rebuilt, c)
 	}
+
 	if err := t.check(Index); !errors.Is(err, ErrCorrupt) {
 		return rebuilt, err
 	}
@@ -122,6 +126,7 @@ func (t loader) rebuildIndex() (err error) {
 	if err := t.readCompression(); err != nil {
 		return err
 	}
+
 	t.data.sums = t.files.sums[Data]
 	if t.info == nil {
 		t.data.blockSize = t.data.sums.block
@@ -129,6 +134,7 @@ func (t loader) rebuildIndex() (err error) {
 	if err := t.checkDataVerifiable(); err != nil {
 		return err
 	}
+
 	name := t.files.path(Index)
 	out, err := createFile(t.o.FS, name+".tmp", t.o.Descriptor, Index)
 	if err != nil {
@@ -141,6 +147,7 @@ func (t loader) rebuildIndex() (err error) {
 	if err != nil {
 		return errors.Join(err, t.o.FS.Remove(name+".tmp"))
 	}
+
 	if err := t.o.FS.Rename(name+".tmp", name); err != nil {
 		return err
 	}
@@ -156,6 +163,7 @@ func (t loader) writeIndex(out *componentWriter) error {
 		o:      WriterOptions{ColumnIndexBytes: cmp.Or(t.o.ColumnIndexBytes, int(indexBlockWidthBase))},
 		layout: t.layout,
 	}
+
 	count := int64(0)
 	err := t.eachPartition(func(p *partition) error {
 		count++
@@ -170,6 +178,7 @@ func (t loader) writeIndex(out *componentWriter) error {
 			}
 			w.block.add(u, p.w.pos-p.start, w)
 		}
+
 		w.block.end(p.w.pos-p.start+1, w)
 		w.entry = appendUvint(appendBlock16(w.entry[:0], p.key), uint64(p.start))
 		w.entry = w.block.appendPromoted(w.entry, t.layout, p.deletion)
@@ -179,6 +188,7 @@ func (t loader) writeIndex(out *componentWriter) error {
 	if err != nil {
 		return err
 	}
+
 	if want := t.meta.Partitions(); t.foreign && count != want {
 		return t.files.corrupt(Data, -1, fmt.Errorf("found %d partitions, expected %d", count, want))
 	}

@@ -21,6 +21,7 @@ func (p *partition) previous() (*row.Unfiltered, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		h := &p.head
 		if !p.inside {
 			if !atStart && len(s.End) > 0 && bytes.Compare(h.clustering.Order, s.End) >= 0 {
@@ -36,6 +37,7 @@ func (p *partition) previous() (*row.Unfiltered, error) {
 				return p.boundMarker(s.End, p.open, row.Live()), nil
 			}
 		}
+
 		if atStart && !p.open.IsLive() {
 			return nil, p.corrupt(errDeletion)
 		}
@@ -52,6 +54,7 @@ func (p *partition) previous() (*row.Unfiltered, error) {
 			}
 			continue
 		}
+
 		u, err := p.takeReverse()
 		if u != nil || err != nil {
 			return u, err
@@ -112,10 +115,12 @@ func (p *partition) loadBlock(n int) error {
 		// shows that a range tombstone spans the block.
 		p.open = info.open
 	}
+
 	p.w.seek(from)
 	p.block = n
 	p.from = from
 	p.items = p.items[:0]
+
 	if size-indexBlockWidthBase > int64(p.wholeBytesMax()) {
 		return p.locateItems(size)
 	}
@@ -124,6 +129,7 @@ func (p *partition) loadBlock(n int) error {
 			return err
 		}
 	}
+
 	var h head
 	for at := 0; size < 0 || int64(at) < size; {
 		b := p.w.buf
@@ -134,6 +140,7 @@ func (p *partition) loadBlock(n int) error {
 		if err != nil {
 			return p.corrupt(err)
 		}
+
 		if ok && p.isLarge(&h) {
 			return p.locateItems(size)
 		}
@@ -143,6 +150,7 @@ func (p *partition) loadBlock(n int) error {
 			}
 			continue
 		}
+
 		if h.end {
 			break
 		}

@@ -106,6 +106,7 @@ func (r *rowDecoder) head(b []byte, h *head) (ok bool, err error) {
 	if c.bad {
 		return false, nil
 	}
+
 	if h.flags&flagEnd != 0 {
 		if h.flags != flagEnd {
 			return false, errFlags
@@ -113,6 +114,7 @@ func (r *rowDecoder) head(b []byte, h *head) (ok bool, err error) {
 		h.end, h.total = true, 1
 		return true, nil
 	}
+
 	if h.flags&flagExtended != 0 {
 		ext := c.byte()
 		if c.bad {
@@ -123,6 +125,7 @@ func (r *rowDecoder) head(b []byte, h *head) (ok bool, err error) {
 		}
 		h.static = ext&extStatic != 0
 	}
+
 	if h.flags&flagMarker != 0 {
 		if ok, err := r.markerHead(&c, h); !ok || err != nil {
 			return false, err
@@ -132,6 +135,7 @@ func (r *rowDecoder) head(b []byte, h *head) (ok bool, err error) {
 			return false, err
 		}
 	}
+
 	size := c.uvint()
 	if c.bad {
 		return false, nil
@@ -195,6 +199,7 @@ func (r *rowDecoder) clustering(c *byteCursor, size int, h *head) (bool, error) 
 	if size == 0 && !bound {
 		return true, nil
 	}
+
 	vs := row.ReadValues(ts, size, c.b[c.at:])
 	r.components = r.components[:0]
 	for v, ok := vs.Next(); ok; v, ok = vs.Next() {
@@ -205,11 +210,13 @@ func (r *rowDecoder) clustering(c *byteCursor, size int, h *head) (bool, error) 
 		// input. If there is no more input, the caller reports corruption.
 		return false, nil //nolint:nilerr // see above
 	}
+
 	n := len(c.b) - c.at - len(vs.Rest())
 	h.clustering.Values = c.take(uint64(n))
 	if r.unordered {
 		return true, nil
 	}
+
 	from := len(r.bytes)
 	if bound {
 		after, _ := boundAfter(h.kind)
@@ -322,6 +329,7 @@ func (r *rowDecoder) rowStart(c *byteCursor, h *head) (err error) {
 		Complex:    w.Complex[:0],
 		Cells:      w.Cells[:0],
 	}
+
 	if h.flags&flagTimestamp != 0 {
 		w.Liveness.Timestamp = int64(c.uvint()) + r.bases.MinTimestamp
 		if h.flags&flagTTL != 0 {
@@ -336,11 +344,13 @@ func (r *rowDecoder) rowStart(c *byteCursor, h *head) (err error) {
 	} else if h.flags&flagTTL != 0 {
 		return errFlags
 	}
+
 	if h.flags&flagDeletion != 0 {
 		if w.Deletion, err = r.readDeletion(c); err != nil {
 			return err
 		}
 	}
+
 	columns, _ := r.columnsOf(h.static)
 	return r.readSubset(c, len(columns), h.flags&flagAllColumns != 0)
 }
@@ -386,6 +396,7 @@ func (r *rowDecoder) readSubset(c *byteCursor, n int, all bool) error {
 	if all {
 		return nil
 	}
+
 	v := c.uvint()
 	if n < largeSubset {
 		if v>>n != 0 {
@@ -399,11 +410,15 @@ func (r *rowDecoder) readSubset(c *byteCursor, n int, all bool) error {
 	if v > uint64(n) {
 		return fmt.Errorf("invalid column subset: %d of %d columns missing", v, n)
 	}
+
+	// A large subset lists the columns that are present if there are fewer than n/2, and otherwise those that are
+	// missing.
 	listed, value := int(v), false
 	if n-int(v) < n/2 {
 		listed, value = n-int(v), true
 		clear(r.present)
 	}
+
 	last := -1
 	for range listed {
 		i := c.uvint()
@@ -455,6 +470,7 @@ func (r *rowDecoder) readCell(c *byteCursor, f *fileColumn, keep bool) (err erro
 		flags&(cellDeleted|cellExpiring) == cellDeleted|cellExpiring {
 		return errFlags
 	}
+
 	l := &r.row.Liveness
 	out := row.Cell{Column: f.position, Timestamp: l.Timestamp, LocalTime: row.NoDeletionTime}
 	if flags&cellRowTimestamp == 0 {
@@ -476,6 +492,7 @@ func (r *rowDecoder) readCell(c *byteCursor, f *fileColumn, keep bool) (err erro
 			}
 		}
 	}
+
 	if f.complex {
 		out.Path = c.take(c.uvint())
 	}
@@ -491,6 +508,7 @@ func (r *rowDecoder) readCell(c *byteCursor, f *fileColumn, keep bool) (err erro
 	if c.bad {
 		return errShort
 	}
+
 	if !keep || out.Timestamp <= f.droppedAt {
 		return nil
 	}
@@ -505,6 +523,7 @@ func (r *rowDecoder) readCell(c *byteCursor, f *fileColumn, keep bool) (err erro
 	if f.counter {
 		out.Flags |= row.CounterCell
 	}
+
 	if f.complex {
 		out.PathOrder = out.Path
 		if !f.pathIsOrder {

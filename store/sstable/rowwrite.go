@@ -288,6 +288,7 @@ func (e *rowEncoder) appendCell(dst []byte, col *columnInfo, c *row.Cell, l *row
 		flags |= cellRowTTL
 	}
 	dst = append(dst, flags)
+
 	if flags&cellRowTimestamp == 0 {
 		dst = e.timestamp(dst, c.Timestamp)
 	}
@@ -300,6 +301,7 @@ func (e *rowEncoder) appendCell(dst []byte, col *columnInfo, c *row.Cell, l *row
 			dst = e.ttl(dst, c.TTL)
 		}
 	}
+
 	if col.complex {
 		dst = appendBlockV(dst, c.Path)
 	}

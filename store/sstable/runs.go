@@ -32,6 +32,7 @@ func NewRuns(tables []*Table) *Runs {
 	slices.SortStableFunc(r.tables, func(a, b *Table) int {
 		return cmp.Compare(b.meta.MaxTimestamp, a.meta.MaxTimestamp)
 	})
+
 	all := make([]runEntry, len(r.tables))
 	for i, t := range r.tables {
 		all[i] = runEntry{t.FirstKey().Prefix, t.LastKey().Prefix, i, t}
@@ -39,6 +40,7 @@ func NewRuns(tables []*Table) *Runs {
 	slices.SortFunc(all, func(a, b runEntry) int {
 		return cmp.Or(cmp.Compare(a.first, b.first), cmp.Compare(a.rank, b.rank))
 	})
+
 	var ends runEnds
 	for _, p := range all {
 		// The comparison is strict, so two SSTables that share a token prefix never join the same run. At checks only
@@ -53,6 +55,7 @@ func NewRuns(tables []*Table) *Runs {
 		heap.Push(&ends, runEnd{p.last, len(r.runs)})
 		r.runs = append(r.runs, []runEntry{p})
 	}
+
 	slices.SortFunc(r.runs, func(a, b []runEntry) int { return cmp.Compare(a[0].rank, b[0].rank) })
 	r.singletons = len(r.runs) == len(r.tables)
 	return r

@@ -48,13 +48,14 @@ func (t *Table) Scan(filter *row.Filter, o ReadOptions) row.Partitions {
 // Range returns the partitions between two bounds, in token order. Any error, including ErrWouldBlock, is returned by
 // Next. The caller must hold a reference on t until it has closed the result.
 func (t *Table) Range(start, end row.Bound, filter *row.Filter, o ReadOptions) row.Partitions {
-	// Ranges on both sides of the SSTable's span must not fail because the SSTable is corrupt.
+	// A read whose ranges all lie outside the SSTable's span must not fail because the SSTable is corrupt.
 	if o.Only != nil && !t.reachesAny(o.Only) {
 		return &tableRange{t: t, done: true}
 	}
 	if t.unreadable != nil {
 		return &tableRange{t: t, err: t.unreadable}
 	}
+
 	r := &tableRange{t: t, p: t.partition(o), filter: filter, start: start, end: end, only: o.Only, at: -1}
 	// The range reuses p for all partitions, so p goes back to the pool only when the range is closed.
 	r.p.pooled = false
@@ -64,6 +65,7 @@ func (t *Table) Range(start, end row.Bound, filter *row.Filter, o ReadOptions) r
 	if r.view, r.err = t.viewOf(o.Table); r.err != nil || start.Open || t.layout.trie {
 		return r
 	}
+
 	// Start at the last summary entry with a smaller prefix. Its segment may already contain keys with the start's
 	// prefix.
 	var from int
@@ -75,6 +77,7 @@ func (t *Table) Range(start, end row.Bound, filter *row.Filter, o ReadOptions) r
 	if r.err != nil {
 		return r
 	}
+
 	r.at = max(from, 0) - 1
 	if _, r.err = r.nextSegment(); r.err == nil {
 		r.i = r.segment.find(start.Key.Prefix)
@@ -93,6 +96,7 @@ func (r *tableRange) nextSegment() (bool, error) {
 	if r.at+1 >= r.t.summary.count {
 		return false, nil
 	}
+
 	if r.builder == nil {
 		r.prefetchIndex()
 		h, err := r.t.segment(r.at+1, r.p.w.o.NonBlocking)
@@ -111,6 +115,7 @@ func (r *tableRange) nextSegment() (bool, error) {
 		if err != nil {
 			return false, err
 		}
+
 		n := len(r.builder.prefixes) * segmentEntrySize
 		if cap(r.bytes) < n {
 			r.bytes = make([]byte, n)
@@ -118,6 +123,7 @@ func (r *tableRange) nextSegment() (bool, error) {
 		r.segment = r.bytes[:n]
 		r.builder.encode(r.segment)
 	}
+
 	r.at++
 	r.i = 0
 	return true, nil
@@ -159,12 +165,14 @@ func (r *tableRange) next() (found bool, err error) {
 	if r.t.layout.trie {
 		return r.nextInData()
 	}
+
 	for r.i >= r.segment.len() {
 		if more, err := r.nextSegment(); !more || err != nil {
 			r.done = err == nil
 			return false, err
 		}
 	}
+
 	prefix := r.segment.prefix(r.i)
 	// A key with the same prefix as the bound may still be in the range. Only checkBounds, which has the whole key, can
 	// decide that.
@@ -177,6 +185,7 @@ func (r *tableRange) next() (found bool, err error) {
 			return false, err
 		}
 	}
+
 	pos, inIndex := r.segment.location(r.i)
 	e := indexEntry{dataPos: pos}
 	if inIndex {
@@ -185,6 +194,7 @@ func (r *tableRange) next() (found bool, err error) {
 			return false, err
 		}
 	}
+
 	if r.locates && prefix > r.start.Key.Prefix {
 		r.p.start = e.dataPos
 		return true, nil

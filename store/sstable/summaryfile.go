@@ -174,6 +174,7 @@ func (s *samples) read(page int, nonBlocking bool, fn func(cache.Words)) error {
 	if nonBlocking {
 		return ErrWouldBlock
 	}
+
 	k := cache.Key{File: s.key.File, Block: s.key.Block + uint64(page)}
 	size := 16*min(pageSamples, s.count-page*pageSamples) + 8
 	var h cache.Handle
@@ -186,11 +187,13 @@ func (s *samples) read(page int, nonBlocking bool, fn func(cache.Words)) error {
 	if err := s.decode(page, h.Bytes()); err != nil {
 		return err
 	}
+
 	h = s.file.cache.Insert(k, h)
 	if s.file.resident != nil {
 		p.cached.Keep(h.Bytes())
 	}
 	h.Link(&p.cached)
+
 	words := cache.WordsOf(h.Bytes())
 	p.fence.Store(words.At(0))
 	fn(words)

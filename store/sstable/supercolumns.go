@@ -31,6 +31,7 @@ func (t *Table) checkSuperTarget(to *schema.Table) error {
 	if len(from.Clustering) != 1 || len(from.Statics) > 0 {
 		return t.schemaMismatch(to, "it has a column without a name, but is not laid out as a super column family")
 	}
+
 	super, elems := from.Clustering[0], from.Column("").Type.Elems
 	value := elems[1]
 	for _, c := range from.Regulars {
@@ -38,6 +39,7 @@ func (t *Table) checkSuperTarget(to *schema.Table) error {
 			value = types.Native(types.Blob) // a declared subcolumn has its own type
 		}
 	}
+
 	if len(to.Clustering) == 2 && len(to.Regulars) == 1 && typesCompatible(super.Type, to.Clustering[0].Type) &&
 		super.Reversed == to.Clustering[0].Reversed && typesCompatible(elems[0], to.Clustering[1].Type) {
 		// Any value but a counter can be kept as a blob.
@@ -47,6 +49,7 @@ func (t *Table) checkSuperTarget(to *schema.Table) error {
 			return nil
 		}
 	}
+
 	order := ""
 	if super.Reversed {
 		order = " in descending order"
@@ -84,6 +87,7 @@ func (p *superPartition) Next() (*row.Unfiltered, error) {
 			p.deletion = row.Live()
 			return p.bound(true, d, p.open), nil
 		}
+
 		u, err := p.Partition.Next()
 		if u == nil || err != nil {
 			return nil, err
@@ -92,6 +96,7 @@ func (p *superPartition) Next() (*row.Unfiltered, error) {
 			p.open = u.Marker.After
 			return u, nil
 		}
+
 		if err := p.begin(u.Row); err != nil {
 			return nil, fmt.Errorf("partition %#x, super column %#x: %w", p.Key().Bytes, p.name, err)
 		}
@@ -99,6 +104,7 @@ func (p *superPartition) Next() (*row.Unfiltered, error) {
 			return p.bound(false, p.open, p.deletion), nil
 		}
 	}
+
 	cell := *p.rest[0].cell
 	cell.Column = 0
 	cell.Path = nil
@@ -117,6 +123,7 @@ func (p *superPartition) begin(r *row.Row) error {
 	values := row.ReadValues(p.from.ClusteringTypes(), 1, r.Clustering.Values)
 	p.name, _ = values.Next()
 	p.bytes = p.bytes[:0]
+
 	d := r.Deletion
 	for _, c := range r.Complex {
 		if c.Deletion.Supersedes(d) {
@@ -126,6 +133,7 @@ func (p *superPartition) begin(r *row.Row) error {
 	if d.Supersedes(p.open) {
 		p.deletion = d
 	}
+
 	for i := range r.Cells {
 		s := subcolumn{cell: &r.Cells[i]}
 		name := s.cell.Path
@@ -142,6 +150,7 @@ func (p *superPartition) begin(r *row.Row) error {
 		p.bytes, s.clustering = row.AppendClustering(p.bytes, p.to, [][]byte{p.name, name})
 		p.rest = append(p.rest, s)
 	}
+
 	slices.SortFunc(p.rest, func(a, b subcolumn) int { return bytes.Compare(a.clustering.Order, b.clustering.Order) })
 	return nil
 }

@@ -348,12 +348,14 @@ func (t *Table) Get(key row.Key, filter *row.Filter, o ReadOptions) (row.Partiti
 	if absent {
 		return nil, nil
 	}
+
 	if t.unreadable != nil {
 		return nil, t.probeUnreadable(hash, missing, o.NonBlocking)
 	}
 	if t.layout.trie {
 		return t.getInData(key, filter, o)
 	}
+
 	v, err := t.viewOf(o.Table)
 	if err != nil {
 		return nil, err
@@ -362,6 +364,7 @@ func (t *Table) Get(key row.Key, filter *row.Filter, o ReadOptions) (row.Partiti
 	if at < 0 || err != nil {
 		return nil, err
 	}
+
 	p, want := t.partition(o), pointLookup{key, filter, v}
 	found, err := t.find(p, at, want)
 	if !found && err == nil && prefix == key.Prefix {
@@ -372,6 +375,7 @@ func (t *Table) Get(key row.Key, filter *row.Filter, o ReadOptions) (row.Partiti
 			found, err = t.find(p, exact, want)
 		}
 	}
+
 	switch {
 	case err != nil:
 	case found:

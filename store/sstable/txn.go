@@ -166,7 +166,9 @@ func (t *Txn) CommitBy(decide func() error, remove ...Descriptor) error {
 	if t.ended {
 		return t.wrap("commit", errEnded)
 	}
-	// The removals are recorded first, so that recovery knows the old SSTables as leftovers once they are not listed.
+
+	// The removals are recorded first, so that recovery recognizes the old SSTables as leftovers once they are no
+	// longer listed.
 	err := t.recordRemovals(remove)
 	if err == nil && decide != nil {
 		err = decide()
@@ -179,6 +181,7 @@ func (t *Txn) CommitBy(decide func() error, remove ...Descriptor) error {
 		}
 		return t.wrap("commit", err)
 	}
+
 	if err == nil {
 		if err = t.write(txnRecord{kind: txnCommit}); err != nil {
 			err = fmt.Errorf("%w: %w", ErrInDoubt, err)
@@ -190,6 +193,7 @@ func (t *Txn) CommitBy(decide func() error, remove ...Descriptor) error {
 		_ = t.close() // report the write error
 		return t.wrap("commit", err)
 	}
+
 	t.remove, t.ended = remove, true
 	return nil
 }
@@ -370,6 +374,7 @@ func recoverTxn(fs vfs.FS, dirs []string, name string, listed func(Descriptor) b
 	if err != nil {
 		return err
 	}
+
 	// If only the process crashed, the COMMIT record may still be in the page cache, or in only one copy of the log.
 	// Make it durable in all copies before deleting anything. Also sync the directories, so that files that an earlier
 	// attempt deleted cannot reappear after the log is gone.
@@ -383,6 +388,7 @@ func recoverTxn(fs vfs.FS, dirs []string, name string, listed func(Descriptor) b
 			return err
 		}
 	}
+
 	gone, err := log.leftovers(fs, dirs, listed)
 	if err != nil {
 		return err
@@ -392,6 +398,8 @@ func recoverTxn(fs vfs.FS, dirs []string, name string, listed func(Descriptor) b
 			return err
 		}
 	}
+
+	// The log is removed last, so that recovery can be repeated after another crash.
 	for _, dir := range copies {
 		if err := removeDurably(fs, dir, name); err != nil {
 			return err

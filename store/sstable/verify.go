@@ -291,6 +291,7 @@ func (t *Table) checkPartitions(drain func(p *partition) error) error {
 	p.w.open(t.data, o)
 	p.index.w.open(t.index, o)
 	defer p.release()
+
 	next := int64(0)
 	n := int64(0)
 	sampled := 0
@@ -300,6 +301,7 @@ func (t *Table) checkPartitions(drain func(p *partition) error) error {
 	if err != nil {
 		return err
 	}
+
 	err = t.eachEntry(func(at int64, e *indexEntry, prefix uint64) error {
 		if e.dataPos != next {
 			return t.index.corrupt(at,
@@ -313,17 +315,20 @@ func (t *Table) checkPartitions(drain func(p *partition) error) error {
 				}
 			}
 		}
+
 		if err := p.openAt(t.view.Load(), e, prefix, allRows()); err != nil {
 			return err
 		}
 		if err := drain(p); err != nil {
 			return err
 		}
+
 		// The next partition starts one byte later, because the end-of-partition flag has been peeked but not consumed.
 		next = p.w.pos + 1
 		n++
 		return nil
 	})
+
 	if err == nil && next != t.data.size {
 		err = t.data.corrupt(next, errors.New("trailing data without an index entry"))
 	}

@@ -47,10 +47,12 @@ func (k *walker) feed(b []byte) error {
 	k.at += k.toSkip
 	b = b[k.toSkip:]
 	k.toSkip = 0
+
 	if len(k.rest) > 0 {
 		k.rest = append(k.rest, b...)
 		b = k.rest
 	}
+
 	for len(b) > 0 {
 		n, err := k.next(b)
 		if err != nil {
@@ -59,6 +61,7 @@ func (k *walker) feed(b []byte) error {
 		if n == 0 {
 			break
 		}
+
 		k.at += min(n, int64(len(b)))
 		if n >= int64(len(b)) {
 			k.toSkip = n - int64(len(b))
@@ -67,6 +70,7 @@ func (k *walker) feed(b []byte) error {
 		}
 		b = b[n:]
 	}
+
 	if len(b) > restMax {
 		return k.w.corrupt(k.at, errors.New("unterminated clustering"))
 	}
@@ -84,6 +88,7 @@ func (k *walker) next(b []byte) (int64, error) {
 	if !k.inside {
 		return k.partition(b)
 	}
+
 	var h head
 	ok, err := k.d.head(b, &h)
 	if !ok || err != nil {
@@ -92,6 +97,7 @@ func (k *walker) next(b []byte) (int64, error) {
 	if h.static != k.static {
 		return 0, errFlags
 	}
+
 	w, end := k.w, k.at+int64(h.total)-k.start
 	switch {
 	case h.end:

@@ -103,6 +103,7 @@ func NewWriter(o WriterOptions) (*Writer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("sstable: write %v: %w", o.Descriptor, err)
 	}
+
 	if o.ColumnIndexBytes == 0 {
 		o.ColumnIndexBytes = int(indexBlockWidthBase)
 	}
@@ -110,16 +111,19 @@ func NewWriter(o WriterOptions) (*Writer, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if o.Txn != nil {
 		if err := o.Txn.Add(o.Descriptor); err != nil {
 			return nil, err
 		}
 	}
+
 	o.Bases = o.Bases.orDefaults()
 	w := &Writer{o: o, layout: l, stats: newCollector(), sums: checksums{}, copied: componentCopies{}}
 	w.rows = rowEncoder{layout: l, bases: o.Bases, table: o.Table, limits: o.Limits}
 	w.keysMax = o.Limits.filterKeys(o.Table.Options.BloomFilterFPChance)
 	w.filter.f = newFilter(min(o.Keys, w.keysMax), o.Table.Options.BloomFilterFPChance)
+
 	out, err := createComponent(o.FS, o.Dir, o.Descriptor, Data)
 	if err != nil {
 		return nil, err
@@ -133,6 +137,7 @@ func NewWriter(o WriterOptions) (*Writer, error) {
 		w.index.close()
 		return nil, err
 	}
+
 	w.summary.chunks.chunkBytes = cmp.Or(int64(w.data.info.ChunkBytes), checksumBlock(Data))
 	return w, nil
 }
@@ -183,6 +188,7 @@ func (w *Writer) append(p row.Partition) error {
 	if u == nil && static == nil && deletion.IsLive() {
 		return nil
 	}
+
 	key := p.Key()
 	if err := w.startPartition(key, deletion); err != nil {
 		return err
@@ -191,6 +197,7 @@ func (w *Writer) append(p row.Partition) error {
 	if err := w.appendHead(key, deletion, static); err != nil {
 		return err
 	}
+
 	at := w.data.size() - start
 	w.block.start(at)
 	for previous := int64(0); u != nil; u, err = p.Next() {
@@ -204,11 +211,13 @@ func (w *Writer) append(p row.Partition) error {
 	if err != nil {
 		return err
 	}
+
 	w.data.pending = append(w.data.pending, flagEnd)
 	w.data.flushChunks()
 	w.block.end(at+1, w)
 	w.stats.endPartition(at + 1)
 	w.writeEntry(key, start, deletion)
+
 	if w.o.Appended != nil {
 		w.o.Appended(WrittenPartition{
 			Table:      w.o.Table,
@@ -345,6 +354,7 @@ func (w *Writer) finish() (*Meta, error) {
 	if w.sums[Index], err = w.index.finish(); err != nil {
 		return nil, err
 	}
+
 	meta := w.meta()
 	if f := w.filter.filter(); f != nil {
 		err = w.writeComponent(Filter, f.append(nil))
@@ -366,12 +376,14 @@ func (w *Writer) finish() (*Meta, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if err := w.writeComponent(Checksums, w.sums.encode(w.copied)); err != nil {
 		return nil, err
 	}
 	if err := w.writeComponent(TOC, w.components()); err != nil {
 		return nil, err
 	}
+
 	if err := w.o.FS.SyncDir(w.o.Dir); err != nil {
 		return nil, fmt.Errorf("sstable: sync %s: %w", w.o.Dir, err)
 	}

@@ -35,6 +35,7 @@ func List(fsys vfs.FS, dir string) (out []Location, err error) {
 	if err := sstable.CheckNames(fsys, dir); err != nil {
 		return nil, err
 	}
+
 	gone, err := sstable.PendingRemoval(fsys, dir)
 	if err != nil {
 		return nil, err
@@ -43,6 +44,7 @@ func List(fsys vfs.FS, dir string) (out []Location, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	leftovers, err := sstable.Leftovers(fsys, dir)
 	if err != nil {
 		return nil, err
@@ -51,6 +53,7 @@ func List(fsys vfs.FS, dir string) (out []Location, err error) {
 		d, _, _ := sstable.ParseFile(name)
 		incomplete = slices.DeleteFunc(incomplete, func(x sstable.Descriptor) bool { return x == d })
 	}
+
 	for _, d := range incomplete {
 		if !gone[d] {
 			return nil, fmt.Errorf("%s-*: Data.db is missing", d)
@@ -106,10 +109,12 @@ func Remove(fsys vfs.FS, x Location) error {
 	if err := fsys.SyncDir(x.Dir); err != nil {
 		return err
 	}
+
 	names, err := fsys.List(x.Dir)
 	if err != nil {
 		return err
 	}
+
 	// An interrupted copy may lack Data.db.
 	err = fsys.Remove(x.Dir + "/" + x.Descriptor.File(sstable.Data))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -118,6 +123,7 @@ func Remove(fsys vfs.FS, x Location) error {
 	if err := fsys.SyncDir(x.Dir); err != nil {
 		return err
 	}
+
 	for _, name := range names {
 		if d, c, ok := sstable.ParseFile(name); ok && d == x.Descriptor && c != sstable.Data {
 			if err := fsys.Remove(x.Dir + "/" + name); err != nil {
@@ -228,6 +234,7 @@ func checkImported(t Table, dir string, d sstable.Descriptor, o ImportOptions) e
 		return err
 	}
 	defer t.Release([]*sstable.Table{f})
+
 	if err := f.CheckSchema(); err != nil {
 		return err
 	}
@@ -241,9 +248,11 @@ func checkImported(t Table, dir string, d sstable.Descriptor, o ImportOptions) e
 			return err
 		}
 	}
+
 	if o.Progress != nil {
 		o.Progress(f.Bytes())
 	}
+
 	label := f.Meta().Label()
 	// Repairs of the cluster that the SSTable comes from say nothing about this cluster's replicas.
 	label.RepairedAt, label.PendingRepair = 0, [16]byte{}

@@ -75,6 +75,7 @@ func (b *Builder) Build(ctx context.Context) (blocks int, err error) {
 	if n == 0 {
 		return 0, nil
 	}
+
 	k := max(1, min(int(2*math.Sqrt(float64(n))), n/samplePerList))
 	sample := make([][]float32, min(n, k*samplePerList))
 	for i := range sample {
@@ -84,6 +85,7 @@ func (b *Builder) Build(ctx context.Context) (blocks int, err error) {
 	if err != nil {
 		return 0, err
 	}
+
 	probes, point := b.newProbes(), make([]float32, b.width)
 	for i := range b.members {
 		if i%1024 == 0 && ctx.Err() != nil {
@@ -96,6 +98,7 @@ func (b *Builder) Build(ctx context.Context) (blocks int, err error) {
 			probes[j].offer(m, point)
 		}
 	}
+
 	b.header.Cosine = cosineBound(probes, centroids)
 	b.header.Exact = n <= exactVectorsMax && n*4*b.dimension <= exactBytesMax
 	b.encode(centroids)
@@ -159,6 +162,7 @@ func (b *Builder) encode(centroids [][]byte) {
 		}
 		return cmp.Or(bytes.Compare(x.vector, y.vector), cmp.Compare(x.added, y.added))
 	})
+
 	var pages, lists [][]byte
 	for from, i := 0, 0; from < len(b.members); from = i {
 		first := &b.members[from]
@@ -174,6 +178,7 @@ func (b *Builder) encode(centroids [][]byte) {
 			nearest = min(nearest, m.radius)
 			farthest = max(farthest, m.radius)
 		}
+
 		lists = append(lists, list)
 		if len(pages) == 0 || len(pages[len(pages)-1]) >= pageBytes {
 			pages = append(pages, nil)
@@ -181,6 +186,7 @@ func (b *Builder) encode(centroids [][]byte) {
 		page := &pages[len(pages)-1]
 		*page = append(appendFloats(*page, nearest, farthest), centroids[first.centroid]...)
 	}
+
 	b.header.Pages, b.header.Lists = uint32(len(pages)), uint32(len(lists))
 	head, err := binary.Append(nil, binary.LittleEndian, b.header)
 	assert.That(err == nil, "vector: encode header: %v", err)

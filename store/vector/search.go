@@ -110,10 +110,12 @@ func (s *Search) Add(blocks Blocks) error {
 	if _, err := binary.Decode(b, binary.LittleEndian, &g.header); err != nil {
 		return fmt.Errorf("vector: read segment header: %w", err)
 	}
+
 	s.segments = append(s.segments, g)
 	if g.TagMax < s.TagMin || g.TagMin > s.TagMax {
 		return nil
 	}
+
 	stretch(s.stretched, s.point, s.stretchFor(&g.header))
 	var centroids []centroid
 	nearest, size := float32(math.Inf(1)), radiiBytes+4*s.width
@@ -129,6 +131,7 @@ func (s *Search) Add(blocks Blocks) error {
 			centroids, nearest = append(centroids, centroid{d, floatAt(b), floatAt(b[4:])}), min(nearest, d)
 		}
 	}
+
 	for i, c := range centroids {
 		cosine := g.Cosine
 		if c.distance == nearest {

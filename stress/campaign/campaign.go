@@ -235,6 +235,7 @@ func (c *Campaign) readProfiles() error {
 	if c.Preset != nil {
 		c.targets = []target{{c.Preset.Profile(), &ops.Table{}}}
 	}
+
 	for _, name := range c.Profiles {
 		p, err := c.readProfile(name)
 		if err != nil {
@@ -243,6 +244,7 @@ func (c *Campaign) readProfiles() error {
 		if slices.ContainsFunc(c.targets, func(t target) bool { return t.profile.Name == p.Name }) {
 			return fmt.Errorf("%s: two profiles are named %s; give one of them a specname", name, p.Name)
 		}
+
 		insert := Overlay(&p.Insert, &c.Insert)
 		if c.Population.Visits.IsZero() {
 			c.Population.Visits = insert.Visits
@@ -253,6 +255,7 @@ func (c *Campaign) readProfiles() error {
 		table := &ops.Table{Shapes: p.Columns, Varied: p.Varied, Order: c.Order, Insert: insert, Slice: c.Scratch.Slice}
 		c.targets = append(c.targets, target{p, table})
 	}
+
 	for _, w := range c.Mix {
 		if c.Command != "user" {
 			break
@@ -463,6 +466,7 @@ func (c *Campaign) load(spec loadSpec) (*ops.Load, error) {
 		c.seeds = cmp.Or(c.seeds, seeds)
 		seeds = c.seeds
 	}
+
 	opt := ops.Options{
 		Level:      c.Level,
 		Serial:     c.Serial,
@@ -481,15 +485,18 @@ func (c *Campaign) load(spec loadSpec) (*ops.Load, error) {
 	if len(c.Mix) > 1 {
 		opt.Runs = c.Runs
 	}
+
 	if c.Preset != nil {
 		return c.Preset.NewLoad(opt)
 	}
+
 	l := ops.NewLoad(opt, seeds)
 	ranges := &ops.Ranges{Ends: c.tokens, Split: c.Scan.Split, Wrap: c.Scan.Wrap || spec.Resume, Share: opt.Share}
 	if spec.Resume {
 		c.ranges = cmp.Or(c.ranges, ranges)
 		ranges = c.ranges
 	}
+
 	for _, w := range c.Mix {
 		if w.Share == 0 || cmp.Or(spec.Only, w.Name) != w.Name {
 			continue
@@ -511,6 +518,7 @@ func (c *Campaign) addTo(l *ops.Load, w classic.Weight, ranges *ops.Ranges) erro
 		}[w.Name]
 		return l.Standard(kind, w.Share, c.standard())
 	}
+
 	t, short, err := c.operation(w.Name)
 	if err != nil {
 		return err
@@ -521,11 +529,13 @@ func (c *Campaign) addTo(l *ops.Load, w classic.Weight, ranges *ops.Ranges) erro
 	case "validate":
 		return l.Validate(w.Name, w.Share, t.table)
 	}
+
 	for _, q := range t.profile.Queries {
 		if q.Name == short {
 			return l.Query(w.Name, w.Share, t.table, q, c.Own.Verify && !c.Errors.SkipValidation)
 		}
 	}
+
 	for _, s := range t.profile.Scans {
 		if s.Name != short {
 			continue
@@ -535,5 +545,6 @@ func (c *Campaign) addTo(l *ops.Load, w classic.Weight, ranges *ops.Ranges) erro
 		}
 		return l.Scan(w.Name, w.Share, t.table.Schema, s, ranges)
 	}
+
 	return fmt.Errorf("no operation %s", w.Name)
 }

@@ -51,6 +51,7 @@ func Capacity(ctx context.Context, s *classic.Settings, env Env, aim CapacityOpt
 	if err := s.Refuse("a capacity search", notInSearches); err != nil {
 		return err
 	}
+
 	// A failed operation must not stop a trial. The goals decide how many errors are acceptable.
 	s.Errors.Ignore = true
 	c, err := Start(ctx, s, env)
@@ -58,6 +59,7 @@ func Capacity(ctx context.Context, s *classic.Settings, env Env, aim CapacityOpt
 		return err
 	}
 	defer c.Close()
+
 	t := &trials{c: c, aim: aim, search: capacity.NewSearch(aim.First)}
 	if err := t.resolveGoals(); err != nil {
 		return c.logs.end(err)
@@ -65,12 +67,14 @@ func Capacity(ctx context.Context, s *classic.Settings, env Env, aim CapacityOpt
 	if err := c.ready(ctx); err != nil {
 		return c.logs.end(err)
 	}
+
 	fmt.Fprintf(c.out, "%10s %10s %9s %9s %9s  %s\n", "target", "op/s", "p50 ms", "p99 ms", "p99.9 ms", "goals")
 	err = t.find(ctx)
 	if ctx.Err() != nil {
 		err = ErrFailed
 		fmt.Fprintln(c.out, "INTERRUPTED: partial results follow")
 	}
+
 	t.ended = err == nil
 	if t.last != nil {
 		known := t.currentResult()
@@ -115,15 +119,18 @@ func (t *trials) find(ctx context.Context) error {
 			}
 			continue
 		}
+
 		if rate = t.search.Steady(); rate < 1 {
 			return errors.New("the goals are not met even at one operation per second")
 		}
+
 		fmt.Fprintln(t.c.out, "confirmation run")
 		t.c.settle(ctx)
 		res, err := t.try(ctx, 3*t.aim.Trial, report.Trial{Rate: rate, Steady: true})
 		if err != nil {
 			return err
 		}
+
 		if t.last.Trial.Verdict == report.Passed {
 			t.confirmed, t.rate = res, rate
 			return nil
@@ -151,6 +158,7 @@ func (t *trials) try(ctx context.Context, long time.Duration, trial report.Trial
 			return nil, err
 		}
 	}
+
 	series, err := c.Try(ctx, t.aim.Goals, long, trial)
 	if series == nil {
 		return nil, err
@@ -158,14 +166,17 @@ func (t *trials) try(ctx context.Context, long time.Duration, trial report.Trial
 	res := series.Result
 	trial = *series.Trial
 	t.record(&trial)
+
 	if t.last != nil {
 		t.last.Capacity = nil
 	}
 	t.last = series
 	t.last.Capacity = t.currentResult()
 	c.logs.result(series)
+
 	fmt.Fprintf(c.out, "%10.0f %10.0f %9.2f %9.2f %9.2f  %s\n", trial.Rate, res.Rate, res.Latency.P50/1e3,
 		res.Latency.P99/1e3, res.Latency.P999/1e3, trial.String())
+
 	t.anySucceeded = t.anySucceeded || res.Operations > 0
 	switch {
 	case err == nil && res.Interrupted:
@@ -226,11 +237,13 @@ func Evaluate(goals capacity.Goals, res *stress.Result, trial *report.Trial) {
 			shown.Value = 100 * o.Value
 			shown.Limit = 100 * o.Goal.Errors
 		}
+
 		trial.Goals = append(trial.Goals, shown)
 		if !o.Met {
 			trial.Fail(cause, o.String())
 		}
 	}
+
 	if text := excessErrors(goals, res); text != "" {
 		trial.Fail(report.Errors, text)
 	}
@@ -291,6 +304,7 @@ func (t *trials) currentResult() *report.Capacity {
 	for _, g := range t.aim.Goals {
 		k.Goals = append(k.Goals, g.Text)
 	}
+
 	say := func(name, format string, args ...any) {
 		k.Summary = append(k.Summary, [2]string{name, fmt.Sprintf(format, args...)})
 	}
@@ -305,6 +319,7 @@ func (t *trials) currentResult() *report.Capacity {
 		say("Capacity", "%s op/s; 95%% interval %s to %s; %d trials", report.Grouped(e.Rate, 0),
 			report.Grouped(e.Low, 0), report.Grouped(e.High, 0), e.Trials)
 	}
+
 	switch {
 	case t.confirmed != nil:
 		say("Confirmed", "%s op/s for %.0f s, p99 %.2f ms", report.Grouped(t.rate, 0), t.confirmed.Seconds,
@@ -315,6 +330,7 @@ func (t *trials) currentResult() *report.Capacity {
 	default:
 		say("UNCONFIRMED", "there was no confirmation run")
 	}
+
 	if t.search.Growing() {
 		return k // no rate has failed yet, so there is no bottleneck to report
 	}
@@ -326,6 +342,7 @@ func (t *trials) currentResult() *report.Capacity {
 		say("WARNING", "the capacity changed during the search, perhaps because of data growth or other load; "+
 			"the interval applies to the end")
 	}
+
 	k.LimitedBy = t.c.Bottleneck(t.last)
 	say("Limited by", "%s", k.LimitedBy)
 	return k

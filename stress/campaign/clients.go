@@ -112,12 +112,14 @@ func (c *Campaign) runOnWorkers(ctx context.Context, load loadSpec, cfg *stress.
 	if err := c.prepareWorkers(ctx, load, cfg); err != nil {
 		return nil, cmp.Or(ctx.Err(), err)
 	}
+
 	if cfg.Begin != nil {
 		cfg.Begin()
 	}
 	for _, w := range c.workers {
 		w.send(order{})
 	}
+
 	running, stop := context.WithCancel(ctx)
 	var stopper sync.WaitGroup
 	stopper.Go(func() {
@@ -129,12 +131,14 @@ func (c *Campaign) runOnWorkers(ctx context.Context, load loadSpec, cfg *stress.
 			w.send(order{Stop: true})
 		}
 	})
+
 	results, err := c.collect(cfg, stop)
 	stop()
 	stopper.Wait()
 	if err != nil {
 		return nil, err
 	}
+
 	if cfg.End != nil {
 		cfg.End()
 	}
@@ -165,6 +169,7 @@ func (c *Campaign) prepareWorkers(ctx context.Context, load loadSpec, cfg *stres
 func (c *Campaign) collect(cfg *stress.Config, stop func()) ([]*stress.Result, error) {
 	results, merged := make([]*stress.Result, len(c.workers)), stress.Interval{}
 	c.clientLoad = ClientLoad{}
+
 	for {
 		var round []*stress.Interval
 		for i, w := range c.workers {
@@ -184,9 +189,11 @@ func (c *Campaign) collect(cfg *stress.Config, stop func()) ([]*stress.Result, e
 			}
 			results[i] = r.Result
 		}
+
 		if len(round) == 0 {
 			return results, nil
 		}
+
 		merged = merged.Next(round)
 		if cfg.Progress != nil && cfg.Interval > 0 {
 			cfg.Progress(merged)

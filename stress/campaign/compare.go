@@ -42,10 +42,12 @@ func samplesOf(a, b *report.Series) []compare.Sample {
 			all = append(all, compare.Sample{Name: kind + " " + m.name, A: values(a), B: values(b), Higher: m.higher})
 		}
 	}
+
 	if len(a.Kinds) < 2 {
 		add("all", func(p *report.Point, _ *report.Series) *report.KindPoint { return &p.All })
 		return all
 	}
+
 	for _, kind := range a.Kinds {
 		add(kind, func(p *report.Point, s *report.Series) *report.KindPoint {
 			for i, k := range s.Kinds {
@@ -167,10 +169,12 @@ func Interleaved(
 	both := &logs{settings: lines[0], env: env}
 	own := lines[0].Own
 	var cs [2]*Campaign
+
 	for i, s := range lines {
 		if err = s.Refuse("a comparison of two clusters", notInComparisons); err != nil {
 			return runs, err
 		}
+
 		// The combined reports are written below.
 		s.Own.HTML = ""
 		s.Own.JSON = ""
@@ -180,6 +184,7 @@ func Interleaved(
 		if s.Rate.Threads == 0 {
 			return runs, errors.New("a comparison needs -rate threads=")
 		}
+
 		if cs[i], err = Start(ctx, s, envs[i]); err != nil {
 			return runs, err
 		}
@@ -187,12 +192,14 @@ func Interleaved(
 		runs[i] = report.NewSeries(s.Line)
 		runs[i].Name = strings.Join(s.Nodes.Addresses, ",")
 	}
+
 	for _, c := range cs { // warm up only after both clusters have been reached
 		if err = c.ready(ctx); err != nil {
 			return runs, err
 		}
 		c.out = io.Discard
 	}
+
 	lines[0].Own.HTML = own.HTML
 	lines[0].Own.JSON = own.JSON
 	lines[0].Own.CSV = own.CSV
@@ -201,6 +208,7 @@ func Interleaved(
 	if len(both.unwritten) > 0 {
 		return runs, errors.Join(both.unwritten...)
 	}
+
 	err = alternate(ctx, cs, runs, rounds)
 	fmt.Fprintln(env.Err)
 	both.reports()

@@ -31,6 +31,7 @@ func (c *Campaign) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	var failures []error
 	for _, a := range contacts {
 		cfg := c.config()
@@ -42,10 +43,12 @@ func (c *Campaign) connect(ctx context.Context) error {
 	if c.conn == nil {
 		return fmt.Errorf("cannot connect to any node: %w", errors.Join(failures...))
 	}
+
 	members, err := ops.Members(ctx, c.conn)
 	if err != nil {
 		return err
 	}
+
 	c.tokens = ops.Tokens(members)
 	c.discovery = discovery{datacenter: cmp.Or(c.Nodes.Datacenter, members[0].Datacenter), rack: c.Nodes.Rack}
 	if c.Nodes.Only {
@@ -54,6 +57,7 @@ func (c *Campaign) connect(ctx context.Context) error {
 	if c.topology, err = c.discovery.selectNodes(members); err != nil {
 		return err
 	}
+
 	if !c.Log.NoSettings {
 		fmt.Fprintf(c.out, "Connected to %s, release %s\n", c.conn.Addr(), members[0].Version)
 		for _, n := range members {

@@ -40,11 +40,13 @@ func Explain(ctx context.Context, s *classic.Settings, env Env) error {
 	if env.Now == nil {
 		env.Now = time.Now
 	}
+
 	c := &Campaign{Settings: s, env: env, out: env.Out}
 	defer c.Close()
 	if err := c.readProfiles(); err != nil {
 		return err
 	}
+
 	if c.Command != "user" {
 		t := c.standard()
 		table, err := t.Table()
@@ -54,6 +56,7 @@ func Explain(ctx context.Context, s *classic.Settings, env Env) error {
 		fmt.Fprintf(c.out, "%s\n", strings.Join(c.statements(), "\n"))
 		return c.explainTable(ctx, "standard1", table)
 	}
+
 	for i := range c.targets {
 		t := &c.targets[i]
 		if err := c.schemaOf(ctx, t); err != nil {
@@ -101,6 +104,7 @@ func (c *Campaign) samplePartitions(ctx context.Context, t *ops.Table, count int
 	if err != nil {
 		return partitionStats{}, err
 	}
+
 	s := partitionStats{rowsLow: math.MaxInt}
 	keys := map[string]bool{}
 	made := 0
@@ -111,11 +115,13 @@ func (c *Campaign) samplePartitions(ctx context.Context, t *ops.Table, count int
 		if g.ValuesGenerated() >= sampledValues || s.rowBytes >= sampledBytes {
 			break
 		}
+
 		n := g.Partition(seed)
 		s.partitions++
 		s.rowsLow, s.rowsHigh = min(s.rowsLow, n), max(s.rowsHigh, n)
 		s.rows += float64(n)
 		s.declaredRows += g.DeclaredRows()
+
 		for row := range min(n, 5) {
 			cells := g.Row(row, 1)
 			if row == 0 {
@@ -130,6 +136,7 @@ func (c *Campaign) samplePartitions(ctx context.Context, t *ops.Table, count int
 			made++
 		}
 	}
+
 	s.different = len(keys)
 	s.rows /= float64(s.partitions)
 	s.declaredRows /= float64(s.partitions)
@@ -173,6 +180,7 @@ func (c *Campaign) explainTable(ctx context.Context, name string, t *ops.Table) 
 	if warning := s.shapeWarning(t); warning != "" {
 		fmt.Fprintf(c.out, "  WARNING: %s\n", warning)
 	}
+
 	p := &c.Population
 	seeds := fmt.Sprintf("%s in sequence", report.Grouped(float64(p.High-p.Low+1), 0))
 	if !p.Dist.IsZero() {
@@ -183,11 +191,13 @@ func (c *Campaign) explainTable(ctx context.Context, name string, t *ops.Table) 
 		fmt.Fprintf(c.out, "  WARNING: %d seeds produce only %d distinct keys; increase the population of the "+
 			"key columns\n", s.partitions, s.different)
 	}
+
 	if n := c.Partitions; n > 0 && p.Dist.IsZero() {
 		n = min(n, p.High-p.Low+1)
 		fmt.Fprintf(c.out, "  total: up to %s rows, %s before overhead and compression\n",
 			report.Grouped(s.rows*float64(n), 0), bytesize.Format(int64(s.bytes*float64(n))))
 	}
+
 	if c.Command == "user" {
 		c.explainInsert(t, s)
 	}
@@ -210,6 +220,7 @@ func (c *Campaign) explainInsert(t *ops.Table, s partitionStats) {
 		low, high := gen.Bounds(d)
 		return float64(gen.Average(d)), low, high
 	}
+
 	partitions, low, high := average(i.Partitions)
 	visits, _, _ := average(i.Visits)
 	probability, most := 1.0, 1.0
@@ -218,11 +229,13 @@ func (c *Campaign) explainInsert(t *ops.Table, s partitionStats) {
 		probability = i.Select.Share(n)
 		_, most = i.Select.Bounds()
 	}
+
 	rows := max(partitions*max(s.rows/visits*probability, 1), 1)
 	rowsMost := float64(high) * max(math.Ceil(float64(s.rowsHigh)/visits)*most, 1)
 	fmt.Fprintf(c.out, "  insert: %s partitions, %.3g rows on average, up to %.3g; %s on average\n    %s\n",
 		span(int(low), int(high)), rows, rowsMost, bytesize.Format(int64(rows*s.rowBytes)),
 		ops.InsertStatement(t.Schema, i.Condition))
+
 	if rowsMost <= 1 {
 		return
 	}
@@ -234,6 +247,7 @@ func (c *Campaign) explainInsert(t *ops.Table, s partitionStats) {
 		kind = "COUNTER"
 	}
 	fmt.Fprintf(c.out, "    in %s batches\n", kind)
+
 	switch bytes := rows * s.rowBytes; {
 	case bytes > batchRefused:
 		fmt.Fprintf(c.out, "    WARNING: by default, nodes reject batches over %s (batch_size_fail_threshold)\n",
@@ -248,12 +262,14 @@ func (c *Campaign) explainOperations() error {
 	for _, w := range c.Mix {
 		sum += w.Share
 	}
+
 	fmt.Fprintln(c.out, "operations")
 	for _, w := range c.Mix {
 		t, short, err := c.operation(w.Name)
 		if err != nil {
 			return err
 		}
+
 		text := ""
 		for _, q := range t.profile.Queries {
 			if q.Name == short {
@@ -272,6 +288,7 @@ func (c *Campaign) explainOperations() error {
 		if short == "validate" {
 			text = "reads whole or partial partitions and verifies them"
 		}
+
 		fmt.Fprintf(c.out, "  %5.1f%%  %s  %s\n", 100*w.Share/sum, w.Name, text)
 	}
 	return nil

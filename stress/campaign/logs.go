@@ -37,6 +37,7 @@ func openLogs(s *classic.Settings, env Env) (*logs, error) {
 		l.files = append(l.files, f)
 		return f, nil
 	}
+
 	if s.Log.File != "" {
 		f, err := create("-log file=", s.Log.File)
 		if err != nil {
@@ -44,6 +45,7 @@ func openLogs(s *classic.Settings, env Env) (*logs, error) {
 		}
 		l.text = &teeWriter{out: env.Out, file: f, name: s.Log.File}
 	}
+
 	if s.Log.HDR != "" {
 		f, err := create("-log hdrfile=", s.Log.HDR)
 		if err != nil {
@@ -51,6 +53,7 @@ func openLogs(s *classic.Settings, env Env) (*logs, error) {
 		}
 		l.hdr = report.NewHDR(f, env.Now())
 	}
+
 	if s.Own.Prometheus != "" {
 		l.gauge = new(report.Gauge)
 		served, err := env.Serve(s.Own.Prometheus, l.gauge)

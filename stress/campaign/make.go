@@ -37,6 +37,7 @@ func Profile(ctx context.Context, s *classic.Settings, env Env, keyspace, table 
 	if err := c.connect(ctx); err != nil {
 		return err
 	}
+
 	schema, err := ops.ReadSchema(ctx, c.conn, keyspace, table)
 	if err != nil {
 		return fmt.Errorf("there is no table %s.%s", keyspace, table)
@@ -45,6 +46,7 @@ func Profile(ctx context.Context, s *classic.Settings, env Env, keyspace, table 
 	if err != nil {
 		return err
 	}
+
 	d := Draft{Schema: schema, Shapes: map[string]gen.Shape{}, ReadRows: 100, Comments: []string{
 		fmt.Sprintf("Generated from %s (%d rows sampled). Try: ctl stress explain FILE", schema.FullName(), rows)}}
 	for i, col := range schema.Columns() {
@@ -57,6 +59,7 @@ func Profile(ctx context.Context, s *classic.Settings, env Env, keyspace, table 
 		}
 		d.Shapes[strings.ToLower(col.Name)] = shape
 	}
+
 	text, err := d.Text(ctx, c.conn)
 	if err != nil {
 		return err
@@ -234,6 +237,7 @@ func (c *Campaign) sample(ctx context.Context, s *profile.Schema) ([]columnStats
 			values:  map[string]bool{},
 		}
 	}
+
 	res, err := c.conn.Query(ctx,
 		fmt.Sprintf("SELECT %s FROM %s LIMIT %d", strings.Join(names, ", "), s.FullName(), sampled))
 	if err != nil {
@@ -243,6 +247,7 @@ func (c *Campaign) sample(ctx context.Context, s *profile.Schema) ([]columnStats
 	if err != nil {
 		return nil, 0, 0, err
 	}
+
 	partitions := map[string]int{}
 	most := 0
 	for _, cells := range rows {

@@ -62,6 +62,7 @@ func (d *duringCommand) end(s *report.Series) error {
 	if d == nil {
 		return nil
 	}
+
 	select {
 	case <-d.done:
 	default:
@@ -72,6 +73,7 @@ func (d *duringCommand) end(s *report.Series) error {
 		}
 	}
 	d.stop()
+
 	w := d.c.out
 	if d.mark.Text != "" {
 		s.Marks = append(s.Marks, d.mark)
@@ -88,6 +90,7 @@ func (d *duringCommand) end(s *report.Series) error {
 		}
 		fmt.Fprintln(w, "Percentiles are from the median interval, and max is from the worst.")
 	}
+
 	if d.err != nil {
 		return fmt.Errorf("--during %s: %w", d.text, d.err)
 	}
@@ -100,12 +103,14 @@ func (c *Campaign) readTrace() error {
 	if c.Own.Trace == "" {
 		return nil
 	}
+
 	data, err := c.env.Read(c.Own.Trace)
 	if err != nil {
 		return fmt.Errorf("--shape trace: %w", err)
 	}
 	rows := csv.NewReader(bytes.NewReader(data))
 	rows.FieldsPerRecord, rows.Comment = -1, '#'
+
 	at := 0
 	rate := 1
 	kind := -1
@@ -118,6 +123,7 @@ func (c *Campaign) readTrace() error {
 		if err != nil {
 			return fmt.Errorf("--shape trace: %s: %w", c.Own.Trace, err)
 		}
+
 		if line == 1 && len(row) > 3 && row[0] == "run" {
 			at = 1
 			kind = 2
@@ -127,6 +133,7 @@ func (c *Campaign) readTrace() error {
 		if kind >= 0 && row[kind] != "total" {
 			continue
 		}
+
 		if len(row) <= rate {
 			return fmt.Errorf("--shape trace: %s:%d: expected seconds and operations per second", c.Own.Trace, line)
 		}
@@ -136,6 +143,7 @@ func (c *Campaign) readTrace() error {
 			return fmt.Errorf("--shape trace: %s:%d: %v: both fields must be numbers, and seconds must increase",
 				c.Own.Trace, line, row)
 		}
+
 		c.Own.Shape = append(c.Own.Shape,
 			stress.Leg{For: time.Duration((t - last) * float64(time.Second)), From: r, To: r})
 		last = t

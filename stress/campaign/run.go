@@ -56,19 +56,23 @@ func (c *Campaign) warmUp(ctx context.Context) error {
 	if n *= int64(len(c.addresses)); n == 0 {
 		return nil
 	}
+
 	threads := 100
 	if c.Rate.Threads > 0 {
 		threads = min(threads, c.Rate.Threads)
 	}
+
 	for _, w := range c.Mix {
 		if w.Share == 0 {
 			continue
 		}
+
 		fmt.Fprintf(c.out, "Warming up %s with %d iterations...\n", w.Name, n)
 		cfg := c.config()
 		cfg.Duration = time.Hour
 		c.setConcurrency(&cfg, threads)
 		res, err := c.run(ctx, loadSpec{Partitions: n, Only: w.Name}, cfg)
+
 		if err == nil && res.Interrupted {
 			err = context.Cause(ctx)
 		}
@@ -153,12 +157,14 @@ func (c *Campaign) measure(ctx context.Context, cfg stress.Config) (*stress.Resu
 	cfg.Stop = stop
 	watch := c.watch(stop)
 	fmt.Fprintln(c.out, report.Heading())
+
 	d := c.startDuring(ctx)
 	res, err := watch.follow(ctx, loadSpec{Partitions: c.Partitions}, cfg)
 	duringErr := d.end(watch.series)
 	if res == nil {
 		return nil, err
 	}
+
 	c.logs.result(watch.series)
 	if !c.Log.NoSummary {
 		var gc *report.Collections
@@ -169,6 +175,7 @@ func (c *Campaign) measure(ctx context.Context, cfg stress.Config) (*stress.Resu
 	}
 	c.printSchedule(res)
 	c.printErrors(res)
+
 	switch {
 	case err != nil:
 		return res, err
@@ -302,11 +309,13 @@ func (w *watcher) interval(i stress.Interval) {
 		w.series.Add(i)
 		return
 	}
+
 	share := w.error.Add(float64(i.All.Rows) / i.Span.Seconds())
 	if every := w.c.Log.HeaderEvery; every > 0 && i.Elapsed-w.headings >= every {
 		w.headings = i.Elapsed
 		fmt.Fprintln(w.out, report.Heading())
 	}
+
 	line := report.Line{Span: i.Span, Elapsed: i.Elapsed, Error: share, Service: w.c.Rate.Throttle > 0}
 	if len(i.Kinds) > 1 {
 		for k := range i.Kinds {
@@ -318,12 +327,15 @@ func (w *watcher) interval(i stress.Interval) {
 			}
 		}
 	}
+
 	line.Kind = "total"
 	line.Tally = &i.All
 	line.Total = i.Operations + i.Errors
 	fmt.Fprintln(w.out, line.String())
+
 	w.c.logs.interval(w.began.Add(i.Elapsed), i)
 	w.series.Add(i)
+
 	n := w.error.Count()
 	enough := (n >= w.c.Least && share < w.c.Uncertainty) || n >= w.c.Most
 	if w.stopWhenStable && !w.stopped && enough {
@@ -345,17 +357,20 @@ func (c *Campaign) search(ctx context.Context) error {
 		res     *stress.Result
 	}
 	var all []attempt
+
 	for threads := c.Rate.Least; ; {
 		if c.Truncate == "always" {
 			if err := c.truncate(ctx); err != nil {
 				return err
 			}
 		}
+
 		res, err := c.Once(ctx, threads)
 		if err != nil {
 			return err
 		}
 		all = append(all, attempt{threads, res})
+
 		if res.Rate > best*(1+growth) {
 			best, flat = res.Rate, 0
 		} else {
@@ -364,6 +379,7 @@ func (c *Campaign) search(ctx context.Context) error {
 		if (c.Rate.Auto && flat == 3) || threads >= c.Rate.Most {
 			break
 		}
+
 		next := threads * 3 / 2
 		if threads < 16 {
 			next = threads * 2
@@ -373,6 +389,7 @@ func (c *Campaign) search(ctx context.Context) error {
 			return errors.Join(ErrFailed, ctx.Err())
 		}
 	}
+
 	fmt.Fprintf(c.out, "%16s, %s\n", "id", report.Heading())
 	for _, a := range all {
 		span := time.Duration(a.res.Seconds * float64(time.Second))

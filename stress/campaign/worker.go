@@ -58,16 +58,18 @@ type reply struct {
 	Error    string
 }
 
-// Work runs the loads that a coordinator orders on in, and reports on out. It returns when in ends. env.Driver is used
-// only if the coordinator asks for gocql.
+// Work reads a coordinator's orders from in, runs their loads, and writes the replies to out. It returns at the end of
+// the input. env.Driver is used only if the coordinator asks for gocql.
 func Work(ctx context.Context, env Env, in io.Reader, out io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	decoder, replies := gob.NewDecoder(in), gob.NewEncoder(out)
 	var a assignment
 	if err := decoder.Decode(&a); err != nil {
 		return fmt.Errorf("read the coordinator's assignment: %w", err)
 	}
+
 	orders := make(chan order)
 	go func() {
 		defer cancel()
@@ -79,9 +81,11 @@ func Work(ctx context.Context, env Env, in io.Reader, out io.Writer) error {
 			}
 		}
 	}()
+
 	c := &Campaign{env: env, out: io.Discard, files: a.Files}
 	defer c.Close()
 	failure := c.accept(ctx, &a)
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -90,6 +94,7 @@ func Work(ctx context.Context, env Env, in io.Reader, out io.Writer) error {
 			if o.Run == nil {
 				continue // a Stop that arrived after the end of its run
 			}
+
 			var last reply
 			if failure == nil {
 				last, failure = c.obey(ctx, o.Run, orders, replies)
@@ -104,7 +109,7 @@ func Work(ctx context.Context, env Env, in io.Reader, out io.Writer) error {
 	}
 }
 
-// accept takes over the coordinator's settings and connects. The coordinator has created the tables.
+// accept adopts the coordinator's settings and connects. The coordinator has already created the tables.
 func (c *Campaign) accept(ctx context.Context, a *assignment) (err error) {
 	switch {
 	case a.Preset != nil:
@@ -119,6 +124,7 @@ func (c *Campaign) accept(ctx context.Context, a *assignment) (err error) {
 	if err != nil {
 		return err
 	}
+
 	c.Nodes = a.Nodes
 	c.Mode = a.Mode
 	c.Errors = a.Errors
@@ -128,6 +134,7 @@ func (c *Campaign) accept(ctx context.Context, a *assignment) (err error) {
 	if a.Driver != "gocql" {
 		c.env.Driver = nil
 	}
+
 	if err := c.readProfiles(); err != nil {
 		return err
 	}
@@ -137,7 +144,7 @@ func (c *Campaign) accept(ctx context.Context, a *assignment) (err error) {
 	return c.readTables(ctx)
 }
 
-// obey runs one load and returns the last reply. It ignores errors of replies, because the input then ends too.
+// obey runs one load and returns the last reply. It ignores errors in sending replies, because the input then ends too.
 func (c *Campaign) obey(ctx context.Context, o *runOrder, orders <-chan order, replies *gob.Encoder) (reply, error) {
 	cfg, stop := c.config(), make(chan struct{})
 	cfg.Connections = o.Connections
@@ -149,6 +156,7 @@ func (c *Campaign) obey(ctx context.Context, o *runOrder, orders <-chan order, r
 	cfg.Duration = o.Duration
 	cfg.Interval = o.Interval
 	cfg.Stop = stop
+
 	running, end := context.WithCancel(ctx)
 	defer end()
 	await := func() {
@@ -164,6 +172,7 @@ func (c *Campaign) obey(ctx context.Context, o *runOrder, orders <-chan order, r
 	}
 	cfg.End = func() { end(); <-stop } // so that the next order goes to Work
 	cfg.Progress = func(i stress.Interval) { _ = replies.Encode(reply{Interval: &i}) }
+
 	busyBefore, allBefore := processorTime(c.env.Read)
 	res, err := c.run(ctx, o.Load, cfg)
 	if busy, all := processorTime(c.env.Read); all > allBefore {

@@ -41,12 +41,14 @@ func ParseGoals(text string) (Goals, error) {
 func parseGoal(text string) (Goal, error) {
 	g := Goal{Text: text}
 	wrong := fmt.Errorf("invalid goal %q; expected one like p99<10ms, read.p99.9<20ms, mean<2ms or errors<0.1%%", text)
+
 	what, limit, ok := strings.Cut(text, "<")
 	if !ok {
 		return g, wrong
 	}
 	what = strings.ToLower(strings.TrimSpace(what))
 	limit = strings.TrimSpace(strings.TrimPrefix(limit, "="))
+
 	if name, ok := strings.CutSuffix(what, "errors"); ok {
 		share, err := strconv.ParseFloat(strings.TrimSuffix(limit, "%"), 64)
 		if strings.HasSuffix(limit, "%") {
@@ -60,10 +62,12 @@ func parseGoal(text string) (Goal, error) {
 		g.errors = true
 		return g, nil
 	}
+
 	var err error
 	if g.Latency, err = time.ParseDuration(limit); err != nil || g.Latency <= 0 {
 		return g, wrong
 	}
+
 	// Both the operation name and the percentile (p99.9) can contain dots.
 	at := strings.LastIndex("."+what, ".p")
 	for _, word := range []string{"mean", "max", "median"} {
@@ -74,6 +78,7 @@ func parseGoal(text string) (Goal, error) {
 	if at < 0 {
 		return g, wrong
 	}
+
 	g.Kind = strings.TrimSuffix(what[:at], ".")
 	switch measure := what[at:]; measure {
 	case "mean":

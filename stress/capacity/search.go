@@ -240,10 +240,12 @@ func (s *Search) Steady() float64 {
 	if s.grid == nil {
 		return s.low
 	}
+
 	low, high := math.Log(s.Estimate().Low)-0.5, math.Log(s.Estimate().Low)
 	if s.unsteady > 0 {
 		high = min(high, math.Log(s.unsteady*stepDown))
 	}
+
 	by := make([][]float64, len(widths)) // weights summed over the models of each width
 	for n, w := range s.grid {
 		k := n / (len(s.grid) / len(widths))
@@ -254,6 +256,7 @@ func (s *Search) Steady() float64 {
 			by[k][i] += v
 		}
 	}
+
 	kept := func(rate float64) (share float64) {
 		for k, weights := range by {
 			for i, probability := range s.passProbabilities(rate, widths[k]) {
@@ -262,6 +265,7 @@ func (s *Search) Steady() float64 {
 		}
 		return share
 	}
+
 	for rate := high; rate > low; rate -= 0.005 {
 		if kept(rate) >= steadyPassMin {
 			return math.Exp(rate)

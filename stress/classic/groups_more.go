@@ -152,6 +152,7 @@ func ParseShape(text string) ([]stress.Leg, error) {
 	if !ok || !closed {
 		return nil, fmt.Errorf("invalid shape %q; expected one like ramp(1000..20000,10m)", text)
 	}
+
 	p := &shapeWords{parts: strings.Split(rest, ",")}
 	var legs []stress.Leg
 	switch strings.ToLower(name) {
@@ -185,6 +186,7 @@ func ParseShape(text string) ([]stress.Leg, error) {
 	default:
 		return nil, fmt.Errorf("unknown shape %q; use ramp, step, sine, spike", name)
 	}
+
 	if p.err == nil && len(p.parts) > 0 {
 		p.fail("too many arguments")
 	}

@@ -20,6 +20,7 @@ func Help(w io.Writer, topic string) error {
 			c := commands()[name]
 			fmt.Fprintf(w, "  %-18s %s\n", c.name, c.help)
 		}
+
 		fmt.Fprint(w, "\nOptions\n")
 		for _, g := range options() {
 			fmt.Fprintf(w, "  %-18s %s\n", g.name, g.help)
@@ -27,10 +28,12 @@ func Help(w io.Writer, topic string) error {
 		fmt.Fprint(w, "\nFor details, run 'ctl stress help user' or 'ctl stress help -rate'.\n")
 		return nil
 	}
+
 	g, err := find(topic)
 	if err != nil {
 		return err
 	}
+
 	fmt.Fprintf(w, "%s: %s\n", g.name, g.help)
 	distributions := g.name == "print"
 	for _, o := range g.options {
@@ -43,6 +46,7 @@ func Help(w io.Writer, topic string) error {
 		}
 		distributions = distributions || strings.Contains(o.help, "fixed(") || strings.Contains(o.help, "gaussian(")
 	}
+
 	if distributions {
 		fmt.Fprint(w, "\nDistributions (a leading ~ mirrors one)\n")
 		for _, d := range gen.Names {

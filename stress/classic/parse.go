@@ -103,16 +103,19 @@ func Parse(args []string) (*Settings, error) {
 	s.Line, s.Args = Shown(args), args
 	seen := map[string]bool{}
 	s.given.words = seen
+
 	// The value of --during is a shell command. Remove it first, because words would split it at its spaces.
 	if i := slices.Index(args, "--during"); i >= 0 && i+1 < len(args) {
 		s.Own.During, seen["--during"] = args[i+1], true
 		args = append(slices.Clone(args[:i]), args[i+2:]...)
 	}
+
 	all := commandFirst(words(args))
 	if len(all) == 0 {
 		return nil, usageError("",
 			"No command given; use write, read, mixed, counter_write, counter_read, user, help, print or version")
 	}
+
 	name := strings.ReplaceAll(strings.ToLower(all[0]), "_", "")
 	switch name {
 	case "-?", "-h", "--help":
@@ -121,6 +124,7 @@ func Parse(args []string) (*Settings, error) {
 	if full, ok := basic(name); ok {
 		name = strings.ReplaceAll(full, "_", "")
 	}
+
 	command, ok := commands()[name]
 	if !ok {
 		return nil, usageError("",
@@ -128,6 +132,7 @@ func Parse(args []string) (*Settings, error) {
 			all[0])
 	}
 	s.Command = command.name
+
 	at, rest := command, all[1:]
 	count := 0
 	for i := 0; i <= len(rest); i++ {
@@ -138,12 +143,14 @@ func Parse(args []string) (*Settings, error) {
 			count++
 			continue
 		}
+
 		if at.bare != nil && len(at.options) == 0 && count == 0 && at.name != "help" {
 			return nil, usageError(at.name, "%s needs an argument: %s", at.name, at.help)
 		}
 		if i == len(rest) {
 			break
 		}
+
 		next := slices.IndexFunc(options(), func(g group) bool { return strings.EqualFold(g.name, rest[i]) })
 		if next < 0 {
 			return nil, usageError("", "Unknown option %s; available: %s", rest[i], strings.Join(optionNames(), " "))
@@ -153,6 +160,7 @@ func Parse(args []string) (*Settings, error) {
 			return nil, usageError(at.name, "%s is given twice", at.name)
 		}
 		seen[at.name] = true
+
 		switch at.name {
 		case "--verify":
 			s.Own.Verify = true
@@ -193,6 +201,7 @@ func (g *group) accept(s *Settings, word string, seen map[string]bool) error {
 		if !ok {
 			continue
 		}
+
 		key := g.name + " " + o.name
 		if seen[key] {
 			return usageError(g.name, "%s: %s is given twice", g.name, strings.TrimRight(o.name, "=<>("))
@@ -203,6 +212,7 @@ func (g *group) accept(s *Settings, word string, seen map[string]bool) error {
 		}
 		return nil
 	}
+
 	if g.bare != nil && !seen[g.name+" bare"] {
 		seen[g.name+" bare"] = true
 		if err := g.bare(s, word); err != nil {
@@ -237,6 +247,7 @@ func (s *Settings) complete() error {
 	default:
 		s.Mix = []Weight{{s.Command, 1}}
 	}
+
 	if s.Partitions > 0 && s.Duration > 0 {
 		return usageError(s.Command, "n= and duration= cannot be combined")
 	}
@@ -308,11 +319,13 @@ func (s *Settings) completeRate() error {
 	case r.Least > r.Most:
 		return usageError("-rate", "-rate: threads>=%d exceeds threads<=%d", r.Least, r.Most)
 	}
+
 	shaped := len(s.Own.Shape) > 0 || s.Own.Trace != ""
 	paced := r.Fixed > 0 || r.Throttle > 0 || shaped
 	if shaped && (r.Fixed > 0 || r.Throttle > 0) {
 		return usageError("--shape", "--shape and a fixed rate cannot be combined")
 	}
+
 	if s.given.threads || s.given.auto {
 		if s.given.auto && paced {
 			return usageError("-rate", "-rate: a fixed rate needs threads=, not auto")
@@ -322,6 +335,7 @@ func (s *Settings) completeRate() error {
 		}
 		return nil
 	}
+
 	if paced || (s.Partitions > 0 && (s.Command == "write" || s.Command == "counter_write")) {
 		r.Threads = threadsDefault
 		return nil

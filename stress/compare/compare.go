@@ -64,6 +64,7 @@ func compareSample(s Sample, alpha float64, random *rand.Rand) Difference {
 	if len(a) < 2 || len(b) < 2 {
 		return d
 	}
+
 	meanA, errorA := mean(a)
 	meanB, errorB := mean(b)
 	delta, sigma := meanB-meanA, math.Hypot(errorA, errorB)
@@ -74,6 +75,7 @@ func compareSample(s Sample, alpha float64, random *rand.Rand) Difference {
 		d.Low, d.High = d.Change, d.Change
 		return d
 	}
+
 	// Estimate how large the t statistic gets through noise alone. Each draw resamples the blocks of both runs and
 	// subtracts the original means, which removes any real difference.
 	apart := make([]float64, int(tailDraws/alpha))
@@ -84,6 +86,7 @@ func compareSample(s Sample, alpha float64, random *rand.Rand) Difference {
 			apart[i] = math.Abs((mb-meanB)-(ma-meanA)) / e
 		}
 	}
+
 	slices.Sort(apart)
 	reach := apart[len(apart)-tailDraws] * sigma
 	d.Low, d.High = math.Expm1(delta-reach), math.Expm1(delta+reach)

@@ -90,6 +90,7 @@ func newColumn(name string, t *types.Type, shape Shape, salt int64, depth int) (
 	if depth > nestingMax {
 		return nil, fmt.Errorf("column %s: its type is nested too deeply", name)
 	}
+
 	c.identity = orDefault(shape.Population, population)
 	c.size = orDefault(shape.Size, sizeText)
 	c.cluster = orDefault(shape.Cluster, "fixed(1)")
@@ -100,6 +101,7 @@ func newColumn(name string, t *types.Type, shape Shape, salt int64, depth int) (
 		return nil, fmt.Errorf("column %s: the cluster distribution ranges from %d to %d, but must stay within 1 to %d",
 			name, low, high, clusterMax)
 	}
+
 	for _, elem := range t.Elems {
 		e, err := newColumn(name, elem, shape, salt, depth+1)
 		if err != nil {
@@ -107,6 +109,7 @@ func newColumn(name string, t *types.Type, shape Shape, salt int64, depth int) (
 		}
 		c.elems = append(c.elems, e)
 	}
+
 	if _, high := c.bytes(); high > sizeMax {
 		return nil, fmt.Errorf(
 			"column %s: a value can have %.0f MiB, but a request has at most %d MiB; lower its size, "+
@@ -272,6 +275,7 @@ func (c *Column) appendComposite(dst []byte) []byte {
 	case types.Vector:
 		rounds = c.Type.Dimension
 	}
+
 	c.buf, c.values = c.buf[:0], c.values[:0]
 	ends := make([]int, 0, rounds*len(c.elems))
 	for range rounds {
@@ -280,11 +284,14 @@ func (c *Column) appendComposite(dst []byte) []byte {
 			ends = append(ends, len(c.buf))
 		}
 	}
+
+	// The values are sliced only now, because c.buf may have been reallocated while it grew.
 	start := 0
 	for _, end := range ends {
 		c.values = append(c.values, c.buf[start:end:end])
 		start = end
 	}
+
 	switch c.Type.Kind {
 	case types.Tuple, types.UDT:
 		return append(dst, types.EncodeFields(c.values)...)

@@ -16,9 +16,11 @@ func log(x float64) float64 {
 		l6      = 1.531383769920937332e-01
 		l7      = 1.479819860511658591e-01
 	)
+
 	if !(x > 0) || math.IsInf(x, 1) || x < 0x1p-1022 {
 		return math.Log(x) // the generators never pass such values
 	}
+
 	bits := math.Float64bits(x)
 	high := int32(bits >> 32)
 	k := high>>20 - 1023
@@ -27,6 +29,7 @@ func log(x float64) float64 {
 	x = math.Float64frombits(uint64(uint32(high|(carry^0x3ff00000)))<<32 | bits&0xffffffff)
 	k += carry >> 20
 	f, dk := x-1, float64(k)
+
 	if (0xfffff & (2 + high)) < 3 { // |f| < 2^-20
 		if f == 0 {
 			return float64(dk*ln2High) + float64(dk*ln2Low)
@@ -34,6 +37,7 @@ func log(x float64) float64 {
 		r := float64(f*f) * (0.5 - float64(0.33333333333333333*f))
 		return float64(dk*ln2High) - ((r - float64(dk*ln2Low)) - f)
 	}
+
 	s := f / (2 + f)
 	z := float64(s * s)
 	w := float64(z * z)

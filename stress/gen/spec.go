@@ -70,6 +70,7 @@ func ParseSpec(text string) (Spec, error) {
 	if !ok || !closed {
 		return Spec{}, fmt.Errorf("invalid distribution %q; expected one like uniform(1..10) or fixed(5)", text)
 	}
+
 	p := params{parts: strings.Split(rest, ",")}
 	name = strings.ToLower(strings.TrimSpace(name))
 	if full, ok := aliases[name]; ok {
@@ -80,6 +81,7 @@ func ParseSpec(text string) (Spec, error) {
 		return Spec{}, fmt.Errorf("%q: unknown distribution %q; "+
 			"available: fixed, uniform, gaussian, exp, extreme, qextreme, seq, zipf, hotspot and latest", text, name)
 	}
+
 	build := f(&p)
 	if p.err == nil && len(p.parts) > 0 {
 		p.fail("too many parameters")
@@ -87,6 +89,7 @@ func ParseSpec(text string) (Spec, error) {
 	if p.err != nil {
 		return Spec{}, fmt.Errorf("%s: %w", text, p.err)
 	}
+
 	if !mirror {
 		return Spec{text, build}, nil
 	}

@@ -48,6 +48,7 @@ func Open(cfg *stress.Config) (stress.Driver, error) {
 			return nil, fmt.Errorf("gocql: port of %s: %w", a, err)
 		}
 	}
+
 	c.HostFilter = gocql.WhiteListHostFilter(hosts...)
 	c.ProtoVersion = int(cfg.Version)
 	c.NumConns = max(cfg.Connections/len(cfg.Addresses), 1)
@@ -65,6 +66,7 @@ func Open(cfg *stress.Config) (stress.Driver, error) {
 	if cfg.Ring != nil {
 		c.PoolConfig.HostSelectionPolicy = gocql.TokenAwareHostPolicy(gocql.RoundRobinHostPolicy())
 	}
+
 	session, err := c.CreateSession()
 	if err != nil {
 		return nil, fmt.Errorf("gocql: %w", err)
@@ -119,6 +121,7 @@ func encodeResult(iter *gocql.Iter) ([]byte, error) {
 	if len(columns) == 0 {
 		return proto.AppendVoid(nil), convertError(iter.Close())
 	}
+
 	heads := make([]proto.Column, len(columns))
 	cells, into := make([]cell, len(columns)), make([]any, len(columns))
 	for i, c := range columns {
@@ -128,6 +131,7 @@ func encodeResult(iter *gocql.Iter) ([]byte, error) {
 		heads[i] = proto.Column{Name: c.Name, Type: types.Native(types.Blob)}
 		into[i] = &cells[i]
 	}
+
 	var w proto.RowsWriter
 	w.Begin(nil, proto.RowsHead{
 		Columns:     proto.EncodeColumns(proto.V5, heads),

@@ -71,6 +71,7 @@ func RingOf(
 	if at < 0 {
 		return nil, fmt.Errorf("there is no keyspace %s", keyspace)
 	}
+
 	options := rows[at].TextMap("replication")
 	class := options["class"]
 	class = class[strings.LastIndexByte(class, '.')+1:]
@@ -79,6 +80,8 @@ func RingOf(
 	if err != nil {
 		return nil, fmt.Errorf("keyspace %s: %w", keyspace, err)
 	}
+
+	// Each node's HostID encodes its index in nodes, so that a replica can be mapped back to its address below.
 	members := make([]ring.Node, len(nodes))
 	for i, n := range nodes {
 		members[i] = ring.Node{
@@ -92,6 +95,7 @@ func RingOf(
 	}
 	topology := ring.NewTopology(members)
 	placement := ring.NewPlacement(strategy, topology)
+
 	var ends []int64
 	var replicas [][]int
 	for _, t := range topology.Tokens() {
@@ -119,10 +123,12 @@ func ReadSchema(ctx context.Context, conn *client.Conn, keyspace, table string) 
 	if len(columns) == 0 {
 		return nil, fmt.Errorf("there is no table %s.%s, and the profile does not define it", keyspace, table)
 	}
+
 	found, err := userTypes(ctx, conn, keyspace)
 	if err != nil {
 		return nil, err
 	}
+
 	slices.SortFunc(columns, func(a, b client.Record) int { return position(a) - position(b) })
 	s := &profile.Schema{Keyspace: keyspace, Table: table}
 	for _, r := range columns {
@@ -133,6 +139,7 @@ func ReadSchema(ctx context.Context, conn *client.Conn, keyspace, table string) 
 		if t.Kind == types.Empty {
 			continue // the hidden column of a key-only COMPACT STORAGE table
 		}
+
 		c := profile.Column{Name: r.Text("column_name"), Type: t, Reversed: r.Text("clustering_order") == "desc"}
 		switch r.Text("kind") {
 		case "partition_key":
@@ -144,6 +151,7 @@ func ReadSchema(ctx context.Context, conn *client.Conn, keyspace, table string) 
 			s.Values = append(s.Values, c)
 		}
 	}
+
 	s.Sort()
 	return s, nil
 }
@@ -163,16 +171,19 @@ func userTypes(
 	if err != nil {
 		return nil, err
 	}
+
 	made := map[string]*types.Type{}
 	var found func(_, name string) (*types.Type, error)
 	found = func(_, name string) (*types.Type, error) {
 		if t := made[name]; t != nil {
 			return t, nil
 		}
+
 		at := slices.IndexFunc(rows, func(r client.Record) bool { return r.Text("type_name") == name })
 		if at < 0 {
 			return nil, fmt.Errorf("there is no type %s", name)
 		}
+
 		t := &types.Type{Kind: types.UDT, Keyspace: keyspace, Name: name}
 		names, kinds := rows[at].Texts("field_names"), rows[at].Texts("field_types")
 		if len(names) != len(kinds) {
@@ -185,6 +196,7 @@ func userTypes(
 			}
 			t.FieldNames, t.Elems = append(t.FieldNames, n), append(t.Elems, field)
 		}
+
 		made[name] = t
 		return t, nil
 	}
@@ -203,6 +215,7 @@ func Define(ctx context.Context, conn *client.Conn, p *profile.Profile) error {
 		}
 		return fmt.Errorf("%s: %s: %w", s.At.In(p.File), what, err)
 	}
+
 	keyspace := p.KeyspaceCQL
 	if keyspace.Text == "" && p.Replicas > 0 {
 		nodes, err := Members(ctx, conn)
@@ -217,6 +230,7 @@ func Define(ctx context.Context, conn *client.Conn, p *profile.Profile) error {
 			return err
 		}
 	}
+
 	if p.TableCQL.Text == "" && len(p.ExtraCQL) == 0 {
 		return nil
 	}
@@ -224,6 +238,7 @@ func Define(ctx context.Context, conn *client.Conn, p *profile.Profile) error {
 		profile.Statement{Text: "USE " + types.QuoteName(p.KeyspaceName()), At: p.KeyspaceAt}); err != nil {
 		return err
 	}
+
 	// Create types first, because the table may use them.
 	var later []profile.Statement
 	for _, s := range p.ExtraCQL {
@@ -235,6 +250,7 @@ func Define(ctx context.Context, conn *client.Conn, p *profile.Profile) error {
 		}
 		later = append(later, s)
 	}
+
 	if p.TableCQL.Text != "" {
 		if err := run("table_definition", p.TableCQL); err != nil {
 			return err

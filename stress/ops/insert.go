@@ -200,6 +200,7 @@ func (a *insertAction) begin() *proto.Request {
 	a.sent = 0
 	a.cells = nil
 	a.buf.reset()
+
 	i := &a.table.Insert
 	reserved := a.load.take(max(a.partitions.Next(), 1))
 	for n := range reserved {
@@ -208,6 +209,7 @@ func (a *insertAction) begin() *proto.Request {
 			a.load.giveBack(reserved - n)
 			break
 		}
+
 		first, end := a.table.Slice.of(v.share(a.rows.Partition(v.seed)))
 		probability, filled := share(i.Select, a.selects), share(i.Filled, a.filled)
 		a.rows.Pick(a.o.random, first, end, probability, func(row int) {
@@ -217,11 +219,13 @@ func (a *insertAction) begin() *proto.Request {
 			}
 			a.count++
 		})
+
 		if len(a.visits) == 0 {
 			a.o.setToken(a.rows, a.rows.Clustering(0))
 		}
 		a.visits = append(a.visits, v)
 	}
+
 	if a.count == 0 {
 		return nil
 	}

@@ -60,6 +60,7 @@ func (k *queryKind) conditional(text string) error {
 	if err != nil {
 		return nil //nolint:nilerr // let the node report the error
 	}
+
 	_, selects := parsed.(*parse.Select)
 	k.writes = !selects
 	if insert, ok := parsed.(*parse.Insert); ok {
@@ -69,6 +70,7 @@ func (k *queryKind) conditional(text string) error {
 	if !ok {
 		return nil
 	}
+
 	var columns []string
 	k.conditionColumns = make([]int, len(update.Markers()))
 	for i := range k.conditionColumns {
@@ -82,6 +84,7 @@ func (k *queryKind) conditional(text string) error {
 		k.conditionColumns[m.Index] = len(columns)
 		columns = append(columns, types.QuoteName(c.Column))
 	}
+
 	if len(columns) == 0 {
 		k.conditionColumns = nil
 		return nil
@@ -89,6 +92,7 @@ func (k *queryKind) conditional(text string) error {
 	if !k.query.SameRow {
 		return fmt.Errorf("a condition with bind markers needs fields: samerow")
 	}
+
 	s := k.table.Schema
 	var where []string
 	for _, c := range append(append([]profile.Column{}, s.Keys...), s.Clusterings...) {

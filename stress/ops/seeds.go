@@ -73,6 +73,7 @@ func NewSeeds(p Population) (*Seeds, error) {
 	if p.Visits.IsZero() {
 		p.Visits = gen.Fixed(1)
 	}
+
 	s := &Seeds{Population: p, count: p.High - p.Low + 1, rows: map[int64]*visit{}}
 	low, high := gen.Bounds(p.Revisit.New())
 	if low < 0 || high-low >= math.MaxInt32 {
@@ -81,10 +82,12 @@ func NewSeeds(p Population) (*Seeds, error) {
 	}
 	s.offset = low
 	s.multiplier = seedMultiplier(1 + high - low)
+
 	if low, high = gen.Bounds(p.Visits.New()); low < 1 || high > 1<<24 {
 		return nil, fmt.Errorf("visits %s: must be 1 to %d", p.Visits, 1<<24)
 	}
 	s.partial = high > 1
+
 	if !p.Lookback.IsZero() {
 		if p.Dist.IsZero() {
 			if _, high = gen.Bounds(p.Lookback.New()); high > s.count {

@@ -164,6 +164,7 @@ func (a *standardAction) begin() *proto.Request {
 	} else if _, _, ok := a.o.choose(a.rows, &a.o.draw); !ok {
 		return nil
 	}
+
 	a.buf.reset()
 	switch a.kind {
 	case Write:
@@ -180,6 +181,7 @@ func (a *standardAction) begin() *proto.Request {
 		a.cells = a.rows.Clustering(0)
 	}
 	a.buf.add(a.cells[0])
+
 	a.o.setToken(a.rows, a.cells)
 	a.request.Params.Values = a.buf.values(a.request.Params.Values[:0])
 	return a.request

@@ -77,15 +77,18 @@ func (a *validateAction) begin() *proto.Request {
 	if !ok {
 		return nil
 	}
+
 	order := a.inOrder()
 	a.cells = a.rows.Clustering(0)
 	a.o.setToken(a.rows, a.cells)
+
 	request := a.all
 	request.Params.Values = request.Params.Values[:0]
 	if len(order) > 0 && len(order[0]) > 1 && a.o.random.IntN(2) == 0 {
 		request = a.between
 		request.Params.Values = request.Params.Values[:0]
 	}
+
 	for _, c := range a.cells[:len(a.rows.Keys)] {
 		request.Params.Values = append(request.Params.Values, proto.Value{Bytes: c})
 	}
@@ -98,6 +101,7 @@ func (a *validateAction) begin() *proto.Request {
 		}
 		request.Params.Values = append(request.Params.Values, proto.Value{Bytes: low}, proto.Value{Bytes: high})
 	}
+
 	a.expected = a.expected[:0]
 	a.expect(order, 0, 0, count)
 	return request

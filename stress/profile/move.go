@@ -23,6 +23,7 @@ func (p *Profile) MoveTo(keyspace string, protected []string) error {
 	if p.TableCQL.Text == "" {
 		return fmt.Errorf("%s has no table_definition; ctl stress init writes one for an existing table", p.File)
 	}
+
 	statements := []*string{&p.TableCQL.Text}
 	for i := range p.ExtraCQL {
 		statements = append(statements, &p.ExtraCQL[i].Text)
@@ -30,6 +31,7 @@ func (p *Profile) MoveTo(keyspace string, protected []string) error {
 	for i := range p.Queries {
 		statements = append(statements, &p.Queries[i].CQL)
 	}
+
 	for _, cql := range statements {
 		escapes := false
 		moved := lexeme.ReplaceAllStringFunc(withoutComments(*cql), func(text string) string {
@@ -45,6 +47,7 @@ func (p *Profile) MoveTo(keyspace string, protected []string) error {
 		}
 		*cql = moved
 	}
+
 	p.Keyspace = keyspace
 	p.KeyspaceCQL = Statement{}
 	p.Replicas = 0

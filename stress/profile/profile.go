@@ -136,6 +136,7 @@ func Parse(file string, data []byte) (*Profile, error) {
 		}
 		return nil, mistake
 	}
+
 	p := &Profile{File: file, Columns: map[string]gen.Shape{}}
 	r.each(node, "the profile", false, map[string]func(yaml.Entry){
 		"specname": r.text(&p.Name),
@@ -169,6 +170,7 @@ func Parse(file string, data []byte) (*Profile, error) {
 		"queries":             func(e yaml.Entry) { r.queries(e.Value, p) },
 		"token_range_queries": func(e yaml.Entry) { r.scans(e.Value, p) },
 	})
+
 	r.complete(p)
 	return p, r.err
 }
@@ -313,6 +315,7 @@ func (r *reader) queries(n yaml.Node, p *Profile) {
 	if err != nil {
 		r.fail(valueOf(n), "queries must map names to statements")
 	}
+
 	for _, e := range entries {
 		q := Query{Name: r.name(e), Where: keyOf(e).In(r.file)}
 		if text, ok := e.Value.Scalar(); ok { // In cassandra-stress 2.1.0, a query was just a CQL string.
@@ -320,6 +323,7 @@ func (r *reader) queries(n yaml.Node, p *Profile) {
 			p.Queries = append(p.Queries, q)
 			continue
 		}
+
 		fields := ""
 		r.each(e.Value, "query "+e.Key, true, map[string]func(yaml.Entry){
 			"cql":                    r.text(&q.CQL),
@@ -327,6 +331,7 @@ func (r *reader) queries(n yaml.Node, p *Profile) {
 			"consistencylevel":       parsed(r, &q.Level, pointer(helenus.ParseConsistency)),
 			"serialconsistencylevel": parsed(r, &q.Serial, pointer(helenus.ParseConsistency)),
 		})
+
 		switch strings.ToLower(fields) {
 		case "", "multirow":
 		case "samerow":
@@ -337,6 +342,7 @@ func (r *reader) queries(n yaml.Node, p *Profile) {
 		if q.CQL == "" {
 			r.fail(keyOf(e), "query %s has no cql", e.Key)
 		}
+
 		p.Queries = append(p.Queries, q)
 	}
 }

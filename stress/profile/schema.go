@@ -70,6 +70,7 @@ func (p *Profile) Schema() (*Schema, error) {
 	if p.TableCQL.Text == "" {
 		return nil, nil
 	}
+
 	statement, err := parse.Parse(strings.TrimRight(strings.TrimSpace(p.TableCQL.Text), "; \n"))
 	if err != nil {
 		return nil, &Error{p.File, p.TableCQL.At, "table_definition: " + err.Error()}
@@ -82,10 +83,12 @@ func (p *Profile) Schema() (*Schema, error) {
 		return nil, &Error{p.File, p.TableCQL.At,
 			fmt.Sprintf("table_definition creates %s, but table is %s", create.Table.Name, p.Table)}
 	}
+
 	found, err := p.userTypes()
 	if err != nil {
 		return nil, err
 	}
+
 	s := &Schema{Keyspace: unquoted(p.Keyspace), Table: create.Table.Name}
 	keys, clusterings := create.PartitionKey, create.Clustering
 	columns := map[string]Column{}
@@ -99,11 +102,13 @@ func (p *Profile) Schema() (*Schema, error) {
 			keys = []string{c.Name}
 		}
 	}
+
 	for _, o := range create.ClusteringOrder {
 		c := columns[o.Column]
 		c.Reversed = o.Descending
 		columns[o.Column] = c
 	}
+
 	take := func(names []string) (list []Column) {
 		for _, n := range names {
 			if c, ok := columns[n]; ok {
@@ -115,6 +120,7 @@ func (p *Profile) Schema() (*Schema, error) {
 	}
 	s.Keys, s.Clusterings = take(keys), take(clusterings)
 	s.Values = take(sortedKeys(columns))
+
 	if len(s.Keys) == 0 {
 		return nil, &Error{p.File, p.TableCQL.At, "table_definition has no PRIMARY KEY"}
 	}

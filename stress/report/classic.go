@@ -99,6 +99,7 @@ func Grouped(f float64, decimals int) string {
 func Results(w io.Writer, r *stress.Result, service bool, gc *Collections) {
 	span := time.Duration(r.Seconds * float64(time.Second))
 	all := Line{Tally: &r.All, Span: span, Service: service}
+
 	each := func(unit string, f func(l *Line) string) string {
 		var parts []string
 		for i := range r.Tallies {
@@ -114,11 +115,13 @@ func Results(w io.Writer, r *stress.Result, service bool, gc *Collections) {
 		}
 		return "[" + strings.Join(parts, ", ") + "]"
 	}
+
 	line := func(name, format, unit string, decimals int, value func(l *Line) float64) {
 		text := fmt.Sprintf(format, Grouped(value(&all), decimals))
 		fmt.Fprintf(w, "%-26s: %s %s\n", name, text,
 			each(unit, func(l *Line) string { return Grouped(value(l), decimals) }))
 	}
+
 	fmt.Fprint(w, "\n\nResults:\n")
 	line("Op rate", "%8s op/s ", "op/s", 0, func(l *Line) float64 {
 		return perSecond(l.Tally.Operations+l.Tally.Errors, r.Seconds)
@@ -127,6 +130,7 @@ func Results(w io.Writer, r *stress.Result, service bool, gc *Collections) {
 		return perSecond(l.Tally.Partitions, r.Seconds)
 	})
 	line("Row rate", "%8s row/s", "row/s", 0, func(l *Line) float64 { return perSecond(l.Tally.Rows, r.Seconds) })
+
 	line("Latency mean", "%6s ms", "ms", 1, func(l *Line) float64 { return l.latency().Mean() / 1e6 })
 	for _, q := range []struct {
 		name string
@@ -136,11 +140,13 @@ func Results(w io.Writer, r *stress.Result, service bool, gc *Collections) {
 		line(q.name, "%6s ms", "ms", 1, func(l *Line) float64 { return ms(l.latency(), q.q) })
 	}
 	line("Latency max", "%6s ms", "ms", 1, func(l *Line) float64 { return float64(l.latency().Max) / 1e6 })
+
 	line("Total partitions", "%10s", "", 0, func(l *Line) float64 { return float64(l.Tally.Partitions) })
 	line("Total errors", "%10s", "", 0, func(l *Line) float64 { return float64(l.Tally.Errors) })
 	if gc != nil {
 		gc.summarize(w)
 	}
+
 	s := int(r.Seconds)
 	fmt.Fprintf(w, "%-26s: %02d:%02d:%02d\n\n", "Total operation time", s/3600, s/60%60, s%60)
 }

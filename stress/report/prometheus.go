@@ -26,6 +26,7 @@ func (g *Gauge) Set(i stress.Interval) {
 func (g *Gauge) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	var b strings.Builder
 	family := func(name, kind, help string, f func(k int) []string) {
 		fmt.Fprintf(&b, "# HELP stress_%s %s\n# TYPE stress_%s %s\n", name, help, name, kind)
@@ -36,6 +37,7 @@ func (g *Gauge) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 		}
 	}
 	count := func(n int64) []string { return []string{fmt.Sprintf("} %d", n)} }
+
 	family("operations_total", "counter", "Operations that succeeded.", func(k int) []string {
 		return count(g.last.Cumulative[k].Operations)
 	})
@@ -53,6 +55,7 @@ func (g *Gauge) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 		})
 	fmt.Fprintf(&b, "# HELP stress_behind Operations that are due but have not started.\n"+
 		"# TYPE stress_behind gauge\nstress_behind %d\n", g.last.Behind)
+
 	w.Header().Set("Content-Type", "text/plain; version=0.0.4")
 	_, _ = w.Write([]byte(b.String())) // fails only if the client has disconnected
 }

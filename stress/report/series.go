@@ -118,6 +118,7 @@ func (s *Series) Add(i stress.Interval) {
 	if seconds <= 0 {
 		return
 	}
+
 	p := Point{
 		Time:   math.Round(i.Elapsed.Seconds()*1000) / 1000,
 		Span:   math.Round(seconds*1000) / 1000,
@@ -130,6 +131,7 @@ func (s *Series) Add(i stress.Interval) {
 		s.Kinds = append(s.Kinds, i.Kinds[k].Kind)
 		p.Kinds = append(p.Kinds, kindPoint(&i.Kinds[k], seconds))
 	}
+
 	bounds := make([]int64, len(s.Bounds))
 	for b, v := range s.Bounds {
 		bounds[b] = int64(v * 1e6)
@@ -139,6 +141,7 @@ func (s *Series) Add(i stress.Interval) {
 		p.Heat[b] = n - below
 		below = n
 	})
+
 	// The final interval of a run may be too short to give a meaningful rate, so it joins the previous point. It is
 	// compared with the previous interval, not with that point, which would grow and absorb all later intervals.
 	short := p.Span < s.lastSpan/2
@@ -148,6 +151,7 @@ func (s *Series) Add(i stress.Interval) {
 		*last, s.missing = last.with(p), max(0, s.missing-1)
 		return
 	}
+
 	s.Points = append(s.Points, p)
 	if len(s.Points) > pointsMax {
 		s.halve()

@@ -71,6 +71,7 @@ func ParseCatalog(data []byte) (*Catalog, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c := &Catalog{Currency: "USD"}
 	var machines, volume, overhead yaml.Node
 	err = decode(root, "source machines", fields{"source": &c.Source, "currency": &c.Currency, "machines": &machines,
@@ -80,6 +81,7 @@ func ParseCatalog(data []byte) (*Catalog, error) {
 		err = decode(overhead, "", fields{"vcpus": &c.Overhead.VCPUs, "memory_gib": &c.Overhead.MemoryGiB,
 			"per_month": &c.Overhead.MonthlyPrice})
 	}
+
 	v := &c.Volume
 	if err == nil && !volume.IsNull() {
 		err = decode(volume, "name max_gib max_iops max_mibps", fields{"name": &v.Name,
@@ -88,6 +90,7 @@ func ParseCatalog(data []byte) (*Catalog, error) {
 			"max_iops_per_gib": &v.IOPSPerGiB, "max_mibps_per_iops": &v.MiBpsPerIOPS,
 			"per_gib_month": &v.Price.GiB, "per_iops_month": &v.Price.IOPS, "per_mibps_month": &v.Price.MiBps})
 	}
+
 	for _, n := range machines.Items() {
 		err = cmp.Or(err, c.addMachine(n))
 	}
@@ -121,12 +124,14 @@ func (c *Catalog) addMachine(n yaml.Node) error {
 // fields maps the keys of a mapping to a *string, a *float64 or a *yaml.Node.
 type fields map[string]any
 
-// decode stores a mapping in fields. required lists keys, separated by spaces.
+// decode stores the values of a mapping in the given fields. required lists the keys that must be present, separated by
+// spaces.
 func decode(n yaml.Node, required string, into fields) error {
 	entries, err := n.Entries()
 	if err != nil {
 		return err
 	}
+
 	for _, e := range entries {
 		text, _ := e.Value.Scalar()
 		switch field := into[e.Key].(type) {
@@ -146,6 +151,7 @@ func decode(n yaml.Node, required string, into fields) error {
 				strings.Join(slices.Sorted(maps.Keys(into)), ", "))
 		}
 	}
+
 	for key := range strings.FieldsSeq(required) {
 		if !slices.ContainsFunc(entries, func(e yaml.Entry) bool { return e.Key == key }) {
 			return fmt.Errorf("line %d: %s is missing", max(n.Line(), 1), key)

@@ -38,6 +38,7 @@ func Inspect(ctx context.Context, here operation.Node, member func(id string) op
 	if err != nil {
 		return nil, err
 	}
+
 	c := &Cluster{datacenter: info.Datacenter}
 	var reachable Cluster // of all datacenters, because a keyspace need not have replicas in this one
 	for _, m := range ring.Members {
@@ -52,11 +53,13 @@ func Inspect(ctx context.Context, here operation.Node, member func(id string) op
 		}
 		c.nodes, c.hostIDs = append(c.nodes, member(m.HostID)), append(c.hostIDs, m.HostID)
 	}
+
 	// Check that the page cache can be emptied. No keyspace has this name.
 	evict := report.CacheRequest{Name: "page", Keyspace: "-"}
 	if err := tellAll(ctx, c, operation.InvalidateCache.Ask, evict); err != nil {
 		return nil, fmt.Errorf("measuring needs the access level operate: %w", err)
 	}
+
 	described, err := operation.DescribeCluster.Ask(ctx, here, report.Empty{})
 	if err != nil {
 		return nil, err
@@ -65,6 +68,7 @@ func Inspect(ctx context.Context, here operation.Node, member func(id string) op
 	for _, k := range described.Keyspaces {
 		c.keyspaces = append(c.keyspaces, k.Name)
 	}
+
 	tables, err := reachable.tables(ctx, report.TablesRequest{})
 	for _, t := range tables {
 		c.keyspaces = append(c.keyspaces, t.Keyspace)
@@ -72,6 +76,7 @@ func Inspect(ctx context.Context, here operation.Node, member func(id string) op
 			c.InUse = append(c.InUse, t.Keyspace)
 		}
 	}
+
 	slices.Sort(c.keyspaces)
 	slices.Sort(c.InUse)
 	c.keyspaces, c.InUse = slices.Compact(c.keyspaces), slices.Compact(c.InUse)

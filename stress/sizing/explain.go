@@ -79,6 +79,7 @@ func (p *Plan) addMeasured(m *Measurement, warmup Warmup) {
 	add := func(name, format string, args ...any) {
 		p.Figures = append(p.Figures, Figure{m.Profile, name, sentence(format, args...), "measured"})
 	}
+
 	add("Cluster", "%v nodes, %v replicas, %v rows in partitions of %v, chosen by %v, on %v", m.Nodes, m.Replicas,
 		m.SampleRows, m.PartitionRows, m.Distribution, m.Time.Format(time.DateOnly))
 	var steps []string
@@ -86,6 +87,7 @@ func (p *Plan) addMeasured(m *Measurement, warmup Warmup) {
 		steps = append(steps, sentence("%v µs at %v op/s", s.CPUMicros, s.Rate))
 	}
 	add("CPU per operation", "%v, which saturated the nodes", strings.Join(steps, ", "))
+
 	add("Row on disk", "%v bytes after compaction, %v more in indexes, and %v as a tombstone", m.RowBytes, m.IndexBytes,
 		m.TombstoneBytes)
 	add("Write amplification", "%v for the commit log and the flush", m.WriteAmplification)
@@ -93,6 +95,7 @@ func (p *Plan) addMeasured(m *Measurement, warmup Warmup) {
 		m.CompactionNanos, m.Compaction)
 	add("Writes", "%v rows per operation, and %v of the CPU", m.RowsWritten, percent(m.WriteCPUShare))
 	add("Network", "%v bytes between nodes and %v with clients, per operation", m.InternodeBytes, m.ClientBytes)
+
 	if len(warmup) == 0 {
 		return
 	}
@@ -116,6 +119,7 @@ func (p *Plan) addAssumptions(need *Need, catalog *Catalog, loads []*load) {
 	add := func(name, format string, args ...any) {
 		p.Figures = append(p.Figures, Figure{"", name, sentence(format, args...), "assumed"})
 	}
+
 	add("CPU speed", "%v times that of a measured core (--cpu-speed), and linear in the cores", need.CPUSpeed)
 	add("Cache", "%v of the memory; disks are chosen for one that is %v smaller", percent(cacheShare),
 		percent(cacheUncertainty))
@@ -129,10 +133,12 @@ func (p *Plan) addAssumptions(need *Need, catalog *Catalog, loads []*load) {
 		"as measured; to price internode_compression: zstd, measure on nodes in three racks that set it",
 	)
 	add("Mean rate", "%v of the peak (--average)", percent(need.Average))
+
 	if o := catalog.Overhead; o != (Overhead{}) {
 		add("Node overhead", "%v vCPUs, %v GiB of memory and %v %v per month (--machines)", o.VCPUs, o.MemoryGiB,
 			o.MonthlyPrice, catalog.Currency)
 	}
+
 	for _, l := range loads {
 		if l.Hot < 1 {
 			add("Hot data", "reads of %v touch only %v of its data (--hot)", l.Profile, percent(l.Hot))
@@ -142,6 +148,7 @@ func (p *Plan) addAssumptions(need *Need, catalog *Catalog, loads []*load) {
 				l.Measurement.Replicas, most)
 		}
 	}
+
 	add("Ranges", "the demand for CPU, disk and network is within %v of the prediction", percent(demandError))
 }
 
@@ -196,23 +203,28 @@ func (n *node) arithmetic() (all []Figure) {
 		r := n.resources[i]
 		return sentence("%v of %v %v (%v)", r.Demand, r.Capacity, r.Unit, percent(r.Used()))
 	}
+
 	for i := range n.parts {
 		all = append(all, n.parts[i].arithmetic()...)
 	}
+
 	add("Disk space", "%v needed + %v of garbage + %v for compactions, logs and hashes = %v of %v GiB; inserts stop "+
 		"with %v free", size(n.neededBytes()), size(total((*part).storedBytes)-n.neededBytes()),
 		size(n.usedBytes()-total((*part).storedBytes)), size(n.usedBytes()), report.Grouped(n.disk.GiB, 0),
 		size(n.headroomBytes()))
+
 	add("Cores", "(%v vCPUs - %v) × speed %v, less an idle node's, = %v", n.machine.VCPUs, n.catalog.Overhead.VCPUs,
 		n.coreSpeed(), n.cores())
 	add("CPU", "%v for requests + %v for cache misses + %v for compaction = %v",
 		total(func(p *part) float64 { return p.requestCores }), total(func(p *part) float64 { return p.missCores }),
 		total((*part).compactCores), use(0))
+
 	reads := total(func(p *part) float64 { return p.misses.DiskReads })
 	add("Disk IOPS", "%v reads (%v with a smaller cache) + %v sequential = %v, after %v for commit log syncs", reads,
 		reads+n.resources[1].risk, n.sequentialBytes()/sequentialIOBytes, use(1), n.syncs)
 	add("Disk throughput", "%v for reads + %v for the commit log, flushes and compaction = %v",
 		total(func(p *part) float64 { return p.misses.DiskBytes / mib }), n.sequentialBytes()/mib, use(2))
+
 	add("Network", "%v", use(3))
 	if each := n.perOperation(); each != nil {
 		add(
@@ -224,6 +236,7 @@ func (n *node) arithmetic() (all []Figure) {
 			estimate(each.NetworkBytes),
 		)
 	}
+
 	addFailure := func(name string, f Failure) {
 		busiest, surge := n.busiest(), f.surge(n.nodes)
 		add(name, "%v of %v × %v = %v", percent(busiest.Used()), busiest.Name, surge, percent(busiest.Used()*surge))
@@ -232,11 +245,14 @@ func (n *node) arithmetic() (all []Figure) {
 		addFailure("Node down", NodeFailure)
 	}
 	addFailure("Zone down", ZoneFailure)
+
 	add("Replace a node", "%v ÷ %v MiB/s of streaming = %v", size(total((*part).storedBytes)),
 		n.streamBytesPerSec/mib, duration(n.replaceSeconds()))
+
 	if !n.catalog.priced() {
 		return all
 	}
+
 	c := n.cost()
 	regions := ""
 	if n.crossRegionBytes() > 0 {

@@ -48,6 +48,7 @@ func Observe(ctx context.Context, here operation.Node, member func(id string) op
 	if err != nil {
 		return nil, err
 	}
+
 	o := &Observation{}
 	for _, m := range ring.Members {
 		n := ObservedNode{Member: m, Err: errors.New("it is down")}
@@ -56,10 +57,12 @@ func Observe(ctx context.Context, here operation.Node, member func(id string) op
 		}
 		o.Nodes = append(o.Nodes, n)
 	}
+
 	tables, err := operation.TableStats.Ask(ctx, here, report.TablesRequest{})
 	if err != nil {
 		return nil, err
 	}
+
 	sameKeyspace := func(a, b report.TableStats) bool { return a.Keyspace == b.Keyspace }
 	for _, t := range slices.CompactFunc(tables.Tables, sameKeyspace) {
 		if overview.IsSystem(t.Keyspace) {
@@ -149,6 +152,7 @@ func (a *Assessment) measure(nodes []ObservedNode, need *Need) {
 		surge = float64(a.Nodes) / float64(a.Nodes-slices.Max(slices.Collect(maps.Values(racks))))
 	}
 	a.TrafficGrowth = trafficGrowth(nodes)
+
 	for _, n := range nodes {
 		cpu := n.peak(func(s *report.Series) []float32 { return s.ProcessCPU })
 		if n.Err != nil || cpu < 0 {
@@ -156,15 +160,18 @@ func (a *Assessment) measure(nodes []ObservedNode, need *Need) {
 				cmp.Or(n.Err, errors.New("it has just started"))))
 			continue
 		}
+
 		a.PeakRate += max(n.peak(requests), 0)
 		a.HistorySeconds = max(a.HistorySeconds, covered(&n.Short), covered(&n.Long), covered(&n.Trend))
 		idle := n.idle(cpu)
 		a.loaded = a.loaded || !idle
+
 		others := n.peak(func(s *report.Series) []float32 { return s.CPU }) - cpu
 		if others > othersBusyMax {
 			a.Notes = append(a.Notes, sentence("Other processes used %v of the CPU of %v's machine, which more nodes "+
 				"would not change. Its disk time is not counted.", percent(others), n.Address))
 		}
+
 		// Disk time is that of the whole machine, and a disk that serves one request at a time can look busy.
 		diskTime := -1.0
 		if !idle && others <= othersBusyMax {
@@ -177,10 +184,12 @@ func (a *Assessment) measure(nodes []ObservedNode, need *Need) {
 			}
 			a.add(h)
 		}
+
 		full := float64(overview.Last(n.Short.Series.DiskUsed))
 		a.add(Headroom{Name: DiskSpace, Node: n.Address, Used: full, ZoneDown: full, Limit: fillMax,
 			growth: n.diskGrowth()})
 	}
+
 	never := new(math.Inf(1))
 	slices.SortFunc(a.Resources, func(x, y Headroom) int {
 		return cmp.Or(cmp.Compare(*cmp.Or(x.DaysLeft, never), *cmp.Or(y.DaysLeft, never)),
@@ -210,12 +219,13 @@ func (a *Assessment) add(h Headroom) {
 	a.Resources = append(a.Resources, h)
 }
 
-// checkZones finds out whether the loss of any one zone leaves a local quorum and enough capacity.
+// checkZones determines whether the loss of any one zone leaves a local quorum and enough capacity.
 func (a *Assessment) checkZones(o *Observation) {
 	down := map[string]bool{}
 	for _, n := range o.Nodes {
 		down[n.HostID] = n.Liveness == report.Down
 	}
+
 	fragile := func(r report.TokenRange) bool {
 		replicas := 0
 		up := 0
@@ -233,16 +243,19 @@ func (a *Assessment) checkZones(o *Observation) {
 		}
 		return replicas > 0 && up-largest <= replicas/2
 	}
+
 	if a.Zones == 1 {
 		a.ZoneProblems = []string{"all nodes are in one zone (rack)"}
 		return
 	}
+
 	for _, k := range o.Keyspaces {
 		if slices.ContainsFunc(k.Ranges, fragile) {
 			a.ZoneProblems = append(a.ZoneProblems, "keyspace "+k.Keyspace+" would lose its quorum, because it lacks "+
 				"live replicas in three zones")
 		}
 	}
+
 	if i := slices.IndexFunc(a.Resources, func(h Headroom) bool { return h.ZoneDown > 1 }); i >= 0 {
 		h := &a.Resources[i]
 		a.ZoneProblems = append(
@@ -253,7 +266,8 @@ func (a *Assessment) checkZones(o *Observation) {
 	a.SurvivesZone = len(a.ZoneProblems) == 0
 }
 
-// advise says what keeps every resource within its limit until the horizon, and keeps only the worst node of each.
+// advise recommends what will keep every resource within its limit until the horizon. It keeps only the worst node for
+// each resource.
 func (a *Assessment) advise(horizon time.Duration) {
 	factors := map[string]float64{}
 	worst := []Headroom{}
@@ -264,6 +278,7 @@ func (a *Assessment) advise(horizon time.Duration) {
 		}
 		factors[h.Name] = max(factors[h.Name], (h.ZoneDown+max(*cmp.Or(h.growth, new(0.0)), 0)*days(horizon))/h.Limit)
 	}
+
 	space := factors[DiskSpace]
 	delete(factors, DiskSpace)
 	speed := slices.Max(slices.Collect(maps.Values(factors)))
@@ -271,6 +286,7 @@ func (a *Assessment) advise(horizon time.Duration) {
 	if a.loaded {
 		a.AddPerZone = int(math.Ceil((max(space, speed, 1) - 1) * float64(a.Nodes) / float64(a.Zones)))
 	}
+
 	var remedies []string
 	if a.AddPerZone > 0 {
 		remedies = append(remedies, fmt.Sprintf("go from %d to %d nodes", a.Nodes, a.Nodes+a.AddPerZone*a.Zones))
@@ -278,6 +294,7 @@ func (a *Assessment) advise(horizon time.Duration) {
 	if fastEnough := speed <= 1 || !a.loaded; fastEnough && space > 1 {
 		remedies = append(remedies, "grow the disks by "+percent(space-1))
 	}
+
 	a.Advice = cmp.Or(strings.Join(remedies, ", or "), "add nothing")
 	a.Advice = sentence("For the next %v days, %v.", days(horizon), a.Advice)
 	if !known {

@@ -90,6 +90,7 @@ func newExperiment(c *Cluster, x Experiment, w Workload, keyspace string) (*expe
 		return nil, fmt.Errorf("measuring %[1]d replicas takes %[1]d nodes, but %s has %d; ctl up --nodes %[1]d "+
 			"starts a local cluster", w.Replicas, c.datacenter, len(c.nodes))
 	}
+
 	fingerprint := w.Fingerprint()
 	if w.Mix == "" {
 		w.Mix = "insert=1"
@@ -103,6 +104,7 @@ func newExperiment(c *Cluster, x Experiment, w Workload, keyspace string) (*expe
 	if w.Distribution.IsZero() {
 		w.Distribution = gen.MustSpec("uniform(1..1b)")
 	}
+
 	e := &experiment{Experiment: x, Workload: w, cluster: c, began: x.Env.Now(), keyspace: keyspace}
 	e.Env.Out, e.Env.Terminal = io.Discard, false
 	e.Env.Read = func(name string) ([]byte, error) {
@@ -111,6 +113,7 @@ func newExperiment(c *Cluster, x Experiment, w Workload, keyspace string) (*expe
 		}
 		return x.Env.Read(name)
 	}
+
 	e.result = Measurement{Version: measurementVersion, Time: e.began.UTC().Truncate(time.Second),
 		Profile: w.Profile.File, ProfileText: string(w.Text), Fingerprint: fingerprint, Mix: w.Mix,
 		Consistency: w.Consistency, Distribution: w.Distribution.String(), Nodes: len(c.nodes), Replicas: w.Replicas,
@@ -408,10 +411,12 @@ func (e *experiment) define(ctx context.Context) error {
 		return err
 	}
 	defer c.Close()
+
 	if m.Operations, err = c.Operations(); err != nil {
 		return err
 	}
 	e.splitMix(c.Mix)
+
 	shape, err := c.Shape(ctx)
 	if err != nil {
 		return err
@@ -420,11 +425,13 @@ func (e *experiment) define(ctx context.Context) error {
 		e.progress("WARNING: %s", shape.Warning)
 		m.warn("In " + m.Profile + ", " + shape.Warning + ".")
 	}
+
 	m.PartitionRows = shape.Rows
 	bytes := shape.Bytes + shape.Rows*rowOverheadBytes
 	wanted := e.Sample.Rows/shape.Rows + e.Sample.Bytes/bytes
 	e.partitions = int64(max(wanted, min(samplePartitionsMin, sampleBytesMax/bytes), 1))
 	m.Visits = insertsPerPartition(&e.Profile.Insert, shape.Rows)
+
 	return e.alterAll(ctx, func(t client.Record) string {
 		options := t.TextMap("compaction")
 		class := options["class"][strings.LastIndexByte(options["class"], '.')+1:]

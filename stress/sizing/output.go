@@ -25,6 +25,7 @@ func (p *Plan) Table() [][]string {
 	if named {
 		rows[0] = slices.Insert(rows[0], 0, "Datacenter")
 	}
+
 	for _, a := range p.Answers {
 		nodes := strconv.Itoa(a.NodesPerZone)
 		fewest := min(a.NodesRange[0], a.NodesPerZone)
@@ -34,6 +35,7 @@ func (p *Plan) Table() [][]string {
 		} else if most = max(most, a.NodesPerZone); fewest < most {
 			nodes += fmt.Sprintf(" (%d-%d)", fewest, most)
 		}
+
 		row := []string{a.Machine, nodes, report.Grouped(a.Disk.GiB, 0) + " GiB " + cmp.Or(a.Volume, "local"),
 			report.Grouped(a.Disk.IOPS, 0), report.Grouped(a.Disk.MiBps, 0), a.LimitedBy, percent(a.ZoneDown),
 			duration(a.ReplaceSeconds)}
@@ -96,13 +98,16 @@ const verifyAdvice = "These are candidates: their latency is not predicted. Veri
 func (p *Plan) WriteText(w io.Writer) {
 	fmt.Fprintf(w, "Need: %s\n\n", p.Need)
 	writeTable(w, p.Table())
+
 	if total := p.Total(); total != "" {
 		fmt.Fprintf(w, "\n%s\n", total)
 	}
+
 	fmt.Fprintf(w, "\n%s\n\n", verifyAdvice)
 	for _, command := range p.Verify {
 		fmt.Fprintf(w, "    %s\n", command)
 	}
+
 	printFigure := func(f Figure) { fmt.Fprintf(w, "  %-20s %s\n", f.Name, f.Value) }
 	for _, a := range p.Best() {
 		fmt.Fprintf(w, "\nArithmetic for %s\n", a.Title())
@@ -110,6 +115,7 @@ func (p *Plan) WriteText(w io.Writer) {
 			printFigure(f)
 		}
 	}
+
 	previous := ""
 	for _, f := range p.Figures {
 		heading := "Assumed"
@@ -122,6 +128,7 @@ func (p *Plan) WriteText(w io.Writer) {
 		}
 		printFigure(f)
 	}
+
 	fmt.Fprintf(w, "\n%s\n", strings.Join(p.Notes, "\n"))
 }
 

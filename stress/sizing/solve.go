@@ -162,10 +162,12 @@ func (n *node) answer() Answer {
 		Arithmetic:     n.arithmetic(),
 		node:           n,
 	}
-	// What rules out a smaller cluster matters more than the speed of a volume, which was chosen to fit.
+
+	// The shortage that rules out a smaller cluster matters more than the speed of a volume, which was chosen to fit.
 	if s := shortage(""); a.NodesPerZone > 1 && errors.As(n.predict(n.machine, a.NodesPerZone-1).check(), &s) {
 		a.LimitedBy = string(s)
 	}
+
 	if !n.machine.hasLocalDisk() {
 		a.Volume = n.catalog.Volume.Name
 	}
@@ -173,6 +175,7 @@ func (n *node) answer() Answer {
 	if n.catalog.priced() {
 		a.Cost = &cost
 	}
+
 	for i, factor := range []float64{1 - demandError, 1 + demandError} {
 		erring := *n.model
 		erring.demandFactor = factor

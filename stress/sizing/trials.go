@@ -37,21 +37,23 @@ func (e *experiment) try(ctx context.Context, c *campaign.Campaign, p campaign.P
 // inFlightMax returns the requests in flight that saturate a node.
 func (e *experiment) inFlightMax() int { return 128 * min(max(e.cores/2, 1), 8) }
 
-// runTrials measures the mix on the sample, in two rounds so that no figure rests on one moment.
+// runTrials measures the mix on the sample. It runs two rounds, so that no figure depends on a single moment.
 func (e *experiment) runTrials(ctx context.Context) error {
 	c, err := e.startMix(ctx, e.Mix)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
 	m := &e.result
 	inFlight := e.inFlightMax() * m.Nodes
-	// This trial fills the caches, and shows how often the others must flush.
+	// This trial fills the caches, and determines how often the later trials must flush.
 	first, err := e.try(ctx, c, campaign.Probe{InFlight: inFlight, Duration: e.Trial / 4})
 	if err != nil {
 		return err
 	}
 	m.setTraffic(&first)
+
 	var saturated []trial
 	partial := make([][]trial, len(partialLoads))
 	for range 2 {
@@ -60,6 +62,7 @@ func (e *experiment) runTrials(ctx context.Context) error {
 			return err
 		}
 		saturated = append(saturated, t)
+
 		for i, fraction := range partialLoads {
 			p := campaign.Probe{InFlight: inFlight, Duration: e.Trial / 2, Rate: max(fraction*saturated[0].Rate, 1)}
 			t, err := e.trySteadily(ctx, c, p, p.Rate)
@@ -69,6 +72,7 @@ func (e *experiment) runTrials(ctx context.Context) error {
 			partial[i] = append(partial[i], t)
 		}
 	}
+
 	m.Steps = []Step{newStep(saturated)}
 	for _, trials := range slices.Backward(partial) {
 		// On disturbed machines, a fixed rate can turn out as high as the next one.
@@ -79,18 +83,20 @@ func (e *experiment) runTrials(ctx context.Context) error {
 	return e.measureWrites(ctx)
 }
 
-// trySteadily runs a trial from a state without a compaction backlog, and meanwhile flushes as often as a node whose
-// memtables were shrunk with the data. rate is the expected one.
+// trySteadily runs a trial, starting without a compaction backlog. During the trial, it flushes as often as a node
+// would if its memtables were scaled down along with the data. rate is the expected rate.
 func (e *experiment) trySteadily(
 	ctx context.Context, c *campaign.Campaign, p campaign.Probe, rate float64,
 ) (trial, error) {
 	if err := e.cluster.awaitCompactions(ctx, e.keyspace); err != nil {
 		return trial{}, err
 	}
+
 	// More frequent flushes would measure their fixed cost, which a real node does not notice.
 	const flushIntervalMin = time.Second
 	seconds := e.result.SampleRows / flushesPerSample / (rate * e.result.RowsWritten)
 	interval := max(time.Duration(min(seconds, 3600)*float64(time.Second)), flushIntervalMin)
+
 	running, stop := context.WithCancel(ctx)
 	flushed := make(chan error, 1)
 	go func() {
@@ -100,11 +106,13 @@ func (e *experiment) trySteadily(
 		}
 		flushed <- err
 	}()
+
 	t, err := e.try(ctx, c, p)
 	stop()
 	if err = cmp.Or(err, <-flushed); err != nil {
 		return t, err
 	}
+
 	load := "saturated"
 	if p.Rate > 0 {
 		load = "fixed rate"

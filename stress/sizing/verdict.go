@@ -169,6 +169,7 @@ func (v *Verification) summary() (lines [][2]string) {
 	add := func(label, format string, args ...any) {
 		lines = append(lines, [2]string{label, sentence(format, args...)})
 	}
+
 	verdict := strings.ToUpper(string(v.Verdict))
 	if v.Reason != "" {
 		verdict += ": " + v.Reason
@@ -176,6 +177,7 @@ func (v *Verification) summary() (lines [][2]string) {
 	add("Candidate", "%v, for %v", v.Candidate, strings.Join(v.Goals, ", "))
 	add("Verdict", "%v", verdict)
 	add("Data", "%v on each of %v nodes, for a planned %v", size(v.LoadedBytes), v.Nodes, size(v.PlannedBytes))
+
 	for _, p := range v.Phases {
 		result := "met"
 		if len(p.Missed) > 0 {
@@ -183,6 +185,7 @@ func (v *Verification) summary() (lines [][2]string) {
 		}
 		add("Load", "with %v, %v op/s for %v: %v, p99 %v ms", p.Name, p.Rate, duration(p.Seconds), result, p.P99Millis)
 	}
+
 	switch {
 	case v.Margin != nil && v.MarginIsLowerBound:
 		add("Margin", "at least %v", fmt.Sprintf("%+.0f%%", 100**v.Margin))
@@ -193,6 +196,7 @@ func (v *Verification) summary() (lines [][2]string) {
 	case v.Verdict == Fail:
 		add("Margin", "unknown: the search for it ended early, or other load disturbed it")
 	}
+
 	if v.LimitedBy != "" {
 		add("Limited by", "%v", v.LimitedBy)
 	}

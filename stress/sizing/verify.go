@@ -195,20 +195,24 @@ func (v *verifier) run(ctx context.Context) error {
 	if err := v.load(ctx); err != nil {
 		return err
 	}
+
 	peak, err := v.startLoad(ctx, "all nodes up", 1)
 	if err != nil {
 		return err
 	}
 	defer peak.close()
+
 	v.progress("Warming the caches for %v", v.window())
 	if _, err := v.try(ctx, peak, peak.rate(), v.window()); err != nil {
 		return err
 	}
+
 	last, err := v.runPeak(ctx, peak)
 	if err != nil {
 		return err
 	}
 	v.noteFailedConditions(peak, last)
+
 	hardest := peak
 	if failure := v.candidate.need.Survive; failure != NoFailure {
 		hardest, err = v.startLoad(ctx, "a "+string(failure)+" down", failure.surge(v.candidate.nodes))
@@ -222,6 +226,7 @@ func (v *verifier) run(ctx context.Context) error {
 			}
 		}
 	}
+
 	m, err := v.findMargin(hardest.rate(), func(rate float64) (*outcome, error) {
 		return v.try(ctx, hardest, rate, v.searchTrial())
 	})
@@ -347,6 +352,7 @@ func (v *verifier) try(ctx context.Context, l *replicaLoad, rate float64, long t
 	if err := v.checkDisks(ctx, v.candidate.flushed()*long.Seconds()*rate/l.rate()); err != nil {
 		return nil, err
 	}
+
 	runs := make([]*report.Series, len(l.tables))
 	used, err := v.cluster.meter(ctx, "", func() error {
 		var g errgroup.Group
@@ -361,6 +367,7 @@ func (v *verifier) try(ctx context.Context, l *replicaLoad, rate float64, long t
 	if err != nil {
 		return nil, err
 	}
+
 	first := l.tables[0].campaign
 	o := &outcome{bottleneck: first.Bottleneck(runs[0])}
 	for _, run := range runs {
@@ -368,17 +375,19 @@ func (v *verifier) try(ctx context.Context, l *replicaLoad, rate float64, long t
 	}
 	runs[0].Name = l.tables[0].Profile.File + " with " + l.name
 	v.result.runs = append(v.result.runs, runs[0])
+
 	// The figures of any table are those of the client's whole process or machine.
 	o.doubt = v.busyMachines(&used, clientSeconds(runs[0].Result))
 	if client := first.ClientLoad(runs[0]); client.Limits() {
 		o.doubt = "the load was limited by " + client.String()
 	}
+
 	o.evaluate(l)
 	return o, nil
 }
 
-// runPhase runs a load for some windows, and judges them together. It ends early if the objectives are missed for a
-// while, or if done, which may be nil, says so after a window.
+// runPhase runs a load for the given number of windows, and evaluates them together. It ends early if the objectives
+// are missed in several consecutive windows, or if done, which may be nil, returns true after a window.
 func (v *verifier) runPhase(
 	ctx context.Context, l *replicaLoad, windows int, done func() (bool, error),
 ) (*outcome, error) {
@@ -391,12 +400,14 @@ func (v *verifier) runPhase(
 		if err != nil {
 			return nil, err
 		}
+
 		v.progress("With %v, %v of %v: %v op/s, %v", l.name, n, windows, l.rate(), o)
 		v.result.runs[len(v.result.runs)-1].Trial.Steady = true
 		phase.Seconds += v.window().Seconds()
 		for i := range o.results {
 			all.results[i] = append(all.results[i], o.results[i]...)
 		}
+
 		if o.passed() {
 			missedInRow = 0
 		} else {
@@ -404,12 +415,14 @@ func (v *verifier) runPhase(
 			doubts = append(doubts, o.doubt)
 			all.bottleneck = o.bottleneck
 		}
+
 		if done != nil {
 			if ended, err = done(); err != nil {
 				return nil, err
 			}
 		}
 	}
+
 	all.evaluate(l)
 	if all.passed() && missedInRow >= trendWindows {
 		all.reasons = []string{sentence("the objectives were missed in the last %v", trendWindows*v.window())}
@@ -418,6 +431,7 @@ func (v *verifier) runPhase(
 	if len(doubts) > 0 && !slices.Contains(doubts, "") {
 		all.doubt = doubts[0]
 	}
+
 	phase.P99Millis = all.p99Millis()
 	phase.Missed = all.reasons
 	v.result.Phases = append(v.result.Phases, phase)
@@ -432,6 +446,7 @@ func (v *verifier) runPeak(ctx context.Context, l *replicaLoad) (*outcome, error
 	if err != nil {
 		return nil, err
 	}
+
 	o, err := v.runPhase(ctx, l, peakWindows, func() (bool, error) {
 		now, err := v.readCompaction(ctx)
 		if err != nil {
@@ -440,6 +455,7 @@ func (v *verifier) runPeak(ctx context.Context, l *replicaLoad) (*outcome, error
 		trend.add(before, now)
 		return trend.steady(), nil
 	})
+
 	switch {
 	case err != nil || !o.passed() || trend.steady():
 	case trend.fallsBehind():
@@ -564,7 +580,7 @@ type margin struct {
 	bottleneck string
 }
 
-// findMargin searches the highest rate at which a load meets the goals in the short trials that try runs.
+// findMargin searches for the highest rate at which a load meets the goals in the short trials that try runs.
 func (v *verifier) findMargin(needed float64, try func(rate float64) (*outcome, error)) (margin, error) {
 	m := margin{load: needed}
 	search := capacity.NewSearch(m.load / 2)
@@ -572,12 +588,14 @@ func (v *verifier) findMargin(needed float64, try func(rate float64) (*outcome, 
 	search.TrialsMax = searchTrialsMax
 	anyPassed := false
 	complete := true
+
 	for {
 		rate, more := search.Next()
 		farEnough := search.Growing() && (rate > loadFactorMax*m.load || rate < loadFactorMin*m.load)
 		if farEnough || !more {
 			break
 		}
+
 		o, err := try(rate)
 		if full := (*diskLimitError)(nil); errors.As(err, &full) {
 			v.shorten("The search for the margin ended early: %v.", full)
@@ -587,6 +605,7 @@ func (v *verifier) findMargin(needed float64, try func(rate float64) (*outcome, 
 		if err != nil {
 			return m, err
 		}
+
 		v.progress("Finding the margin: %v op/s, %v", rate, o)
 		search.Record(rate, o.passed())
 		anyPassed = anyPassed || o.passed()
@@ -595,6 +614,7 @@ func (v *verifier) findMargin(needed float64, try func(rate float64) (*outcome, 
 			m.lowerBound = o.doubt != ""
 		}
 	}
+
 	m.Estimate = search.Estimate()
 	if !anyPassed && m.Trials > 0 {
 		// A search that has only failed has no upper bound yet, and so would not contradict a pass.

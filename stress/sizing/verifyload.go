@@ -61,13 +61,15 @@ func (v *verifier) newTable(index int) (*verifiedTable, error) {
 	if w.Distribution, err = gen.ParseSpec(p.Distribution); err != nil {
 		return nil, err
 	}
+
 	t := &verifiedTable{part: p}
 	t.wanted = int64(max(v.Density*p.bytes*float64(len(v.cluster.nodes))/p.replicas/t.partitionBytes(), 1))
 	passes := max(min(p.Visits, passesMax), math.Ceil(t.partitionBytes()/insertBytesMax))
 	// A pass writes at least one whole row, so more passes than rows would write the data several times.
 	t.passes = int(max(min(passes, p.PartitionRows), 1))
 	t.stepsPerPass = (stepsMin + t.passes - 1) / t.passes
-	// The name covers all that decides what the steps write, so that no other load is resumed.
+
+	// The name is a hash of everything that determines what the steps write, so that a different load is never resumed.
 	name := sha256.Sum256(fmt.Appendf(nil, "%d %d %d %d %s", index, t.wanted, t.passes, w.Replicas, w.Text))
 	if t.experiment, err = newExperiment(
 		v.cluster,
@@ -77,6 +79,7 @@ func (v *verifier) newTable(index int) (*verifiedTable, error) {
 	); err != nil {
 		return nil, err
 	}
+
 	s, err := t.settings(classic.Workload{Mix: t.Mix})
 	if err != nil {
 		return nil, err
@@ -164,6 +167,7 @@ func (v *verifier) load(ctx context.Context) error {
 	if err := v.planLoad(ctx); err != nil {
 		return err
 	}
+
 	left := func() float64 { return sum(v.tables, func(t **verifiedTable) float64 { return (*t).bytesLeft() }) }
 	began := v.Env.Now()
 	atStart := left()
@@ -175,6 +179,7 @@ func (v *verifier) load(ctx context.Context) error {
 			if err := t.loadStep(ctx, v.inFlight()); err != nil {
 				return err
 			}
+
 			// A long load reports every step.
 			due := t.done%(t.steps()/10) == 0 || v.Env.Now().Sub(began) > 10*time.Minute
 			if due && t.done < t.steps() {
@@ -183,10 +188,12 @@ func (v *verifier) load(ctx context.Context) error {
 					t.Profile.File, duration(seconds))
 			}
 		}
+
 		v.progress("Flushing %v, and waiting for its compactions", t.Profile.File)
 		if err := t.quiesce(ctx); err != nil {
 			return err
 		}
+
 		stored, err := v.cluster.meter(ctx, t.keyspace, func() error { return nil })
 		if err != nil {
 			return err
@@ -195,6 +202,7 @@ func (v *verifier) load(ctx context.Context) error {
 		v.result.LoadedBytes += t.loadedBytes
 		t.partitions = int64(max(float64(t.total)*t.part.Hot, 1))
 	}
+
 	if density := v.result.LoadedBytes / v.result.PlannedBytes; density < 1-sameWithin {
 		v.shorten("The nodes had only %v of the planned data, so more of it was cached, and compaction had less to do.",
 			percent(density))
@@ -202,7 +210,7 @@ func (v *verifier) load(ctx context.Context) error {
 	return nil
 }
 
-// planLoad creates the tables, decides how much to load or finds where an earlier load has stopped, and says how long
+// planLoad creates the tables, decides how much to load or finds where an earlier load stopped, and reports how long
 // the verification will take.
 func (v *verifier) planLoad(ctx context.Context) error {
 	hosts, err := v.readHosts(ctx)
@@ -210,11 +218,13 @@ func (v *verifier) planLoad(ctx context.Context) error {
 		return err
 	}
 	v.compareMachines(hosts)
+
 	wanted := sum(v.tables, func(t **verifiedTable) float64 { return (*t).nodeBytes((*t).wanted) })
 	// The later runs write too. Compaction removes what they overwrite, which bounds the space that they take, unless
 	// they have conditional inserts. checkDisks keeps those below the limit.
 	written := v.candidate.flushed() * v.runTime().Seconds() * loadFactorMax
 	free, total := headroom(hosts)
+
 	for _, t := range v.tables {
 		if err := t.open(ctx); err != nil {
 			return err
@@ -223,6 +233,7 @@ func (v *verifier) planLoad(ctx context.Context) error {
 	if err := fitTables(v.tables, free-min(written, total/10)); err != nil {
 		return err
 	}
+
 	loadSeconds := 0.0
 	for _, t := range v.tables {
 		if t.done > 0 {
@@ -230,6 +241,7 @@ func (v *verifier) planLoad(ctx context.Context) error {
 		}
 		loadSeconds += t.bytesLeft()/v.loadRate(t) + float64(t.steps()-t.done)*stepOverhead.Seconds()
 	}
+
 	planned := sum(v.tables, func(t **verifiedTable) float64 { return (*t).nodeBytes((*t).total) })
 	if planned < (1-sameWithin)*wanted {
 		v.progress(

@@ -115,12 +115,14 @@ func plot(c *overview.Cluster, title string, u unit, lines ...line) template.HTM
 		top = u.ceiling(top)
 		axis = u.format(top)
 	}
+
 	fmt.Fprintf(&w, `<figure class="card plot" data-unit="%s" data-step="%.0f" data-end="%d">`, u.name,
 		c.Step.Seconds(), c.End.Unix())
 	fmt.Fprintf(&w, `<figcaption><h2>%s</h2><ul class="legend">`, title)
 	for _, l := range lines {
 		fmt.Fprintf(&w, `<li class="%s"><b>%s</b> %s</li>`, l.class, u.format(c.Latest(l.values)), l.name)
 	}
+
 	name, _, _ := strings.Cut(title, " <")
 	fmt.Fprintf(&w, `</ul></figcaption><div class="area"><span class="top">%s</span>`, axis)
 	fmt.Fprintf(&w, `<svg viewBox="0 0 %.0f %.0f" preserveAspectRatio="none" role="img" aria-label="%s">`, plotWidth,
@@ -132,10 +134,12 @@ func plot(c *overview.Cluster, title string, u unit, lines ...line) template.HTM
 		fmt.Fprintf(&w, " M%.1f 0V%g", t.place*plotWidth, plotHeight)
 	}
 	w.WriteString(`"/>`)
+
 	shaded := bands(c.Partial)
 	if shaded != "" {
 		fmt.Fprintf(&w, `<path class="partial" d="%s"/>`, shaded)
 	}
+
 	for _, l := range lines {
 		if len(l.values) > 0 && slices.Max(l.values) > 0 {
 			stroke, fill := curve(l.values, top)
@@ -148,6 +152,7 @@ func plot(c *overview.Cluster, title string, u unit, lines ...line) template.HTM
 	if shaded != "" {
 		w.WriteString(`<span class="note">shaded: a node has no data</span>`)
 	}
+
 	w.WriteString(`<output></output></div><svg class="times" aria-hidden="true">`)
 	for _, t := range ticks {
 		fmt.Fprintf(&w, `<text x="%.1f%%" y="15">%s</text>`, t.place*100, t.label)

@@ -174,6 +174,7 @@ func (c *Console) page(name string, fill func(context.Context, *http.Request, *c
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(r.Context(), pageTimeout)
 		defer cancel()
+
 		q := r.URL.Query()
 		what := &content{
 			Page:    name,
@@ -190,11 +191,13 @@ func (c *Console) page(name string, fill func(context.Context, *http.Request, *c
 			caller.Via == operation.ViaCertificate {
 			what.Role, what.LogOut = caller.Name, caller.Via == operation.ViaConsole
 		}
+
 		q.Del("span")
 		what.Path = r.URL.Path + "?"
 		if len(q) > 0 {
 			what.Path += q.Encode() + "&"
 		}
+
 		name, code := name, http.StatusOK
 		if err := fill(ctx, r, what); err != nil {
 			name = "problem"

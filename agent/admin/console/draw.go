@@ -49,6 +49,7 @@ func ring(nodes []overview.Node, first int, load *ringLoad) template.HTML {
 	var w strings.Builder
 	fmt.Fprintf(&w, `<svg class="ring" viewBox="-262 -200 524 400" role="img" aria-label="%d nodes on the ring">`,
 		len(nodes))
+
 	weights, sum := make([]float64, len(nodes)), 0.0
 	for i := range nodes {
 		if deviation, ok := load.deviation(nodes[i].HostID); ok {
@@ -58,6 +59,8 @@ func ring(nodes []overview.Node, first int, load *ringLoad) template.HTML {
 		}
 		sum += weights[i]
 	}
+
+	// Give each node a minimum share of the ring, so that a node with little data stays visible.
 	total := 0.0
 	for i := range weights {
 		if sum > 0 {
@@ -66,6 +69,7 @@ func ring(nodes []overview.Node, first int, load *ringLoad) template.HTML {
 		weights[i] = max(weights[i], min(shareMin, 1/float64(len(nodes))))
 		total += weights[i]
 	}
+
 	ranges, tokens := tokenRanges(nodes)
 	gap := min(0.006, 0.15/float64(len(nodes)))
 	at := 0.0
@@ -90,6 +94,7 @@ func ring(nodes []overview.Node, first int, load *ringLoad) template.HTML {
 		w.WriteString(`</g>`)
 		at += width
 	}
+
 	if load != nil {
 		density(&w, load, nodes[0].Datacenter)
 	}
@@ -198,12 +203,15 @@ func tokenRanges(nodes []overview.Node) (paths []string, count int) {
 		}
 		count += nodes[i].TokenCount
 	}
+
 	paths = make([]string, len(nodes))
 	if len(all) == 0 || len(all) > tokensMax {
 		return paths, count
 	}
+
 	slices.SortFunc(all, func(a, b owned) int { return cmp.Compare(a.place, b.place) })
 	drawn := make([]strings.Builder, len(nodes))
+	// The range of the first token wraps around from the last token.
 	before := all[len(all)-1].place - 1
 	for _, t := range all {
 		drawn[t.node].WriteString(arc(tokenRadius, before, t.place))

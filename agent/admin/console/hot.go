@@ -106,11 +106,13 @@ func (c *Console) profile(ctx context.Context, members []report.Member) *hotPage
 		})
 	}
 	wg.Wait()
+
 	for _, text := range failures {
 		if text != "" {
 			page.Errors = append(page.Errors, text)
 		}
 	}
+
 	for _, kind := range hotKinds {
 		sums := map[[2]string]int64{}
 		for _, p := range found {
@@ -123,6 +125,7 @@ func (c *Console) profile(ctx context.Context, members []report.Member) *hotPage
 				}
 			}
 		}
+
 		list := hotList{Title: kind.title, Unit: kind.unit}
 		for at, n := range sums {
 			if n > 0 {
@@ -134,6 +137,7 @@ func (c *Console) profile(ctx context.Context, members []report.Member) *hotPage
 				cmp.Compare(a.Partition, b.Partition))
 		})
 		list.Rows = list.Rows[:min(len(list.Rows), hotCount)]
+
 		for i := range list.Rows {
 			r := &list.Rows[i]
 			r.Share = float64(r.Count) / float64(list.Rows[0].Count)

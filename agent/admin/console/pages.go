@@ -162,6 +162,7 @@ func (c *Console) table(ctx context.Context, r *http.Request, out *content) erro
 	if err != nil {
 		return err
 	}
+
 	p := &tablePage{Cluster: cluster}
 	for _, t := range cluster.Tables {
 		if t.Keyspace+"."+t.Name == name {
@@ -171,6 +172,7 @@ func (c *Console) table(ctx context.Context, r *http.Request, out *content) erro
 	if p.Table.Name == "" {
 		return report.Errorf(report.NotFound, "Table %s does not exist.", name)
 	}
+
 	var largestAt *report.Member
 	for i := range cluster.Nodes {
 		n := &cluster.Nodes[i]
@@ -188,9 +190,11 @@ func (c *Console) table(ctx context.Context, r *http.Request, out *content) erro
 			}
 		}
 	}
+
 	if largestAt != nil {
 		p.Largest.Partitions, p.Largest.Err = c.largePartitions(ctx, largestAt, &p.Table)
 	}
+
 	p.Charts = tableCharts(cluster)
 	out.Title = name
 	out.Cluster = cluster.About.Name
@@ -292,6 +296,7 @@ func (c *Console) settings(ctx context.Context, r *http.Request, out *content) e
 	if err != nil {
 		return err
 	}
+
 	var at operation.Node
 	for i := range ring.Members {
 		m := &ring.Members[i]
@@ -304,6 +309,7 @@ func (c *Console) settings(ctx context.Context, r *http.Request, out *content) e
 		return report.Errorf(report.NotFound, "No node has the address or host ID %s.", p.Node)
 	}
 	slices.SortFunc(p.Members, report.CompareAddresses)
+
 	all, err := operation.Settings.Ask(ctx, at, report.Empty{})
 	if err != nil {
 		return err
@@ -315,6 +321,7 @@ func (c *Console) settings(ctx context.Context, r *http.Request, out *content) e
 			p.Configured = append(p.Configured, s)
 		}
 	}
+
 	about, err := operation.DescribeCluster.Ask(ctx, c.opt.Node, report.Empty{})
 	out.Title = "Settings"
 	out.Cluster = about.Name

@@ -135,12 +135,14 @@ func (a *Admin) host(ctx context.Context, _ report.Empty) (report.Host, error) {
 	out.BlockCacheBytes = a.opts.Config.FileCacheBytes
 	out.FilterBytes = a.opts.Subsystems.FilterBytes()
 	out.DiskFaults = a.opts.Subsystems.DiskFaults()
+
 	for _, err := range a.opts.Subsystems.UnflushableTables() {
 		out.UnflushableTables = append(out.UnflushableTables, err.Error())
 	}
 	for _, err := range a.opts.Subsystems.FlushErrors() {
 		out.FlushErrors = append(out.FlushErrors, err.Error())
 	}
+
 	blocked, err := a.opts.Subsystems.Blocked(ctx)
 	if err != nil {
 		return report.Host{}, report.Errorf(report.Overloaded, "cannot probe the other nodes: %v", err)
@@ -148,6 +150,7 @@ func (a *Admin) host(ctx context.Context, _ report.Empty) (report.Host, error) {
 	for _, id := range blocked {
 		out.Blocked = append(out.Blocked, id.String())
 	}
+
 	if s := a.opts.System; s != nil {
 		out.System = s.Describe()
 	}

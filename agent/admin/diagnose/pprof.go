@@ -39,6 +39,7 @@ func (p *profiler) profile(ctx context.Context, r report.PprofRequest) (report.P
 	case "goroutine":
 		return call(ctx, pprof.Handler("goroutine"), "")
 	}
+
 	running := map[string]*atomic.Bool{"cpu": &p.cpu, "mutex": &p.mutex, "block": &p.block}[r.Kind]
 	switch {
 	case running == nil:
@@ -52,6 +53,7 @@ func (p *profiler) profile(ctx context.Context, r report.PprofRequest) (report.P
 			"another %s profile is running on this node; wait until it ends", r.Kind)
 	}
 	defer running.Store(false)
+
 	handler := pprof.Handler(r.Kind)
 	switch r.Kind {
 	case "cpu":

@@ -132,6 +132,7 @@ func (r *Recorder) record(now time.Time) {
 	step, host := stepAt(now, shortStep), r.opts.Host()
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	node := r.tracksLocked(Subject{})
 	counted := make(map[string]requests, len(r.counted))
 	r.opts.Tables(func(s Subject) {
@@ -148,10 +149,12 @@ func (r *Recorder) record(now time.Time) {
 		}
 	})
 	r.counted, r.host = counted, host
+
 	own := read(step, r.opts.Node)
 	own.replica, own.host = r.replica, host
 	node.add(own)
 	r.trend.add(stepAt(now, trendStep), own)
+
 	for name, t := range r.tracked {
 		switch {
 		case t == node || t.seen == step:
@@ -204,6 +207,7 @@ func (r *Recorder) history(q report.HistoryRequest) (report.History, error) {
 		chosen = &tracks{short: track{step: shortStep, width: tableColumns},
 			long: track{step: longStep, width: tableColumns}}
 	}
+
 	t := &chosen.short
 	switch {
 	case q.Trend && q.Table != "":
@@ -213,9 +217,11 @@ func (r *Recorder) history(q report.HistoryRequest) (report.History, error) {
 	case q.Long:
 		t = &chosen.long
 	}
+
 	out.StepSeconds = int64(t.step / time.Second)
 	out.Step = t.last
 	out.Series = t.series()
+
 	for name, t := range r.tracked {
 		if name != "" {
 			out.Tables = append(out.Tables, t.activity())

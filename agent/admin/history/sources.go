@@ -71,6 +71,7 @@ func (e *Events) Audited(self helenus.Endpoint, r audit.Record, operations opera
 	if i := slices.IndexFunc(operations, func(h operation.Handler) bool { return h.Name == name }); i >= 0 {
 		spec = operations[i].Spec
 	}
+
 	switch {
 	case r.Type != audit.AdminOperation && r.Error == "":
 		event.Text = "Roles or permissions were changed"
@@ -89,6 +90,7 @@ func (e *Events) Audited(self helenus.Endpoint, r audit.Record, operations opera
 	default:
 		event.Text = operationText(name, "was run", self)
 	}
+
 	if r.Type == audit.AdminOperation {
 		event.Detail = argumentsText(arguments)
 	}
@@ -98,6 +100,7 @@ func (e *Events) Audited(self helenus.Endpoint, r audit.Record, operations opera
 	if r.Error != "" {
 		event.Detail = strings.TrimSpace(event.Detail + " error: " + r.Error)
 	}
+
 	e.Record(event)
 }
 
@@ -147,6 +150,7 @@ func (e *Events) MetadataChanged(before, after *meta.State) {
 		e.Record(report.Event{Kind: kind, ID: fmt.Sprintf("epoch %d.%d", after.Epoch, count),
 			Text: fmt.Sprintf(format, args...)})
 	}
+
 	if !slices.Equal(before.Nodes, after.Nodes) {
 		for _, n := range after.Nodes {
 			if what := memberChange(before, n); what != "" {
@@ -166,6 +170,7 @@ func (e *Events) MetadataChanged(before, after *meta.State) {
 			}
 		}
 	}
+
 	if before.Schema != after.Schema {
 		for _, text := range schemaChanges(before, after) {
 			record(report.SchemaEvent, "%s", text)

@@ -141,6 +141,7 @@ func (s *Server) guard(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cache-Control", "no-store")
+
 		site := r.Header.Get("Sec-Fetch-Site")
 		origin := r.Header.Get("Origin")
 		secured := s.opt.Auth != nil
@@ -165,6 +166,7 @@ func (s *Server) guard(next http.Handler) http.Handler {
 		case !followed(r) && (otherOrigin || otherSite):
 			problem = report.Errorf(report.Forbidden, "cross-origin requests are not allowed")
 		}
+
 		if problem != nil {
 			s.fail(w, r, s.refuse(r, problem))
 			return

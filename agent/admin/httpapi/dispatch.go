@@ -32,6 +32,7 @@ func (s *Server) dispatch(
 		r.Scope = member
 		s.opt.Audit.Record(r)
 	}
+
 	need, what := op.LevelOf(request), op.Name
 	if need > op.Level {
 		what += " with --lose-writes"
@@ -40,6 +41,7 @@ func (s *Server) dispatch(
 		record(audit.AdminRefused)
 		return nil, err
 	}
+
 	if op.Changes && caller.Via != operation.ViaSystem {
 		release, full := s.opt.Audit.Reserve(audit.AdminOperation, caller.Name)
 		defer release()
@@ -49,12 +51,14 @@ func (s *Server) dispatch(
 		err = errors.New("panic") // what the record says if Do does not return
 		defer record(audit.AdminOperation)
 	}
-	// The metadata of a node that has left stays as it was, and would pass for the current state of the cluster.
+
+	// A node that has left keeps its stale metadata, which would be mistaken for the current state of the cluster.
 	needsCluster := member != "" || op.IsAboutCluster(request)
 	if needsCluster && s.hasLeft() {
 		return nil, report.Errorf(report.Conflict, "this node has left the cluster, and answers only about itself; "+
 			"name a member with -h")
 	}
+
 	if member != "" {
 		relayed := caller
 		relayed.Through = s.opt.Self

@@ -57,6 +57,7 @@ func HostMetrics(dirs []string) []metrics.Metric {
 			Read:   read,
 		}
 	}
+
 	return []metrics.Metric{
 		busy("host_processors_busy", "CPU time used by all processes on the machine, summed over all CPUs.",
 			processors(busySeconds)),
@@ -140,6 +141,7 @@ func MeasureHost(dirs []string, address netip.Addr) history.Host {
 		h.BusySeconds, h.StolenSeconds = busySeconds(all[0]), all[0].Steal
 		h.CPUSeconds = h.BusySeconds + all[0].Idle + all[0].Iowait + all[0].Steal
 	}
+
 	if u := new(unix.Rusage); unix.Getrusage(unix.RUSAGE_SELF, u) == nil {
 		h.ProcessSeconds = float64(u.Utime.Nano()+u.Stime.Nano()) / 1e9
 		h.DiskReadBytes = int64(u.Inblock) * 512 //nolint:unconvert // other systems have another type
@@ -153,9 +155,11 @@ func MeasureHost(dirs []string, address netip.Addr) history.Host {
 			h.ResidentBytes = float64(resident * int64(os.Getpagesize()))
 		}
 	}
+
 	if received, sent, ok := traffic(address.IsLoopback()); ok {
 		h.ReceivedBytes, h.SentBytes = float64(received), float64(sent)
 	}
+
 	counted := map[string]bool{} // devices
 	for _, dir := range dirs {
 		if u, err := disk.Usage(dir); err == nil && u.Total > 0 {

@@ -58,6 +58,7 @@ func describe(op *operation.Spec, schemas object) object {
 			}}}},
 		},
 	}
+
 	parameters := []object{{
 		"name":     operation.MemberHeader,
 		"in":       "header",
@@ -79,6 +80,7 @@ func describe(op *operation.Spec, schemas object) object {
 			"schema": schemaOf(op.Request.Field(f.Index).Type, schemas)})
 	}
 	d["parameters"] = parameters
+
 	if body {
 		d["requestBody"] = object{"content": content(op.Request, schemas)}
 	} else if op.Upload {

@@ -88,6 +88,7 @@ func (s *Server) Table() operation.Handlers { return s.table }
 func New(opt Options, table operation.Handlers) (*Server, error) {
 	s := &Server{opt: opt}
 	table = append(slices.Clip(table), operation.Metrics.By(metricsHandler(opt.Registry)), operation.WhoAmI.By(whoAmI))
+
 	mux := http.NewServeMux()
 	names := map[string]bool{}
 	for _, op := range table {
@@ -107,7 +108,8 @@ func New(opt Options, table operation.Handlers) (*Server, error) {
 			}})
 		mux.Handle(op.Method()+" "+operation.Prefix+op.Path, s.identified(s.serve(op.Spec)))
 	}
-	// Rendering takes half of the CPU time of starting an empty node, so it waits for the first request.
+
+	// Rendering would take half of the CPU time needed to start an empty node, so defer it until the first request.
 	render := sync.OnceValues(func() ([]byte, error) { return openAPI(opt.Release, table) })
 	mux.Handle("GET /openapi.json", s.viewed(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		document, err := render()
@@ -118,6 +120,7 @@ func New(opt Options, table operation.Handlers) (*Server, error) {
 		w.Header().Set("Content-Type", "application/json")
 		w.Write(document)
 	})))
+
 	watched := http.NewServeMux()
 	s.monitoring = watched
 	s.addHealth(watched, true)
@@ -126,6 +129,7 @@ func New(opt Options, table operation.Handlers) (*Server, error) {
 		watched.Handle("GET /metrics", opt.Registry.Handler())
 		mux.Handle("GET /metrics", s.viewed(opt.Registry.Handler()))
 	}
+
 	for path, page := range opt.Pages {
 		mux.Handle("GET "+path, s.page(page))
 	}
@@ -137,6 +141,7 @@ func New(opt Options, table operation.Handlers) (*Server, error) {
 		mux.Handle("POST /logout", s.form(s.logout))
 		mux.Handle("GET /login", http.RedirectHandler("/", http.StatusSeeOther))
 	}
+
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		s.fail(w, r, report.Errorf(report.NotFound, "no operation %s %s; see /openapi.json", r.Method, r.URL.Path))
 	})
@@ -165,6 +170,7 @@ func (s *Server) run(ctx context.Context, ln net.Listener, handler http.Handler)
 		Handler: handler, ReadHeaderTimeout: headerTimeout, ReadTimeout: bodyTimeout, IdleTimeout: idleTimeout,
 		MaxHeaderBytes: headerBytesMax, ErrorLog: slog.NewLogLogger(s.opt.Log.Handler(), slog.LevelWarn),
 	}
+
 	// A connection counts as idle until one of its requests has been authenticated (see the function as).
 	// Unauthenticated clients therefore cannot hold more than IdleMax connections by sending their requests slowly.
 	idle := &acceptor.Idle{Max: s.opt.IdleMax}
@@ -177,13 +183,15 @@ func (s *Server) run(ctx context.Context, ln net.Listener, handler http.Handler)
 			idle.Add(nc)
 		}
 	}
+
 	srv.ConnContext = func(ctx context.Context, nc net.Conn) context.Context {
-		// net/http does not notice that a connection is closed while a request's body is unread. A login that waits for
-		// its turn would then keep its memory, although Idle has dropped the connection.
+		// net/http does not notice that a connection is closed while a request's body is unread. Without this
+		// cancellation, a queued login would keep its memory after Idle has dropped the connection.
 		ctx, nc.(*connection).cancel = context.WithCancel(ctx)
-		// Until a request is identified, its caller is nobody rather than the system.
+		// Until a request is authenticated, its caller is anonymous rather than the system.
 		return operation.WithCaller(context.WithValue(ctx, connectionKey{}, nc), operation.Caller{})
 	}
+
 	ended := make(chan error, 1)
 	go func() { ended <- srv.Serve(listener{ln, s, idle}) }()
 	select {
@@ -191,6 +199,7 @@ func (s *Server) run(ctx context.Context, ln net.Listener, handler http.Handler)
 		return fmt.Errorf("admin: serve %s: %w", ln.Addr(), err)
 	case <-ctx.Done():
 	}
+
 	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 	defer cancel()
 	err := srv.Shutdown(grace)
@@ -209,6 +218,7 @@ func (s *Server) serve(op *operation.Spec) http.Handler {
 	if op.Job {
 		code = http.StatusAccepted
 	}
+
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		// If the caller lacks the access level, the request is decoded only for the audit record. Use a lower size
 		// limit in that case, to save memory.
@@ -216,7 +226,8 @@ func (s *Server) serve(op *operation.Spec) http.Handler {
 		if refused {
 			limit = refusedBodyBytesMax
 		}
-		// The server inspects the original request's Body to decide what to do with an unread rest, so use a copy.
+
+		// The server inspects the original request's Body to decide what to do with unread bytes, so use a copy.
 		decoded := *r
 		decoded.Body = http.MaxBytesReader(w, r.Body, limit)
 		if op.Upload && !refused {
@@ -229,6 +240,7 @@ func (s *Server) serve(op *operation.Spec) http.Handler {
 			s.fail(w, r, err)
 			return
 		}
+
 		ctx, cancel := context.WithTimeout(r.Context(), op.Deadline)
 		defer cancel()
 		response, err := s.runOn(ctx, r.Header.Get(operation.MemberHeader), op, request)

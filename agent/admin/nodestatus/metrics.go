@@ -73,6 +73,7 @@ func (a *Admin) Metrics() []metrics.Metric {
 	gauge := func(name, help string, unit metrics.Unit, read func() int64) metrics.Metric {
 		return metrics.GaugeFunc(name, help, unit, func() float64 { return float64(read()) })
 	}
+
 	cs := a.opts.Coord.Stats()
 	ss := a.opts.Server.Stats()
 	st := a.opts.Store.Stats()
@@ -122,6 +123,7 @@ func (a *Admin) Metrics() []metrics.Metric {
 			metrics.None, a.opts.Replica.LockWaiters),
 		count("hints_dropped", "Hints dropped because they had expired or their table was dropped.", hs.Dropped.Load),
 	}
+
 	return slices.Concat(all, a.antiEntropyMetrics(), a.cacheMetrics(), a.poolMetrics(), a.messageMetrics(),
 		a.latencyMetrics(), a.repairMetrics(), a.elasticMetrics(), a.clusterMetrics(), a.streamMetrics())
 }

@@ -19,6 +19,7 @@ func (a *Admin) clusterMetrics() []metrics.Metric {
 				}
 			}}
 	}
+
 	return []metrics.Metric{
 		gauge("members", "Members of the cluster, by their state in the ring.", metrics.None, []string{"state"},
 			countMembers),

@@ -103,6 +103,7 @@ func (a *Admin) ring(_ context.Context, r report.KeyspaceRequest) (report.Ring, 
 	if err != nil {
 		return report.Ring{}, err
 	}
+
 	out := report.Ring{Keyspace: r.Keyspace, Effective: owns.effective, Note: owns.note, Members: []report.Member{}}
 	skews := a.opts.Clock.Skews(a.opts.Members.Self())
 	speeds := a.opts.Health.Slowness().Judge()
@@ -117,6 +118,7 @@ func (a *Admin) ring(_ context.Context, r report.KeyspaceRequest) (report.Ring, 
 			Movement:   memberState(n.State),
 			TokenCount: len(n.Tokens),
 		}
+
 		if a.opts.Members.Alive(n.HostID) {
 			m.Liveness = report.Up
 		}
@@ -132,6 +134,7 @@ func (a *Admin) ring(_ context.Context, r report.KeyspaceRequest) (report.Ring, 
 		if skew := skews[n.HostID]; skew.Abs() >= time.Second && m.Liveness == report.Up {
 			m.ClockSkewMillis = skew.Milliseconds()
 		}
+
 		for _, t := range n.Tokens {
 			m.Tokens = append(m.Tokens, state.Partitioner.Format(t))
 		}
@@ -141,6 +144,7 @@ func (a *Admin) ring(_ context.Context, r report.KeyspaceRequest) (report.Ring, 
 		}
 		out.Members = append(out.Members, m)
 	}
+
 	report.MarkSharedAddresses(out.Members)
 	out.Backup, out.Feeds = a.opts.Backup.Health(), a.opts.Feeds.Health()
 	return out, nil
@@ -215,6 +219,7 @@ func (a *Admin) info(context.Context, report.Empty) (report.Info, error) {
 	if self == nil {
 		return report.Info{}, a.opts.Members.ErrNotMember()
 	}
+
 	c := a.opts.Store.Caches.Stats(store.BlockCache)
 	heap, limit := heapBytes()
 	info := report.Info{
@@ -238,6 +243,7 @@ func (a *Admin) info(context.Context, report.Empty) (report.Info, error) {
 	if self.State == ring.Joining {
 		info.BootstrapState = "IN_PROGRESS"
 	}
+
 	info.Caches = append(info.Caches, a.caches()...)
 	info.Caches = append(info.Caches,
 		report.Cache{
@@ -245,6 +251,7 @@ func (a *Admin) info(context.Context, report.Empty) (report.Info, error) {
 			SizeBytes:     a.opts.ClientBudget.Used(),
 			CapacityBytes: a.opts.ClientBudget.Limit(),
 		})
+
 	for _, t := range self.Tokens {
 		info.Tokens = append(info.Tokens, state.Partitioner.Format(t))
 	}
@@ -296,6 +303,7 @@ func (a *Admin) describeCluster(context.Context, report.Empty) (report.Cluster, 
 	if !state.Founded() {
 		return out, a.opts.Members.ErrNotMember()
 	}
+
 	out.Partitioner = state.Partitioner.Name()
 	counts := map[string]*report.DatacenterCount{}
 	schemas, releases := map[[16]byte][]string{}, map[string][]string{}
@@ -314,6 +322,7 @@ func (a *Admin) describeCluster(context.Context, report.Empty) (report.Cluster, 
 		case ring.Leaving:
 			out.Leaving++
 		}
+
 		releases[n.Release] = append(releases[n.Release], n.Broadcast.String())
 		if !a.opts.Members.Alive(n.HostID) {
 			out.Unreachable++
@@ -328,6 +337,7 @@ func (a *Admin) describeCluster(context.Context, report.Empty) (report.Cluster, 
 		}
 		schemas[version] = append(schemas[version], n.Broadcast.Addr().String())
 	}
+
 	for _, version := range slices.SortedFunc(maps.Keys(schemas),
 		func(a, b [16]byte) int { return -bytes.Compare(a[:], b[:]) }) {
 		name := unreachable
@@ -339,10 +349,12 @@ func (a *Admin) describeCluster(context.Context, report.Empty) (report.Cluster, 
 	for _, release := range slices.Sorted(maps.Keys(releases)) {
 		out.Releases = append(out.Releases, report.ReleaseCount{Release: release, Endpoints: releases[release]})
 	}
+
 	for _, dc := range counts {
 		out.Datacenters = append(out.Datacenters, *dc)
 	}
 	slices.SortFunc(out.Datacenters, func(a, b report.DatacenterCount) int { return strings.Compare(a.Name, b.Name) })
+
 	for _, ks := range state.Schema.Keyspaces {
 		if ks.Virtual {
 			continue
@@ -362,6 +374,7 @@ func (a *Admin) ranges(_ context.Context, r report.KeyspaceRequest) (report.Toke
 	case ks.Replication.Class == ring.LocalName:
 		return report.TokenRanges{}, report.Errorf(report.NotFound, "There is no ring for the keyspace: %s", r.Keyspace)
 	}
+
 	out := report.TokenRanges{
 		Keyspace:      r.Keyspace,
 		SchemaVersion: helenus.HostID(state.SchemaVersion()).String(),

@@ -47,6 +47,7 @@ func (a *Admin) clientsView() []system.Record {
 		if c.Version != 0 { // known after STARTUP
 			r["connection_stage"], r["protocol_version"] = "ready", int32(c.Version)
 		}
+
 		for column, text := range map[string]string{
 			"driver_name":      c.Driver,
 			"driver_version":   c.Release,

@@ -109,6 +109,7 @@ func (a *Admin) network(context.Context, report.Empty) (report.Network, error) {
 		(out.Mode == report.Starting || out.Mode == report.Serving) {
 		out.Mode = report.Mode(strings.ToUpper(me.State.String()))
 	}
+
 	for _, lane := range []struct {
 		lane wire.Lane
 		name string
@@ -129,6 +130,7 @@ func (a *Admin) network(context.Context, report.Empty) (report.Network, error) {
 		}
 		out.Lanes = append(out.Lanes, one)
 	}
+
 	for _, f := range a.opts.Stream.Active() {
 		t := report.Transfer{
 			Table:      f.Table,
@@ -190,12 +192,14 @@ func (a *Admin) collections(context.Context, report.Empty) (report.Collections, 
 	freed := []metrics.Sample{{Name: "/gc/heap/frees:bytes"}}
 	metrics.Read(freed)
 	now := a.opts.Now()
+
 	c := &a.collected
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.at.IsZero() {
 		c.at = a.opts.Started
 	}
+
 	out := report.Collections{
 		IntervalMillis: now.Sub(c.at).Milliseconds(),
 		Collections:    gc.NumGC - c.count,
@@ -203,6 +207,7 @@ func (a *Admin) collections(context.Context, report.Empty) (report.Collections, 
 		ReclaimedBytes: int64(freed[0].Value.Uint64() - c.freed),
 		OffHeapBytes:   a.opts.Store.MemoryBytes() + a.opts.Store.Caches.Stats(store.BlockCache).BytesMapped,
 	}
+
 	// The runtime keeps only the most recent individual pauses.
 	recent := gc.Pause[:min(int64(len(gc.Pause)), out.Collections)]
 	var squares float64
@@ -214,6 +219,7 @@ func (a *Admin) collections(context.Context, report.Empty) (report.Collections, 
 	if len(recent) > 0 {
 		out.PauseStdDev = math.Sqrt(squares / float64(len(recent)))
 	}
+
 	c.at = now
 	c.count = gc.NumGC
 	c.pause = gc.PauseTotal

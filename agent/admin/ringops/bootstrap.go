@@ -41,6 +41,7 @@ func (a *Admin) resumeBootstrap(ctx context.Context, r report.ResumeRequest, p *
 	if err != nil {
 		return err
 	}
+
 	a.opts.Members.AwaitPeers(ctx)
 	if r.LoseWrites {
 		removal, err := a.opts.Mover.ForcedReplacement(ctx, s, hosts)
@@ -52,18 +53,22 @@ func (a *Admin) resumeBootstrap(ctx context.Context, r report.ResumeRequest, p *
 		}
 		return a.remove(ctx, p, removal.Replacements[0], removal, "")
 	}
-	// The operator is not kept waiting for a dead node, and such a node stays paused, so that the leader removes it.
+
+	// Resume only the live nodes. The operator should not wait for a dead node, and a dead node must stay paused so
+	// that the leader removes it.
 	live := a.opts.Mover.LiveAmong(hosts)
 	down := slices.DeleteFunc(hosts, func(id helenus.HostID) bool { return slices.Contains(live, id) })
 	if err := a.opts.Mover.Resume(ctx, live); err != nil {
 		return err
 	}
+
 	for _, id := range live {
 		err := withProgress(ctx, p, a.copiedFor(id), func() error { return a.opts.Mover.Joined(ctx, id, true) })
 		if err != nil {
 			return err
 		}
 	}
+
 	if len(down) > 0 {
 		return report.Errorf(report.Conflict, "the joining node %s is down: start it and repeat the command, or "+
 			"remove it (ctl removenode %s)", nodeName(s, down[0]), down[0])

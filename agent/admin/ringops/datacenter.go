@@ -135,6 +135,7 @@ func (a *Admin) planReplication(
 			return plan, errNoKeyspace(name)
 		}
 	}
+
 	to, err := parseFactors(s, r.Factors)
 	if err != nil {
 		return plan, err
@@ -144,12 +145,14 @@ func (a *Admin) planReplication(
 	if r.Force || !byDatacenter(ks) {
 		return plan, nil
 	}
+
 	if to.Class != ring.NetworkName {
 		return plan, report.Errorf(report.Conflict,
 			"keyspace %s uses NetworkTopologyStrategy (%s), and a single number would switch "+
 				"it to SimpleStrategy, which ignores datacenters and racks: "+
 				"give a factor per datacenter, or use --force", ks.Name, factors(ks.Replication))
 	}
+
 	for _, dc := range slices.Sorted(maps.Keys(ks.Replication.Options)) {
 		if factorOf(to.Options[dc]) > 0 || meta.IsSystemKeyspace(ks.Name) {
 			continue
@@ -239,10 +242,12 @@ func planNewDatacenter(_ context.Context, s *meta.State, r report.DatacenterRequ
 	if i := slices.IndexFunc(nodes, func(n *meta.Node) bool { return n.State != ring.Normal }); i >= 0 {
 		return plan, errUnsettled(nodes[i])
 	}
+
 	keyspaces, err := keyspacesToAdd(s, r.Keyspaces)
 	if err != nil {
 		return plan, err
 	}
+
 	var names []string
 	for _, ks := range keyspaces {
 		options := maps.Clone(ks.Replication.Options)
@@ -261,6 +266,7 @@ func planNewDatacenter(_ context.Context, s *meta.State, r report.DatacenterRequ
 		plan.alter(ks, options)
 		names = append(names, ks.Name)
 	}
+
 	plan.done = fmt.Sprintf("Datacenter %s has the data of these keyspaces: %s.", r.Name, strings.Join(names, ", "))
 	if simple := keyspacesWhere(s, func(ks *schema.Keyspace) bool {
 		return ks.Replication.Class == ring.SimpleName
@@ -306,6 +312,7 @@ func (a *Admin) planRemoval(
 	if me == nil {
 		return plan, a.opts.Members.ErrNotMember()
 	}
+
 	plan.done = fmt.Sprintf(datacenterWithdrawn, r.Name)
 	for _, n := range nodes {
 		if n == me {
@@ -318,6 +325,7 @@ func (a *Admin) planRemoval(
 		plan.change.Leaving = append(plan.change.Leaving, n.HostID)
 		plan.done = datacenterLeft
 	}
+
 	for _, ks := range s.Schema.Sorted() {
 		if err := plan.withdraw(s, ks, r.Name, string(me.Datacenter)); err != nil {
 			return plan, err
@@ -326,6 +334,7 @@ func (a *Admin) planRemoval(
 	if len(nodes)+len(plan.change.Keyspaces) == 0 {
 		return plan, errNoDatacenter(r.Name)
 	}
+
 	if r.Force {
 		return plan, nil
 	}

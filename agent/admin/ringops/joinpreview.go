@@ -30,6 +30,7 @@ func (a *Admin) previewJoin(ctx context.Context, r report.JoinRequest) (report.P
 	if err != nil {
 		return report.Preview{}, err
 	}
+
 	names := map[string]string{}
 	load := Measure(ctx, a.opts.Members)
 	var begin meta.BeginMovement
@@ -46,24 +47,28 @@ func (a *Admin) previewJoin(ctx context.Context, r report.JoinRequest) (report.P
 				"%s is alive, and only a dead node can be replaced: add a node, "+
 					"then remove this one with ctl decommission", r.Replaces)
 		}
+
 		if s, err = meta.Apply(s, c); err != nil {
 			return report.Preview{}, report.Errorf(report.Conflict, "%s", err.Error())
 		}
 		begin.Joining = append(begin.Joining, c.Node.HostID)
 		names[c.Node.HostID.String()] = fmt.Sprintf("new node %d in %s", i+1, c.Node.Rack)
 	}
+
 	if r.Replaces != "" {
 		s = s.AfterMovement() // a replacement gets these ranges whether it joins the movement or waits for it
 	}
 	if s, err = a.opts.Mover.Preview(s, begin); err != nil {
 		return report.Preview{}, report.AsConflict(err)
 	}
+
 	out := a.receivers(ctx, s.Copies())
 	for i := range out.Receivers {
 		if r := &out.Receivers[i]; names[r.HostID] != "" {
 			r.Address, r.HostID = names[r.HostID], ""
 		}
 	}
+
 	dc := string(joins[0].Node.Datacenter)
 	if lacking := keyspacesWhere(s, func(ks *schema.Keyspace) bool {
 		return byDatacenter(ks) && ks.Replication.Options[dc] == ""

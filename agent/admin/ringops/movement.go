@@ -202,6 +202,7 @@ func (a *Admin) dataMovement(ctx context.Context, _ report.Empty) (report.DataMo
 	if r := a.opts.Mover.Received(); r != nil {
 		out.Received = &report.ReceivedData{Began: uint64(r.Began), Bytes: r.Bytes}
 	}
+
 	for _, n := range s.Nodes {
 		switch n.State {
 		case ring.Joining:
@@ -216,12 +217,14 @@ func (a *Admin) dataMovement(ctx context.Context, _ report.Empty) (report.DataMo
 			out.Moving = append(out.Moving, nodeName(s, n.HostID))
 		}
 	}
+
 	for _, l := range s.Leftovers {
 		out.Leftovers = append(out.Leftovers, nodeName(s, l.Host))
 	}
 	for _, k := range s.Altered {
 		out.Altered = append(out.Altered, k.Keyspace)
 	}
+
 	out.BlockedKeyspaces = a.blockedKeyspaces(ctx, s)
 	if s.Movement == nil {
 		if err := a.opts.Mover.JoinsBlocked(ctx, s); err != nil {
@@ -232,6 +235,7 @@ func (a *Admin) dataMovement(ctx context.Context, _ report.Empty) (report.DataMo
 			out.Blocked = a.stuckCleanup(s)
 		}
 	}
+
 	if m := s.Movement; m != nil {
 		out.DoneBytes, out.TotalBytes = a.opts.Mover.Progress()
 		out.WaitingFor, out.Blocked = a.movementWaits(ctx, s)
@@ -274,8 +278,8 @@ func (a *Admin) movementWaits(ctx context.Context, s *meta.State) (addresses []s
 	return addresses, reason
 }
 
-// obstacle returns why the movement in s cannot go on, and the remedy, given the nodes that it waits for. It returns ""
-// if gossip shows no such reason.
+// obstacle returns the reason that the movement in s is blocked, and the remedy, given the nodes that it waits for. It
+// returns "" if gossip shows no such reason.
 func (a *Admin) obstacle(s *meta.State, awaited []helenus.HostID) (reason string) {
 	var down []string
 	for _, id := range awaited {
@@ -285,11 +289,13 @@ func (a *Admin) obstacle(s *meta.State, awaited []helenus.HostID) (reason string
 			reason = nodeName(s, id) + ": " + trouble
 		}
 	}
+
 	remedy := "or remove the lost nodes (ctl assassinate, or ctl datacenter remove --lose-writes)"
 	mayAbort := s.Movement.Phase == meta.Copying && a.opts.Mover.AbortHelps(s)
 	if mayAbort {
 		remedy = "abort the movement (ctl movement abort) " + remedy
 	}
+
 	returned := a.opts.Mover.Returned(s)
 	switch {
 	case !s.HasLiveMajority(a.opts.Members.Alive):

@@ -20,6 +20,7 @@ func (a *Admin) preview(ctx context.Context, r report.PreviewRequest) (report.Pr
 	if a.opts.Members.State().Node(a.opts.Members.Self()) == nil {
 		return report.Preview{}, a.opts.Members.ErrNotMember()
 	}
+
 	c := meta.BeginMovement{Force: r.Force}
 	switch {
 	case len(r.Dead) > 0:
@@ -49,6 +50,7 @@ func (a *Admin) preview(ctx context.Context, r report.PreviewRequest) (report.Pr
 		}
 		c.Leaving = []helenus.HostID{n.HostID}
 	}
+
 	next, err := a.opts.Mover.Preview(a.opts.Members.State(), c)
 	if err != nil {
 		return report.Preview{}, report.AsConflict(err)
@@ -79,7 +81,7 @@ func (a *Admin) receivers(ctx context.Context, copies []meta.KeyspaceCopies) rep
 const assumedBytesPerSec = 100 << 20
 
 // estimate returns how many bytes each node receives for the given copies, and how long that takes. A range that has
-// several possible senders counts once, and in equal shares for the senders.
+// several possible senders is counted once, and its bytes are split evenly among the senders.
 func (a *Admin) estimate(ctx context.Context, copies []meta.KeyspaceCopies) report.Preview {
 	out := report.Preview{Receivers: []report.Receiver{}}
 	at := map[helenus.HostID]int{}
@@ -87,6 +89,7 @@ func (a *Admin) estimate(ctx context.Context, copies []meta.KeyspaceCopies) repo
 	var busiest int64 // the most bytes that any node sends or receives
 	sent, sentFar := map[helenus.HostID]int64{}, map[helenus.HostID]int64{}
 	var sizes *rangeSizes
+
 	for _, ks := range copies {
 		if meta.IsSystemKeyspace(ks.Keyspace.Name) {
 			continue // negligible
@@ -95,6 +98,7 @@ func (a *Admin) estimate(ctx context.Context, copies []meta.KeyspaceCopies) repo
 			sizes = newRangeSizes(s.Partitioner, Measure(ctx, a.opts.Members))
 		}
 		even := a.extrapolate(ctx, ks.Keyspace.Name)
+
 		for _, c := range ks.Copies {
 			i, known := at[c.To.HostID]
 			if !known {
@@ -103,6 +107,7 @@ func (a *Admin) estimate(ctx context.Context, copies []meta.KeyspaceCopies) repo
 				out.Receivers = append(out.Receivers,
 					report.Receiver{Address: c.To.Endpoint.Addr().String(), HostID: c.To.HostID.String()})
 			}
+
 			out.Receivers[i].Ranges++
 			senders := a.opts.Mover.Senders(&c)
 			for _, from := range senders {
@@ -119,10 +124,12 @@ func (a *Admin) estimate(ctx context.Context, copies []meta.KeyspaceCopies) repo
 			}
 		}
 	}
+
 	if seconds := (busiest + assumedBytesPerSec - 1) / assumedBytesPerSec; seconds > out.Seconds &&
 		a.opts.Settings.Streaming.Seconds(busiest) == 0 {
 		out.Seconds, out.AssumedBytesPerSec = seconds, assumedBytesPerSec
 	}
+
 	slices.SortFunc(out.Receivers, func(a, b report.Receiver) int { return strings.Compare(a.Address, b.Address) })
 	return out
 }

@@ -52,6 +52,7 @@ func (a *Admin) rebuildOf(r report.RebuildRequest) (what movement.Rebuild, err e
 	if me == nil {
 		return what, a.opts.Members.ErrNotMember()
 	}
+
 	known := map[string]bool{}
 	for _, dc := range state.Topology.Datacenters() {
 		known[string(dc)] = true
@@ -70,6 +71,7 @@ func (a *Admin) rebuildOf(r report.RebuildRequest) (what movement.Rebuild, err e
 	case r.Keyspace != "" && (state.Schema.Keyspaces[r.Keyspace] == nil || state.Schema.Keyspaces[r.Keyspace].Virtual):
 		return what, report.Errorf(report.NotFound, "Keyspace [%s] does not exist.", r.Keyspace)
 	}
+
 	sources := map[netip.Addr]bool{}
 	for _, text := range r.Sources {
 		at, err := netip.ParseAddr(strings.TrimSpace(text))
@@ -79,6 +81,7 @@ func (a *Admin) rebuildOf(r report.RebuildRequest) (what movement.Rebuild, err e
 		}
 		sources[at] = true
 	}
+
 	what = movement.Rebuild{Keyspace: r.Keyspace, From: func(n *ring.Node) bool {
 		return (from == "" || n.Datacenter == from) && !(r.ExcludeLocal && n.Datacenter == me.Datacenter) &&
 			(len(sources) == 0 || sources[n.Endpoint.Addr()])

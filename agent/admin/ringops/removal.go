@@ -70,12 +70,14 @@ func (a *Admin) remove(
 	ctx context.Context, p *job.Progress, host helenus.HostID, r movement.Removal, done string,
 ) error {
 	a.opts.Members.AwaitPeers(ctx) // a node that has not been heard from yet must not be declared lost
+
 	partitioner, atRisk := a.opts.Members.State().Partitioner, rangesAtRisk{}
 	var notes []string
 	say := func(last string) {
 		lines := slices.Concat(notes, atRisk.lines(partitioner, r), []string{last})
 		p.SetSummary(strings.TrimSpace(strings.Join(lines, "\n")))
 	}
+
 	r.Announce = func(plan *movement.RemovalPlan) {
 		if plan.Aborts {
 			notes = []string{"The movement that was in progress was aborted; start it again if it is still needed."}
@@ -95,10 +97,12 @@ func (a *Admin) remove(
 			say("")
 		}
 	}
+
 	if err := a.changeRing(ctx, p, host, func() error { return a.opts.Mover.Remove(ctx, r) }); err != nil {
 		say("")
 		return err
 	}
+
 	if len(atRisk) > 0 {
 		done = strings.TrimSpace("Repair these keyspaces to spread what the remaining replicas have (ctl repair). " +
 			done)

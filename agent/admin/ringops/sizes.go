@@ -104,6 +104,7 @@ func (a *Admin) extrapolate(ctx context.Context, keyspace string) (size replicaS
 		}
 		return size
 	}
+
 	for _, n := range s.Nodes {
 		if shares[n.HostID] == 0 || !a.opts.Members.Alive(n.HostID) {
 			continue

@@ -48,6 +48,7 @@ func (a *Admin) compactSelected(ctx context.Context, r report.CompactRequest, pu
 	if err != nil {
 		return err
 	}
+
 	selections := map[schema.TableID]store.Selection{}
 	for _, t := range tables {
 		selection, err := selectionOf(r, t, a.opts.Members.State().Partitioner)
@@ -57,6 +58,7 @@ func (a *Admin) compactSelected(ctx context.Context, r report.CompactRequest, pu
 		selection.PurgeKeys = purge
 		selections[t.ID] = selection
 	}
+
 	sizes := a.beginFiles(tables, p)
 	err = job.Tables{Metadata: a.opts.Metadata}.Each(ctx, tables, func(t *schema.Table) error {
 		if purge {
@@ -68,6 +70,7 @@ func (a *Admin) compactSelected(ctx context.Context, r report.CompactRequest, pu
 	if err != nil {
 		return err
 	}
+
 	p.SetSummary(a.explainKept(tables))
 	return nil
 }

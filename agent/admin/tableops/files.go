@@ -25,6 +25,7 @@ func (a *Admin) cleanup(ctx context.Context, r report.CleanupRequest, p *job.Pro
 		return report.Errorf(report.Conflict,
 			"cannot run cleanup while this node is receiving data; see ctl movement for the progress")
 	}
+
 	sizes := a.beginFiles(tables, p)
 	var which func(*schema.Table) bool
 	if r.Keyspace != "" {
@@ -32,6 +33,7 @@ func (a *Admin) cleanup(ctx context.Context, r report.CleanupRequest, p *job.Pro
 			return slices.ContainsFunc(tables, func(o *schema.Table) bool { return o.ID == t.ID })
 		}
 	}
+
 	jobs := a.tablesAtOnce(r.Jobs)
 	var freed atomic.Int64
 	err = a.opts.Mover.Clean(ctx, which, jobs, func(t *schema.Table, kept store.CleanupResult) {

@@ -18,6 +18,7 @@ func (a *Admin) endpoints(_ context.Context, r report.KeyRequest) (report.Endpoi
 	if !a.opts.Members.State().Founded() {
 		return report.Endpoints{}, a.opts.Members.ErrNotMember()
 	}
+
 	state := a.opts.Members.State()
 	switch ks := state.Schema.Keyspaces[r.Keyspace]; {
 	case ks == nil:
@@ -31,15 +32,18 @@ func (a *Admin) endpoints(_ context.Context, r report.KeyRequest) (report.Endpoi
 		return report.Endpoints{}, report.Errorf(report.NotFound, "Unknown table '%s' in keyspace '%s'", r.Table,
 			r.Keyspace)
 	}
+
 	key, err := requestedKey(t, r)
 	if err != nil {
 		return report.Endpoints{}, report.Errorf(report.Invalid, "%s", err.Error())
 	}
+
 	out := report.Endpoints{Addresses: []string{}}
 	add := func(at helenus.Endpoint) {
 		out.Addresses = append(out.Addresses, at.Addr().String())
 		out.Endpoints = append(out.Endpoints, at.String())
 	}
+
 	self := state.Node(a.opts.Members.Self())
 	if self != nil && state.Schema.Keyspaces[r.Keyspace].Replication.Class == ring.LocalName {
 		add(self.Broadcast)

@@ -82,6 +82,7 @@ func (a *Admin) replicaMetrics() []metrics.Metric {
 			}
 		})
 	}
+
 	latency := func(of func(*store.Counters) *metrics.Recent) func(*tableSample) (metrics.Value, bool) {
 		return func(f *tableSample) (metrics.Value, bool) {
 			s := of(f.Counters).Snapshot()
@@ -108,6 +109,7 @@ func (a *Admin) replicaMetrics() []metrics.Metric {
 			return metrics.Value{Number: float64(of(f.Counters))}, of(f.Counters) > 0
 		}
 	}
+
 	return []metrics.Metric{
 		metric("table_rows_decoded", "Rows that local reads have decoded, including deleted rows and index entries. "+
 			"Each KiB counts as another row.", metrics.None, metrics.CounterKind,

@@ -26,6 +26,7 @@ func (a *Admin) verifyOwnership(ctx context.Context, t *schema.Table) error {
 	if _, local := p.Strategy.(ring.Local); local || len(foreign) == 0 {
 		return nil
 	}
+
 	ps, err := a.opts.Store.ReadRanges(t, foreign, nil, a.opts.Now().Unix())
 	if err != nil {
 		return err
@@ -34,6 +35,7 @@ func (a *Admin) verifyOwnership(ctx context.Context, t *schema.Table) error {
 	if err = errors.Join(err, ps.Close()); err != nil || count == 0 {
 		return err
 	}
+
 	remedy := "if the other nodes have them, remove them with ctl cleanup; " +
 		"otherwise take a snapshot first and send it to their replicas with ctl load"
 	switch {
@@ -42,7 +44,8 @@ func (a *Admin) verifyOwnership(ctx context.Context, t *schema.Table) error {
 	case slices.ContainsFunc(s.Leftovers, func(l meta.Leftover) bool { return l.Host == self }):
 		remedy = "the cleanup after the last topology change has not finished; run the check again when it has"
 	}
-	// The level view can read this error, so it names no token, which can reveal a key.
+
+	// Callers with only the view access level can read this error, so it omits tokens, which can reveal keys.
 	return fmt.Errorf(
 		"table %s has %d partitions outside this node's token ranges: %s",
 		t.QualifiedName(),

@@ -25,6 +25,7 @@ func (a *Admin) takeSnapshot(ctx context.Context, r report.SnapshotRequest) (rep
 		return report.Empty{}, report.Errorf(report.Invalid, "ttl for snapshot must be at least %d seconds",
 			snapshotTTLMin/time.Second)
 	}
+
 	tables, err := a.tablesOfSnapshot(r)
 	if err != nil {
 		return report.Empty{}, err
@@ -33,6 +34,7 @@ func (a *Admin) takeSnapshot(ctx context.Context, r report.SnapshotRequest) (rep
 	for _, t := range tables {
 		ids = append(ids, t.ID)
 	}
+
 	err = a.opts.Store.Snapshots.Take(ctx, r.Name, ids, store.SnapshotOptions{TTL: ttl, SkipFlush: r.SkipFlush})
 	if lost, ok := errors.AsType[*store.LossError](err); ok {
 		return report.Empty{}, report.Errorf(
@@ -42,6 +44,7 @@ func (a *Admin) takeSnapshot(ctx context.Context, r report.SnapshotRequest) (rep
 			lost.Table.QualifiedName(),
 		)
 	}
+
 	var told *helenus.Error
 	if errors.As(err, &told) {
 		kind := report.Invalid
@@ -71,6 +74,7 @@ func (a *Admin) tablesOfSnapshot(r report.SnapshotRequest) (out []*schema.Table,
 	if len(wanted) == 0 {
 		wanted = []report.TablesRequest{{}}
 	}
+
 	for _, w := range wanted {
 		some, err := a.Tables(w)
 		if err != nil {
@@ -93,13 +97,15 @@ func (a *Admin) listSnapshots(context.Context, report.Empty) (report.SnapshotLis
 	slices.SortFunc(all, func(x, y snapshot.Info) int {
 		return cmp.Or(cmp.Compare(x.Tag, y.Tag), cmp.Compare(x.Keyspace, y.Keyspace), cmp.Compare(x.Table, y.Table))
 	})
+
 	out := report.SnapshotList{Snapshots: []report.Snapshot{}}
-	// Omit the tables of which a snapshot has no SSTable. If that is all of them, list one, since the snapshot still
-	// holds the schema and its name is taken.
+	// Omit tables that have no SSTable in a snapshot. If no table has one, list one table anyway, since the snapshot
+	// still holds the schema and its name is taken.
 	listed := map[string]bool{}
 	for _, x := range all {
 		listed[x.Tag] = listed[x.Tag] || x.SSTables > 0
 	}
+
 	for _, x := range all {
 		if x.SSTables == 0 && listed[x.Tag] {
 			continue

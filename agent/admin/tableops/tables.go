@@ -338,6 +338,7 @@ func (a *Admin) profile(ctx context.Context, r report.ProfileRequest) (report.Pr
 				"most %d, and the count less than the capacity",
 			profileMillisMax, profileCapacityMax)
 	}
+
 	ids, byID := []schema.TableID{}, map[schema.TableID]*schema.Table{}
 	for _, t := range tables {
 		ids, byID[t.ID] = append(ids, t.ID), t
@@ -347,6 +348,7 @@ func (a *Admin) profile(ctx context.Context, r report.ProfileRequest) (report.Pr
 		return report.Profile{}, report.Errorf(report.Conflict,
 			"another profile is running on this node; try again later")
 	}
+
 	out := report.Profile{Samplers: map[string][]report.Sampled{}}
 	for sampler, name := range samplers {
 		list := []report.Sampled{}

@@ -140,6 +140,7 @@ func (a *Admin) horizonHold(state *meta.State, t *schema.Table, r *store.Retenti
 			h.Release = command("repair", t) + ", so that deleted rows cannot return, then " + h.Release
 		}
 	}
+
 	h.After = h.After.UTC()
 	h.Until = h.After.Format(time.RFC3339)
 	return h
@@ -188,6 +189,7 @@ func (a *Admin) repairHold(state *meta.State, t *schema.Table, wait meta.PurgeWa
 		After:   time.Unix(wait.RepairTime, 0).Add(a.opts.Settings.LongestRequest()).UTC(),
 		Release: command("repair", t),
 	}
+
 	after := h.After.Format(time.RFC3339)
 	switch {
 	case wait.SecondRepair:
@@ -199,6 +201,7 @@ func (a *Admin) repairHold(state *meta.State, t *schema.Table, wait meta.PurgeWa
 	default:
 		h.Until = "the next repair"
 	}
+
 	if wait.Lowered {
 		h.Why = "the last repair had to admit hints or batches that were in progress, and " + h.Why
 	}
@@ -249,7 +252,7 @@ func (a *Admin) downReplicas(state *meta.State, t *schema.Table) (out []string) 
 	return out
 }
 
-// otherHolds explains the data that is kept although the purge horizon has passed it.
+// otherHolds explains why data is kept even though the purge horizon has passed it.
 func otherHolds(t *schema.Table, r *store.Retention) (out []report.Hold) {
 	if r.Blocked.SSTables > 0 {
 		h := report.Hold{What: expiredText(r.Blocked), Why: "the memtable has data that is no newer",
@@ -266,11 +269,13 @@ func otherHolds(t *schema.Table, r *store.Retention) (out []report.Hold) {
 		}
 		out = append(out, h)
 	}
+
 	if r.Unrepaired > 0 {
 		out = append(out, report.Hold{What: tombstonesText(r.Unrepaired),
 			Why:   "their SSTables are in a repair session of Cassandra, or only_purge_repaired_tombstones is set",
 			Until: "their SSTables are marked as repaired", Release: command("repair", t)})
 	}
+
 	if r.Purgeable > 0 {
 		out = append(out, report.Hold{
 			What:    tombstonesText(r.Purgeable) + " that reads no longer count",

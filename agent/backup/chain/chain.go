@@ -238,9 +238,10 @@ func (c *chain) refreshOnce(ctx context.Context, b bucket.Bucket, last uint64) e
 	var readers sync.WaitGroup
 	defer readers.Wait()
 	defer cancel()
+
 	var queue []listedEntry
 	manifests := 0 // in queue
-	// addOldest leaves an entry in the queue if it fails, so that no later one is added and makes it look lost.
+	// addOldest leaves the entry in the queue on failure. Adding a later entry first would make this one look lost.
 	addOldest := func() error {
 		if e := queue[0]; e.read == nil {
 			c.add(e.entry, nil)
@@ -257,10 +258,12 @@ func (c *chain) refreshOnce(ctx context.Context, b bucket.Bucket, last uint64) e
 		queue = queue[1:]
 		return nil
 	}
+
 	listErr := c.list(ctx, b, c.last, last, func(e entry) error {
 		if e.truncated() || (e.number == c.last && slices.Contains(c.lastSeen, e.name())) {
 			return nil
 		}
+
 		var r *manifestRead
 		if e.kind == manifestEntry {
 			r = &manifestRead{done: make(chan struct{})}
@@ -271,6 +274,7 @@ func (c *chain) refreshOnce(ctx context.Context, b bucket.Bucket, last uint64) e
 			})
 			manifests++
 		}
+
 		queue = append(queue, listedEntry{e, r})
 		for len(queue) > entriesAheadMax || manifests >= manifestsAheadMax {
 			if err := addOldest(); err != nil {
@@ -279,6 +283,7 @@ func (c *chain) refreshOnce(ctx context.Context, b bucket.Bucket, last uint64) e
 		}
 		return nil
 	})
+
 	for len(queue) > 0 {
 		if err := addOldest(); err != nil {
 			return err
@@ -287,8 +292,8 @@ func (c *chain) refreshOnce(ctx context.Context, b bucket.Bucket, last uint64) e
 	return listErr
 }
 
-// add adds the next entry. Two entries can have the same number, if an upload that a node began before a restart
-// arrives after it. Both are true, and the one from after the restart says at least as much.
+// add adds the next entry. Two entries can have the same number if an upload that a node began before a restart arrives
+// after the restart. Both entries are valid, and the one from after the restart has at least as much information.
 func (c *chain) add(e entry, m *manifest) {
 	if e.number > c.last+1 {
 		c.hole = true
@@ -297,10 +302,12 @@ func (c *chain) add(e entry, m *manifest) {
 				numberText(c.last+1), numberText(e.number-1)))
 		}
 	}
+
 	if e.number > c.last {
 		c.last, c.lastSeen = e.number, c.lastSeen[:0]
 	}
 	c.lastSeen = append(c.lastSeen, e.name())
+
 	switch e.kind {
 	case chunkEntry:
 		c.addChunk(e)

@@ -94,11 +94,13 @@ var ErrFull = errors.New("chain: the batch is full")
 func (b *Batch) Add(r *commitlog.Archived) error {
 	c := &b.chunk
 	hasRecords := b.open && c.end != c.after
-	// The next batch could not join the rest of a note's pieces, and the chain would lack the note without a gap.
+	// Never end a batch in the middle of a note. The next batch could not reassemble the remaining pieces, so the chain
+	// would lose the note without showing a gap.
 	full := len(b.pieces) == 0 && (len(b.blocks) >= chunkBytes || len(b.states) > 16)
 	if hasRecords && (full || r.Kind == commitlog.Gap) {
 		return ErrFull
 	}
+
 	switch {
 	case r.Kind == commitlog.Gap:
 		b.open = false

@@ -195,6 +195,7 @@ func (c *Catalog) LastClaims(ctx context.Context, log *ClaimLog) (map[helenus.Ho
 	if err != nil {
 		return nil, err
 	}
+
 	claims := make([]*claim, len(hosts))
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(listingsMax)
@@ -215,6 +216,7 @@ func (c *Catalog) LastClaims(ctx context.Context, log *ClaimLog) (map[helenus.Ho
 	if err := g.Wait(); err != nil {
 		return nil, err
 	}
+
 	out := map[helenus.HostID]LastClaim{}
 	for i, last := range claims {
 		if last == nil {
@@ -294,11 +296,13 @@ func (w *Writer) putClaim(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// The number may have been free only because another writer has pruned its claims while this one was paused. That
-	// has deleted the previous claim first.
+
+	// The number may have been free only because another writer pruned its claims while this writer was paused. In that
+	// case the previous claim is gone too, because pruning deletes it first.
 	if _, err = readClaim(ctx, w.bucket, w.host, c.last); IsLost(err) {
 		number, err = lastClaim(ctx, w.bucket, w.host, c.log, number)
 	}
+
 	if err == nil {
 		c.last = max(number, c.last+1)
 		c.made = true

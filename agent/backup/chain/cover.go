@@ -80,6 +80,7 @@ func (c *Catalog) cut(ctx context.Context, time int64, epochMax meta.Epoch) (_ *
 	if len(moments) == 0 {
 		return nil, nil
 	}
+
 	if x.layout, err = c.layout(ctx, x.state.content); err != nil {
 		return nil, err
 	}
@@ -146,6 +147,7 @@ func (x *cut) checkCovers(q Query) error {
 			return fmt.Errorf("the cluster had no datacenter %q", dc)
 		}
 	}
+
 	// Tables of one placement mostly have the same coverage, which needs to be checked only once.
 	checked := map[string]bool{}
 	covers := make([]*cover, len(x.sources))
@@ -155,6 +157,7 @@ func (x *cut) checkCovers(q Query) error {
 		if !q.selects(*t) {
 			continue
 		}
+
 		signature = append(signature[:0], byte(t.Placement), byte(t.Placement>>8))
 		for n, s := range x.sources {
 			if covers[n] = s.cover(t, x.layout); covers[n] == nil {
@@ -166,6 +169,7 @@ func (x *cut) checkCovers(q Query) error {
 				}
 			}
 		}
+
 		if checked[string(signature)] {
 			continue
 		}
@@ -177,8 +181,8 @@ func (x *cut) checkCovers(q Query) error {
 	return nil
 }
 
-// checkMajority describes the ranges for which no majority of the replicas is backed up. It returns nil if there is
-// none. A majority in each datacenter intersects every quorum, whether local or not.
+// checkMajority returns an error that describes the ranges for which no majority of the replicas is backed up, or nil
+// if there are none. A majority in each datacenter intersects every quorum, whether local or not.
 func (x *cut) checkMajority(q Query, p *placement, covers []*cover) error {
 	short, missing := 0, map[string]bool{}
 	surplus := map[helenus.Datacenter]int{} // replicas that are backed up, less those that are not
@@ -190,6 +194,7 @@ func (x *cut) checkMajority(q Query, p *placement, covers []*cover) error {
 			}
 			return dc
 		}
+
 		for _, n := range r.Replicas {
 			if p.PerDatacenter && !x.layout.includes(q, group(n)) {
 				continue
@@ -199,6 +204,7 @@ func (x *cut) checkMajority(q Query, p *placement, covers []*cover) error {
 				surplus[group(n)] += 2
 			}
 		}
+
 		lacks := false
 		for _, n := range r.Replicas {
 			if count, counted := surplus[group(n)]; counted && count <= 0 && !covers[n].knows(r.Range) {
@@ -212,6 +218,7 @@ func (x *cut) checkMajority(q Query, p *placement, covers []*cover) error {
 	if short == 0 {
 		return nil
 	}
+
 	hosts := slices.Sorted(maps.Keys(missing))
 	if len(hosts) > 5 {
 		hosts = append(hosts[:5], fmt.Sprintf("%d more", len(hosts)-5))
@@ -351,6 +358,7 @@ func (c *Catalog) Drops(ctx context.Context) (out []Drop, err error) {
 	slices.SortFunc(states, func(a, b entry) int {
 		return cmp.Or(cmp.Compare(a.content, b.content), cmp.Compare(a.start, b.start))
 	})
+
 	var before *layout
 	for _, s := range slices.CompactFunc(states, func(a, b entry) bool { return a.content == b.content }) {
 		l, err := c.layout(ctx, s.content)
@@ -359,6 +367,7 @@ func (c *Catalog) Drops(ctx context.Context) (out []Drop, err error) {
 		} else if err != nil {
 			return nil, err
 		}
+
 		if before != nil {
 			exists := map[schema.TableID]bool{}
 			for _, t := range l.Tables {

@@ -257,6 +257,7 @@ func (e *AmbiguousError) Error() string {
 	}
 	fmt.Fprintf(&text, "%s is ambiguous, because the cluster was rolled back or cloned; choose a history with "+
 		"--history NUMBER:", when)
+
 	for i, h := range e.Histories {
 		if i > 0 {
 			text.WriteByte(';')
@@ -271,6 +272,7 @@ func (e *AmbiguousError) Error() string {
 		if h.Began != 0 {
 			fmt.Fprintf(&text, " began at %s and", FormatTime(h.Began))
 		}
+
 		if len(h.Windows) == 0 {
 			text.WriteString(" has no restorable time")
 			continue

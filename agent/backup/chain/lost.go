@@ -97,6 +97,7 @@ func (c *Catalog) checkChain(ctx context.Context, want Uploaded) error {
 	if one == nil || one.lastRun() == nil || one.lastRun().seal < want.Archived {
 		return missing("the end of the commit log archive", sequence)
 	}
+
 	if want.Claimed {
 		numbers, err := listClaims(ctx, c.bucket, want.Host)
 		if err != nil {
@@ -110,9 +111,11 @@ func (c *Catalog) checkChain(ctx context.Context, want Uploaded) error {
 			return err
 		}
 	}
+
 	if !want.Bases || one.lastRun().start > want.Archived { // the node is still filling this run
 		return nil
 	}
+
 	m, ok := one.tip()
 	if !ok {
 		return missing("the metadata, or a part of the commit log archive after it,", sequence)
@@ -121,6 +124,7 @@ func (c *Catalog) checkChain(ctx context.Context, want Uploaded) error {
 	if err != nil {
 		return err
 	}
+
 	tables := []Table{{l.Paxos, "system", "paxos"}, {l.Batches, "system", "batches"}}
 	for _, t := range l.Tables {
 		if !t.Filled || m.state.start < want.Archived { // otherwise it may be newer than the node's report

@@ -116,13 +116,15 @@ func (e *UnrestorableError) Error() string {
 	return fmt.Sprintf("cannot restore to %s: %s; %s", FormatTime(e.Time), e.Cause, remedy)
 }
 
-// Plan plans a restore from what Refresh has read. It returns an *UnrestorableError if the backup cannot keep its
-// promise for that time. It checks that every object of the plan exists, and makes do without a chain that lacks one.
+// Plan plans a restore from what Refresh has read. It returns an *UnrestorableError if the backup cannot meet its
+// guarantees for that time. It checks that every object in the plan exists, and leaves out any chain that is missing an
+// object.
 func (c *Catalog) Plan(ctx context.Context, q Query) (*Plan, error) {
 	x, err := c.choose(ctx, q)
 	if err != nil {
 		return nil, err
 	}
+
 	plan := &Plan{Point: Point{Time: x.time, EpochMax: x.epochMax, Query: q}}
 	if c.History != FirstHistory {
 		plan.Point.History = c.History
@@ -135,6 +137,7 @@ func (c *Catalog) Plan(ctx context.Context, q Query) (*Plan, error) {
 		return nil, fmt.Errorf("cannot restore to %s: the metadata of epoch %d: %w", FormatTime(x.time), x.state.epoch,
 			bucket.ErrNotFound)
 	}
+
 	parts := make([]*Part, len(x.sources))
 	errs := forChains(len(x.sources), func(n int) (err error) {
 		if s := x.sources[n]; s != nil && lost[s.host] != nil { // it may have purged by repairs that no other chain has
@@ -145,6 +148,7 @@ func (c *Catalog) Plan(ctx context.Context, q Query) (*Plan, error) {
 		}
 		return c.checkFiles(ctx, parts[n])
 	})
+
 	for n, s := range x.sources {
 		part, err := parts[n], errs[n]
 		switch {
@@ -162,6 +166,7 @@ func (c *Catalog) Plan(ctx context.Context, q Query) (*Plan, error) {
 			plan.Point.Chains = append(plan.Point.Chains, PointChain{s.host, s.last, part.digest()})
 		}
 	}
+
 	x.describe(q, plan)
 	return plan, nil
 }
@@ -174,6 +179,7 @@ func (x *cut) describe(q Query, plan *Plan) {
 		if !q.selects(t) {
 			continue
 		}
+
 		if replicas[t.Placement] == nil {
 			replicas[t.Placement] = map[uint16]bool{}
 			for _, r := range x.layout.Placements[t.Placement].Ranges {
@@ -184,11 +190,13 @@ func (x *cut) describe(q Query, plan *Plan) {
 				}
 			}
 		}
+
 		for n := range replicas[t.Placement] {
 			if v := x.sources[n].cover(&t, x.layout); v == nil || len(v.broken) > 0 {
 				incomplete[n] = true
 			}
 		}
+
 		if len(replicas[t.Placement]) > 0 {
 			plan.Tables = append(plan.Tables, t.Table)
 		} else {
@@ -196,6 +204,7 @@ func (x *cut) describe(q Query, plan *Plan) {
 				fmt.Sprintf("table %s is not restored: it had no replicas in a datacenter that is backed up", t.Table))
 		}
 	}
+
 	for i, n := range x.layout.Nodes {
 		switch {
 		case !incomplete[uint16(i)]:
@@ -217,6 +226,7 @@ func (c *Catalog) choose(ctx context.Context, q Query) (*cut, error) {
 	if q.Time == 0 {
 		return c.chooseNewest(ctx, q)
 	}
+
 	epochMax, err := c.epochBeforeDrop(ctx, q)
 	if err != nil {
 		return nil, err
@@ -229,6 +239,7 @@ func (c *Catalog) choose(ctx context.Context, q Query) (*cut, error) {
 	if gap == nil {
 		return x, nil
 	}
+
 	refusal := &UnrestorableError{Time: q.Time, Cause: gap.Error()}
 	windows, err := c.Windows(ctx, q)
 	if err != nil {
@@ -271,6 +282,7 @@ func (c *Catalog) chooseNewest(ctx context.Context, q Query) (*cut, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	// If the tables were dropped, a restore to the second of the DROP would lack the writes of that second. The next
 	// second has them, and the metadata from before the DROP still says which replicas count.
 	current, err := c.newestLayout(ctx)
@@ -283,6 +295,7 @@ func (c *Catalog) chooseNewest(ctx context.Context, q Query) (*cut, error) {
 			return nil, err
 		}
 	}
+
 	for _, d := range slices.Backward(drops) {
 		if n.cut != nil && n.time > d.Time {
 			break
@@ -290,6 +303,7 @@ func (c *Catalog) chooseNewest(ctx context.Context, q Query) (*cut, error) {
 		if !q.selects(layoutTable{Table: d.Table}) {
 			continue
 		}
+
 		last, err := c.cut(ctx, d.Time+1, d.epoch-1)
 		if err != nil && !IsLost(err) {
 			return nil, err
@@ -298,6 +312,7 @@ func (c *Catalog) chooseNewest(ctx context.Context, q Query) (*cut, error) {
 		if gap == nil {
 			return last, nil
 		}
+
 		refusal := &UnrestorableError{Time: d.Time,
 			Cause: fmt.Sprintf("table %s was dropped then, and %v", d.Table, gap)}
 		if n.cut != nil {
@@ -305,6 +320,7 @@ func (c *Catalog) chooseNewest(ctx context.Context, q Query) (*cut, error) {
 		}
 		return nil, refusal
 	}
+
 	switch {
 	case n.cut == nil:
 		return nil, &UnrestorableError{Cause: n.laterCause}
@@ -313,7 +329,8 @@ func (c *Catalog) chooseNewest(ctx context.Context, q Query) (*cut, error) {
 		// A lost node or object must not take the restore back in time, unless the operator asks for that time.
 		return nil, &UnrestorableError{Time: n.reach, Cause: n.laterCause, Before: n.time}
 	}
-	// Nor may it undo another restore, however recent.
+
+	// The restore must not undo another restore either, however recent.
 	for _, t := range current.Tables {
 		if q.selects(t) && t.Filled && n.layout.table(t.ID) == nil && slices.ContainsFunc(n.layout.Tables,
 			func(old layoutTable) bool { return old.Keyspace == t.Keyspace && old.Name == t.Name }) {
@@ -334,6 +351,7 @@ func (x *cut) part(ctx context.Context, b bucket.Bucket, q Query, n int) (*Part,
 	if s.applied.Paxos != x.layout.Paxos || s.applied.Batches != x.layout.Batches {
 		return nil, fmt.Errorf("the metadata in %s: %w", sequencePrefix(s.host), bucket.ErrCorrupt)
 	}
+
 	var bases []*Base // parallel to the TableParts, in the order in which they are made
 	whole := func(base *Base) TablePart {
 		bases = append(bases, base)
@@ -345,6 +363,7 @@ func (x *cut) part(ctx context.Context, b bucket.Bucket, q Query, n int) (*Part,
 		Paxos:   whole(s.base(x.layout.Paxos)),
 		Batches: whole(s.base(x.layout.Batches)),
 	}
+
 	owned := x.layout.rangesOf(n)
 	for i := range x.layout.Tables {
 		t := &x.layout.Tables[i]
@@ -358,6 +377,7 @@ func (x *cut) part(ctx context.Context, b bucket.Bucket, q Query, n int) (*Part,
 			}
 		}
 	}
+
 	files, err := s.files(ctx, b, bases)
 	if err != nil {
 		return nil, err
@@ -366,6 +386,7 @@ func (x *cut) part(ctx context.Context, b bucket.Bucket, q Query, n int) (*Part,
 	for i := range p.Tables {
 		p.Tables[i].Files = files[2+i]
 	}
+
 	p.Chunks, err = s.chunks(ctx, b, slices.MinFunc(bases, func(a, b *Base) int { return a.From.Compare(b.From) }).From)
 	return p, err
 }

@@ -19,9 +19,9 @@ type Pruned struct{ Objects, Bytes int64 }
 // wholeHistory is the horizon with which a history is deleted.
 const wholeHistory = math.MaxInt64
 
-// Prune deletes what no restore to horizon or a later time needs. It first deletes the start of the sequence, oldest
-// first, and then the SSTables that no remaining manifest names, so an interruption leaves a consistent chain. pending
-// are base backups that are not in a manifest yet.
+// Prune deletes the objects that are not needed for a restore to horizon or a later time. It first deletes the start of
+// the sequence, oldest first, and then the SSTables that no remaining manifest refers to, so an interruption leaves a
+// consistent chain. pending lists the base backups that are not in a manifest yet.
 func (w *Writer) Prune(ctx context.Context, horizon int64, pending []Base) (sum Pruned, err error) {
 	if err := w.appending.LockContext(ctx); err != nil {
 		return sum, err
@@ -31,11 +31,13 @@ func (w *Writer) Prune(ctx context.Context, horizon int64, pending []Base) (sum 
 	if err != nil && !errors.Is(err, bucket.ErrFull) { // no other copy of the node can upload to a full bucket either
 		return sum, err
 	}
+
 	// Work on a fresh listing. It also reveals objects that somebody else has deleted, so that they are replaced.
 	old := newChain(w.host)
 	if err := old.refresh(ctx, w.bucket, math.MaxUint64); err != nil {
 		return sum, err
 	}
+
 	keep, keepClaims := uint64(0), 1
 	if r := old.runAt(horizon); r == nil && w.departed {
 		// The last claim stays as long as the history, because it stops a copy of the node's disks.
@@ -46,6 +48,7 @@ func (w *Writer) Prune(ctx context.Context, horizon int64, pending []Base) (sum 
 	} else if r = cmp.Or(r, old.lastRun()); r != nil { // a member may continue its last run
 		keep, err = old.firstNeeded(ctx, w.bucket, r, horizon, pending)
 	}
+
 	if err == nil && keep > 1 {
 		err = old.list(ctx, w.bucket, 0, keep-1, func(e entry) error {
 			if err := w.bucket.Delete(ctx, sequencePrefix(old.host)+e.name()); err != nil {
@@ -58,6 +61,7 @@ func (w *Writer) Prune(ctx context.Context, horizon int64, pending []Base) (sum 
 	if err != nil {
 		return sum, err
 	}
+
 	named, err := w.reload(ctx)
 	if err != nil {
 		return sum, err
@@ -67,6 +71,7 @@ func (w *Writer) Prune(ctx context.Context, horizon int64, pending []Base) (sum 
 			named[f.name()] = true
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(w.stored.sizes)) {
 		if !named[name] {
 			size := w.stored.sizes[name]
@@ -77,6 +82,7 @@ func (w *Writer) Prune(ctx context.Context, horizon int64, pending []Base) (sum 
 			sum.Objects, sum.Bytes = sum.Objects+1, sum.Bytes+max(size, 0)
 		}
 	}
+
 	return sum, w.pruneClaims(ctx, keepClaims)
 }
 
@@ -145,6 +151,7 @@ func (w *Writer) reload(ctx context.Context) (named map[string]bool, err error) 
 		}
 		return complete
 	}
+
 	if err == nil {
 		err = fresh.refresh(ctx, w.bucket, math.MaxUint64)
 	}
@@ -153,6 +160,7 @@ func (w *Writer) reload(ctx context.Context) (named map[string]bool, err error) 
 			fresh.states, err = nil, nil
 		}
 	}
+
 	if err == nil {
 		err = w.appending.LockContext(ctx)
 	}
@@ -160,6 +168,7 @@ func (w *Writer) reload(ctx context.Context) (named map[string]bool, err error) 
 		return nil, err
 	}
 	defer w.appending.Unlock()
+
 	for _, u := range w.outbox { // uploads fail while the bucket is full, which is when pruning matters most
 		for i := range u.manifest.Bases {
 			fresh.accept(&u.manifest.Bases[i])
@@ -169,6 +178,7 @@ func (w *Writer) reload(ctx context.Context) (named map[string]bool, err error) 
 	if err = cmp.Or(err, failed); err != nil {
 		return nil, err
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.chain = fresh
@@ -204,6 +214,7 @@ func (c *chain) firstNeeded(
 	if err != nil {
 		return 0, err
 	}
+
 	first := r.last
 	for _, base := range append(bases, pending...) {
 		if base.manifest != nil {
@@ -213,6 +224,7 @@ func (c *chain) firstNeeded(
 			from = base.From
 		}
 	}
+
 	// The first chunk after a deleted entry does not count (see addChunk), so keep the last one that ends before from.
 	var before uint64
 	err = c.list(ctx, b, 0, r.last, func(e entry) error {

@@ -52,7 +52,7 @@ func (m moment) repairs(ctx context.Context, b bucket.Bucket, epochMax meta.Epoc
 const stateCopiesMax = 3
 
 // nameStates sets the Epoch and the States of a restore point, from the chains that have the newest metadata. It
-// returns the errors of the chains that have lost an object which it needs.
+// returns an error for each chain that has lost an object that the restore point needs.
 func (c *Catalog) nameStates(ctx context.Context, p *Point) (lost map[helenus.HostID]error, _ error) {
 	var moments []moment
 	for _, one := range c.chains {
@@ -60,11 +60,13 @@ func (c *Catalog) nameStates(ctx context.Context, p *Point) (lost map[helenus.Ho
 			moments = append(moments, m)
 		}
 	}
+
 	repairs := make([][]entry, len(moments))
 	errs := forChains(len(moments), func(i int) (err error) {
 		repairs[i], err = moments[i].repairs(ctx, c.bucket, p.EpochMax)
 		return err
 	})
+
 	lost = map[helenus.HostID]error{}
 	for i, m := range moments {
 		if IsLost(errs[i]) {
@@ -73,6 +75,7 @@ func (c *Catalog) nameStates(ctx context.Context, p *Point) (lost map[helenus.Ho
 		} else if errs[i] != nil {
 			return nil, errs[i]
 		}
+
 		epoch := m.state.epoch
 		if n := len(repairs[i]); n > 0 {
 			epoch = repairs[i][n-1].epoch
@@ -110,6 +113,7 @@ func (c *Catalog) stateFrom(ctx context.Context, p Point, name string, keys buck
 	if err != nil || !ok {
 		return nil, fmt.Errorf("the restore point has the invalid name %q", name)
 	}
+
 	m := moment{chain: newChain(helenus.HostID(host)), time: p.Time, state: state}
 	encoded, err := m.readSecret(ctx, c.bucket, state, keys)
 	if err != nil {
@@ -119,10 +123,12 @@ func (c *Catalog) stateFrom(ctx context.Context, p Point, name string, keys buck
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", name, err)
 	}
+
 	repairs, err := m.repairs(ctx, c.bucket, p.EpochMax)
 	if err != nil {
 		return nil, err
 	}
+
 	deltas := make([][]byte, len(repairs))
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(repairsReaders)

@@ -42,6 +42,7 @@ func (c *Catalog) Summarize(ctx context.Context, host helenus.HostID, visit func
 	if err != nil {
 		return nil, err
 	}
+
 	s, one := &Summary{Host: host}, newChain(host)
 	var failed error
 	one.accept = func(b *Base) bool {
@@ -64,6 +65,7 @@ func (c *Catalog) Summarize(ctx context.Context, host helenus.HostID, visit func
 	if r := one.lastRun(); r != nil {
 		s.Archived = r.seal
 	}
+
 	found := func(name string, size int64) {
 		s.Objects++
 		s.Bytes += max(size, 0)
@@ -72,9 +74,11 @@ func (c *Catalog) Summarize(ctx context.Context, host helenus.HostID, visit func
 	for _, name := range slices.Sorted(maps.Keys(stored.sizes)) {
 		found(stored.prefix+name, stored.sizes[name])
 	}
+
 	s.Problems = append(s.Problems, one.lost...)
 	slices.Sort(s.Problems)
 	s.Problems = slices.Compact(s.Problems)
+
 	return s, one.list(ctx, c.bucket, 0, math.MaxUint64, func(e entry) error {
 		found(sequencePrefix(host)+e.name(), e.size)
 		return nil

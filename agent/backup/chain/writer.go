@@ -156,12 +156,13 @@ func (w *Writer) AppendBases(ctx context.Context, bases []Base) error {
 	return w.append(ctx, manifest{Bases: bases}.upload())
 }
 
-// append numbers some entries, and uploads them after those that have failed before.
+// append assigns numbers to the entries, and uploads them after any entries whose earlier upload failed.
 func (w *Writer) append(ctx context.Context, uploads ...upload) error {
 	if err := w.appending.LockContext(ctx); err != nil {
 		return err
 	}
 	defer w.appending.Unlock()
+
 	for _, u := range uploads {
 		u.number = w.chain.last + 1
 		if len(w.outbox) > 0 {
@@ -169,17 +170,20 @@ func (w *Writer) append(ctx context.Context, uploads ...upload) error {
 		}
 		w.outbox = append(w.outbox, u)
 	}
+
 	if len(w.outbox) > 0 {
 		if err := w.claimLocked(ctx); err != nil {
 			return err
 		}
 	}
+
 	for len(w.outbox) > 0 {
 		u := &w.outbox[0]
 		err := w.put(ctx, sequencePrefix(w.host)+u.name(), u.plain, bytes.NewReader(u.secret), u.to)
 		if err != nil {
 			return err
 		}
+
 		w.mu.Lock()
 		if !slices.Contains(w.chain.lastSeen, u.name()) { // Prune may have listed it already
 			w.chain.add(u.entry, &u.manifest)

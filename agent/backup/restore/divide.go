@@ -171,11 +171,11 @@ type portion struct {
 	ranges []token.Range // normalized, and within table.Ranges
 }
 
-// portionsOf returns the portions of a table for a replica of some pieces. tablePart returns nil for a chain that has
-// nothing of the table.
+// portionsOf returns the portions of a table that host restores as a replica of the given pieces. tablePart returns nil
+// for a chain that has no data of the table.
 //
-// Where a replica takes no chain, or its chain lacks a base backup, it shares another replica's chain. The repair would
-// otherwise have to send it every row.
+// Where a replica is assigned no chain, or its chain lacks a base backup, it shares another replica's chain. The repair
+// would otherwise have to send it every row.
 func portionsOf(pieces []*piece, host helenus.HostID, tablePart func(chain int) *chain.TablePart) []portion {
 	byChain := map[int]*portion{}
 	take := func(c int, r token.Range) (found []token.Range) {
@@ -190,6 +190,7 @@ func portionsOf(pieces []*piece, host helenus.HostID, tablePart func(chain int) 
 		byChain[c].ranges = append(byChain[c].ranges, found...)
 		return found
 	}
+
 	for _, p := range pieces {
 		missing := []token.Range{p.Range}
 		for _, c := range p.takenBy(host) {
@@ -203,6 +204,7 @@ func portionsOf(pieces []*piece, host helenus.HostID, tablePart func(chain int) 
 			missing = token.Subtract(missing, found)
 		}
 	}
+
 	var out []portion
 	for _, c := range slices.Sorted(maps.Keys(byChain)) {
 		x := *byChain[c]

@@ -117,6 +117,7 @@ func (w *worker) tableTasks(ctx context.Context) (tasks []task, _ error) {
 	if err := w.cacheParts(ctx, slices.Sorted(maps.Keys(taken))); err != nil {
 		return nil, err
 	}
+
 	for _, t := range w.tables {
 		var failure error
 		tablePart := func(c int) *chain.TablePart {
@@ -137,6 +138,7 @@ func (w *worker) tableTasks(ctx context.Context) (tasks []task, _ error) {
 			tasks = append(tasks, w.fileTasks(w.job.Point.Chains[x.chain].Host, x)...)
 		}
 	}
+
 	slices.SortStableFunc(tasks, func(a, b task) int { return downloadOrder(a.space, b.space) })
 	return tasks, nil
 }
@@ -235,7 +237,7 @@ func (w *worker) saveGroup(ctx context.Context) error {
 	return w.save()
 }
 
-// downloadGroup runs the first few of the remaining tasks. They are fewer as the disk fills up.
+// downloadGroup runs the first few of the remaining tasks. The group gets smaller as the disk fills up.
 func (w *worker) downloadGroup(ctx context.Context, tasks []task) error {
 	var pending []int
 	var needed int64
@@ -251,9 +253,11 @@ func (w *worker) downloadGroup(ctx context.Context, tasks []task) error {
 		pending = append(pending, i)
 		needed += t.space.peak()
 	}
+
 	if err := w.awaitSpace(ctx, needed); err != nil {
 		return err
 	}
+
 	// A failure does not interrupt the running tasks, because the rows of half a chunk would be loaded again.
 	var failed atomic.Bool
 	var g errgroup.Group
@@ -310,11 +314,13 @@ func (w *worker) loadFile(ctx context.Context, host helenus.HostID, x portion, f
 		return err
 	}
 	defer object.Close()
+
 	err = w.ingest(ctx, w.job.Mask.apply(x.table.ID), func(in *store.Incoming) error {
 		file, err := in.File(nil)
 		if err != nil {
 			return err
 		}
+
 		wrote := func(bytes int64) {
 			w.advanced(bytes)
 			_ = w.opts.Scheduler.PaceDisk(ctx, elastic.Restore, bytes) // the download ends with ctx too
@@ -324,21 +330,25 @@ func (w *worker) loadFile(ctx context.Context, host helenus.HostID, x portion, f
 			if vfs.DiskFull(err) {
 				return err
 			}
-			// The object's checksum is at its end, and shows whether the object is to blame.
+			// Read the rest of the object, because the checksum at its end shows whether the object itself is corrupt.
 			_, rest := io.Copy(io.Discard, object)
 			return cmp.Or(rest, err)
 		}
+
 		if err := file.Finish(); transfer.IsCorrupt(err) {
-			// Finish checks the bytes as they have arrived, so the node of the chain has uploaded them that way.
+			// Finish checks the bytes as they were received, so the SSTable was already corrupt when the chain's node
+			// uploaded it.
 			return fmt.Errorf("%w: %w", bucket.ErrCorrupt, err)
 		} else if err != nil {
 			return err
 		}
+
 		if id, err := file.ContentID(); err != nil || id != f.ID {
 			return errors.Join(fmt.Errorf("%w: it has the content of another SSTable", bucket.ErrCorrupt), err)
 		}
 		return file.Trim(ctx, x.ranges)
 	})
+
 	if err != nil {
 		return fmt.Errorf("SSTable %s: %w", f.ID, err)
 	}
@@ -476,8 +486,8 @@ func (w *worker) selectRounds(ctx context.Context, part *chain.Part) error {
 }
 
 // applyRounds completes the lightweight transactions in the ranges of which this node is the first replica. A round
-// that was accepted by a majority may be in no table yet, but only a partition's newest round counts, so it needs the
-// rounds of all chains.
+// that was accepted by a majority may not have been applied to any table yet. Only a partition's newest round counts,
+// so applyRounds needs the rounds of all chains.
 func (w *worker) applyRounds(ctx context.Context) error {
 	byTable := map[schema.TableID][]token.Range{} // by the IDs in the backup
 	var ranges []token.Range
@@ -490,6 +500,7 @@ func (w *worker) applyRounds(ctx context.Context) error {
 	if len(ranges) == 0 {
 		return nil
 	}
+
 	sources := map[helenus.HostID][]token.Range{}
 	for _, reader := range w.job.allReaders() {
 		sources[reader] = ranges
@@ -498,6 +509,7 @@ func (w *worker) applyRounds(ctx context.Context) error {
 	if err := w.fetch(ctx, rounds, sources); err != nil {
 		return fmt.Errorf("collect Paxos rounds: %w", err)
 	}
+
 	var buf []byte
 	if err := w.scan(rounds, ranges, func(ps row.Partitions) error {
 		return w.opts.Ledger.NewestRounds(ps, w.src.state, w.job.Point.Time,
@@ -510,6 +522,7 @@ func (w *worker) applyRounds(ctx context.Context) error {
 	}); err != nil {
 		return fmt.Errorf("apply lightweight transactions: %w", err)
 	}
+
 	return w.flush(ctx)
 }
 

@@ -83,8 +83,9 @@ const (
 )
 
 // newSample chooses ranges that had the same replicas, so that only a few chains are needed, and then as many tables as
-// fit into bytesMax. An SSTable is downloaded whole however few of its ranges are used. If no table fits, the sample
-// has the smallest. It leaves out what only the nodes in down replicate, and fails if that is everything.
+// fit into bytesMax. An SSTable is downloaded in full, however few of its ranges are used. If no table fits, the
+// smallest one is chosen. Data that only the nodes in down replicate is left out, and newSample fails if no data
+// remains.
 func newSample(
 	random *rand.Rand, backup *meta.State, plan *chain.Plan, bytesMax int64, down []helenus.HostID,
 ) (*sample, error) {
@@ -94,6 +95,7 @@ func newSample(
 		return nil, report.Errorf(report.Conflict, "cannot run a drill, because all replicas of its tables are down: "+
 			"start or replace them")
 	}
+
 	random.Shuffle(len(tables), func(i, j int) { tables[i], tables[j] = tables[j], tables[i] })
 	all := x.available(backup.Placement(tables[0].Keyspace))
 	random.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
@@ -104,6 +106,7 @@ func newSample(
 		}
 	}
 	x.Ranges = token.Normalize(x.Ranges)
+
 	tables = whereKeyspace(tables, func(name string) bool { return x.isAvailable(backup.Placement(name)) })
 	bytes := map[schema.TableID]int64{}
 	for _, part := range plan.Parts {
@@ -111,6 +114,7 @@ func newSample(
 			bytes[t.ID] += chain.TotalSize(filesIn(&t, x.restrict(t.Ranges)))
 		}
 	}
+
 	for _, t := range tables {
 		if bytes[t.ID] <= bytesMax && len(x.Tables) < drillTablesMax {
 			x.Tables, bytesMax = append(x.Tables, t.ID), bytesMax-bytes[t.ID]
@@ -194,6 +198,7 @@ func (r *Restorer) startDrill(ctx context.Context, q report.DrillRequest) (err e
 	if own.Diverged != nil { // a drill compares the backup with the live tables
 		return report.Errorf(report.Conflict, "%s. %s", own.Diverged.Problem(), report.DivergedChoice)
 	}
+
 	d, err := r.newDraft(ctx, drillKind, report.RestoreRequest{Keyspace: q.Keyspace, Table: q.Table, Key: q.Key,
 		History: max(own.History, chain.FirstHistory)})
 	if err != nil {
@@ -202,6 +207,7 @@ func (r *Restorer) startDrill(ctx context.Context, q report.DrillRequest) (err e
 	if len(d.plan.Tables) == 0 {
 		return errNoTables
 	}
+
 	var seed [32]byte
 	r.opts.Rand(seed[:])
 	if slices.ContainsFunc(d.plan.Tables, func(t chain.Table) bool {
@@ -214,6 +220,7 @@ func (r *Restorer) startDrill(ctx context.Context, q report.DrillRequest) (err e
 	if d.Sample, err = newSample(rand.New(rand.NewChaCha8(seed)), d.src.state, d.plan, bytesMax, down); err != nil {
 		return err
 	}
+
 	if err := r.describe(d); err != nil {
 		return err
 	}
@@ -303,6 +310,7 @@ func (w *worker) checkTable(ctx context.Context, t *schema.Table, covered []toke
 	if len(w.ranges(t)) == 0 {
 		return nil
 	}
+
 	now := w.opts.Now().Unix()
 	before, partitions, err := w.digest(ctx, t, now)
 	live := w.job.Mask.apply(t.ID)
@@ -311,11 +319,13 @@ func (w *worker) checkTable(ctx context.Context, t *schema.Table, covered []toke
 		w.opts.Metadata.State().Schema.Table(live) == nil {
 		return err
 	}
+
 	export, err := w.opts.Store.Export(ctx, live, covered)
 	if err != nil {
 		return err
 	}
 	defer export.Close()
+
 	var compared int64
 	if err := w.ingest(ctx, t.ID, func(in *store.Incoming) error {
 		for _, f := range export.Files {
@@ -333,6 +343,7 @@ func (w *worker) checkTable(ctx context.Context, t *schema.Table, covered []toke
 	}); err != nil {
 		return err
 	}
+
 	after, _, err := w.digest(ctx, t, now)
 	w.saved.ComparedBytes += compared
 	if err == nil && after != before {

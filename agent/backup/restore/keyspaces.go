@@ -16,20 +16,22 @@ import (
 	"helenus/internal/ring"
 )
 
-// keyspaces returns what a run adds to the schema of the State live: the selected parts of the backup's schema, with
-// their new names, IDs and replication.
+// keyspaces returns the keyspaces that a run adds to the schema in live: the selected parts of the backup's schema,
+// with their new names, IDs and replication.
 func (q *request) keyspaces(backup, live *meta.State, m mask) (out []*schema.Keyspace, warnings []string, err error) {
 	for _, from := range backup.Schema.Sorted() {
 		if meta.IsSystemKeyspace(from.Name) || slices.Contains(q.Skipped, from.Name) ||
 			(q.Asked.Keyspace != "" && q.Asked.Keyspace != from.Name) {
 			continue
 		}
+
 		for _, t := range from.SortedTables() {
 			if t.View != nil && backup.Schema.Table(t.View.Base) == nil {
 				return nil, nil, fatalError{fmt.Errorf("cannot restore view %q: it has no base table, so the backup "+
 					"has been altered; restore another time", t.QualifiedName())}
 			}
 		}
+
 		ks := q.renamed(q.selected(backup.Schema, from), m)
 		if q.Sample != nil && len(ks.Tables) == 0 {
 			continue
@@ -43,6 +45,7 @@ func (q *request) keyspaces(backup, live *meta.State, m mask) (out []*schema.Key
 					"drop it", ks.Name, t.Name)
 			}
 		}
+
 		replication, warning, err := replicationIn(live, ks)
 		if err != nil {
 			return nil, nil, err
@@ -81,11 +84,14 @@ func (q *request) selected(all *schema.Schema, from *schema.Keyspace) *schema.Ke
 		return (q.Asked.Table != "" && t.Name != q.Asked.Table) ||
 			(q.Sample != nil && !slices.Contains(q.Sample.Tables, t.ID))
 	})
+
 	t := ks.Tables[q.Asked.Table]
 	if t == nil {
 		return &ks
 	}
-	// A single table brings along only the functions of its masks, and the types that it and they use.
+
+	// When a single table is restored, keep only the functions that its masks use, and the types that the table or
+	// those functions use.
 	used := map[string]bool{}
 	use := func(name string) { used[name] = true }
 	ks.Functions = map[string]*schema.Function{}
@@ -128,6 +134,7 @@ func (q *request) renamed(from *schema.Keyspace, m mask) *schema.Keyspace {
 	to := rename{from.Name, name}
 	ks := &schema.Keyspace{Name: name, Replication: from.Replication, DurableWrites: from.DurableWrites,
 		Tables: map[string]*schema.Table{}, Types: map[string]*types.Type{}, Notes: map[string]schema.Note{}}
+
 	for _, def := range from.Tables {
 		t := to.table(def)
 		t.SetID(m.apply(def.ID))
@@ -141,6 +148,7 @@ func (q *request) renamed(from *schema.Keyspace, m mask) *schema.Keyspace {
 		}
 		ks.Tables[t.Name] = t.Finish()
 	}
+
 	for name, u := range from.Types {
 		ks.Types[name] = to.typ(u)
 	}
@@ -159,6 +167,7 @@ func (q *request) renamed(from *schema.Keyspace, m mask) *schema.Keyspace {
 		a.StateType = to.typ(a.StateType)
 		ks = ks.WithAggregate(&a)
 	}
+
 	for key, note := range from.Notes {
 		p := strings.Split(key, "\x00")
 		if p[0] == "TABLE" || p[0] == "COLUMN" {
@@ -213,6 +222,7 @@ func replicationIn(live *meta.State, ks *schema.Keyspace) (_ schema.Replication,
 	if have := live.Schema.Keyspaces[ks.Name]; have != nil {
 		return have.Replication, "", nil
 	}
+
 	datacenters := map[string]bool{}
 	for _, n := range live.Nodes {
 		datacenters[string(n.Datacenter)] = true
@@ -229,6 +239,7 @@ func replicationIn(live *meta.State, ks *schema.Keyspace) (_ schema.Replication,
 	if ks.Replication.Class != ring.NetworkName || len(missing) == 0 {
 		return ks.Replication, "", nil
 	}
+
 	slices.Sort(missing)
 	problem := fmt.Sprintf("keyspace %s had replicas in datacenter %s, which this cluster does not have", ks.Name,
 		strings.Join(missing, ", "))
@@ -236,6 +247,7 @@ func replicationIn(live *meta.State, ks *schema.Keyspace) (_ schema.Replication,
 		return ks.Replication, "", report.Errorf(report.Conflict,
 			"%s; create the keyspace with the replication that it should have, and restore again", problem)
 	}
+
 	dc := string(live.Nodes[0].Datacenter)
 	options := map[string]string{dc: cmp.Or(ks.Replication.Options[dc], strconv.Itoa(factor))}
 	return schema.Replication{Class: ring.NetworkName, Options: options},

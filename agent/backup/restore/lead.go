@@ -57,6 +57,7 @@ func (r *Restorer) advance(ctx context.Context, s *meta.State, j *run) (err erro
 			return r.finish(ctx, j, state, why)
 		}
 	}
+
 	switch phase := j.phase(); {
 	case phase == report.RestorePrepare:
 		return r.stage(ctx, s, j)
@@ -64,6 +65,7 @@ func (r *Restorer) advance(ctx context.Context, s *meta.State, j *run) (err erro
 		r.opts.Log.Warn("the replicas have changed; the restore starts again", "id", j.ID)
 		return r.update(ctx, j, r.discard, func(c *cursor) { c.attempt, c.Step = attempt{}, 0 })
 	}
+
 	finished, results := true, report.Drill{}
 	for _, x := range r.poll(s, r.workers(s, j), pollRequest{}) {
 		current := x.err == nil && j.isAt(x.Mask, x.Step)
@@ -78,6 +80,7 @@ func (r *Restorer) advance(ctx context.Context, s *meta.State, j *run) (err erro
 		results.Partitions, results.ComparedBytes = results.Partitions+x.Partitions,
 			results.ComparedBytes+x.ComparedBytes
 	}
+
 	switch next := j.Step + 1; {
 	case !finished:
 		return nil

@@ -103,10 +103,12 @@ func (r *Restorer) status(s *meta.State, j *run) report.Restore {
 	if !j.isRunning() {
 		return out
 	}
+
 	out.Latest = j.Asked.Time == 0
 	out.Phase = j.phase()
 	out.Step = min(j.Step+1, len(j.Steps))
 	out.Steps = len(j.Steps)
+
 	var inStep, done, total int64
 	hosts, workers := members(s), r.workers(s, j)
 	for i, x := range r.poll(s, hosts, pollRequest{}) {
@@ -127,6 +129,7 @@ func (r *Restorer) status(s *meta.State, j *run) report.Restore {
 		}
 	}
 	out.Waiting = out.Waiting[:min(len(out.Waiting), waitingMax)]
+
 	for i, st := range j.Steps {
 		total += st.Bytes
 		if i < j.Step {

@@ -117,12 +117,14 @@ func (r *Restorer) findPoint(ctx context.Context, s *meta.State, d *draft) (err 
 		return fmt.Errorf("the backup was made with %s, and this cluster uses %s; restore into a cluster with the "+
 			"same partitioner", src.Cluster.Partitioner, s.Partitioner.Name())
 	}
+
 	query := chain.Query{Time: q.Time, Keyspace: q.Keyspace, Table: q.Table, Datacenters: q.Datacenters}
 	viewer := backup.ViewerOf(backup.SettingsOf(s), q.From)
 	if src.Catalog, err = src.ChooseHistory(ctx, q.History, query, viewer); err != nil {
 		return err
 	}
 	q.History = 0
+
 	if d.plan, err = src.Plan(ctx, query); err != nil {
 		return err
 	}
@@ -130,6 +132,7 @@ func (r *Restorer) findPoint(ctx context.Context, s *meta.State, d *draft) (err 
 	if err = src.readPoint(ctx, d.Point); err != nil {
 		return err
 	}
+
 	planned := map[string]bool{}
 	for _, t := range d.plan.Tables {
 		planned[t.Keyspace] = true
@@ -158,6 +161,7 @@ func (r *Restorer) describe(d *draft) error {
 		return errors.New(strings.Join(append([]string{"the backup has nothing to restore at " +
 			chain.FormatTime(d.Point.Time)}, d.plan.Warnings...), "; "))
 	}
+
 	a, e := d.assign(s, d.src, keyspaces, d.plan.Parts, m)
 	p := &d.shown
 	p.From = d.Asked.From
@@ -168,6 +172,7 @@ func (r *Restorer) describe(d *draft) error {
 	if d.Asked.Roles {
 		p.Roles = len(d.src.state.Roles.Sorted())
 	}
+
 	if d.Sample == nil {
 		after, err := s.Merged(keyspaces)
 		if err != nil {
@@ -184,6 +189,7 @@ func (r *Restorer) describe(d *draft) error {
 	if s.Movement != nil {
 		d.warn("data is moving between nodes; the restore starts when that has finished")
 	}
+
 	for i, x := range r.poll(s, a.Nodes, pollRequest{Space: true}) {
 		n := report.RestoreNode{Address: x.address, NeededBytes: r.neededBytes(e, a.Nodes[i])}
 		if x.err != nil {
@@ -193,6 +199,7 @@ func (r *Restorer) describe(d *draft) error {
 		}
 		p.Nodes = append(p.Nodes, n)
 	}
+
 	return d.checkSpace(a.Nodes, e)
 }
 
@@ -340,6 +347,7 @@ func (d *draft) describeSchema(before, after *schema.Schema, keyspaces []*schema
 				Replaces: old != nil,
 				Bytes:    int64(e.tables[t.ID].whole()),
 			})
+
 			if t.Options.DefaultTTLSeconds > 0 {
 				d.warn("table %s has a default TTL; values that have expired since the restore point stay expired",
 					from.QualifiedName())
@@ -355,6 +363,7 @@ func (d *draft) describeSchema(before, after *schema.Schema, keyspaces []*schema
 			}
 		}
 	}
+
 	if hasBuilds {
 		d.warn("the estimated disk space leaves out indexes and materialized views, which are built after the " +
 			"tables are live")

@@ -89,6 +89,7 @@ func (r *Restorer) work(ctx context.Context, s *meta.State) error {
 	if j != nil && j.Keyed && !r.holdsKey(j.ID) {
 		_, _ = r.keys(j) // fetch it early, so that the run survives the restart of any node; a step reports a failure
 	}
+
 	if j == nil || !slices.Contains(j.Nodes, r.opts.Self) {
 		return nil
 	}
@@ -98,6 +99,7 @@ func (r *Restorer) work(ctx context.Context, s *meta.State) error {
 	if j.isAt(p.Mask, p.Step) && (p.Finished || p.Failure != "") {
 		return nil
 	}
+
 	// An abort or a new attempt interrupts the step.
 	ctx, cancel := context.WithCancel(ctx)
 	var watcher sync.WaitGroup
@@ -111,6 +113,7 @@ func (r *Restorer) work(ctx context.Context, s *meta.State) error {
 			func(s *meta.State) bool { return !load(s, j.kind).isAt(j.Mask, j.Step) },
 		)
 	})
+
 	w := &worker{Restorer: r, job: j, state: s, step: j.Steps[j.Step], tables: stagedTables(s.Schema.Staged)}
 	if w.step.Phase == report.RestoreCollect {
 		watcher.Go(func() { w.compactIfStreamWaits(ctx) })
@@ -119,6 +122,7 @@ func (r *Restorer) work(ctx context.Context, s *meta.State) error {
 	if err == nil || ctx.Err() != nil {
 		return nil
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.progress.Mask = j.Mask
@@ -194,6 +198,7 @@ func (w *worker) resume() error {
 	if was.Dirs > w.opts.Store.DataDirCount() {
 		was = progress{}
 	}
+
 	switch j := w.job; {
 	case j.isAt(was.Mask, was.Step):
 		w.saved = was
@@ -203,6 +208,7 @@ func (w *worker) resume() error {
 		return fatalError{fmt.Errorf("%s is missing or outdated, or a data directory is gone, so the node may have "+
 			"lost restored data too; start the restore again", w.opts.Cursor)}
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.progress.Mask != w.saved.Mask || w.progress.Step != w.saved.Step {

@@ -73,6 +73,7 @@ func (p *publisher) step(ctx context.Context, s *meta.State) error {
 		time.Since(p.checked) < recheckInterval {
 		return nil
 	}
+
 	e, stored, err := readEntry(ctx, p.opts.Cloud, p.opts.Cluster)
 	if err != nil {
 		return err
@@ -82,6 +83,7 @@ func (p *publisher) step(ctx context.Context, s *meta.State) error {
 		return fmt.Errorf("%s in the bucket belongs to another cluster with the same name; stop one of the two, and "+
 			"delete the object if it is that of the stopped one", entryKey(p.opts.Cluster))
 	}
+
 	if token, err := ca.ParseToken(e.Token); err == nil && token.IsStanding(s.Security) {
 		p.token = token
 	} else if !p.token.IsStanding(s.Security) || (p.written != nil && stored.Version == "") {
@@ -91,6 +93,7 @@ func (p *publisher) step(ctx context.Context, s *meta.State) error {
 		}
 		p.opts.Log.Info("created a new join token for EC2 instances")
 	}
+
 	wanted := p.wanted(s)
 	p.written = nil
 	if !bytes.Equal(stored.Data, wanted) {
@@ -99,6 +102,7 @@ func (p *publisher) step(ctx context.Context, s *meta.State) error {
 			return err
 		}
 	}
+
 	err = p.record.Update(ctx, func(_ *struct{}, c *progress) error {
 		if c.Open {
 			return job.ErrUnchanged

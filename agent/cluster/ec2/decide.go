@@ -48,13 +48,14 @@ func verify(
 }
 
 // place decides how a candidate joins. It returns the member to replace, or zero for an additional node. An error means
-// that the candidate cannot join now. When a replacement may copy its data is for package movement to decide.
+// that the candidate cannot join now. Package movement decides when a replacement may copy its data.
 func place(state *meta.State, s *meta.Security, c candidate, alive func(helenus.HostID) bool) (helenus.HostID, error) {
 	var none helenus.HostID
 	if slices.ContainsFunc(s.Nodes, func(k meta.NodeKey) bool { return k.Instance.ID == c.ID }) ||
 		slices.ContainsFunc(s.Revoked, func(r meta.Revocation) bool { return r.Instance == c.ID }) {
 		return none, fmt.Errorf("instance %s has joined before; terminate it, so that a new one takes its place", c.ID)
 	}
+
 	reserved := beingReplaced(state, s)
 	var lost *meta.Node
 	var kept cloud.Volume // of a terminated member
@@ -73,6 +74,7 @@ func place(state *meta.State, s *meta.Security, c candidate, alive func(helenus.
 			lost = n
 		}
 	}
+
 	switch {
 	case lost == nil && kept.ID != "":
 		return none, fmt.Errorf("member %s is terminated, but its data is on volume %s, which an instance with "+
@@ -83,8 +85,9 @@ func place(state *meta.State, s *meta.Security, c candidate, alive func(helenus.
 	default:
 		return lost.HostID, nil
 	}
-	// A group launches the successor of an instance before that one is terminated. The successor must wait for it,
-	// because as an additional node it would leave the predecessor's place empty for good.
+
+	// A group launches an instance's successor before it terminates the instance. The successor must wait for the
+	// termination, because joining as an additional node would leave the predecessor's place permanently empty.
 	if nodes := count(state, s, c.region, c.group.Name,
 		func(k meta.NodeKey) bool { return !reserved[k.Host] }); nodes >= c.group.Desired {
 		return none, fmt.Errorf("group %s already has %d of %d nodes, and EC2 has not confirmed that one in %s is "+

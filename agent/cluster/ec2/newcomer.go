@@ -124,6 +124,7 @@ func (n Newcomer) try(ctx context.Context, attempt int) (out Entered, err error)
 	if err := n.yieldToTermination(ctx); err != nil {
 		return out, err
 	}
+
 	e, stored, err := readEntry(ctx, n.Cloud, n.Cluster)
 	if err != nil {
 		return out, err
@@ -138,6 +139,7 @@ func (n Newcomer) try(ctx context.Context, attempt int) (out Entered, err error)
 			others = append(others, netip.AddrPortFrom(m.Private, n.Node.Address.Port()).String())
 		}
 	}
+
 	if n.Volume != nil {
 		volumes, err := n.Cloud.Volumes(ctx, n.Self.Region, n.Cluster)
 		if err != nil {
@@ -145,10 +147,12 @@ func (n Newcomer) try(ctx context.Context, attempt int) (out Entered, err error)
 		}
 		out.Inherited = inherit(n.Self, volumes, e.Hosts)
 	}
+
 	// The tags find members that the entry does not list yet, and the entry finds those of other regions.
 	addresses := slices.Concat(others, e.Members)
 	slices.Sort(addresses)
 	addresses = slices.Compact(addresses)
+
 	switch {
 	case out.Inherited.ID != "":
 		out.Seeds = addresses // all addresses that the node remembers may have changed

@@ -30,6 +30,7 @@ func (w *watcher) step(ctx context.Context, _ *meta.State) error {
 	if notices.Terminating {
 		w.terminating.Store(true)
 	}
+
 	for _, e := range notices.Events {
 		if !slices.Contains(w.reported, e) {
 			w.announce("EC2 has scheduled an event for this instance; the node drains shortly before it",
@@ -39,12 +40,14 @@ func (w *watcher) step(ctx context.Context, _ *meta.State) error {
 	if err == nil || len(notices.Events) > 0 {
 		w.reported = notices.Events
 	}
+
 	reason := drainReason(notices, w.started, w.opts.Now())
 	if reason == "" && err == nil {
 		w.due = time.Time{}
 	} else if reason != "" && w.due.IsZero() {
 		w.due = time.Now()
 	}
+
 	switch {
 	case reason != "" && !w.drained:
 		if err := w.claimDrain(ctx, notices.Spot); err != nil {
@@ -103,6 +106,7 @@ func (r *retiree) step(ctx context.Context, s *meta.State) error {
 	if s.Security == nil {
 		return nil
 	}
+
 	self, err := r.opts.Cloud.Identity(ctx)
 	if err != nil {
 		return err
@@ -115,6 +119,7 @@ func (r *retiree) step(ctx context.Context, s *meta.State) error {
 	if group.Name == "" {
 		return fmt.Errorf("instance %s is being terminated, but is in none of the cluster's groups", self.ID)
 	}
+
 	// The hook of a retained instance has ended. The instance runs until an operator terminates it, which starts the
 	// hook again.
 	switch retained := slices.Contains(group.Retained, self.ID); {
@@ -192,8 +197,8 @@ func (r *retiree) prepare(ctx context.Context, region string, group cloud.Group,
 	var s *meta.State
 	var how exit
 	var wait error
-	// The compare-and-set lets only one of several nodes that decide at the same time go ahead. Each would otherwise
-	// take itself for the group's surplus.
+	// If several nodes decide at the same time, the compare-and-set lets only one of them go ahead. Otherwise each
+	// would conclude that it is the group's surplus node.
 	if err := r.record.Update(ctx, func(_ *struct{}, p *progress) error {
 		s = r.opts.Metadata.State()
 		how, wait = retire(s, r.opts.Self, p.Retiring, region, group)
@@ -222,6 +227,7 @@ func (r *retiree) prepare(ctx context.Context, region string, group cloud.Group,
 	}); err != nil {
 		return err
 	}
+
 	switch how {
 	case atOnce:
 	case byAbort:

@@ -19,14 +19,15 @@ type tracker struct {
 	checked  time.Time // when this node last asked EC2 about the others
 }
 
-// recordSelf records this node's instance unless the metadata has it. That is the case for the founder, for a node that
-// joined with an ordinary token, and after its volume was moved to another instance. In the last case the termination
-// of the old instance would otherwise count against the node.
+// recordSelf records this node's instance if the metadata lacks it. The instance is missing for the founder, for a node
+// that joined with an ordinary token, and after the node's volume was moved to another instance. In the last case the
+// termination of the old instance would otherwise count against the node.
 func (t *tracker) recordSelf(ctx context.Context, s *meta.State) error {
 	key := s.Security.Node(t.opts.Self)
 	if t.recorded || key == nil {
 		return nil
 	}
+
 	self, err := t.opts.Cloud.Identity(ctx)
 	if t.recorded = err == nil && self.ID == key.Instance.ID; err != nil || t.recorded {
 		return err
@@ -35,6 +36,7 @@ func (t *tracker) recordSelf(ctx context.Context, s *meta.State) error {
 	if err != nil {
 		return err
 	}
+
 	return t.opts.Keeper.EditKeys(ctx, func(state *meta.State, s *meta.Security) error {
 		// The instance may have been admitted as a new node without learning of it, and then have taken this volume.
 		for _, k := range slices.Clone(s.Nodes) {
@@ -42,6 +44,7 @@ func (t *tracker) recordSelf(ctx context.Context, s *meta.State) error {
 				s.Revoke(k.Host, false)
 			}
 		}
+
 		if key := s.Node(t.opts.Self); key != nil {
 			key.Instance = meta.Instance{
 				Region: self.Region,

@@ -63,6 +63,7 @@ func (c *core) chooseSeed(
 			others++
 		}
 	}
+
 	hasSeed := live >= others && slices.ContainsFunc(chosen, isSeed)
 	if others == 0 || hasSeed {
 		return wire.Target{}, false
@@ -70,6 +71,7 @@ func (c *core) chooseSeed(
 	if live > 0 && rng.Float64()*float64(all) >= float64(others) {
 		return wire.Target{}, false
 	}
+
 	at := rng.IntN(others)
 	for _, s := range seeds {
 		if s == c.self.target.Addr {

@@ -269,6 +269,7 @@ func (c *core) apply(n *node, d *delta, direct bool, at time.Duration) {
 	if d.generation < n.generation || d.generation == 0 {
 		return
 	}
+
 	// A new generation means that the node has restarted, possibly at another address.
 	located := d.generation > n.generation
 	restartedUnnoticed := located && n.liveness == Up
@@ -279,6 +280,7 @@ func (c *core) apply(n *node, d *delta, direct bool, at time.Duration) {
 		n.values = d.values
 		c.touch(n)
 	}
+
 	for _, v := range d.values {
 		i, ok := find(n.values, v.key)
 		switch {
@@ -295,6 +297,7 @@ func (c *core) apply(n *node, d *delta, direct bool, at time.Duration) {
 		n.target.Addr, c.moved = at, true
 		c.touch(n)
 	}
+
 	advanced := d.heartbeat > n.heartbeat
 	n.heartbeat = max(n.heartbeat, d.heartbeat)
 	n.version = max(n.version, d.version())

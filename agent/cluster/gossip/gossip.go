@@ -99,6 +99,7 @@ func New(opts Options) (*Gossip, error) {
 	case opts.PhiConvictThreshold < 0:
 		return nil, errors.New("gossip: phi_convict_threshold is negative; omit it to use the default of 8")
 	}
+
 	if opts.PhiConvictThreshold == 0 {
 		opts.PhiConvictThreshold = phiConvict
 	}
@@ -108,6 +109,7 @@ func New(opts Options) (*Gossip, error) {
 	if opts.Cluster == nil {
 		opts.Cluster = func() wire.ClusterID { return wire.ClusterID{1} }
 	}
+
 	g := &Gossip{opts: opts, members: opts.Members, began: time.Now(), seeds: slices.Clone(opts.Seeds)}
 	if g.members == nil {
 		m, err := newMemberlist(&opts)
@@ -116,6 +118,7 @@ func New(opts Options) (*Gossip, error) {
 		}
 		g.members = m
 	}
+
 	var seed [16]byte
 	opts.Rand(seed[:])
 	g.rng = rand.New(rand.NewPCG(binary.BigEndian.Uint64(seed[:]), binary.BigEndian.Uint64(seed[8:])))
@@ -201,11 +204,13 @@ func (g *Gossip) Run(ctx context.Context, w wire.Caller, packets net.PacketConn)
 	if packets != nil {
 		defer func() { _ = packets.Close() }() // already closed if Members has run
 	}
+
 	g.mu.Lock()
 	g.wire = w
 	phase := time.Duration(g.rng.Int64N(int64(interval)))
 	g.mu.Unlock()
 	g.updateMembers(g.opts.Peers())
+
 	var members sync.WaitGroup
 	var err error // of Members.Run; valid after members.Wait
 	timer := time.NewTimer(phase)
@@ -217,6 +222,7 @@ func (g *Gossip) Run(ctx context.Context, w wire.Caller, packets net.PacketConn)
 			return err
 		case <-timer.C:
 		}
+
 		timer.Reset(interval)
 		g.round(w)
 		if cluster := g.opts.Cluster(); !running && cluster != (wire.ClusterID{}) {

@@ -39,9 +39,11 @@ func (a *Admin) reportMetadata(ctx context.Context) report.Metadata {
 	if st.Leader != (helenus.HostID{}) {
 		out.Leader = st.Leader.String()
 	}
+
 	if out.Leader == "" || a.Log.isWaitingSoleVoter() {
 		out.Waiting = cmp.Or(a.Log.recoveryProblem(ctx), out.Waiting)
 	}
+
 	live := 0
 	for _, v := range st.Voters {
 		one := report.Voter{
@@ -60,6 +62,7 @@ func (a *Admin) reportMetadata(ctx context.Context) report.Metadata {
 		}
 		out.Voters = append(out.Voters, one)
 	}
+
 	out.Available = 2*live > len(st.Voters)
 	return out
 }

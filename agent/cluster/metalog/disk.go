@@ -315,7 +315,7 @@ func (l *Log) corrupt(name string, at int, format string, args ...any) error {
 }
 
 // replay applies the entries of a log file to s, the snapshot's State. It skips entries that the snapshot already
-// covers, which remain if the node crashed between writing the snapshot and removing the old log. The result rewrite is
+// covers, which remain if the node crashed between writing the snapshot and removing the old log. It returns rewrite as
 // true if the file ends with a torn write, in which case the caller must start a new file.
 func (l *Log) replay(name string, s *meta.State, h history) (_ *meta.State, _ history, rewrite bool, err error) {
 	b, err := vfs.ReadFile(l.fs, l.path(name), logSizeMax)
@@ -326,6 +326,7 @@ func (l *Log) replay(name string, s *meta.State, h history) (_ *meta.State, _ hi
 	if !bytes.HasPrefix(b, []byte(logHeader)) { // the header is written atomically, so it cannot be torn
 		return s, h, false, l.corrupt(name, 0, "invalid header")
 	}
+
 	for at := logHeaderSize; at < len(b); {
 		f, size, problem := parseFrame(b[at:])
 		if problem != nil {
@@ -338,6 +339,7 @@ func (l *Log) replay(name string, s *meta.State, h history) (_ *meta.State, _ hi
 		if err != nil {
 			return s, h, false, l.corrupt(name, at, "%v", err)
 		}
+
 		l.entries++
 		if e.Epoch > s.Epoch {
 			next, err := l.follow(s, h.end(), e)
@@ -495,6 +497,7 @@ func (l *Log) compact(s *meta.State, h history) error {
 	if s.Founded() {
 		chain := h.end().Hash
 		file := meta.EncodeState(chain[:], s)
+		// Check that the snapshot can be read back before it replaces the log.
 		if _, err := l.cfg.decode(file[hashSize:], l.cfg.Local); err != nil {
 			return fmt.Errorf("cluster: the snapshot of epoch %d %w: %w", s.Epoch, errUndecodable, err)
 		}
@@ -506,6 +509,7 @@ func (l *Log) compact(s *meta.State, h history) error {
 		}
 		l.snapshotBytes.Store(int64(len(file)))
 	}
+
 	if l.file != nil {
 		if err := l.file.Close(); err != nil {
 			return fmt.Errorf("cluster: %w", err)
@@ -524,5 +528,6 @@ func (l *Log) compact(s *meta.State, h history) error {
 	if err := l.fs.SyncDir(l.cfg.Dir); err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}
+
 	return l.create(s.Epoch + 1)
 }

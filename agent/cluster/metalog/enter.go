@@ -246,11 +246,13 @@ func (l *Log) enterRound(ctx context.Context) error {
 	if err != nil || ctx.Err() != nil {
 		return err
 	}
+
 	statuses := l.meet(ctx, me, me.Seeds)
 	todo, err := planEntry(me, statuses)
 	if err != nil {
 		return helenus.Misconfigured(err)
 	}
+
 	if unresolved := l.seeds.Load().unresolved; todo.step != joins && len(unresolved) > 0 {
 		todo = plan{why: "no reachable seed is in a cluster, and all seeds must resolve before one is created: " +
 			"waiting for " + strings.Join(unresolved, ", ")}
@@ -262,6 +264,7 @@ func (l *Log) enterRound(ctx context.Context) error {
 	if todo.step == founds && l.cfg.NeverFound {
 		todo = plan{why: "no reachable seed is in a cluster: list members as seeds"}
 	}
+
 	switch todo.step {
 	case joins:
 		todo.why, err = l.joinBy(ctx, statuses[todo.at].addr)
@@ -272,6 +275,7 @@ func (l *Log) enterRound(ctx context.Context) error {
 		}
 		todo.why = "not enough seeds have agreed yet that this node creates the cluster"
 	}
+
 	if err != nil || ctx.Err() != nil || l.State().Node(l.self) != nil {
 		return err
 	}
@@ -421,14 +425,15 @@ func (l *Log) dropPromise() error {
 	return nil
 }
 
-// joinBy joins this node to a cluster through a seed. Nothing is stored until this node is a member. If the caller
-// must try again later, the result named why holds the reason.
+// joinBy joins this node to a cluster through a seed. Nothing is stored until this node is a member. If the caller must
+// try again later, why holds the reason.
 func (l *Log) joinBy(ctx context.Context, seed helenus.Endpoint) (why string, err error) {
 	// With outdated metadata, this node would look for former voters, and fail on conflicts that no longer exist.
 	found := l.search(ctx, l.published.Load(), []helenus.Endpoint{seed})
 	if !found.hasMemberResponded() {
 		return "found no member through seed " + seed.String() + ": list members as seeds" + found.explain(), nil
 	}
+
 	s, h := found.state, found.history
 	for range joinTriesMax {
 		change, err := l.joining(ctx, s)
@@ -443,6 +448,7 @@ func (l *Log) joinBy(ctx context.Context, seed helenus.Endpoint) (why string, er
 		if err != nil {
 			return err.Error(), nil
 		}
+
 		// Read the result from the voter that has responded, because the seed may never learn of it. Limit the wait:
 		// a voter that has only forwarded the proposal may just have left the cluster.
 		voter := targetIn(s, out.Leader)
@@ -452,12 +458,14 @@ func (l *Log) joinBy(ctx context.Context, seed helenus.Endpoint) (why string, er
 		if err != nil {
 			return "cannot read the metadata of " + voter.String() + ": " + err.Error(), nil
 		}
+
 		if out.Verdict == refused {
 			// Probably another node took one of the tokens or the address first. The metadata now has that change.
 			l.cfg.Log.Info("registration with the cluster failed; retrying", "reason", out.Message)
 			why = "the cluster did not register this node: " + out.Message
 			continue
 		}
+
 		// Stored metadata without this node would mark it as a former member, which cannot start again.
 		if s.Node(l.self) == nil {
 			return "this node was removed just after its registration", nil
@@ -482,6 +490,7 @@ func (l *Log) joining(ctx context.Context, s *meta.State) (meta.Change, error) {
 		}
 		return change, err
 	}
+
 	node, err := l.node(s)
 	if err != nil {
 		return nil, err
@@ -495,10 +504,12 @@ func (l *Log) joining(ctx context.Context, s *meta.State) (meta.Change, error) {
 			return nil, fmt.Errorf("cluster: this node cannot join %s: %w", s.ClusterName, err)
 		}
 	}
+
 	var change meta.Change = meta.Register{Node: node}
 	if table := s.UserTable(); table != "" && s.Node(l.self) == nil && !l.cfg.JoinWithoutData {
 		change = meta.Join{Node: node}
 	}
+
 	// The leader repeats this check. If the first table has been created meanwhile, it refuses a Register, and joinBy
 	// chooses again.
 	_, err = meta.Apply(s, change)

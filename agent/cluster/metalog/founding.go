@@ -63,6 +63,7 @@ func planEntry(me *nodeInfo, statuses []seedStatus) (plan, error) {
 	if join >= 0 {
 		return plan{step: joins, at: join}, nil
 	}
+
 	if !slices.Contains(me.Seeds, me.Addr) {
 		return plan{why: "no seed is in a cluster yet, and only a seed can create one: " + missing(me, statuses)}, nil
 	}
@@ -75,6 +76,7 @@ func planEntry(me *nodeInfo, statuses []seedStatus) (plan, error) {
 			}
 		}
 	}
+
 	switch {
 	case len(agreeing)*2 <= len(me.Seeds):
 		return plan{why: fmt.Sprintf("%d of %d seeds are ready to create a cluster, and a majority is required: %s",

@@ -68,12 +68,14 @@ func (p *loop) followGroup() {
 			p.l.cfg.Log.Warn("cannot remove the files of a former raft group", "error", err)
 		}
 	}
+
 	if want && p.abstains {
 		p.lostVotesIn = s.Group
 	}
 	if p.group != nil || !want || p.halted != nil || p.lostVotesIn == s.Group {
 		return
 	}
+
 	g, err := newGroup(p, s)
 	if errors.Is(err, ErrCorrupt) {
 		p.lostVotesIn = s.Group
@@ -85,6 +87,7 @@ func (p *loop) followGroup() {
 		p.halt(err)
 		return
 	}
+
 	if p.lostVotesIn != (meta.GroupID{}) {
 		p.lostVotesIn = meta.GroupID{}
 		p.l.cfg.Log.Info("resumed voting on metadata")
@@ -121,6 +124,7 @@ func newGroup(p *loop, s *meta.State) (*group, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	g := &group{
 		p:      p,
 		id:     s.Group,
@@ -146,8 +150,10 @@ func newGroup(p *loop, s *meta.State) (*group, error) {
 		file.close()
 		return nil, fmt.Errorf("cluster: raft: %w", err)
 	}
+
 	first, _ := mem.FirstIndex() // never fails
 	g.applied = first - 1
+
 	// The node that proposed this group starts an election at once instead of waiting for a timeout. It is the best
 	// candidate, because it is known to have the entry that created the group.
 	if len(p.early) == 0 && p.leadsNext {
@@ -324,6 +330,7 @@ func (g *group) compactLog() {
 	default:
 		return
 	}
+
 	base, err := g.mem.CreateSnapshot(to, nil, g.p.l.published.Load().history.end().appendTo(nil))
 	if err == nil {
 		err = g.mem.Compact(to)
@@ -339,6 +346,7 @@ func (g *group) compactLog() {
 			err = g.file.rewrite(&r)
 		}
 	}
+
 	if err != nil {
 		g.p.halt(fmt.Errorf("cluster: raft: %w", err))
 	}

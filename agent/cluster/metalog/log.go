@@ -196,6 +196,7 @@ func Open(fs vfs.FS, cfg Config) (_ *Log, err error) {
 	if err := both.MkdirAll(cfg.Dir); err != nil {
 		return nil, fmt.Errorf("cluster: %w", err)
 	}
+
 	l := &Log{fs: both, unmirrored: fs, cfg: cfg, joined: make(chan struct{})}
 	l.loop.init(l)
 	l.SetSeeds(cfg.Seeds, cfg.UnresolvedSeeds)
@@ -207,6 +208,7 @@ func Open(fs vfs.FS, cfg Config) (_ *Log, err error) {
 			err = errors.Join(err, l.Close())
 		}
 	}()
+
 	if err = l.reconcile(both); err != nil {
 		return nil, fmt.Errorf("cluster: compare the two copies of the metadata: %w", err)
 	}
@@ -214,12 +216,14 @@ func Open(fs vfs.FS, cfg Config) (_ *Log, err error) {
 		return nil, err
 	}
 	l.cfg.Node.HostID = l.self
+
 	if err = l.recover(); err != nil {
 		return nil, err
 	}
 	if l.corruption != nil {
 		return l, nil
 	}
+
 	if err = l.begin(); err != nil {
 		return nil, err
 	}
@@ -371,6 +375,7 @@ func (l *Log) extend(entries []entry) error {
 	unwritable := l.writable()
 	pub := l.published.Load()
 	s, h := pub.state, pub.history
+
 	var fresh []entry
 	for _, e := range entries {
 		if e.Epoch <= s.Epoch {
@@ -390,6 +395,7 @@ func (l *Log) extend(entries []entry) error {
 	if len(fresh) == 0 {
 		return unwritable
 	}
+
 	err := unwritable
 	if err == nil {
 		err = l.appendAndPublish(s, h, fresh)

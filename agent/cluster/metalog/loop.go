@@ -155,6 +155,7 @@ func (p *loop) run(ctx context.Context) error {
 	if err := p.l.dropRaft(p.l.State().Group); err != nil {
 		return err
 	}
+
 	// Start the tick counter at a random value, so that the nodes do not all run their periodic tasks at the same time.
 	p.ticks = uint64(random[0])
 	phase := time.Duration(binary.BigEndian.Uint64(random[:]) % uint64(tickInterval))
@@ -162,6 +163,7 @@ func (p *loop) run(ctx context.Context) error {
 	defer stop()
 	p.timer = time.AfterFunc(phase, func() { p.post(p.tick) })
 	defer p.timer.Stop()
+
 	for ctx.Err() == nil && p.diverged == nil {
 		<-p.wake
 		for _, f := range p.take(true) {
@@ -169,6 +171,7 @@ func (p *loop) run(ctx context.Context) error {
 			p.settle()
 		}
 	}
+
 	p.ended = true
 	for _, f := range p.take(false) {
 		f()
@@ -281,6 +284,7 @@ func (p *loop) handOver(lost func(helenus.HostID) bool, unfit []helenus.HostID) 
 	if want == nil {
 		return
 	}
+
 	// Gossip takes some seconds to notice that a node is dead. If a majority of the new group were dead, it could
 	// commit nothing, not even its own replacement. So probe the candidates first.
 	p.choosing = true
@@ -291,16 +295,18 @@ func (p *loop) handOver(lost func(helenus.HostID) bool, unfit []helenus.HostID) 
 		if p.ended || !slices.Equal(want, planVotersAroundLeases(s, usable, lost)) {
 			return
 		}
+
 		canVote := func(id helenus.HostID) bool { return answers.canVote(s, id) }
 		failed := slices.DeleteFunc(slices.Clone(want), func(id helenus.HostID) bool {
 			return !usable(id) || canVote(id)
 		})
-		// The plan has counted on the failed nodes to make up for the leased ones.
+		// The plan relied on the failed nodes to make up for the leased ones.
 		needsLeased := len(failed) > 0 && !hasMajority(want, withoutLeased(s, canVote))
 		if canTakeOver(s, want, answers) && !needsLeased {
 			p.proposeVoters(s, want)
 			return
 		}
+
 		// The plan is deterministic, so the same nodes would block every later attempt too.
 		if len(failed) > 0 {
 			p.handOver(lost, append(unfit, failed...))

@@ -23,8 +23,8 @@ type poll struct {
 	leaderless []helenus.HostID
 }
 
-// pollVoters sends a change without an effect to all voters of s at once. It returns when the leader has decided that
-// change, when all voters have responded, or when ctx is done.
+// pollVoters sends a no-op change to all voters of s at once. It returns when the leader has decided that change, when
+// all voters have responded, or when ctx is done.
 //
 // Each voter gets two requests. It responds to the first by itself, even if its leader is dead. It forwards the second,
 // because this node may have no link to the leader.
@@ -33,6 +33,7 @@ func (l *Log) pollVoters(ctx context.Context, s *meta.State) (out poll) {
 		voter helenus.HostID
 		response[outcome]
 	}
+
 	replies := make(chan reply, 2*len(s.Voters))
 	for _, forward := range []bool{false, true} {
 		request := proposal{Base: s.Epoch, Change: meta.EncodeChange(nil, meta.Install{}), Forward: forward}
@@ -43,6 +44,7 @@ func (l *Log) pollVoters(ctx context.Context, s *meta.State) (out poll) {
 			ask(l, targetIn(s, id), verbPropose, &request, func(a response[outcome]) { replies <- reply{id, a} })
 		}
 	}
+
 	for range cap(replies) {
 		select {
 		case r := <-replies:

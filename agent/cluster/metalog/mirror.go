@@ -126,6 +126,7 @@ func (l *Log) reconcile(m mirror) error {
 		return validBytes(n, nil) < 0 || vfs.IsDir(m.FS, l.path(n)) || vfs.IsDir(m.FS, m.second(l.path(n)))
 	})
 	slices.Sort(names)
+
 	for _, name := range slices.Compact(names) {
 		path := vfs.Join(m.dir, name)
 		a, errA := readIfThere(m.FS, path)
@@ -133,6 +134,7 @@ func (l *Log) reconcile(m mirror) error {
 		if errA != nil && errB != nil {
 			return errors.Join(errA, errB)
 		}
+
 		switch {
 		case errA == nil && errB == nil && a != nil && b != nil && bytes.Equal(a, b):
 		case a != nil && validBytes(name, a) >= validBytes(name, b):
@@ -214,6 +216,7 @@ func validBytes(name string, b []byte) int {
 	default:
 		return -1
 	}
+
 	at := header
 	for at < len(b) {
 		_, size, problem := parseFrame(b[at:])

@@ -31,6 +31,7 @@ func (l *Log) commitThroughLeader(ctx context.Context, change []byte) (*meta.Sta
 		return nil, helenus.Errorf(helenus.CodeServer,
 			"metadata cannot be changed before this node has started: it is not the only voter")
 	}
+
 	p := &proposal{Base: s.Epoch, Change: change}
 	if err := l.random(p.ID[:]); err != nil {
 		return nil, err
@@ -42,6 +43,7 @@ func (l *Log) commitThroughLeader(ctx context.Context, change []byte) (*meta.Sta
 	case out.Verdict == refused:
 		return nil, out.err()
 	}
+
 	limited, cancel := context.WithTimeout(ctx, l.cfg.CommitTimeout)
 	defer cancel()
 	s, err = meta.Await(limited, l, func(s *meta.State) bool {
@@ -76,17 +78,19 @@ func (l *Log) Depart(ctx context.Context, erased bool) error {
 func (l *Log) propose(ctx context.Context, p *proposal, view func() *meta.State) (outcome, error) {
 	limited, cancel := context.WithTimeout(ctx, l.cfg.CommitTimeout)
 	defer cancel()
+
 	t := attempt{hint: l.Status().Leader, lastResult: make(map[helenus.HostID]string)}
 	for limited.Err() == nil {
 		s := view()
-		// Gossip alone is not enough, because to a node that has just started all others look down. It says nothing to
-		// a node that has not adopted the metadata yet, even if s already lists that node.
+		// Gossip alone is not enough, because to a node that has just started all others look down. Gossip also has no
+		// information until this node has adopted the metadata, even if s already lists this node.
 		if l.State().Node(l.self) != nil && !s.HasLiveMajority(l.loop.alive) {
 			// Voters without a leader count, because the node that has just started may complete their majority.
 			if err := l.checkMajority(limited, s, &t, poll.hasResponded); err != nil {
 				return outcome{}, err
 			}
 		}
+
 		for _, id := range l.order(s, t.hint) {
 			out, ok := l.proposeTo(limited, p, s, id, &t)
 			if ok {
@@ -96,6 +100,7 @@ func (l *Log) propose(ctx context.Context, p *proposal, view func() *meta.State)
 				break // a voter has named the leader
 			}
 		}
+
 		if t.hint == (helenus.HostID{}) || t.followed {
 			// Proposals that were refused together would otherwise retry at the same instant, in an order that a
 			// simulation cannot replay.
@@ -104,6 +109,7 @@ func (l *Log) propose(ctx context.Context, p *proposal, view func() *meta.State)
 		}
 		t.followed = t.hint != (helenus.HostID{}) && !t.followed
 	}
+
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return outcome{}, fmt.Errorf("cluster: commit: %w", ctx.Err())
 	}
@@ -143,6 +149,7 @@ func (l *Log) proposeTo(
 	to := targetIn(s, id)
 	request := *p
 	request.Forward = t.forward
+
 	a := await(ctx, begin[outcome](l, to, verbPropose, &request))
 	if t.hint == id {
 		t.hint = helenus.HostID{}
@@ -153,6 +160,7 @@ func (l *Log) proposeTo(
 		t.mayCommit = t.mayCommit || wire.KindOf(a.err) != wire.Refused
 		return outcome{}, false
 	}
+
 	l.NotifyEpoch(to, a.value.Epoch)
 	if a.value.Verdict == elsewhere {
 		t.lastResult[id] = "responds but knows no leader"
@@ -163,6 +171,7 @@ func (l *Log) proposeTo(
 		t.hint = a.value.Leader
 		return outcome{}, false
 	}
+
 	a.value.Leader = id
 	return a.value, true
 }

@@ -146,18 +146,21 @@ func (u *puller) use(p *loop, req *pullRequest, a *pullResponse) error {
 	if err != nil || (len(entries) == 0 && whole == nil) {
 		return err
 	}
+
 	l.writeMu.Lock()
 	defer l.unlockWrites()
 	pub := l.published.Load()
 	if whole == nil {
 		return l.extend(entries)
 	}
+
 	if whole.Epoch <= pub.state.Epoch {
 		return nil
 	}
 	if err := l.checkSnapshot(pub.state, whole); err != nil {
 		return err
 	}
+
 	h := historyAt(a.Snapshot, a.Points)
 	f := pub.history.forkFrom(h.points())
 	if p.diverged = checkHistory(pub.state, whole, f); p.diverged != nil {
@@ -168,6 +171,7 @@ func (u *puller) use(p *loop, req *pullRequest, a *pullResponse) error {
 			return err
 		}
 	}
+
 	if whole.Epoch.Incarnation() > pub.state.Epoch.Incarnation() {
 		l.cfg.Log.Warn("following metadata that was recovered on another node",
 			"epoch", pub.state.Epoch, "recovered", whole.Epoch)
@@ -204,6 +208,7 @@ func (l *Log) read(req *pullRequest, a *pullResponse, coming **download) ([]entr
 		}
 		return a.Entries, nil, nil
 	}
+
 	d := *coming
 	if d == nil || d.at != a.Snapshot {
 		d = &download{at: a.Snapshot, total: a.Total}
@@ -218,6 +223,7 @@ func (l *Log) read(req *pullRequest, a *pullResponse, coming **download) ([]entr
 	if d.b = append(d.b, a.Piece...); uint64(len(d.b)) < d.total {
 		return nil, nil, nil
 	}
+
 	*coming = nil
 	whole, err := l.cfg.decode(d.b, l.cfg.Local)
 	if err != nil {
@@ -252,6 +258,7 @@ func (p *loop) answerPull(req *pullRequest) (*pullResponse, error) {
 	out := p.standing(pub.state)
 	entries, hash, known := pub.history.after(req.Have.Epoch)
 	isPrefix := known && hash == req.Have.Hash
+
 	if req.Snapshot != 0 && req.Snapshot == p.serve.at.Epoch && req.Offset < uint64(len(p.serve.b)) {
 		p.serve.piece(out, req.Offset)
 		return out, nil
@@ -259,6 +266,7 @@ func (p *loop) answerPull(req *pullRequest) (*pullResponse, error) {
 	if req.Have.Epoch > pub.state.Epoch {
 		return out, nil
 	}
+
 	recovered := pub.state.Epoch.Incarnation() > req.Have.Epoch.Incarnation()
 	skipped := !known && req.Have.Epoch > pub.history.base.Epoch
 	switch {
@@ -275,6 +283,7 @@ func (p *loop) answerPull(req *pullRequest) (*pullResponse, error) {
 		return nil, helenus.Invalid("the two nodes' metadata differs at epoch %d: one was restored or recovered; "+
 			"if this lasts after the next change of the metadata, replace the wrong one", req.Have.Epoch)
 	}
+
 	// The requester is too far behind for the history, or on another branch, and needs a snapshot. Reuse the cached one
 	// if it is newer than what the requester has, and if the history still has the entries that follow it.
 	if _, _, known := pub.history.after(p.serve.at.Epoch); !known || p.serve.at.Epoch <= req.Have.Epoch {
@@ -295,8 +304,8 @@ func (s *server) piece(out *pullResponse, offset uint64) {
 	}
 }
 
-// fetch downloads another node's metadata into memory without storing it. The argument least is the lowest acceptable
-// epoch. Nodes use fetch when they join or restore their metadata.
+// fetch downloads another node's metadata into memory without storing it. least is the lowest acceptable epoch. Nodes
+// use fetch when they join or restore their metadata.
 func (l *Log) fetch(
 	ctx context.Context, to wire.Target, s *meta.State, h history, least meta.Epoch,
 ) (*meta.State, history, error) {
@@ -308,6 +317,7 @@ func (l *Log) fetch(
 		if a.err != nil {
 			return s, h, a.err
 		}
+
 		entries, whole, err := l.read(&req, &a.value, &coming)
 		if err != nil {
 			return s, h, err
@@ -321,6 +331,7 @@ func (l *Log) fetch(
 			}
 			h = h.with(e)
 		}
+
 		switch {
 		case coming != nil || s.Epoch < a.value.Epoch:
 		case s.Epoch >= least && s.Founded():

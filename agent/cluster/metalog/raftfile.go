@@ -106,6 +106,7 @@ func (f *raftFile) replay(b []byte, all *raftRecord) (torn bool, err error) {
 	if !bytes.Equal(b[:min(len(b), raftHeaderSize)], raftHeader(f.group)) {
 		return false, f.l.corrupt(f.name, 0, "not a raft log of version %d for this set of voters", raftVersion)
 	}
+
 	f.bytes = len(b)
 	for at := raftHeaderSize; at < len(b); {
 		fr, size, problem := parseFrame(b[at:])
@@ -116,6 +117,7 @@ func (f *raftFile) replay(b []byte, all *raftRecord) (torn bool, err error) {
 			}
 			return false, f.l.corrupt(f.name, at, "%s", problem)
 		}
+
 		var r raftRecord
 		if err := r.decode(fr.body); err != nil {
 			return false, f.l.corrupt(f.name, at, "%v", err)
@@ -129,6 +131,7 @@ func (f *raftFile) replay(b []byte, all *raftRecord) (torn bool, err error) {
 		f.frames++
 		at += size
 	}
+
 	if f.frames == 0 {
 		return false, f.l.corrupt(f.name, raftHeaderSize, "truncated")
 	}

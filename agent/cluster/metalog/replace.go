@@ -93,6 +93,7 @@ func (l *Log) replacing(ctx context.Context, s *meta.State, named Replacement, n
 	if err != nil {
 		return meta.Join{}, err
 	}
+
 	want := l.cfg.NumTokens
 	if len(l.cfg.InitialTokens) > 0 {
 		want = len(l.cfg.InitialTokens)
@@ -101,6 +102,7 @@ func (l *Log) replacing(ctx context.Context, s *meta.State, named Replacement, n
 		return meta.Join{}, fmt.Errorf("cluster: %s has %d tokens, but this node, its replacement, would have %d: set "+
 			"num_tokens to %[2]d", named, len(dead.Tokens), want)
 	}
+
 	for _, n := range s.Nodes {
 		mustBeDead := n == dead || s.Succeeds(dead, n.HostID)
 		if !mustBeDead || !l.answersAt(ctx, n) {
@@ -113,6 +115,7 @@ func (l *Log) replacing(ctx context.Context, s *meta.State, named Replacement, n
 		return meta.Join{}, fmt.Errorf("cluster: cannot replace a live node: %s responds at %s; stop it permanently, or "+
 			"decommission it (ctl decommission)", n.HostID, n.Broadcast)
 	}
+
 	node.Tokens = dead.Tokens
 	change := meta.Join{Node: node, Replaces: dead.HostID}
 	if _, err := meta.Apply(s, change); err != nil {

@@ -32,6 +32,7 @@ func planVoters(s *meta.State, alive, lost func(helenus.HostID) bool) []helenus.
 			candidates = append(candidates, n)
 		}
 	}
+
 	count := votersOf(min(members, len(candidates)))
 	kept := 0
 	for _, n := range candidates {
@@ -40,20 +41,23 @@ func planVoters(s *meta.State, alive, lost func(helenus.HostID) bool) []helenus.
 		}
 	}
 	healthy := kept+leaving == len(s.Voters)
+
 	// A movement cannot end while a leaving node is still a voter. Once the movement is blocked by this, replace that
 	// voter, even if the new group must be smaller because other candidates are dead.
 	blocks := s.Movement != nil && s.Movement.Phase == meta.Switched &&
 		slices.ContainsFunc(s.Voters, func(id helenus.HostID) bool { return !s.Stays(id) && s.VoteBlocksLeaving(id) })
 	if (count < len(s.Voters) && votersOf(members) >= len(s.Voters) && !blocks) || len(candidates) == 0 {
-		// there are too few candidates to replace the lost voters, and a smaller group would not be safer
+		// There are too few candidates to replace the lost voters, and a smaller group would not be safer.
 		return nil
 	}
+
 	if leaving > 0 && (count < len(s.Voters) || count == 1) {
 		if s.Movement != nil && !blocks {
 			return nil
 		}
 		candidates, count = preferLiving(candidates, count, alive)
 	}
+
 	picked := pickVoters(s, candidates, count)
 	intact := healthy && leaving == 0 && count == len(s.Voters)
 	if slices.Equal(picked, s.Voters) || (intact && spread(s, picked) >= spread(s, s.Voters)) {

@@ -34,6 +34,7 @@ func (s *Snitch) ec2(ctx context.Context, o *Options) error {
 	if e := p.get(keySuffix); e != nil {
 		suffix = e.value
 	}
+
 	ask := cloud.InstanceOptions{Dial: o.Dial}
 	if err := s.ec2Keys(p, &ask); err != nil {
 		return err
@@ -42,6 +43,7 @@ func (s *Snitch) ec2(ctx context.Context, o *Options) error {
 	if err != nil {
 		return fmt.Errorf("snitch: %s: %w", rackDCFile, err)
 	}
+
 	zone, err := instance.Zone(ctx)
 	if err != nil {
 		return fmt.Errorf("snitch: %s cannot get the availability zone "+
@@ -52,6 +54,7 @@ func (s *Snitch) ec2(ctx context.Context, o *Options) error {
 		return fmt.Errorf("snitch: %s: %w", s.name, err)
 	}
 	s.datacenter, s.rack = helenus.Datacenter(region+suffix), helenus.Rack(rack)
+
 	if s.name == EC2MultiRegion {
 		s.preferLocal = true
 		s.broadcast, err = instance.PublicIPv4(ctx)

@@ -57,11 +57,12 @@ func (p *properties) get(key string) *property {
 	return nil
 }
 
-// parse parses the java.util.Properties format. It rejects non-ASCII bytes, which Java would read as Latin-1. Of a
-// repeated key, the last value wins, as in Java.
+// parse parses the java.util.Properties format. It rejects non-ASCII bytes, which Java would read as Latin-1. If a key
+// is repeated, the last value wins, as in Java.
 func (p *properties) parse(data []byte) error {
 	data = bytes.TrimPrefix(data, []byte("\ufeff")) // the byte order mark of some editors
 	lines := strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(data)), "\n")
+
 	seen := make(map[string]int)
 	for i := 0; i < len(lines); i++ {
 		text, at := strings.TrimLeft(lines[i], blanks), i+1
@@ -77,6 +78,7 @@ func (p *properties) parse(data []byte) error {
 		}); n >= 0 {
 			return p.errorAt(at, "%q contains non-ASCII or control characters; escape them as \\uXXXX", text)
 		}
+
 		key, value := cut(text)
 		entry := property{line: at}
 		var err error
@@ -87,6 +89,7 @@ func (p *properties) parse(data []byte) error {
 			return p.errorAt(at, "%w", err)
 		}
 		entry.value = strings.TrimSpace(entry.value)
+
 		if before, ok := seen[entry.key]; ok {
 			if p.entries[before].value != entry.value {
 				p.notes = append(p.notes, fmt.Sprintf("%s:%d: %s replaces the value on line %d", p.name, at, entry.key,
@@ -129,6 +132,7 @@ func unescape(s string) (string, error) {
 	if !strings.Contains(s, `\`) {
 		return s, nil
 	}
+
 	var out strings.Builder
 	for i := 0; i < len(s); i++ {
 		if s[i] != '\\' {

@@ -91,6 +91,7 @@ func New(ctx context.Context, o Options) (*Snitch, error) {
 		return nil, fmt.Errorf("snitch: datacenter and rack cannot be set with %s; remove them or set "+
 			"endpoint_snitch to %s", s.name, Gossiping)
 	}
+
 	if err := find(ctx, &o); err != nil {
 		return nil, err
 	}
@@ -253,6 +254,7 @@ func (s *Snitch) propertyFile(_ context.Context, o *Options) error {
 		return fmt.Errorf("snitch: %s needs %s with ADDRESS=DATACENTER:RACK beside the configuration file: %w", s.name,
 			topologyFile, p.missing)
 	}
+
 	found := false
 	for _, e := range p.entries { // validate every line, not only ours
 		own := false
@@ -264,17 +266,21 @@ func (s *Snitch) propertyFile(_ context.Context, o *Options) error {
 			}
 			own = a.Unmap() == o.Broadcast.Unmap()
 		}
+
 		dc, rack, _ := strings.Cut(e.value, ":")
 		rack, _, _ = strings.Cut(rack, ":")
 		dc, rack = strings.TrimSpace(dc), strings.TrimSpace(rack)
 		if dc == "" || rack == "" {
 			return p.errorAt(e.line, "%s is %q, expected DATACENTER:RACK", e.key, e.value)
 		}
+
+		// This node's own entry overrides the default, whichever comes first in the file.
 		if own || (e.key == keyDefault && !found) {
 			s.datacenter, s.rack = helenus.Datacenter(dc), helenus.Rack(rack)
 		}
 		found = found || own
 	}
+
 	if s.datacenter == "" {
 		return fmt.Errorf("snitch: %s has no entry for this node's broadcast_address; add %s=DATACENTER:RACK or %s=",
 			topologyFile,

@@ -45,12 +45,14 @@ func auto(cfg config.Config, m Machine) config.Config {
 			*to = v
 		}
 	}
+
 	if cfg.MemoryLimitBytes == 0 {
 		cfg.MemoryLimitBytes = max(m.MemoryBytes/2, memoryLimitMin)
 		if m.MemoryBytes == 0 {
 			cfg.MemoryLimitBytes = memoryLimitUnknown
 		}
 	}
+
 	limit := cfg.MemoryLimitBytes
 	set(&cfg.MemtableHeapBytes, limit/8)
 	set(&cfg.FileCacheBytes, limit/4)
@@ -62,6 +64,7 @@ func auto(cfg config.Config, m Machine) config.Config {
 	set(&cfg.PreparedStatementsBytes, max(limit/256, 8<<20))
 	set(&cfg.MutationBytesMax, cfg.CommitLogSegmentBytes/2)
 	set(&cfg.CommitLogTotalBytes, logBytes(cfg.MemtableHeapBytes, m.LogDiskBytes))
+
 	if cfg.ConcurrentCompactors == 0 {
 		// Each compactor may also build an index, which sorts 64 MiB in memory.
 		byCores := min(m.Cores/4, int(limit/(512<<20)), 16)

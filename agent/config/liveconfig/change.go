@@ -51,6 +51,7 @@ func (l *live) origin(name, loaded string) string {
 func (s *Settings) Applied(state *meta.State) {
 	s.changing.Lock()
 	defer s.changing.Unlock()
+
 	was := s.live.Load()
 	if state.Epoch <= s.adopted {
 		return
@@ -59,6 +60,7 @@ func (s *Settings) Applied(state *meta.State) {
 	if maps.Equal(was.persisted, state.Settings) {
 		return
 	}
+
 	changed := maps.Clone(was.changed)
 	var names []string
 	for name, p := range state.Settings {
@@ -73,6 +75,7 @@ func (s *Settings) Applied(state *meta.State) {
 		}
 	}
 	slices.Sort(names)
+
 	now := s.publishLocked(state.Settings, changed, names...)
 	for _, name := range names {
 		if err := now.rejected[name]; err != nil {
@@ -100,14 +103,17 @@ func (s *Settings) publishLocked(persisted map[string]meta.Setting, changed map[
 		}
 		return err
 	}
+
 	for name, p := range persisted {
 		next.rejected[name] = set(name, p.Value)
 	}
 	for name, value := range changed {
 		_ = set(name, value) // it was validated when it was changed
 	}
+
 	next.Config = Resolve(next.Config, s.opts.Machine)
 	s.live.Store(next)
+
 	for _, name := range names {
 		if apply := all[name].apply; apply != nil {
 			apply(s, &next.Config)

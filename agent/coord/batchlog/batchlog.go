@@ -189,12 +189,14 @@ func (c *Log) ChooseNodes(s *meta.State, id [16]byte) (chosen []*ring.Node) {
 			}
 		}
 	}
+
 	if len(others) == 0 && own != nil {
 		return []*ring.Node{own}
 	}
 	if len(live) == 0 && joining != nil {
 		return []*ring.Node{joining}
 	}
+
 	start := int(binary.BigEndian.Uint32(id[:]) % uint32(max(1, len(live)))) // spread the load
 	taken := func(n *ring.Node, racks bool) bool {
 		for _, x := range chosen {
@@ -204,6 +206,8 @@ func (c *Log) ChooseNodes(s *meta.State, id [16]byte) (chosen []*ring.Node) {
 		}
 		return racks && own != nil && own.Rack == n.Rack
 	}
+
+	// The first pass takes only nodes in distinct racks. The second pass fills any remaining slots regardless of rack.
 	for _, racks := range []bool{true, false} {
 		for i := range live {
 			if n := live[(start+i)%len(live)]; len(chosen) < batchlogNodesMax && !taken(n, racks) {

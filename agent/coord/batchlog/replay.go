@@ -99,11 +99,13 @@ func (c *Log) replayAll(ctx context.Context, ageMin time.Duration) (scanTime tim
 			bytes += b.size()
 			c.replay(s, b, ends)
 		}
+
 		for range waiting {
 			if err := <-ends; err != nil && first == nil {
 				first = err
 			}
 		}
+
 		if rate := c.cluster.ReplayBytesPerSec(); rate > 0 {
 			share := max(1, rate/int64(max(1, len(s.Nodes))))
 			return time.Duration(float64(bytes) / float64(share) * float64(time.Second))
@@ -140,10 +142,12 @@ func (b *storedBatch) size() (n int) {
 	return n
 }
 
-// eachPage calls f for each page of this node's batchlog, and holds replayMutex meanwhile. It then waits without the
-// mutex for the delay from f. scanTime is the time spent reading the pages, which excludes f and all waits.
+// eachPage calls f for each page of this node's batchlog while holding replayMutex. After each page it releases the
+// mutex and waits for the delay that f returned. scanTime is the time spent reading the pages, which excludes f and all
+// waits.
 //
-// f sends the batches of a page at once. The pages therefore grow only while f takes less than half the write timeout.
+// f sends all batches of a page concurrently, so the page size grows only while f takes less than half the write
+// timeout.
 func (c *Log) eachPage(
 	ctx context.Context, f func(*meta.State, []storedBatch) (delay time.Duration),
 ) (scanTime time.Duration, err error) {
@@ -154,6 +158,7 @@ func (c *Log) eachPage(
 		if err := c.replayMutex.LockContext(ctx); err != nil {
 			return scanTime, err
 		}
+
 		var delay, inCallback time.Duration
 		began := time.Now()
 		next, err := c.page(from, window.Size(), func(s *meta.State, page []storedBatch) {
@@ -167,6 +172,7 @@ func (c *Log) eachPage(
 		})
 		scanTime += time.Since(began) - inCallback
 		c.replayMutex.Unlock()
+
 		if err == nil && next.Open {
 			completeScan()
 		}

@@ -212,15 +212,16 @@ func (r *paxosRun) applyFound(f *roundSummary) error {
 	return nil
 }
 
-// finishEarlierRound completes a statement after a retry has shown that one of the statement's earlier proposals took
-// effect after all. The statement must not be applied twice, so it only completes the newest round, f, and
-// commits that proposal, own.
+// finishEarlierRound completes a statement after a retry has shown that own, one of the statement's earlier proposals,
+// took effect after all. The statement must not be applied twice, so finishEarlierRound only completes the newest
+// round, f, and commits own.
 func (r *paxosRun) finishEarlierRound(op Write, own *paxos.Proposal, f *roundSummary) (again bool, err error) {
 	// The retry evaluated the condition again, and this time it did not hold. That evaluation has overwritten the
 	// result of the successful round, so there is no result to report to the client.
 	if !r.conditionHolds {
 		return false, r.errUnknownOutcome()
 	}
+
 	isOwn := f.ballot == own.Ballot
 	// The statement's update is certain to take effect only once the newest round is decided. Reporting success before
 	// that could acknowledge a write that the next majority never sees.
@@ -230,15 +231,17 @@ func (r *paxosRun) finishEarlierRound(op Write, own *paxos.Proposal, f *roundSum
 		}
 		f.ballot = r.ballot
 	}
-	// The commit below marks f as decided without having f's update, so a majority applies that first.
+
+	// The commit below marks f as decided but does not carry f's update, so a majority must apply that update first.
 	if len(f.update) > 0 && !isOwn {
 		if r.commitAndWait(f.decision(), quorumOf(r.serial)) != nil {
 			return false, r.errTimeout()
 		}
 	}
+
 	// Later rounds omit own's update once a majority has applied it, which may not satisfy the statement's consistency
-	// level. It is committed under f's ballot, because only a minority may have accepted own's. A majority could then
-	// report own as its newest round without anybody knowing its past.
+	// level. The update is committed under f's ballot, because only a minority may have accepted own's ballot. Under
+	// own's ballot, a majority could report own as its newest round without any replica knowing that round's past.
 	d := paxos.NewDecision(f.ballot, max(own.Newest, f.newest), own.Update)
 	if !isOwn {
 		d.Applied = own.Ballot // a replica may have missed the commit of f

@@ -96,6 +96,7 @@ func (t *leaseTable) handle(q *wire.Request) {
 		}
 		return
 	}
+
 	t.mu.Lock()
 	if l := t.of[name]; l != nil {
 		full := len(l.waiting) == leaseWaitersMax
@@ -109,6 +110,7 @@ func (t *leaseTable) handle(q *wire.Request) {
 		}
 		return
 	}
+
 	if t.of == nil {
 		t.of = make(map[string]*leaseQueue)
 	}
@@ -133,12 +135,14 @@ func (t *leaseTable) beginLocked(name string, l *leaseQueue, to helenus.HostID) 
 func (t *leaseTable) release(name string, shouldEnd func(*leaseQueue) bool) {
 	var expired []*wire.Request
 	var next *wire.Request
+
 	t.mu.Lock()
 	l := t.of[name]
 	if l == nil || !shouldEnd(l) {
 		t.mu.Unlock()
 		return
 	}
+
 	l.timer.Stop()
 	for next == nil && len(l.waiting) > 0 {
 		q := l.waiting[0]
@@ -155,6 +159,7 @@ func (t *leaseTable) release(name string, shouldEnd func(*leaseQueue) bool) {
 		t.beginLocked(name, l, next.From)
 	}
 	t.mu.Unlock()
+
 	for _, q := range expired {
 		q.Drop()
 	}

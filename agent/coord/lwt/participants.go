@@ -62,6 +62,7 @@ func (c *Proposer) findParticipants(
 	if p == nil {
 		return e, helenus.Invalid("keyspace %s does not exist", keyspace)
 	}
+
 	local := c.opts.Datacenter
 	takesPart := func(n *ring.Node) bool { return serial != helenus.LocalSerial || n.Datacenter == local }
 	tok := c.opts.Partitioner.Token(key.Bytes)
@@ -72,6 +73,7 @@ func (c *Proposer) findParticipants(
 			// datacenter.
 			break
 		}
+
 		// Each set needs its own majority. The old replicas alone could decide a round after they have handed over
 		// their state, and the new ones alone could miss a round that they have not copied yet.
 		e.need[i] = ring.BlockFor(serial, of.Strategy, local)
@@ -79,6 +81,7 @@ func (c *Proposer) findParticipants(
 			c.opts.Unavailable.Add(1)
 			return e, err
 		}
+
 		for _, n := range e.sets[i] {
 			// A node that is in both sets is listed once, because its one response counts in both. Asking it twice
 			// could count its vote twice.
@@ -87,6 +90,7 @@ func (c *Proposer) findParticipants(
 			}
 		}
 	}
+
 	c.cluster.SortByProximity(e.nodes)
 	// A sole replica applies a proposal as soon as it accepts it. During a movement the other set must vote too, so
 	// that would put an update into the table that may never be decided.

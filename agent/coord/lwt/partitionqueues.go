@@ -155,9 +155,11 @@ func (r *paxosRun) acquireLease() {
 	if l.lease != nil || r.participants.onlyOne || !time.Now().Before(l.contendedUntil) || len(r.unsureRounds) > 0 {
 		return
 	}
+
 	if time.Now().After(l.silentUntil) {
 		l.silent = nil
 	}
+
 	r.trace.Event("Waiting for other coordinators of the contended partition")
 	end := time.Now().Add(min(leaseWaitMax, time.Until(r.giveUp)))
 	for to := r.participants.grantor(l.silent); to != nil; to = r.participants.grantor(l.silent) {
@@ -171,6 +173,7 @@ func (r *paxosRun) acquireLease() {
 		if err != nil {
 			break
 		}
+
 		t.began = time.Now()
 		l.lease = t
 		if t.response.Waited {
@@ -178,6 +181,7 @@ func (r *paxosRun) acquireLease() {
 		}
 		return
 	}
+
 	l.contendedUntil = time.Time{}
 }
 

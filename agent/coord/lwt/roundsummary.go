@@ -50,6 +50,7 @@ func summarize(answers []*paxos.PrepareResponse) *roundSummary {
 			f.future = append(f.future, a.Future)
 		}
 	}
+
 	agree, known := true, false
 	copied, reopened := false, false
 	for _, a := range answers {
@@ -70,6 +71,7 @@ func summarize(answers []*paxos.PrepareResponse) *roundSummary {
 			f.past = a.Past
 		}
 	}
+
 	// One replica that has applied the round proves that it was decided, but the next proposal may omit the update only
 	// if all respondents have applied it. Otherwise a later majority could have it neither in its rows nor in its
 	// newest round.
@@ -79,6 +81,7 @@ func summarize(answers []*paxos.PrepareResponse) *roundSummary {
 	if reopened && len(f.update) > 0 {
 		f.decided = false
 	}
+
 	f.applied = agree && !f.partlyCommitted
 	if f.applied {
 		// The rows already include the update. Merging it in again could bring back data that has been deleted since.
@@ -182,6 +185,7 @@ func (f *roundSummary) supersede(update []byte, micros int64, t *schema.Table, b
 	if len(updates) == 0 {
 		return update, nil
 	}
+
 	parts := make([]row.Partition, len(updates))
 	for i, b := range updates {
 		u := new(row.Update)
@@ -197,6 +201,7 @@ func (f *roundSummary) supersede(update []byte, micros int64, t *schema.Table, b
 	if existing.Deleted.IsLive() && existing.Static == nil && len(existing.Rows) == 0 {
 		return update, nil
 	}
+
 	own, err := keepUpdate(update, t, by)
 	if err != nil {
 		return nil, err

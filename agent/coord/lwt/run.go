@@ -103,14 +103,16 @@ func (r *paxosRun) replan() error {
 	if err != nil {
 		return err
 	}
-	// Replicas check only the epoch, so a statement must not get a later one than its columns have. Finish, which needs
-	// all replicas, has no statement.
+
+	// Replicas check only the epoch, so a statement must not move to an epoch in which one of its columns has been
+	// dropped. Finish, which needs all replicas, has no statement.
 	if err := row.CheckColumnsKept(t, s.Schema.Table(t.ID)); err != nil && !r.needsAll {
 		return err
 	}
+
 	if t != r.command.Table {
-		// Nobody can find out any more whether an earlier proposal took effect. If it did, and a client has seen that,
-		// the statement must not take effect again.
+		// It is no longer possible to find out whether an earlier proposal took effect. If it did, and a client has
+		// seen that, the statement must not take effect again.
 		if len(r.unsureRounds) > 0 {
 			return r.errUnknownOutcome()
 		}
@@ -121,6 +123,7 @@ func (r *paxosRun) replan() error {
 		r.appliedBallot = paxos.Ballot{}
 		r.heardMajority = false
 	}
+
 	r.state = s
 	r.trace.Event("Replanning the Paxos round: its replicas or the schema have changed")
 	return nil
@@ -174,12 +177,14 @@ func (r *paxosRun) prepare() (*roundSummary, error) {
 		if err := r.findParticipants(); err != nil {
 			return nil, err
 		}
+
 		r.micros = r.c.opts.Clock.Micros()
 		r.ballot = r.newBallot()
 		r.traceBallot("Preparing ")
 		poll := r.newPoll()
 		poll.ask(r.participants.nodes, paxos.VerbPrepare, r.prepareRequest(r.ballot))
 		answers, stale := r.promises(poll)
+
 		switch {
 		case r.hasMajority():
 			f := summarize(answers)
@@ -223,6 +228,7 @@ func (r *paxosRun) promises(p *poll) (answers []*paxos.PrepareResponse, stale bo
 		rejected := p.rejections > 0 || len(r.failures) > 0
 		return !rejected && !r.hasMajority()
 	}
+
 	for p.isUndecided(r.received) || timesOut() {
 		p.limitWait(r.received)
 		v := p.next(time.Time{})
@@ -293,8 +299,8 @@ const (
 	backOffMax = 100 * time.Millisecond
 )
 
-// propose asks the replicas to accept an update (rules 9 and 11). If no majority accepts the update, the result named
-// again is true, and the caller must start a new round. A minority may still have accepted the update in that case.
+// propose asks the replicas to accept an update (rules 9 and 11). If no majority accepts the update, again is true, and
+// the caller must start a new round. A minority may still have accepted the update in that case.
 func (r *paxosRun) propose(f *roundSummary, update []byte, newest int64) (again bool, err error) {
 	r.traceBallot("Proposing ")
 	p := r.newPoll()
@@ -316,6 +322,7 @@ func (r *paxosRun) propose(f *roundSummary, update []byte, newest int64) (again 
 		v.proposal = m
 		return &v.proposal
 	})
+
 	r.resetVotes()
 	stale := false
 	for p.isUndecided(r.received) {
@@ -337,9 +344,11 @@ func (r *paxosRun) propose(f *roundSummary, update []byte, newest int64) (again 
 			r.latest = max(r.latest, v.vote.Ballot.Micros())
 		}
 	}
+
 	if r.hasMajority() {
 		return false, nil
 	}
+
 	// Only a rejection, by the acceptor or by the barrier, shows that a replica has not accepted the update. Counting a
 	// timeout or another failure as one could apply the statement twice, or report to the client that nothing was
 	// written.
@@ -349,6 +358,7 @@ func (r *paxosRun) propose(f *roundSummary, update []byte, newest int64) (again 
 		// If the condition is false next time, this proposal must not take effect after the client has learned that.
 		r.settleAt = max(r.settleAt, r.ballot.Micros())
 	}
+
 	switch {
 	case mayBe && r.proposesOwnUpdate && r.participants.onlyOne:
 		// A sole replica applies a proposal at once and keeps no history of rounds, so a retry could not find out

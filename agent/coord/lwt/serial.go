@@ -151,6 +151,7 @@ func (r *paxosRun) readWithoutBallot() (*roundSummary, error) {
 		if err := r.findParticipants(); err != nil {
 			return nil, err
 		}
+
 		r.resetVotes()
 		x := r.newMajorityRead()
 		same, stale := x.agreement()
@@ -227,6 +228,7 @@ func (x *majorityRead) agreement() (same []*paxos.PrepareResponse, stale bool) {
 			x.latencies.Record(time.Since(x.began))
 			return same, false
 		}
+
 		if x.asked < len(x.r.participants.nodes) && !canAgree(x.answers, x.poll.open, need) {
 			x.askMore(1)
 			continue
@@ -236,6 +238,7 @@ func (x *majorityRead) agreement() (same []*paxos.PrepareResponse, stale bool) {
 		if x.poll.open == (votes{}) || (x.late && x.r.hasMajority()) {
 			return nil, false
 		}
+
 		x.poll.limitWait(x.r.received) // a table without speculative retries is never late
 		v := x.poll.next(x.askMoreAt)
 		switch {

@@ -40,6 +40,7 @@ func (e Env) readProperties(name string, known []string) (credentials, error) {
 		return nil, errors.New("invalid credentials: give the NAME of a file feeds/NAME.properties beside each " +
 			"node's configuration file")
 	}
+
 	file := "feeds/" + name + ".properties"
 	text, err := []byte(nil), fs.ErrNotExist
 	if e.ReadFile != nil {
@@ -51,6 +52,7 @@ func (e Env) readProperties(name string, known []string) (credentials, error) {
 	if err := e.checkPrivate(file); err != nil {
 		return nil, err
 	}
+
 	c := credentials{}
 	for i, line := range strings.Split(string(text), "\n") {
 		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {

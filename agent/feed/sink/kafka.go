@@ -53,6 +53,7 @@ func (e Env) prepareKafka(o Options) (opener, error) {
 	secure := parts[1] != ""
 	brokers := strings.Split(parts[2], ",")
 	prefix := cmp.Or(parts[3], o.Feed)
+
 	login, config, err := e.readCredentials(o.Credentials, secure, "mechanism", "username", "password")
 	if err != nil {
 		return nil, err
@@ -61,6 +62,7 @@ func (e Env) prepareKafka(o Options) (opener, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	options := []kgo.Opt{
 		kgo.SeedBrokers(brokers...),
 		kgo.ClientID("helenus"),

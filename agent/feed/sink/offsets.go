@@ -45,8 +45,8 @@ func (s *kafka) withOffsets(ctx context.Context, events []Event) ([]Event, error
 	return events, nil
 }
 
-// endOffsets returns the high watermarks of those of some topics that exist. They lie beyond every record that has been
-// acknowledged to any lane or former publisher.
+// endOffsets returns the high watermarks of the named topics, skipping any that do not exist. The watermarks lie beyond
+// every record that has been acknowledged to any lane or former publisher.
 func (s *kafka) endOffsets(ctx context.Context, names []string) (map[string][]int64, error) {
 	counts := map[string]int{}
 	var unclaimed []string
@@ -57,6 +57,7 @@ func (s *kafka) endOffsets(ctx context.Context, names []string) (map[string][]in
 			unclaimed = append(unclaimed, name)
 		}
 	}
+
 	others, err := s.describe(ctx, unclaimed, false)
 	if failed, ok := errors.AsType[*topicError](err); ok {
 		err = s.checkAbsent(failed.causes)
@@ -70,6 +71,7 @@ func (s *kafka) endOffsets(ctx context.Context, names []string) (map[string][]in
 	if len(counts) == 0 {
 		return nil, nil
 	}
+
 	ends, request := map[string][]int64{}, kmsg.NewPtrListOffsetsRequest()
 	for name, count := range counts {
 		ends[name] = slices.Repeat([]int64{-1}, count)
@@ -85,6 +87,7 @@ func (s *kafka) endOffsets(ctx context.Context, names []string) (map[string][]in
 	if err != nil {
 		return nil, err
 	}
+
 	for _, t := range response.Topics {
 		for _, p := range t.Partitions {
 			if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
@@ -95,6 +98,7 @@ func (s *kafka) endOffsets(ctx context.Context, names []string) (map[string][]in
 			}
 		}
 	}
+
 	for _, offsets := range ends {
 		if slices.Min(offsets) < 0 {
 			return nil, kerr.OffsetNotAvailable

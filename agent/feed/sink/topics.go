@@ -78,8 +78,8 @@ func retry(ctx context.Context, request func() error) error {
 	}
 }
 
-// claimTopics claims the topics of some events, if they are new or have changed. With a control event, which even an
-// idle feed sends, it also checks the feed's other topics.
+// claimTopics claims the topics of the given events, if the topics are new or have changed. If the events include a
+// control event, which even an idle feed sends, it also checks the feed's other topics.
 func (s *kafka) claimTopics(ctx context.Context, events []Event) error {
 	var names, others []string
 	for _, e := range events {
@@ -91,6 +91,7 @@ func (s *kafka) claimTopics(ctx context.Context, events []Event) error {
 	if err := retry(ctx, func() (err error) { topics, err = s.describe(ctx, names, true); return err }); err != nil {
 		return err
 	}
+
 	if slices.Contains(names, s.prefix+ControlTopic) {
 		others = slices.DeleteFunc(s.opts.Claims.Claimed(), func(n string) bool { return slices.Contains(names, n) })
 	}
@@ -99,6 +100,7 @@ func (s *kafka) claimTopics(ctx context.Context, events []Event) error {
 	if len(topics) == 0 {
 		return nil
 	}
+
 	used, err := s.opts.Claims.Claim(ctx, topics, s)
 	if err != nil {
 		return err
@@ -120,11 +122,12 @@ type topicError struct {
 
 func (e *topicError) Unwrap() error { return e.error }
 
-// describe returns those of the named topics that are available, and a *topicError for the others.
+// describe returns the named topics that are available, and a *topicError for the others.
 func (s *kafka) describe(ctx context.Context, names []string, create bool) (topics []Topic, _ error) {
 	if len(names) == 0 {
 		return nil, nil
 	}
+
 	request := kmsg.NewPtrMetadataRequest()
 	request.AllowAutoTopicCreation = create
 	for _, name := range names {
@@ -134,10 +137,12 @@ func (s *kafka) describe(ctx context.Context, names []string, create bool) (topi
 	if err != nil {
 		return nil, explain("describe Kafka topics", cmp.Or(ctx.Err(), err))
 	}
+
 	found, cluster := map[string]kmsg.MetadataResponseTopic{}, *cmp.Or(response.ClusterID, new(""))
 	for _, t := range response.Topics {
 		found[*cmp.Or(t.Topic, new(""))] = t
 	}
+
 	failed := &topicError{causes: map[string]error{}}
 	for _, name := range names {
 		t := found[name]

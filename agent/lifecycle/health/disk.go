@@ -89,6 +89,7 @@ func (d diskTrouble) String() string {
 		}
 		all = append(all, text+": "+d.writes.Error())
 	}
+
 	if n := len(d.corrupt); n > 0 {
 		text := fmt.Sprintf("%d corrupt SSTable%s: %s", n, map[bool]string{true: "s"}[n > 1], d.corrupt[0].Name)
 		if n > 1 {
@@ -103,6 +104,7 @@ func (d diskTrouble) String() string {
 		}
 		all = append(all, text+", and does not serve the affected ranges (see ctl recover)")
 	}
+
 	if d.clients != nil {
 		all = append(all, d.clients.Error())
 	}
@@ -112,6 +114,7 @@ func (d diskTrouble) String() string {
 	if d.moving != nil {
 		all = append(all, "streaming is stalled: "+d.moving.Error())
 	}
+
 	text := strings.Join(all, "; ")
 	return text[:min(len(text), troubleBytesMax)]
 }

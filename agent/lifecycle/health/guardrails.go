@@ -81,10 +81,12 @@ func (m *Monitor) measureDisk() gossip.DiskUsage {
 		m.diskUsage.Store(gossip.DiskUnmeasured)
 		return gossip.DiskUnmeasured
 	}
+
 	free, _, err := m.opts.Store.Space()
 	if err != nil {
 		return before
 	}
+
 	// Files of other programs count neither as used nor as available.
 	files := m.opts.Store.LoadBytes()
 	total := files + free
@@ -96,6 +98,7 @@ func (m *Monitor) measureDisk() gossip.DiskUsage {
 		used += f.MemtableBytes
 	}
 	percent := int64(math.Ceil(100 * float64(used) / float64(max(total, 1))))
+
 	now := gossip.DiskSpacious
 	switch {
 	case exceeds(percent, limits.DiskPercent[1]):
@@ -104,6 +107,7 @@ func (m *Monitor) measureDisk() gossip.DiskUsage {
 		now = gossip.DiskStuffed
 	}
 	m.diskUsage.Store(now)
+
 	const text = "Guardrail local_data_disk_usage violated: Local data disk usage %d%%(%s) exceeds "
 	switch {
 	case now == before:

@@ -180,8 +180,8 @@ func (d *decision) absent(judge func(*report.Condition) absence) absences {
 	return out
 }
 
-// absentReplicas returns the members that do not serve, or that a remaining coordinator cannot use. A node that has
-// just started serves before all others have marked it up, and their requests would fail in between.
+// absentReplicas returns the members that are not serving, or that a remaining coordinator cannot use. A node that has
+// just started begins to serve before all others have marked it up, and their requests would fail until they do.
 func (d *decision) absentReplicas() absences {
 	out := d.absent(func(c *report.Condition) absence {
 		switch {
@@ -192,6 +192,7 @@ func (d *decision) absentReplicas() absences {
 		}
 		return absence{c.Problem, report.OutlookOutage}
 	})
+
 	serving := map[string]*meta.Node{}
 	var coordinators []*meta.Node
 	for _, n := range d.state.Nodes {
@@ -203,6 +204,7 @@ func (d *decision) absentReplicas() absences {
 			coordinators = append(coordinators, n)
 		}
 	}
+
 	for _, coordinator := range coordinators {
 		mark := func(hosts []string, why string, outlook report.Outlook) {
 			for _, host := range hosts {
@@ -368,12 +370,14 @@ func (d *decision) checkHints(
 			isFellow[n.HostID] = true
 		}
 	}
+
 	serving := map[string]helenus.HostID{}
 	for _, n := range d.state.Nodes {
 		if _, isAbsent := absent[n.HostID]; !isAbsent {
 			serving[n.HostID.String()] = n.HostID
 		}
 	}
+
 	for _, holder := range d.state.Nodes {
 		c := d.conditions[holder.HostID]
 		if c == nil || isHalted(c.Mode) { // it delivers nothing

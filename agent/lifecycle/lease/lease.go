@@ -230,6 +230,7 @@ func (a *Arbiter) begin(ctx context.Context, r report.LeaseRequest) (report.Empt
 		if err != nil {
 			return err
 		}
+
 		if !r.Force {
 			d.conditions = a.survey(ctx, d.state)
 			v := d.verdict()
@@ -238,6 +239,7 @@ func (a *Arbiter) begin(ctx context.Context, r report.LeaseRequest) (report.Empt
 			}
 			warning = v.Warning
 		}
+
 		*leases = slices.DeleteFunc(*leases, func(l lease) bool {
 			n := meta.FindNode(d.state, l.Host)
 			return n == nil || (l.Owner == d.owner && slices.Contains(d.stopping, n.HostID))
@@ -248,6 +250,7 @@ func (a *Arbiter) begin(ctx context.Context, r report.LeaseRequest) (report.Empt
 		}
 		return nil
 	})
+
 	if err == nil && warning != "" {
 		a.opts.Log.Warn("granted a maintenance lease that costs some keyspaces their quorums", "detail", warning)
 	}

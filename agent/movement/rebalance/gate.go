@@ -22,6 +22,7 @@ func (b *Rebalancer) checkMayMove(ctx context.Context, s *meta.State, run *repor
 	if err := b.checkStable(s); err != nil {
 		return err
 	}
+
 	now := b.opts.Now()
 	windows := run.Request.Windows
 	if len(windows) == 0 {
@@ -35,6 +36,7 @@ func (b *Rebalancer) checkMayMove(ctx context.Context, s *meta.State, run *repor
 	if !open {
 		return errors.New("outside its time windows")
 	}
+
 	delay := time.Duration(run.Request.DelaySeconds) * time.Second
 	reason := "waiting for the delay between moves"
 	goal, _ := decodeGoal(run.Request) // planning reports the error
@@ -43,11 +45,13 @@ func (b *Rebalancer) checkMayMove(ctx context.Context, s *meta.State, run *repor
 		delay = judgeTime
 		reason = "counting the requests that each node gets now"
 	}
+
 	// Use the absolute difference: the end time can be in the future if it came from another node's clock, or the clock
 	// was set back.
 	if n := len(run.Done); n > 0 && now.Sub(*run.Done[n-1].Ended).Abs() < delay {
 		return errors.New(reason)
 	}
+
 	if run.Request.LoadMax > 0 {
 		return b.checkLoad(ctx, s, run.Request.LoadMax)
 	}

@@ -204,6 +204,7 @@ func encodeFiles(s *meta.State, files []extent) (out []report.Extent) {
 		ends = append(ends, f.first, f.last)
 	}
 	slices.SortFunc(ends, token.Token.Compare)
+
 	for shift := 1; len(files) > int(samplesPerNode(s))/2; shift++ {
 		var merged []extent
 		indexes := map[[2]int]int{}
@@ -223,6 +224,7 @@ func encodeFiles(s *meta.State, files []extent) (out []report.Extent) {
 		}
 		files = merged
 	}
+
 	for _, f := range files {
 		out = append(out, report.Extent{First: blur(s, f.first), Last: blur(s, f.last), Bytes: int64(f.bytes)})
 	}
@@ -302,6 +304,7 @@ func (g *group) merge(s *meta.State, reports []report.Density, down map[helenus.
 	var keys []string               // of g.bytes
 	sizes := map[string][]float64{} // by key, what each of those replicas stores of the ranges that they share
 	g.Files = map[string][]report.Extent{}
+
 	for _, d := range reports {
 		bytes, bytesErr := parseSamples(s, d.Bytes)
 		traffic, trafficErr := parseSamples(s, d.Traffic)
@@ -310,6 +313,7 @@ func (g *group) merge(s *meta.State, reports []report.Density, down map[helenus.
 		}
 		g.bytes = append(g.bytes, bytes...)
 		g.traffic = append(g.traffic, traffic...)
+
 		own := map[string]float64{}
 		for _, x := range bytes {
 			key, count := g.replicasOf(x.Token, down)
@@ -320,11 +324,13 @@ func (g *group) merge(s *meta.State, reports []report.Density, down map[helenus.
 		for key, size := range own {
 			sizes[key] = append(sizes[key], size)
 		}
+
 		for name, bytes := range d.KeyspaceBytes {
 			g.KeyspaceBytes[name] += bytes
 		}
 		maps.Copy(g.Files, d.Files)
 	}
+
 	for i := range g.traffic {
 		g.traffic[i].Amount /= float64(max(1, replicas))
 	}
@@ -386,6 +392,7 @@ func (b *Rebalancer) collect(
 ) ([]report.RingLoad, error) {
 	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
 	defer cancel()
+
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(measureConcurrency)
 	parts := make([]report.RingLoad, len(s.Nodes))
@@ -407,6 +414,7 @@ func (b *Rebalancer) collect(
 			return nil
 		})
 	}
+
 	err := g.Wait()
 	for i, n := range s.Nodes {
 		down[n.HostID] = down[n.HostID] || unreachable[i]

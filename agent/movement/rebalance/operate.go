@@ -34,6 +34,7 @@ func (b *Rebalancer) begin(ctx context.Context, r report.BalanceRequest) (report
 			return report.Balancing{}, err
 		}
 	}
+
 	run := report.Balancing{Request: r}
 	var steps []balance.Step
 	v, err := b.view(ctx, goal)
@@ -49,12 +50,14 @@ func (b *Rebalancer) begin(ctx context.Context, r report.BalanceRequest) (report
 	if err != nil {
 		return report.Balancing{}, report.Errorf(report.Conflict, "%v", err)
 	}
+
 	if v.ring.Sampled() { // so that the doctor does not object to the token shares that the run leaves
 		_ = b.goal.Update(ctx, func(_ *report.BalanceGoal, seen *report.BalanceWatch) error { // or watch does it later
 			seen.Measured = true
 			return nil
 		})
 	}
+
 	return run, report.AsConflict(b.store(ctx, run))
 }
 
@@ -123,6 +126,7 @@ func (b *Rebalancer) order(ctx context.Context, r report.BalanceOrder) (report.B
 		return report.Balancing{}, report.Errorf(report.Invalid, "unknown action %q: use pause, resume or abort",
 			r.Order)
 	}
+
 	now, err := b.status(ctx, report.Empty{})
 	switch {
 	case err != nil:
@@ -132,6 +136,7 @@ func (b *Rebalancer) order(ctx context.Context, r report.BalanceOrder) (report.B
 	case now.State == report.BalanceAborting && state != report.BalanceAborting:
 		return now, report.Errorf(report.Conflict, "the run is being aborted and will stop after the current move")
 	}
+
 	err = b.change(ctx, func(run *report.Balancing) bool {
 		if now.State == report.BalanceAborting && run.State == report.BalanceAborting {
 			return b.end(run, report.BalanceAborted,
@@ -146,5 +151,6 @@ func (b *Rebalancer) order(ctx context.Context, r report.BalanceOrder) (report.B
 	if err != nil {
 		return now, report.AsConflict(err)
 	}
+
 	return b.status(ctx, report.Empty{})
 }

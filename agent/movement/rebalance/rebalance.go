@@ -260,6 +260,7 @@ func (b *Rebalancer) settle(ctx context.Context, s *meta.State, step *report.Bal
 	default:
 		failure = fmt.Errorf("%s did not get token %s", step.Node, step.To)
 	}
+
 	return b.change(ctx, func(run *report.Balancing) bool {
 		if run.Step == nil || run.Step.N != step.N {
 			return false
@@ -267,6 +268,7 @@ func (b *Rebalancer) settle(ctx context.Context, s *meta.State, step *report.Bal
 		if failure != nil {
 			return b.moveFailed(run, failure)
 		}
+
 		now := b.opts.Now().UTC().Truncate(time.Second)
 		ended := *run.Step
 		ended.Ended = &now
@@ -276,11 +278,13 @@ func (b *Rebalancer) settle(ctx context.Context, s *meta.State, step *report.Bal
 		run.Reason = ""
 		run.Step = nil
 		run.Next = run.Next[min(1, len(run.Next)):]
+
 		// Balancing an empty cluster is no reason to hold back automatic runs.
 		counts := run.Automatic() || run.Bytes >= goal.WithDefaults().BytesMin
 		if counts {
 			run.LastMoved = &now
 		}
+
 		run.Done = append(run.Done, ended)
 		run.Done = run.Done[max(0, len(run.Done)-doneMax):]
 		return true
@@ -385,6 +389,7 @@ func (b *Rebalancer) next(ctx context.Context, s *meta.State, run *report.Balanc
 			fmt.Sprintf("the ring is still unbalanced after %d moves, although %d were planned: the "+
 				"data is growing unevenly, or the membership is changing", run.Moves, run.Planned))
 	}
+
 	if err := b.checkNodesUp(s, step); err != nil {
 		b.postponed = postponedMove{step: step, started: run.Started, moves: run.Moves}
 		return b.showWaiting(ctx, err)
@@ -392,10 +397,14 @@ func (b *Rebalancer) next(ctx context.Context, s *meta.State, run *report.Balanc
 	if hosts := blockers(s, step); len(hosts) > 0 {
 		return requestCleanup(ctx, b.record, hosts)
 	}
+
 	step.N, step.Began = run.Moves+1, b.opts.Now().UTC().Truncate(time.Second)
 	if me := s.Node(b.opts.Self); me != nil {
 		step.By = me.Broadcast.Addr().String()
 	}
+
+	// The move is recorded before it is made, so that settle can determine its outcome even if this node dies
+	// meanwhile.
 	begun := false
 	err = b.change(ctx, func(run *report.Balancing) bool {
 		begun = run.State == report.BalanceRunning && run.Step == nil && run.Moves+1 == step.N
@@ -409,6 +418,7 @@ func (b *Rebalancer) next(ctx context.Context, s *meta.State, run *report.Balanc
 	if err != nil || !begun {
 		return err
 	}
+
 	return b.move(ctx, step)
 }
 

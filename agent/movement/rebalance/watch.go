@@ -53,6 +53,7 @@ func (b *Rebalancer) watch(ctx context.Context, s *meta.State) error {
 	if isUnwatched(s) {
 		return nil
 	}
+
 	goal, before, err := b.goal.Load(s)
 	now, after := b.opts.Now(), time.Duration(goal.WithDefaults().AfterSeconds)*time.Second
 	if b.watched.measured.IsZero() {
@@ -63,6 +64,7 @@ func (b *Rebalancer) watch(ctx context.Context, s *meta.State) error {
 		return err
 	}
 	b.watched.measured = now
+
 	seen := report.BalanceWatch{Measured: before.Measured, Skew: before.Skew}
 	v, err := b.view(ctx, balance.Goal{})
 	if err == nil {
@@ -73,12 +75,14 @@ func (b *Rebalancer) watch(ctx context.Context, s *meta.State) error {
 			b.watched.planned = time.Time{} // other moves are possible now
 		}
 	}
+
 	if err == nil && goal.Automatic {
 		err = b.startAutomatic(ctx, s, v, seen.Skew)
 	}
 	if err != nil && goal.Automatic {
 		seen.Waiting = err.Error()
 	}
+
 	return b.goal.Update(ctx, func(latest *report.BalanceGoal, stored *report.BalanceWatch) error {
 		if reflect.DeepEqual(*stored, seen) || !reflect.DeepEqual(*latest, goal) {
 			return job.ErrUnchanged
@@ -98,8 +102,8 @@ func mostSkewed(r *balance.Ring, deviations map[string]float64, tolerance float6
 	return live.Farthest(r, deviations)
 }
 
-// findSkew returns the most skewed node, or nil if all are close enough. The skew has lasted if the node of the
-// previous one, or one of watchState.skewed, is still too far on the same side.
+// findSkew returns the most skewed node, or nil if all nodes are close enough to balance. The skew counts as continuing
+// if the node of the previous skew, or a node in watchState.skewed, still deviates too far in the same direction.
 func (b *Rebalancer) findSkew(s *meta.State, v *view, previous *report.Skew) (*report.Skew, error) {
 	if !v.ring.Sampled() {
 		return nil, nil
@@ -108,6 +112,7 @@ func (b *Rebalancer) findSkew(s *meta.State, v *view, previous *report.Skew) (*r
 	if err != nil {
 		return nil, err
 	}
+
 	tolerance := v.load.Goal.WithDefaults().Tolerance
 	resolution, err := live.Resolution(v.ring, v.load, v.goal.By)
 	node := mostSkewed(v.ring, deviations, max(tolerance, resolution))
@@ -115,6 +120,7 @@ func (b *Rebalancer) findSkew(s *meta.State, v *view, previous *report.Skew) (*r
 	if err != nil || math.Abs(worst) <= max(triggerPart*tolerance, resolution) {
 		return nil, err
 	}
+
 	k := report.Skew{Node: node, By: v.goal.By, Ratio: 1 + worst, Since: b.opts.Now().UTC().Truncate(time.Second),
 		Epoch: int64(s.WritersEpoch), Exceeds: math.Abs(worst) > tolerance}
 	hasRecovered := func(node string, before float64) bool {
@@ -128,6 +134,7 @@ func (b *Rebalancer) findSkew(s *meta.State, v *view, previous *report.Skew) (*r
 		b.watched.skewed = maps.Clone(deviations)
 		maps.DeleteFunc(b.watched.skewed, hasRecovered)
 	}
+
 	same := false
 	if nodeLasts || otherLasts {
 		// Each new figure is committed to the metadata, so small changes are ignored.
@@ -138,6 +145,7 @@ func (b *Rebalancer) findSkew(s *meta.State, v *view, previous *report.Skew) (*r
 			k = *previous
 		}
 	}
+
 	known := same || (k.Fixable && k.Epoch == previous.Epoch)
 	if !slices.Equal(v.ring.Down(), b.watched.down) {
 		known = false // a plan avoids the nodes that are down
@@ -152,7 +160,7 @@ func (b *Rebalancer) findSkew(s *meta.State, v *view, previous *report.Skew) (*r
 	return &k, nil
 }
 
-// startAutomatic starts a run for a skew, which may be nil, or returns why it does not.
+// startAutomatic starts a run to correct a skew, which may be nil, or returns the reason why it does not start one.
 func (b *Rebalancer) startAutomatic(ctx context.Context, s *meta.State, v *view, skew *report.Skew) error {
 	if !v.ring.Sampled() {
 		return errors.New("there is too little data to measure")
@@ -161,6 +169,7 @@ func (b *Rebalancer) startAutomatic(ctx context.Context, s *meta.State, v *view,
 	if skew == nil || err != nil {
 		return err
 	}
+
 	goal, now := v.load.Goal.WithDefaults(), b.opts.Now()
 	within := func(since *time.Time, d time.Duration) bool { return since != nil && now.Sub(*since).Abs() < d }
 	switch after := time.Duration(goal.AfterSeconds) * time.Second; {
@@ -174,10 +183,12 @@ func (b *Rebalancer) startAutomatic(ctx context.Context, s *meta.State, v *view,
 	case within(&b.watched.planned, retryTime):
 		return b.watched.noPlan
 	}
+
 	run := report.Balancing{Cause: skew.String(), Request: report.BalanceRequest{DelaySeconds: automaticDelaySeconds}}
 	if err := b.checkMayMove(ctx, s, &run); err != nil {
 		return err
 	}
+
 	steps, err := v.planAutomatic(goal)
 	if errors.Is(err, errNoMove) || errors.Is(err, errUnreachable) {
 		b.watched.planned = now
@@ -190,6 +201,7 @@ func (b *Rebalancer) startAutomatic(ctx context.Context, s *meta.State, v *view,
 	if err != nil {
 		return err
 	}
+
 	b.opts.Log.Info("automatic balancing started", "reason", run.Cause, "since", skew.Since, "moves", run.Planned)
 	return b.store(ctx, run)
 }

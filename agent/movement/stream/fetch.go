@@ -226,12 +226,14 @@ func (f *fetch) unit(ctx context.Context, c Copy) (err error) {
 	if err != nil {
 		return err
 	}
+
 	ingested := false
 	defer func() {
 		if !ingested {
 			err = errors.Join(err, in.Discard())
 		}
 	}()
+
 	rest, err := f.fill(ctx, in, c)
 	got := token.Subtract(f.ready, rest)
 	in.Narrow(got)
@@ -244,6 +246,7 @@ func (f *fetch) unit(ctx context.Context, c Copy) (err error) {
 		return err
 	}
 	ingested = true
+
 	// The unit counts as copied only now that it is durable. After an earlier checkpoint, a restart would skip ranges
 	// that were never stored.
 	f.left = token.Subtract(f.left, got)
@@ -331,6 +334,7 @@ func (f *fetch) file(ctx context.Context, in *store.Incoming, session, number ui
 		return err
 	}
 	defer to.Abort() // does nothing after Finish
+
 	ctx, cancel := context.WithCancel(ctx)
 	type part struct {
 		block *wire.Block
@@ -343,6 +347,7 @@ func (f *fetch) file(ctx context.Context, in *store.Incoming, session, number ui
 			<-rest
 		}
 	}()
+
 	for next := int64(0); next < one.Size || len(parts) > 0; {
 		for next < one.Size && len(parts) < depth {
 			r := readRequest{session, number, uint64(next), uint64(min(readBytes, one.Size-next))}
@@ -354,6 +359,7 @@ func (f *fetch) file(ctx context.Context, in *store.Incoming, session, number ui
 				got <- part{block, err}
 			}()
 		}
+
 		began := time.Now()
 		p := <-parts[0]
 		parts = slices.Delete(parts, 0, 1)
@@ -365,6 +371,7 @@ func (f *fetch) file(ctx context.Context, in *store.Incoming, session, number ui
 			return p.err
 		}
 	}
+
 	return to.Finish()
 }
 

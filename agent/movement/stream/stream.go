@@ -189,10 +189,12 @@ func (s *Stream) work(response func(ctx context.Context, q *wire.Request) (wire.
 			q.Fail(helenus.Errorf(helenus.CodeOverloaded, "the node is shutting down"))
 			return
 		}
+
 		go func() {
 			defer s.wg.Done()
 			ctx, cancel := context.WithDeadline(s.ctx, q.Deadline())
 			defer cancel()
+
 			m, err := func() (_ wire.Message, err error) {
 				defer assert.Recover(&err)
 				return response(ctx, q)
@@ -202,6 +204,7 @@ func (s *Stream) work(response func(ctx context.Context, q *wire.Request) (wire.
 				s.opts.Log.Warn("cannot stream corrupt SSTable", "file", corrupt.File, "to", q.From,
 					"error", corrupt.Err)
 			}
+
 			if err != nil {
 				q.Fail(ForReceiver(err))
 				return
@@ -259,9 +262,11 @@ func (s *Stream) open(ctx context.Context, q *wire.Request) (wire.Message, error
 		defer one.end()
 		return one.describe(), nil
 	}
+
 	if err := s.opts.Replica.Confirm(ctx, m.Epoch); err != nil {
 		return nil, err
 	}
+
 	// Only SSTables are sent, so the flush must follow Confirm. Otherwise acknowledged writes that are still in a
 	// memtable would never reach the receiver.
 	if !m.Flushed {
@@ -269,10 +274,12 @@ func (s *Stream) open(ctx context.Context, q *wire.Request) (wire.Message, error
 			return nil, cmp.Or(ctx.Err(), FlushError(err))
 		}
 	}
+
 	x, err := s.opts.Store.ExportUnit(ctx, m.Table, m.Ranges, m.Later, m.UnitBytes)
 	if err != nil {
 		return nil, err
 	}
+
 	one := newSession(q.From, x, m.Operation)
 	one.began = one.began.Add(-m.Elapsed)
 	one.sent = m.DoneBytes
@@ -280,6 +287,7 @@ func (s *Stream) open(ctx context.Context, q *wire.Request) (wire.Message, error
 	if s.opts.Throttle != nil {
 		one.throttle = func(ctx context.Context, bytes int64) error { return s.opts.Throttle(ctx, one.to, bytes) }
 	}
+
 	s.mu.Lock()
 	full := len(s.sessions) >= sessionsMax
 	if !full {
@@ -290,6 +298,7 @@ func (s *Stream) open(ctx context.Context, q *wire.Request) (wire.Message, error
 		x.Close()
 		return nil, helenus.Errorf(helenus.CodeOverloaded, "%d streams are open; try again later", sessionsMax)
 	}
+
 	response := one.describe()
 	response.Published = s.opts.Feeds != nil && len(x.Files) > 0 && s.opts.Feeds.AwaitPublished(ctx, m.Table, q.From)
 	return response, nil
@@ -373,6 +382,7 @@ func (s *Stream) read(ctx context.Context, q *wire.Request) (wire.Message, error
 		return nil, err
 	}
 	defer one.end()
+
 	m := q.Message.(*readRequest)
 	n := min(int64(m.Length), readBytesMax, f.Size()-int64(m.Offset))
 	if n <= 0 {
@@ -385,12 +395,14 @@ func (s *Stream) read(ctx context.Context, q *wire.Request) (wire.Message, error
 			return nil, err
 		}
 	}
+
 	response := wire.NewBlock(int(n))
 	one.reads[m.File].Lock()
 	defer one.reads[m.File].Unlock()
 	if _, err := f.ReadAt(response.Bytes, int64(m.Offset)); err != nil {
 		return nil, helenus.Errorf(codeUnread, "stream: read %s: %v", f.Name(), err)
 	}
+
 	one.mu.Lock()
 	one.sent += n
 	one.mu.Unlock()
@@ -503,6 +515,7 @@ func (s *Stream) Transferred() (sent, received int64) {
 func (s *Stream) Active() (out []Status) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for _, o := range s.sessions {
 		o.mu.Lock()
 		if !o.ended {
@@ -520,6 +533,7 @@ func (s *Stream) Active() (out []Status) {
 		}
 		o.mu.Unlock()
 	}
+
 	for f := range s.fetches {
 		out = append(out, Status{
 			Number:    f.number,

@@ -98,6 +98,7 @@ func (g Gate) Verify(p wire.Peer) error {
 		}
 		return nil
 	}
+
 	// With require_endpoint_verification, a certificate must contain the member's address. A node that is not
 	// a member yet may use any trusted certificate.
 	if p.Certificate == nil || !g.opts.Encryption.VerifyHost || g.opts.Keys != nil {

@@ -118,6 +118,7 @@ func parseSeeds(texts []string, storagePort int) ([]seedName, error) {
 func (s *Seeds) lookUpSeeds(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, seedLookupTimeout)
 	defer cancel()
+
 	names := s.all()
 	type answer struct {
 		at  netip.Addr
@@ -136,6 +137,7 @@ func (s *Seeds) lookUpSeeds(ctx context.Context) {
 	if !slices.Equal(names, s.all()) {
 		return // a concurrent Set has replaced them, and does its own lookup
 	}
+
 	before := s.found()
 	now := &foundSeeds{byName: make(map[seedName]helenus.Endpoint)}
 	for i, name := range names {
@@ -154,6 +156,7 @@ func (s *Seeds) lookUpSeeds(ctx context.Context) {
 		now.addresses = append(now.addresses, at)
 	}
 	s.latest.Store(now)
+
 	if before != nil && slices.Equal(before.addresses, now.addresses) && len(before.unresolved) == len(now.unresolved) {
 		return
 	}

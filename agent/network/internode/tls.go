@@ -24,6 +24,7 @@ func (d *Dialer) dialSecured(ctx context.Context, at netip.AddrPort) (net.Conn, 
 	if err != nil || !d.encrypts(at) || d.plain.has(at) {
 		return c, err
 	}
+
 	settings := d.opts.TLS().Clone()
 	settings.ServerName = at.Addr().String()
 	if d.opts.checksKeys() {
@@ -32,10 +33,12 @@ func (d *Dialer) dialSecured(ctx context.Context, at netip.AddrPort) (net.Conn, 
 			return d.Gate().Verify(wire.Peer{Certificate: s.PeerCertificates[0]})
 		}
 	}
+
 	secured := tls.Client(c, settings)
 	if err = secured.HandshakeContext(ctx); err == nil {
 		return wire.Secured{Conn: secured}, nil
 	}
+
 	_ = c.Close() // the handshake error is the one to report
 	switch {
 	case ctx.Err() != nil: // a timeout, as with a paused node, is not a refusal
@@ -54,6 +57,7 @@ func (d *Dialer) dialSecured(ctx context.Context, at netip.AddrPort) (net.Conn, 
 				"or set optional: true on this node to allow plaintext",
 		}
 	}
+
 	d.plain.add(at)
 	return d.reach(ctx, at)
 }

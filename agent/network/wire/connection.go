@@ -136,6 +136,7 @@ func (l *link) accepts(nc net.Conn, a *welcome) error {
 	refused := func(reason string) error { return &Error{Kind: Refused, To: l.p.to, By: a.from, Reason: reason} }
 	shown := peerOf(nc)
 	shown.Host = a.from
+
 	if a.status == statusWelcome || a.status == statusVersion {
 		if err := l.w.opts.CheckFeature("the node", a.feature); err != nil {
 			return refused(err.Error())
@@ -157,6 +158,7 @@ func (l *link) accepts(nc net.Conn, a *welcome) error {
 	case want != (helenus.HostID{}) && a.from != want:
 		return refused(fmt.Sprintf("this is host %s", a.from))
 	}
+
 	if err := l.w.opts.Gate.Verify(shown); err != nil {
 		return refused(err.Error())
 	}
@@ -167,6 +169,7 @@ func (l *link) accepts(nc net.Conn, a *welcome) error {
 	case err != nil:
 		return refused(err.Error())
 	}
+
 	l.mu.Lock()
 	l.process = peer
 	l.mu.Unlock()
@@ -207,16 +210,19 @@ func (l *link) writeLoop(frames io.Writer) {
 		if l.cause != nil {
 			return
 		}
+
 		b := l.takeLocked(l.w.now())
 		if len(b) == 0 {
 			continue // all queued calls have timed out
 		}
+
 		l.writing = true
 		l.mu.Unlock()
 		if !isHeartbeat(b) {
 			b = l.w.withSecond(b, kindPing, &sentSecond)
 		}
 		_, err := frames.Write(b)
+
 		l.mu.Lock()
 		l.writing = false
 		l.unwritten = 0
@@ -238,6 +244,7 @@ func (l *link) readLoop(frames io.Reader, peer Peer) error {
 	}
 	defer r.release()
 	defer r.endTurn()
+
 	var scratch []byte
 	gate := l.w.opts.Gate
 	verifiedAt := uint64(0)
@@ -250,6 +257,7 @@ func (l *link) readLoop(frames io.Reader, peer Peer) error {
 			}
 			verifiedAt = version
 		}
+
 		l.moved.Store(int64(l.w.now()))
 		r.fill(n)
 		l.setDraining(true)
@@ -258,6 +266,7 @@ func (l *link) readLoop(frames io.Reader, peer Peer) error {
 		if cap(scratch) > keepBytes {
 			scratch = nil
 		}
+
 		switch {
 		case broken != nil:
 			return broken
@@ -295,6 +304,7 @@ func (l *link) drain(r *frameReader, scratch *[]byte) error {
 		case h.kind != kindResponse && h.kind != kindFailure:
 			return garbagef("unexpected frame kind %d for a response", h.kind)
 		}
+
 		o, err := l.removeCall(&h)
 		if err != nil {
 			return err
@@ -306,6 +316,7 @@ func (l *link) drain(r *frameReader, scratch *[]byte) error {
 			o.fail(failed(l.p.to, helenus.CodeOverloaded, "this node has no memory for the response"))
 			continue
 		}
+
 		if err := l.finishCall(o, &h, body, r, scratch); err != nil {
 			return err
 		}
@@ -346,6 +357,7 @@ func (l *link) finishCall(o endedCall, h *header, body []byte, r *frameReader, s
 		o.fail(l.errorOf(err))
 		return err
 	}
+
 	n, err := h.rawLen(body, l.w.opts.ResponseBytesMax)
 	if err != nil {
 		return broken(err)
@@ -359,6 +371,7 @@ func (l *link) finishCall(o endedCall, h *header, body []byte, r *frameReader, s
 		o.fail(failed(l.p.to, helenus.CodeOverloaded, "this node has no memory for the response"))
 		return nil
 	}
+
 	raw, err := h.unpack(*scratch, body, n)
 	if err != nil {
 		return broken(err)
@@ -366,6 +379,7 @@ func (l *link) finishCall(o endedCall, h *header, body []byte, r *frameReader, s
 	if h.flags&frameLZ4 != 0 {
 		*scratch = raw
 	}
+
 	if h.kind == kindFailure {
 		o.fail(failed(l.p.to, helenus.ErrorCode(h.arg), bounded(string(raw))))
 		return nil
@@ -375,6 +389,7 @@ func (l *link) finishCall(o endedCall, h *header, body []byte, r *frameReader, s
 		o.fail(errResponse(l.p.to, o.verb, err))
 		return nil
 	}
+
 	o.call.Served = time.Duration(h.arg) * time.Microsecond
 	o.succeed(m)
 	if len(raw) <= keepBytes { // in the pool, m would keep a large buffer alive, for which nothing pays
@@ -404,6 +419,7 @@ func (l *link) down(err error) bool {
 	l.unwritten = 0
 	l.spare = nil
 	l.process = process{}
+
 	if errors.Is(err, errIdle) {
 		l.failures, l.retryAt = 0, longAgo
 		again := l.calls.used() > 0
@@ -415,6 +431,7 @@ func (l *link) down(err error) bool {
 		l.mu.Unlock()
 		return again
 	}
+
 	stood := l.state == linkUp && now-l.upSince >= l.w.opts.SilenceMax
 	l.state = linkDown
 	l.refusal = l.errorOf(err)
@@ -424,15 +441,17 @@ func (l *link) down(err error) bool {
 		// The connection had been healthy, so reconnect without a backoff: the network may be back already.
 		l.retryAt, l.failures = now, 0
 	case l.heardAt == now:
-		// same backoff as if peerConnected ran right after this
+		// Use the same backoff as if peerConnected ran right after this.
 		l.retryAt, l.failures = now+l.w.opts.BackoffMin/2, 0
 	default:
 		l.retryAt = now + l.backoff(now)
 		l.failures++
 	}
+
 	over := l.calls.takeAll()
 	l.out = nil
 	l.settleLocked()
+
 	refusal := l.refusal
 	reason := ""
 	if refusal.Kind == Refused {
@@ -441,6 +460,7 @@ func (l *link) down(err error) bool {
 	news := reason == "" || reason != l.told
 	l.told = reason
 	l.mu.Unlock()
+
 	if news { // retries fail for the same reason; log it once
 		l.logEnd(err)
 	}

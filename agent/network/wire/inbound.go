@@ -147,6 +147,7 @@ func (w *Wire) readHello(socket net.Conn) (_ *inbound, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	peer := peerOf(nc)
 	switch first {
 	case FirstMessages:
@@ -158,10 +159,12 @@ func (w *Wire) readHello(socket net.Conn) (_ *inbound, err error) {
 	default:
 		return nil, w.handOver(nc, first, peer)
 	}
+
 	h, err := readHello(nc, first)
 	if err != nil {
 		return nil, err
 	}
+
 	peer.Host = h.from
 	c := &inbound{w: w, nc: nc, from: h.from, peer: peer, lane: h.lane, accessAt: w.opts.Gate.Version()}
 	answer := c.greet(&h)
@@ -172,6 +175,7 @@ func (w *Wire) readHello(socket net.Conn) (_ *inbound, err error) {
 	if answer.status != statusWelcome {
 		return nil, fmt.Errorf("%w: host %s: %s", errRefused, h.from, answer.reason)
 	}
+
 	if err := nc.SetDeadline(time.Time{}); err != nil {
 		return nil, err
 	}
@@ -181,6 +185,7 @@ func (w *Wire) readHello(socket net.Conn) (_ *inbound, err error) {
 			return nil, err
 		}
 	}
+
 	return w.register(socket, c)
 }
 
@@ -195,6 +200,7 @@ func (c *inbound) greet(h *hello) welcome {
 	case err != nil:
 		return refusal(statusDenied, err.Error())
 	}
+
 	me := w.hello(h.lane, h.from)
 	if err := w.opts.CheckFeature("the connecting node", h.feature); err != nil {
 		return versionRefusal(&me, err.Error())
@@ -207,12 +213,14 @@ func (c *inbound) greet(h *hello) welcome {
 	if answer.status != statusWelcome {
 		return answer
 	}
+
 	from, err := w.checkClaim(h.from, h.claim, h.lane)
 	if err != nil {
 		answer = welcome{status: statusClaimRefused, feature: me.feature, from: me.from,
 			reason: err.Error()}
 	}
 	answer.claim = string(w.opts.LineageCheck.Claim(h.from)) // lets a stale peer find out that it is stale
+
 	if err == nil && h.zstd {
 		c.streamed = w.reserveStream(h.lane, h.from)
 	}
@@ -334,9 +342,11 @@ func (c *inbound) drain(r *frameReader, came time.Duration) error {
 		case h.kind != kindRequest:
 			return garbagef("unexpected frame kind %d for a request", h.kind)
 		}
+
 		if err := c.startHandler(&h, body, denied, came); err != nil {
 			return err
 		}
+
 		if c.pressed {
 			c.pressed = false
 			c.flush()
@@ -364,10 +374,12 @@ func (c *inbound) startHandler(h *header, body []byte, denied bool, came time.Du
 		c.refuse(h, helenus.CodeUnauthorized, reason)
 		return nil
 	}
+
 	if c.w.now() >= deadline {
 		v.stats.expired.Add(1)
 		return nil
 	}
+
 	n, err := h.rawLen(body, c.w.opts.FrameBytesMax)
 	if err != nil && !denied { // the body of a denied frame was skipped
 		return err
@@ -377,6 +389,7 @@ func (c *inbound) startHandler(h *header, body []byte, denied bool, came time.Du
 		c.refuse(h, helenus.CodeOverloaded, "too many requests in flight on this node")
 		return nil
 	}
+
 	r := c.w.newRequest(v)
 	r.conn = c
 	r.id = h.id
@@ -391,11 +404,13 @@ func (c *inbound) startHandler(h *header, body []byte, denied bool, came time.Du
 		c.dropRequest(r)
 		return err
 	}
+
 	if r.Message, err = v.requests.decode(r.body); err != nil {
 		r.open = false
 		r.encodeFailure(helenus.CodeProtocol, bounded(fmt.Sprintf("cannot decode request %s: %v", v.Name, err)))
 		return nil
 	}
+
 	v.stats.handled.Add(1)
 	v.handle(r)
 	return nil
@@ -478,6 +493,7 @@ func (c *inbound) respond(r *Request, h header, b *Block) {
 	const reason = "this node has no memory for the response"
 	c.mu.Lock()
 	c.dropLocked(r)
+
 	size := headerBytes + int(h.length)
 	waiting := len(c.out) + c.unwritten
 	queueFull := waiting > 0 && waiting+size > 2*c.w.opts.PeerBytes
@@ -490,6 +506,7 @@ func (c *inbound) respond(r *Request, h header, b *Block) {
 		b.Release()
 		b = nil
 	}
+
 	if b == nil {
 		c.appendLocked(h, r.enc.payload)
 	} else if !c.closed {
@@ -503,6 +520,7 @@ func (c *inbound) respond(r *Request, h header, b *Block) {
 		c.settleLocked()
 	}
 	c.mu.Unlock()
+
 	r.release()
 }
 

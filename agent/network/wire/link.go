@@ -346,6 +346,7 @@ func (l *link) tick(now time.Duration) time.Duration {
 	if due := time.Duration(l.due.Load()); now < due {
 		return due
 	}
+
 	l.mu.Lock()
 	var over []endedCall
 	for {
@@ -358,6 +359,7 @@ func (l *link) tick(now time.Duration) time.Duration {
 		l.latency.Timeouts++
 		l.calls.remove(id)
 	}
+
 	next, _ := l.calls.first()
 	var nc net.Conn // to be closed
 	var lost []endedCall
@@ -370,9 +372,11 @@ func (l *link) tick(now time.Duration) time.Duration {
 			l.work.Broadcast()
 		}
 	}
+
 	l.settleLocked()
 	l.due.Store(int64(next))
 	l.mu.Unlock()
+
 	for _, o := range over {
 		o.fail(&Error{Kind: Timeout, To: l.p.to, Reason: "no response to " + o.verb.Name + " in time"})
 	}

@@ -68,6 +68,7 @@ func (r *frameReader) next() (h header, body []byte, denied, ok bool, err error)
 		r.endTurn()
 	}
 	r.incomplete = false
+
 	have := r.buf[r.start:r.end]
 	if len(have) < headerBytes {
 		return h, nil, false, false, nil
@@ -75,6 +76,7 @@ func (r *frameReader) next() (h header, body []byte, denied, ok bool, err error)
 	if h, err = parseHeader(have, r.bodyMax); err != nil {
 		return h, nil, false, false, err
 	}
+
 	size := headerBytes + int(h.length)
 	if len(have) < size {
 		if size > len(r.buf) && !r.grow(size) {
@@ -86,6 +88,7 @@ func (r *frameReader) next() (h header, body []byte, denied, ok bool, err error)
 		r.incomplete = true
 		return h, nil, false, false, nil
 	}
+
 	body = have[headerBytes:size]
 	if crc32.Checksum(body, castagnoli()) != h.sum {
 		return h, nil, false, false, garbagef("frame body checksum mismatch")

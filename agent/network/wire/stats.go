@@ -86,6 +86,7 @@ func (w *Wire) Stats() Stats {
 	w.mu.Lock()
 	order, inbound := w.order, len(w.inbound)
 	w.mu.Unlock()
+
 	f := Stats{Inbound: inbound, Accepted: w.stats.accepted.Load(), Refused: w.stats.refused.Load(),
 		Garbage: w.stats.garbage.Load(), HalfOpen: w.stats.halfOpen.Load(), Handed: w.stats.handedOver.Load(),
 		ServedBytes: w.stats.servedBytes.Load()}
@@ -110,6 +111,7 @@ func (w *Wire) Stats() Stats {
 			Refused:    s.refused.Load(),
 		})
 	}
+
 	now := w.now()
 	for _, p := range order {
 		pf := PeerStats{Target: p.to, Feature: p.feature.Load(), Bytes: p.budget.Used()}

@@ -134,6 +134,7 @@ func (o *Options) setDefaults() {
 	o.HeartbeatInterval = cmp.Or(o.HeartbeatInterval, 2*time.Second)
 	o.SilenceMax = cmp.Or(o.SilenceMax, 8*time.Second)
 	o.IdleTimeout = cmp.Or(o.IdleTimeout, 5*time.Minute)
+
 	if o.Locate == nil {
 		o.Locate = func(to Target) helenus.Endpoint { return to.Addr }
 	}

@@ -65,6 +65,7 @@ func (c *Planner) planCreateFunction(s *parse.CreateFunction) (*Definition, erro
 	if err != nil {
 		return nil, err
 	}
+
 	f := schema.Function{
 		Keyspace:          ks,
 		Name:              s.Name.Name,
@@ -80,6 +81,7 @@ func (c *Planner) planCreateFunction(s *parse.CreateFunction) (*Definition, erro
 	case !functionNames.MatchString(f.Name):
 		return nil, helenus.Invalid("Function name '%s' is invalid", f.Name)
 	}
+
 	for i := range s.Args {
 		t, err := c.argumentTypes(ks, "Argument", s.Args[i].Type)
 		if err != nil {
@@ -93,14 +95,17 @@ func (c *Planner) planCreateFunction(s *parse.CreateFunction) (*Definition, erro
 				f.Name, strings.Join(f.ArgNames, ", "))
 		}
 	}
+
 	returns, err := c.argumentTypes(ks, "Return type", s.Returns)
 	if err != nil {
 		return nil, err
 	}
 	f.Returns = returns[0]
+
 	if err := expr.CompileBody(&f); err != nil {
 		return nil, err
 	}
+
 	d := define("CREATED", "FUNCTION", ks, f.Name,
 		ddl.CreateFunction{Function: f, OrReplace: s.OrReplace, IfNotExists: s.IfNotExists})
 	d.Event.Args = ddl.TypeTexts(f.Args)
@@ -113,6 +118,7 @@ func (c *Planner) planCreateAggregate(s *parse.CreateAggregate) (*Definition, er
 	if err != nil {
 		return nil, err
 	}
+
 	a := schema.Aggregate{Keyspace: ks, Name: s.Name.Name, State: s.StateFunc, Final: s.FinalFunc}
 	if s.IfNotExists && s.OrReplace {
 		return nil, helenus.Invalid("Cannot use both 'OR REPLACE' and 'IF NOT EXISTS' directives")
@@ -120,6 +126,7 @@ func (c *Planner) planCreateAggregate(s *parse.CreateAggregate) (*Definition, er
 	if !functionNames.MatchString(a.Name) {
 		return nil, helenus.Invalid("Aggregate name '%s' is invalid", a.Name)
 	}
+
 	if a.Args, err = c.argumentTypes(ks, "Argument", s.Args...); err != nil {
 		return nil, err
 	}
@@ -131,6 +138,7 @@ func (c *Planner) planCreateAggregate(s *parse.CreateAggregate) (*Definition, er
 	if err := c.initialState(&a, s); err != nil {
 		return nil, err
 	}
+
 	d := define("CREATED", "AGGREGATE", ks, a.Name,
 		ddl.CreateAggregate{Aggregate: a, OrReplace: s.OrReplace, IfNotExists: s.IfNotExists})
 	d.Event.Args = ddl.TypeTexts(a.Args)
@@ -236,6 +244,7 @@ func (c *Planner) planAnnotation(s *parse.Annotation) (*Definition, error) {
 			return nil, err
 		}
 	}
+
 	what, most := "Comment", commentMax
 	if s.Label {
 		what, most = "Security label", labelMax
@@ -247,6 +256,7 @@ func (c *Planner) planAnnotation(s *parse.Annotation) (*Definition, error) {
 		return nil, helenus.Invalid("%s length (%d) exceeds maximum allowed length (%d)", what, len([]rune(s.Text)),
 			most)
 	}
+
 	target := map[string]string{"COLUMN": "TABLE", "FIELD": "TYPE"}[s.On]
 	if target == "" {
 		target = s.On

@@ -32,6 +32,7 @@ func (c *Planner) planCreateIndex(s *parse.CreateIndex) (*Definition, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	features := &c.Settings
 	if s.Using == "" && features.NoDefaultIndex {
 		return nil, helenus.Invalid("Must specify index implementation via USING")
@@ -40,6 +41,7 @@ func (c *Planner) planCreateIndex(s *parse.CreateIndex) (*Definition, error) {
 	if using == "" && features.DefaultIndex != "legacy_local_table" {
 		using = features.DefaultIndex
 	}
+
 	class := strings.ToLower(using)
 	custom, known := indexClasses[class]
 	if using == schema.SASIClass {
@@ -57,16 +59,19 @@ func (c *Planner) planCreateIndex(s *parse.CreateIndex) (*Definition, error) {
 	case len(s.Targets) > 1:
 		return nil, helenus.Invalid("Only CUSTOM indexes support multiple columns")
 	}
+
 	options, err := indexOptions(properties(s.Properties))
 	if err != nil {
 		return nil, err
 	}
+
 	target := s.Targets[0]
 	if t := c.Schema.Find(ks, s.Table.Name); t != nil { // otherwise the commit reports the missing table
 		if col := t.Column(target.Column); col != nil && expr.Durations(col.Type) != "" {
 			return nil, helenus.Invalid("Secondary indexes are not supported on %s", expr.Durations(col.Type))
 		}
 	}
+
 	return define("UPDATED", "TABLE", ks, s.Table.Name,
 		ddl.CreateIndex{Keyspace: ks, Table: s.Table.Name, IfNotExists: s.IfNotExists,
 			Index: schema.Index{

@@ -279,6 +279,7 @@ func (c *Planner) planCreateTable(s *parse.CreateTable) (*Definition, error) {
 	if err := checkClauses(s); err != nil {
 		return nil, err
 	}
+
 	m := ddl.CreateTable{
 		Keyspace:     ks,
 		Name:         s.Table.Name,
@@ -292,6 +293,7 @@ func (c *Planner) planCreateTable(s *parse.CreateTable) (*Definition, error) {
 	for _, o := range s.ClusteringOrder {
 		m.Order = append(m.Order, ddl.Order{Column: o.Column, Descending: o.Descending})
 	}
+
 	for i := range s.Columns {
 		def, rule, err := c.columnDef(ks, s.Table.Name, &s.Columns[i])
 		if err != nil {
@@ -305,6 +307,7 @@ func (c *Planner) planCreateTable(s *parse.CreateTable) (*Definition, error) {
 			m.PartitionKey = []string{def.Name}
 		}
 	}
+
 	return &Definition{
 		Change: func(x Generator) meta.Change {
 			withID := m
@@ -353,6 +356,7 @@ func (c *Planner) planCopyTable(s *parse.CreateTable, ks string) (*Definition, e
 			c.noteMask(ks, col.Mask)
 		}
 	}
+
 	m := ddl.CopyTable{
 		Keyspace:     ks,
 		Name:         s.Table.Name,
@@ -364,6 +368,7 @@ func (c *Planner) planCopyTable(s *parse.CreateTable, ks string) (*Definition, e
 		Labels:       s.Copies.SecurityLabels,
 		Properties:   c.tableProperties(s.Properties),
 	}
+
 	return &Definition{
 		Change: func(x Generator) meta.Change {
 			withID := m
@@ -423,6 +428,7 @@ func (c *Planner) planAlterTable(s *parse.AlterTable) (*Definition, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	table := s.Table.Name
 	show := func(m meta.Change) (*Definition, error) { return define("UPDATED", "TABLE", ks, table, m), nil }
 	switch s.Op {
@@ -433,7 +439,8 @@ func (c *Planner) planAlterTable(s *parse.AlterTable) (*Definition, error) {
 			if err != nil {
 				return nil, err
 			}
-			// IF NOT EXISTS skips a repeated name, whose rule may not fit the type of the first.
+			// IF NOT EXISTS skips a repeated column name, whose rule may not fit the type of the first column with that
+			// name.
 			sameName := func(d ddl.ColumnDef) bool { return d.Name == def.Name }
 			if hasRule(rule) && !slices.ContainsFunc(m.Columns, sameName) {
 				m.Rules = append(m.Rules, rule)

@@ -20,6 +20,7 @@ func (c *Planner) planCreateView(s *parse.CreateView) (*Definition, error) {
 	if len(s.Markers()) > 0 {
 		return nil, helenus.Invalid("Bind variables are not allowed in CREATE MATERIALIZED VIEW statements")
 	}
+
 	ks, err := c.KeyspaceOf(s.View.Table)
 	if err != nil {
 		return nil, err
@@ -31,6 +32,7 @@ func (c *Planner) planCreateView(s *parse.CreateView) (*Definition, error) {
 	case s.View.CompactStorage:
 		return nil, helenus.Invalid("Cannot use 'COMPACT STORAGE' when defining a materialized view")
 	}
+
 	m := ddl.CreateView{
 		Keyspace:     ks,
 		Name:         s.View.Table.Name,
@@ -41,6 +43,7 @@ func (c *Planner) planCreateView(s *parse.CreateView) (*Definition, error) {
 		Clustering:   s.View.Clustering,
 		Properties:   c.tableProperties(s.View.Properties),
 	}
+
 	for _, sel := range s.Select.Columns {
 		col, ok := sel.Expr.(*parse.Column)
 		switch {
@@ -53,6 +56,7 @@ func (c *Planner) planCreateView(s *parse.CreateView) (*Definition, error) {
 		}
 		m.Columns = append(m.Columns, col.Name)
 	}
+
 	if base := c.Schema.Find(ks, m.Base); base != nil { // otherwise the commit reports the missing table
 		if m.Where, err = c.viewConditions(base, s.Select.Where); err != nil {
 			return nil, err
@@ -61,6 +65,7 @@ func (c *Planner) planCreateView(s *parse.CreateView) (*Definition, error) {
 			return nil, err
 		}
 	}
+
 	return &Definition{
 		Change: func(x Generator) meta.Change {
 			withID := m
@@ -136,10 +141,12 @@ func (c *Planner) viewCondition(base *schema.Table, r *parse.Relation, at int) (
 	if err != nil {
 		return schema.Condition{}, err
 	}
+
 	cond := schema.Condition{Column: col.Name, Operator: schema.IsNotNull}
 	if r.Op != parse.IsNotNull {
 		cond.Operator = r.Op.String()
 	}
+
 	for _, e := range append(r.Values, r.Value) {
 		if e == nil {
 			continue
@@ -153,6 +160,7 @@ func (c *Planner) viewCondition(base *schema.Table, r *parse.Relation, at int) (
 		}
 		cond.Values = append(cond.Values, string(constant))
 	}
+
 	alone := parse.Relation{
 		Kind:    parse.ColumnRelation,
 		Columns: []string{"x"},

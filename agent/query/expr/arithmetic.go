@@ -36,6 +36,7 @@ func (t table) numbers() {
 			t.add(name, a, func(_ *Env, v [][]byte) ([]byte, error) { return f.Apply(left, v[0]) }, a)
 		}
 	}
+
 	for _, a := range []types.Kind{types.Timestamp, types.Date} {
 		for _, op := range []byte{'+', '-'} {
 			typ := types.Native(a)

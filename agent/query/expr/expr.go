@@ -252,12 +252,14 @@ func (e *CallExpr) Eval(x *Env, r *Row) (Value, error) {
 		}
 		args, work = append(args, v.Bytes), work+len(v.Bytes)
 	}
+
 	if e.Fn.bigNumbers { // these can be slow for small arguments
 		work = checkWork
 	}
 	if err := x.step(work); err != nil {
 		return Value{}, err
 	}
+
 	b, err := e.Fn.call(x, args)
 	if invalid, ok := errors.AsType[types.ValueError](err); ok {
 		// Without a code, the error of a selector would be reported as the failure of a replica.
@@ -266,6 +268,7 @@ func (e *CallExpr) Eval(x *Env, r *Row) (Value, error) {
 	if err != nil {
 		return Value{}, err
 	}
+
 	x.Release(held)
 	return Value{Bytes: b}, x.Hold(len(b))
 }

@@ -70,10 +70,12 @@ func floor(of, startOf types.Kind, v [][]byte) ([]byte, error) {
 			return nil, nil
 		}
 	}
+
 	ms, start := millisOf(of)(v[0]), int64(0)
 	if len(v) > 2 {
 		start = millisOf(startOf)(v[2])
 	}
+
 	d, err := types.DurationFromBytes(v[1])
 	switch {
 	case err != nil:
@@ -89,6 +91,7 @@ func floor(of, startOf types.Kind, v [][]byte) ([]byte, error) {
 	case d.Months < 0 || d.Days < 0 || d.Nanos < 0:
 		return nil, helenus.Invalid("Negative durations are not supported by the floor function")
 	}
+
 	ms = floorMillis(ms, start, d)
 	if of == types.Date {
 		return millisToDate(ms), nil

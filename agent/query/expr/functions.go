@@ -45,6 +45,7 @@ func (t table) times() {
 	t.add("uuid", types.UUID, newUUID)
 	t.add("now", types.TimeUUID, newTimeUUID)
 	t.add("current_timeuuid currenttimeuuid", types.TimeUUID, newTimeUUID)
+
 	t.add("current_timestamp currenttimestamp", types.Timestamp, func(x *Env, _ [][]byte) ([]byte, error) {
 		return appendMillis(x.Now().UnixMilli()), nil
 	})
@@ -56,6 +57,7 @@ func (t table) times() {
 		midnight := now.Truncate(24 * time.Hour)
 		return appendMillis(now.Sub(midnight).Nanoseconds()), nil
 	})
+
 	for _, from := range []types.Kind{types.TimeUUID, types.Timestamp, types.Date} {
 		millis := millisOf(from)
 		if from != types.Timestamp {
@@ -66,6 +68,7 @@ func (t table) times() {
 		}
 		t.add("to_unix_timestamp tounixtimestamp", types.BigInt, onMillis(millis, appendMillis), from)
 	}
+
 	t.add("min_timeuuid mintimeuuid", types.TimeUUID,
 		onMillis(millisOf(types.Timestamp), func(ms int64) []byte { id := types.MinTimeUUID(ms); return id[:] }),
 		types.Timestamp)

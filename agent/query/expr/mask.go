@@ -28,6 +28,7 @@ func masks(all map[string]*family) {
 		demand: "an argument of type [text|varchar|ascii]",
 	},
 		count, count, {name: "text", fixed: text, demand: "an argument of type text"}}
+
 	all["mask_null"] = &family{
 		params: []parameter{value},
 		make:   masking(func(*Env, [][]byte) ([]byte, error) { return nil, nil }),
@@ -122,6 +123,7 @@ func maskText(name string, hides func(i, begin, end int) bool) func([]*types.Typ
 		if v[0] == nil {
 			return nil, nil
 		}
+
 		count := func(b []byte) int {
 			if len(b) != 4 {
 				return 0
@@ -130,10 +132,12 @@ func maskText(name string, hides func(i, begin, end int) bool) func([]*types.Typ
 		}
 		// Positions count UTF-16 code units, as in Cassandra.
 		begin, end := count(v[1]), utf16Len(v[0])-1-count(v[2])
+
 		size := len(v[0]) * utf8.RuneLen(padding)
 		if err := x.Reserve(size); err != nil {
 			return nil, err
 		}
+
 		out, i := make([]byte, 0, size), 0
 		for _, r := range string(v[0]) {
 			units := utf16.RuneLen(r)

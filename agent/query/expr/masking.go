@@ -33,6 +33,7 @@ func (c *Compiler) Mask(keyspace, table, column string, t *types.Type, call *par
 	if name, _ := Calls(with); families[name] != nil && len(c.userFunctions(with, nil)) > 0 {
 		with.Name.Keyspace = "system" // or whoever may create functions could replace a built-in mask
 	}
+
 	f, err := c.Resolve(with, t, nil)
 	switch {
 	case err != nil:
@@ -53,15 +54,18 @@ func (c *Compiler) Mask(keyspace, table, column string, t *types.Type, call *par
 			"Masking functions can only be attached to table columns if they return the same data type as "+
 			"the masked column.", text, f.Ret, column, t)
 	}
+
 	if fit := c.fittingMasks(with, t); len(fit) > 1 { // the best fit may have been created by another role
 		return nil, helenus.Invalid("Masking function %s is ambiguous for column %s (can be matched by following "+
 			"signatures: %s): drop the other overloads, or use a function with another name", text, column,
 			strings.Join(signatures(fit, ""), ", "))
 	}
+
 	args, err := c.Arguments(with, f, nil)
 	if err != nil {
 		return nil, err
 	}
+
 	m := &schema.Mask{Keyspace: "system", Name: f.name}
 	if f.keyspace != "" {
 		m.Keyspace = f.keyspace
@@ -79,6 +83,7 @@ func (c *Compiler) Mask(keyspace, table, column string, t *types.Type, call *par
 		}
 		m.Args, m.Types = append(m.Args, literal), append(m.Types, f.Args[i+1])
 	}
+
 	if _, err := c.MaskOf(&schema.Column{Name: column, Type: t, Mask: m}); err != nil { // some values have no literal
 		return nil, helenus.Invalid("The mask %s of column %s cannot be stored: %v", text, column, err)
 	}
@@ -144,6 +149,7 @@ func (c *Compiler) masking(col *schema.Column, x Expr) (Expr, error) {
 	if col.Mask == nil {
 		return x, nil
 	}
+
 	call := &parse.Call{
 		Name: parse.QualifiedName{Keyspace: col.Mask.Keyspace, Name: col.Mask.Name},
 		Args: []parse.Expr{given(col.Name, x, col.Type)},
@@ -161,6 +167,7 @@ func (c *Compiler) masking(col *schema.Column, x Expr) (Expr, error) {
 		}
 		call.Args = append(call.Args, given(col.Name, value, c.currentType(col.Mask.Types[i])))
 	}
+
 	before := len(c.Used)
 	f, err := c.Resolve(call, col.Type, nil) // as in Mask, or another overload could be chosen
 	for i := before; i < len(c.Used); i++ {
@@ -169,6 +176,7 @@ func (c *Compiler) masking(col *schema.Column, x Expr) (Expr, error) {
 	if err != nil || f == nil {
 		return nil, helenus.Invalid("The mask %s of column %s cannot be applied", col.Mask, col.Name)
 	}
+
 	args, err := c.Arguments(call, f, nil)
 	return &maskedExpr{plain: x, masked: &maskCall{CallExpr{Fn: f, Args: args}, col.Name}}, err
 }

@@ -68,8 +68,8 @@ func measure(f func(t *types.Type, v []byte) int) func([]*types.Type, *types.Typ
 }
 
 // readable returns the implementation of format_bytes or format_time, which formats a number in the requested unit. If
-// no unit is requested, it picks the largest unit of which the number is at least 1. If the argument more is true, the
-// number must be greater than 1 of that unit.
+// no unit is requested, it picks the largest unit in which the number is at least 1, or greater than 1 if the argument
+// more is true.
 func readable(units []unit, from string, more bool) func([]*types.Type, *types.Type) (*Function, error) {
 	return func(args []*types.Type, _ *types.Type) (*Function, error) {
 		return &Function{Args: args, Ret: types.Native(types.Text), call: func(_ *Env, v [][]byte) ([]byte, error) {
@@ -81,10 +81,12 @@ func readable(units []unit, from string, more bool) func([]*types.Type, *types.T
 					return nil, helenus.Invalid("none of the arguments may be null")
 				}
 			}
+
 			n, err := count(args[0], v[0])
 			if err != nil {
 				return nil, err
 			}
+
 			given, to := from, ""
 			switch len(v) {
 			case 2:
@@ -96,6 +98,7 @@ func readable(units []unit, from string, more bool) func([]*types.Type, *types.T
 			if err != nil {
 				return nil, err
 			}
+
 			target := source
 			if to != "" {
 				if target, err = findUnit(units, to); err != nil {
@@ -109,6 +112,7 @@ func readable(units []unit, from string, more bool) func([]*types.Type, *types.T
 					}
 				}
 			}
+
 			return []byte(decimals(n*source.size/target.size) + " " + target.name), nil
 		}}, nil
 	}

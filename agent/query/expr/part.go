@@ -143,6 +143,7 @@ func (c *Compiler) subscriptOf(e parse.Expr, t *types.Type, s *Scope) (subscript
 	case *parse.Element:
 		terms = []boundTerm{{e.Key, &p.key}}
 	}
+
 	p.whole = c.show(within(e), s)
 	to := ColumnSpec{Keyspace: s.Table.Keyspace, Table: s.Table.Name, Name: "value(" + p.whole + ")", Type: t}
 	switch {
@@ -155,6 +156,7 @@ func (c *Compiler) subscriptOf(e parse.Expr, t *types.Type, s *Scope) (subscript
 		to.Name = "key(" + p.whole + ")"
 	}
 	to.Type = t.Elems[0]
+
 	for _, side := range terms {
 		if side.term == nil {
 			continue
@@ -165,6 +167,7 @@ func (c *Compiler) subscriptOf(e parse.Expr, t *types.Type, s *Scope) (subscript
 		}
 		*side.to = x
 	}
+
 	if p.slice {
 		return p, t, nil
 	}
@@ -290,10 +293,12 @@ func (c *Compiler) cellInfo(e *parse.CellInfo, s *Scope) (Expr, *types.Type, err
 		return nil, nil, helenus.Invalid("Cannot use selection function %s on PRIMARY KEY part %s",
 			cellInfoNames[e.Kind], col.Name)
 	}
+
 	var parts []parse.Expr // outermost first
 	for x := e.X; within(x) != nil; x = within(x) {
 		parts = append(parts, x)
 	}
+
 	out := &cellInfoExpr{slot: s.Of.Slot(col), kind: e.Kind}
 	t := col.Type
 	for _, x := range slices.Backward(parts) {
@@ -307,6 +312,7 @@ func (c *Compiler) cellInfo(e *parse.CellInfo, s *Scope) (Expr, *types.Type, err
 			s.Of.narrow(within(x), &p)
 		}
 	}
+
 	out.list = col.IsComplex() && t.IsMultiCell()
 	if len(parts) > 0 {
 		if out.part, _, err = c.Typed(e.X, nil, &Scope{Table: s.Table, Of: s.Of}); err != nil {
@@ -323,12 +329,14 @@ func (e *cellInfoExpr) Eval(x *Env, r *Row) (Value, error) {
 	if col.Kind == schema.Static {
 		from = r.Static
 	}
+
 	if e.part != nil {
 		if v, err := e.part.Eval(x, r); err != nil || v.Bytes == nil ||
 			(e.slice && binary.BigEndian.Uint32(v.Bytes) == 0) {
 			return Value{}, err
 		}
 	}
+
 	only := make([]boundSubscript, len(e.cells))
 	for i, p := range e.cells {
 		var err error
@@ -336,6 +344,7 @@ func (e *cellInfoExpr) Eval(x *Env, r *Row) (Value, error) {
 			return Value{}, err
 		}
 	}
+
 	var each [][]byte
 	var newest int64
 	for _, c := range Cells(from, col) {
@@ -353,6 +362,7 @@ func (e *cellInfoExpr) Eval(x *Env, r *Row) (Value, error) {
 	for e.list && col.Type.Kind == types.UDT && each != nil && len(each) < len(col.Type.Elems) {
 		each = append(each, nil)
 	}
+
 	switch {
 	case each == nil:
 		return Value{}, nil

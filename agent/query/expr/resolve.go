@@ -245,6 +245,7 @@ func (c *Compiler) generic(name string, fam *family, args []parse.Expr, want *ty
 	if len(args) > len(fam.params) || len(args) < len(fam.params)-fam.options {
 		return nil, helenus.Invalid("Invalid number of arguments for function %s", text)
 	}
+
 	given := make([]*types.Type, len(args))
 	for i, a := range args {
 		p := &fam.params[i]
@@ -269,6 +270,7 @@ func (c *Compiler) generic(name string, fam *family, args []parse.Expr, want *ty
 		}
 		given[i] = t
 	}
+
 	f, err := fam.make(given, want)
 	if err != nil {
 		return nil, err
@@ -325,9 +327,11 @@ func (c *Compiler) overload(e parse.Expr, candidates []*Function, want *types.Ty
 	if len(fit) == 1 {
 		return fit[0], nil
 	}
+
 	if op, ok := e.(*parse.Binary); ok {
 		return c.overloadOperator(op, fit, want, s)
 	}
+
 	shown := name
 	if call, ok := e.(*parse.Call); ok && name == "" {
 		shown = FunctionName(call.Name)
@@ -335,6 +339,7 @@ func (c *Compiler) overload(e parse.Expr, candidates []*Function, want *types.Ty
 	if _, ok := e.(*parse.Cast); ok {
 		shown = FunctionText(name)
 	}
+
 	if len(fit) == 0 {
 		if err := c.checkKeyColumns(s, args...); err != nil {
 			return nil, err
@@ -343,6 +348,7 @@ func (c *Compiler) overload(e parse.Expr, candidates []*Function, want *types.Ty
 			"signatures: %s)",
 			shown, strings.Join(signatures(candidates, name), ", "))
 	}
+
 	if name == negation {
 		return nil, helenus.Invalid("Ambiguous negation: use type casts to disambiguate")
 	}

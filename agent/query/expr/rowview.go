@@ -30,12 +30,14 @@ func (v *Row) Load() {
 	}
 	v.Values = v.Values[:len(v.Of.Columns)]
 	v.Scratch = v.Scratch[:0]
+
 	var keyParts, clustering [][]byte
 	v.Parts = types.SplitKey(v.Parts[:0], v.Key.Bytes, len(t.PartitionKey))
 	keyParts = v.Parts
 	if v.Row != nil {
 		clustering = v.Clustering(t)
 	}
+
 	next := 0 // the next unused cell; columns are usually selected in storage order
 	for i, col := range v.Of.Columns {
 		v.Values[i] = nil
@@ -112,9 +114,11 @@ func (v *Row) cellValue(r *row.Row, col *schema.Column) []byte {
 		}
 		return orEmpty(cs[0].Value)
 	}
+
 	if col.Type.Kind == types.UDT {
 		return v.userType(cs, col)
 	}
+
 	start, n := len(v.Scratch), 0
 	v.Scratch = append(v.Scratch, 0, 0, 0, 0)
 	for i := range cs {
@@ -131,6 +135,7 @@ func (v *Row) cellValue(r *row.Row, col *schema.Column) []byte {
 			v.Scratch = types.AppendElement(v.Scratch, orEmpty(c.Value))
 		}
 	}
+
 	if n == 0 {
 		v.Scratch = v.Scratch[:start]
 		return nil

@@ -28,6 +28,7 @@ func (c *Compiler) Typed(e parse.Expr, want *types.Type, s *Scope) (Expr, *types
 	if err := c.Env.step(0); err != nil {
 		return nil, nil, err
 	}
+
 	switch e := e.(type) {
 	case *parse.Column:
 		return c.columnExpr(e, s)
@@ -48,6 +49,7 @@ func (c *Compiler) Typed(e parse.Expr, want *types.Type, s *Scope) (Expr, *types
 	if tuple, ok := e.(*parse.TupleLit); ok && len(tuple.Elems) == 1 && want != nil && !takesTuple(want, s) {
 		return c.Typed(tuple.Elems[0], want, s) // a parenthesized expression, not a tuple
 	}
+
 	t, err := c.Known(e, s)
 	if err != nil {
 		return nil, nil, err
@@ -59,6 +61,7 @@ func (c *Compiler) Typed(e parse.Expr, want *types.Type, s *Scope) (Expr, *types
 		return nil, nil, helenus.Invalid("Cannot infer type for term %s in selection clause (try using a cast to "+
 			"force a type)", c.show(e, s))
 	}
+
 	if s == nil {
 		x, err := c.Term(e, ColumnSpec{Name: c.Text(e), Type: t})
 		return x, t, err
@@ -99,6 +102,7 @@ func (c *Compiler) selected(e parse.Expr, t *types.Type, s *Scope) (Expr, error)
 		}
 		return c.selectedFields(udt, t, s)
 	}
+
 	elems, ok := elements(e)
 	if !ok {
 		return c.Term(e, ColumnSpec{Keyspace: s.Table.Keyspace, Table: s.Table.Name, Name: "[selection]", Type: t})
@@ -112,6 +116,7 @@ func (c *Compiler) selected(e parse.Expr, t *types.Type, s *Scope) (Expr, error)
 	if t.Kind == types.Map && t.Elems[0].Kind == types.Duration {
 		return nil, helenus.Invalid("Durations are not allowed as map keys: %s", t)
 	}
+
 	var parts []Expr
 	for i, el := range elems {
 		x, _, err := c.Typed(el, t.Elems[i%len(t.Elems)], s)
@@ -120,6 +125,7 @@ func (c *Compiler) selected(e parse.Expr, t *types.Type, s *Scope) (Expr, error)
 		}
 		parts = append(parts, x)
 	}
+
 	if t.Kind == types.Tuple {
 		return &tupleExpr{fields: parts}, nil
 	}

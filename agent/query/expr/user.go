@@ -76,6 +76,7 @@ func (c *Compiler) userFunctions(e parse.Expr, s *Scope) (out []*Function) {
 	if !ok || call.Star || c.Schema == nil {
 		return nil
 	}
+
 	keyspace := call.Name.Keyspace
 	switch {
 	case keyspace != "":
@@ -90,9 +91,11 @@ func (c *Compiler) userFunctions(e parse.Expr, s *Scope) (out []*Function) {
 	if ks == nil || len(ks.Functions)+len(ks.Aggregates) == 0 {
 		return nil
 	}
+
 	for _, f := range ks.FunctionsNamed(call.Name.Name) {
 		out = append(out, userFunction(f))
 	}
+
 	for _, a := range ks.AggregatesNamed(call.Name.Name) {
 		f := &Function{
 			name:      a.Name,

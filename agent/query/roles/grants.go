@@ -38,6 +38,7 @@ func (x *Session) grantPermission(t *parse.GrantPermission, on meta.Resource) (m
 	if parent, _ := on.Parent(); on == builtIn || parent == builtIn {
 		return nil, helenus.Invalid("Altering permissions on builtin functions is not supported")
 	}
+
 	if err := x.Require(meta.MayAuthorize, on); err != nil {
 		return nil, err
 	}
@@ -47,6 +48,7 @@ func (x *Session) grantPermission(t *parse.GrantPermission, on meta.Resource) (m
 			return nil, err
 		}
 	}
+
 	if !t.Revoke && on.IsSystem() && all&^(meta.MaySelect|meta.MayDescribe|meta.MayAlter) != 0 {
 		return nil, unauthorized("Granting permissions on system keyspaces is strictly limited, this operation is " +
 			"not permitted")
@@ -54,6 +56,7 @@ func (x *Session) grantPermission(t *parse.GrantPermission, on meta.Resource) (m
 	if err := x.exists(on); err != nil {
 		return nil, err
 	}
+
 	x.warnIdle(t, on, all)
 	return meta.GrantPermissions{Role: t.Grantee, Resource: on, Permissions: all, Revoke: t.Revoke}, nil
 }
@@ -103,6 +106,7 @@ func (x *Session) listRoles(t *parse.ListRoles) (Rows, error) {
 	if err := x.checkListedRole(t.Of); err != nil {
 		return Rows{}, err
 	}
+
 	var shown []*meta.Role
 	switch {
 	case of == "":
@@ -116,6 +120,7 @@ func (x *Session) listRoles(t *parse.ListRoles) (Rows, error) {
 		shown = roles.Inherited(of)
 	}
 	slices.SortFunc(shown, func(a, b *meta.Role) int { return strings.Compare(a.Name, b.Name) })
+
 	if t.Superusers {
 		return x.showSuperusers(shown), nil
 	}
@@ -177,6 +182,7 @@ func (x *Session) listPermissions(t *parse.ListPermissions, on meta.Resource) (R
 	if !x.Auth.Authorizes() {
 		return Rows{}, helenus.Invalid("LIST PERMISSIONS operation is not supported by AllowAllAuthorizer")
 	}
+
 	roles := x.State.Roles
 	whose := meta.AllRoles
 	if t.Of != "" {
@@ -185,7 +191,9 @@ func (x *Session) listPermissions(t *parse.ListPermissions, on meta.Resource) (R
 	if !x.Rights.Has(t.Of) && !x.Rights.May(meta.MayDescribe, whose) {
 		return Rows{}, unauthorized("You are not authorized to view %s's permissions", cmp.Or(t.Of, "everyone"))
 	}
-	// Every role may list its own permissions on another one, and must not learn from that whether the other exists.
+
+	// Every role may list its own permissions on another role, and must not learn from the result whether that role
+	// exists.
 	parent, _ := on.Parent()
 	isHidden := parent == meta.AllRoles && !x.Rights.May(meta.MayDescribe, on)
 	if on != "" && !isHidden && !on.Exists(x.State) {
@@ -194,6 +202,7 @@ func (x *Session) listPermissions(t *parse.ListPermissions, on meta.Resource) (R
 	if err := x.checkListedRole(t.Of); err != nil {
 		return Rows{}, err
 	}
+
 	resources := map[meta.Resource]bool{on: true}
 	for r, above := on.Parent(); above && !t.NoRecursive; r, above = r.Parent() {
 		resources[r] = true
@@ -207,6 +216,7 @@ func (x *Session) listPermissions(t *parse.ListPermissions, on meta.Resource) (R
 	if t.Permissions != nil {
 		wanted = permissionsOf(t.Permissions, on)
 	}
+
 	var rows [][][]byte
 	for _, role := range shown {
 		for _, g := range role.Grants {
@@ -222,6 +232,7 @@ func (x *Session) listPermissions(t *parse.ListPermissions, on meta.Resource) (R
 	if len(rows) == 0 {
 		return Rows{}, nil
 	}
+
 	var columns []expr.ColumnSpec
 	for _, name := range []string{"role", "username", "resource", "permission"} {
 		columns = append(columns, authColumn("permissions", name, textType))

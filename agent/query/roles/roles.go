@@ -222,6 +222,7 @@ func (p *Pending) Commit(commit func(meta.Change) (*meta.State, error)) (Rows, e
 		}
 		change = withHash(change, hash)
 	}
+
 	after, err := commit(change)
 	if err != nil {
 		return Rows{}, err
@@ -229,6 +230,7 @@ func (p *Pending) Commit(commit func(meta.Change) (*meta.State, error)) (Rows, e
 	if drop, ok := change.(meta.DropRole); ok {
 		x.warnOfCreations(after, drop.Name)
 	}
+
 	var columns []expr.ColumnSpec
 	var cells [][]byte
 	// With IF [NOT] EXISTS the statement may have done nothing; return the password only if it was set.
@@ -308,6 +310,7 @@ func (x *Session) changeRole(t *parse.Role) (change meta.Change, login credentia
 	if login, err = x.credentials(t, &o); err != nil {
 		return nil, login, err
 	}
+
 	if t.Alter {
 		if role := x.State.Roles.Find(t.Name); role != nil && (login.password != nil || o.hash != nil) {
 			if err := x.Auth.AllowPasswordChange(role, x.User); err != nil {
@@ -317,6 +320,7 @@ func (x *Session) changeRole(t *parse.Role) (change meta.Change, login credentia
 		return meta.AlterRole{Name: t.Name, IfExists: t.IfExists, Superuser: o.superuser, Login: o.login, Hash: o.hash,
 			Datacenters: o.datacenters, Groups: o.groups}, login, nil
 	}
+
 	c := meta.CreateRole{Name: login.role, IfNotExists: t.IfExists, Login: t.User}
 	if o.superuser != nil {
 		c.Superuser = *o.superuser
@@ -424,6 +428,7 @@ func roleOptions(t *parse.Role) (c roleChanges, err error) {
 	if t.Alter && len(t.Options) == 0 {
 		return c, helenus.Invalid("ALTER [ROLE|USER] can't be empty")
 	}
+
 	for i := range t.Options {
 		o := &t.Options[i]
 		switch o.Kind {

@@ -119,6 +119,7 @@ func listing(s *meta.State, use string, what parse.DescribeKind) (out []element,
 			return nil, err
 		}
 	}
+
 	for _, ks := range s.Schema.Sorted() {
 		switch {
 		case what == parse.DescribeKeyspaces:
@@ -208,6 +209,7 @@ func namedElement(s *schema.Schema, ks *schema.Keyspace, d *parse.Describe) ([]e
 	case parse.DescribeView:
 		return describedView(s, ks, d)
 	}
+
 	if t := ks.Tables[name]; t != nil && t.View != nil {
 		return describedView(s, ks, d)
 	} else if t != nil {

@@ -31,6 +31,7 @@ func (t *Tables) notes(column string, text func(schema.Note) string) (out []Reco
 			out = append(out, r)
 		}
 		note := func(kind, name, part string) { add(kind, name, part, ks.Notes[schema.NoteKey(kind, name, part)]) }
+
 		note("KEYSPACE", "", "")
 		for _, table := range ks.Tables {
 			if table.View != nil {
@@ -45,6 +46,7 @@ func (t *Tables) notes(column string, text func(schema.Note) string) (out []Reco
 				note("COLUMN", table.Name, c.Name)
 			}
 		}
+
 		for name, u := range ks.Types {
 			note("TYPE", name, "")
 			for _, field := range u.FieldNames {

@@ -86,6 +86,7 @@ func render(cmd *row.Command, records []Record, p token.Partitioner) (row.Partit
 		if !wanted(cmd, k, p) {
 			continue
 		}
+
 		r, err := rowOf(cmd, rec)
 		if err != nil {
 			return nil, err
@@ -94,10 +95,12 @@ func render(cmd *row.Command, records []Record, p token.Partitioner) (row.Partit
 		if !slices.ContainsFunc(filter.Slices, func(s row.Slice) bool { return s.Contains(r.Clustering.Order) }) {
 			continue
 		}
+
 		sizeBytes += r.Size()
 		if !cmd.Memory.Cover(sizeBytes) {
 			return nil, budget.ErrNoMemory
 		}
+
 		part := byKey[string(key)]
 		if part == nil {
 			part = &partition{key: k}
@@ -106,6 +109,7 @@ func render(cmd *row.Command, records []Record, p token.Partitioner) (row.Partit
 		}
 		part.rows = append(part.rows, r)
 	}
+
 	slices.SortFunc(parts, func(a, b *partition) int { return row.CompareKeys(a.key, b.key, p.CompareTie) })
 	for _, part := range parts {
 		slices.SortFunc(part.rows, func(a, b *row.Row) int {
@@ -173,6 +177,7 @@ func rowOf(cmd *row.Command, rec Record) (*row.Row, error) {
 		values[i] = v
 	}
 	_, r.Clustering = row.AppendClustering(nil, t, values)
+
 	for i, c := range t.Regulars {
 		v, there := rec[c.Name]
 		if !there || v == nil {
@@ -184,6 +189,7 @@ func rowOf(cmd *row.Command, rec Record) (*row.Row, error) {
 			}
 			v = compute()
 		}
+
 		cells, err := cellsOf(c, v)
 		if err != nil {
 			return nil, fmt.Errorf("system: %s.%s: %w", t.QualifiedName(), c.Name, err)
@@ -203,6 +209,7 @@ func cellsOf(c *schema.Column, v any) ([]row.Cell, error) {
 		b, err := encode(c.Type, v)
 		return []row.Cell{{Value: b}}, err
 	}
+
 	var cells []row.Cell
 	add := func(path, value any, pathType, valueType *types.Type) error {
 		p, err := encode(pathType, path)
@@ -218,6 +225,7 @@ func cellsOf(c *schema.Column, v any) ([]row.Cell, error) {
 		cells = append(cells, row.Cell{Path: p, PathOrder: row.AppendPathOrder(nil, c, p), Value: b})
 		return nil
 	}
+
 	var err error
 	elems := c.Type.Elems
 	switch v := v.(type) {
@@ -240,6 +248,7 @@ func cellsOf(c *schema.Column, v any) ([]row.Cell, error) {
 	default:
 		return nil, fmt.Errorf("%T for %s", v, c.Type)
 	}
+
 	slices.SortFunc(cells, func(a, b row.Cell) int { return bytes.Compare(a.PathOrder, b.PathOrder) })
 	return cells, err
 }
@@ -313,6 +322,7 @@ func encodeCollection(t *types.Type, v any) ([]byte, error) {
 		parts = append(parts, b)
 		return err
 	}
+
 	var err error
 	switch v := v.(type) {
 	case []string:
@@ -338,6 +348,7 @@ func encodeCollection(t *types.Type, v any) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	n := len(parts)
 	if t.Kind == types.Map {
 		n /= 2

@@ -27,6 +27,7 @@ func Keyspaces() (local, replicated []*schema.Keyspace, err error) {
 		if len(f) == 0 {
 			continue
 		}
+
 		switch f[0] {
 		case "keyspace", "virtual":
 			ks, err = parseKeyspace(f)
@@ -43,6 +44,7 @@ func Keyspaces() (local, replicated []*schema.Keyspace, err error) {
 			return nil, nil, fmt.Errorf("system: tables.txt line %d: %w", i+1, err)
 		}
 	}
+
 	for _, ks := range all {
 		for _, t := range ks.Tables {
 			t.Finish()
@@ -171,6 +173,7 @@ func parseType(s string) (t *types.Type, rest string, err error) {
 		}
 		return types.Native(k), s[end:], nil
 	}
+
 	name, rest := s[:end], s[end+1:]
 	var elems []*types.Type
 	for {
@@ -188,6 +191,7 @@ func parseType(s string) (t *types.Type, rest string, err error) {
 			break
 		}
 	}
+
 	switch name + strconv.Itoa(len(elems)) {
 	case "list1":
 		return types.ListOf(elems[0], false), rest, nil

@@ -13,8 +13,8 @@ import (
 	"helenus/internal/token"
 )
 
-// runAroundDamage runs a session. If that fails because a replica has lost data, or has begun to fetch it again, it
-// repairs the other tables and ranges of the session. damage then says what was left out.
+// runAroundDamage runs a session. If that fails because a replica has lost data, or has begun to refetch it,
+// runAroundDamage repairs the other tables and ranges of the session, and damage reports what was left out.
 func (a *Admin) runAroundDamage(
 	ctx context.Context, r report.RepairRequest, whole repair.Session,
 ) (sum repair.Result, damage, err error) {
@@ -28,6 +28,7 @@ func (a *Admin) runAroundDamage(
 			sum.Add(result)
 			continue
 		}
+
 		if tries++; tries < sessionTriesMax && ctx.Err() == nil {
 			if intact, why := a.withoutDamage(ctx, s); why != nil {
 				left = append(left, intact...)
@@ -42,6 +43,7 @@ func (a *Admin) runAroundDamage(
 		sum.Add(result)
 		return sum, damage, err
 	}
+
 	sum.Complete = sum.Complete && damage == nil
 	return sum, damage, nil
 }
@@ -51,8 +53,8 @@ func (a *Admin) isRefetchedSince(tables []schema.TableID, e meta.Epoch) bool {
 	return slices.ContainsFunc(tables, func(id schema.TableID) bool { return s.RefetchEpoch(id) > e })
 }
 
-// withoutDamage returns sessions for those parts of a session in which no replica misses data. damage is nil if that is
-// all of it.
+// withoutDamage returns sessions for the parts of a session in which no replica is missing data. damage is nil if those
+// parts make up the whole session.
 func (a *Admin) withoutDamage(ctx context.Context, s repair.Session) (intact []repair.Session, damage error) {
 	state := a.opts.Metadata.State()
 	damaged := map[schema.TableID][]token.Range{}
@@ -73,6 +75,7 @@ func (a *Admin) withoutDamage(ctx context.Context, s repair.Session) (intact []r
 			}
 		}
 	}
+
 	others := s
 	others.Tables = nil
 	for _, id := range s.Tables {
@@ -86,6 +89,7 @@ func (a *Admin) withoutDamage(ctx context.Context, s repair.Session) (intact []r
 			intact = append(intact, alone)
 		}
 	}
+
 	if len(others.Tables) > 0 {
 		intact = append(intact, others)
 	}

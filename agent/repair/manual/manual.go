@@ -127,10 +127,12 @@ func (a *Admin) repairRanges(ctx context.Context, r report.RepairRequest, p *job
 		p.SetSummary("nothing to repair: no range has two participating replicas")
 		return nil
 	}
+
 	sessions, skipped := a.available(sessions)
 	if len(sessions) == 0 {
 		return report.AsConflict(skipped)
 	}
+
 	a.reportProgress(sessions, p)
 	var mu checked.Mutex
 	sum := repair.Result{Complete: true}
@@ -139,6 +141,7 @@ func (a *Admin) repairRanges(ctx context.Context, r report.RepairRequest, p *job
 	}
 	trace := a.traceRepair(r, p)
 	defer trace.end()
+
 	turns := semaphore.NewWeighted(int64(cmp.Or(r.Jobs, jobThreadsDefault)))
 	g, ctx := errgroup.WithContext(ctx) // the first failure cancels the other sessions
 	g.SetLimit(sessionsMax)
@@ -160,6 +163,7 @@ func (a *Admin) repairRanges(ctx context.Context, r report.RepairRequest, p *job
 			return err
 		})
 	}
+
 	err = g.Wait()
 	p.SetSummary(repaired(r, &sum) + trace.where)
 	if err == nil && skipped != nil {
@@ -297,6 +301,7 @@ func repaired(r report.RepairRequest, sum *repair.Result) string {
 	if sum.Finished > 0 {
 		did += fmt.Sprintf(", %d lightweight transactions completed", sum.Finished)
 	}
+
 	switch {
 	case r.PaxosOnly:
 		return fmt.Sprintf("%d incomplete lightweight transactions completed", sum.Finished)
@@ -360,10 +365,12 @@ func planSessions(
 	if err != nil {
 		return nil, report.Errorf(report.Invalid, "%v", err)
 	}
+
 	of := map[string][]schema.TableID{}
 	for _, t := range tables {
 		of[t.Keyspace] = append(of[t.Keyspace], t.ID)
 	}
+
 	for _, keyspace := range slices.Sorted(maps.Keys(of)) {
 		placement := state.Placement(keyspace)
 		if placement == nil {
@@ -372,6 +379,7 @@ func planSessions(
 		if _, local := placement.Strategy.(ring.Local); local {
 			continue // even if it was named, as in Cassandra, because scripts loop over all keyspaces
 		}
+
 		mine := func(arc ring.RangeReplicas) bool { return repairs(me, arc.Replicas, r) }
 		if r.Keyspace != "" && r.StartToken+r.EndToken != "" && !r.Primary {
 			others := func(arc ring.RangeReplicas) bool { return len(arc.Replicas) > 1 && !mine(arc) }
@@ -379,6 +387,7 @@ func planSessions(
 				return nil, errForeignRange(state.Partitioner, keyspace, foreign[0])
 			}
 		}
+
 		groups := groupTables(state, of[keyspace], alive)
 		for _, arcs := range repair.Group(placement, []token.Range{part}, mine) {
 			s := repair.Session{
@@ -397,6 +406,7 @@ func planSessions(
 			if r.Pull {
 				s.To = []helenus.HostID{me.HostID}
 			}
+
 			isOnlyReplica := len(arcs.Replicas) == 1 && len(s.Replicas) == 1
 			if len(s.Replicas) > 1 || (isOnlyReplica && state.NeedsRepair(keyspace)) {
 				for _, tables := range groups {
@@ -406,6 +416,7 @@ func planSessions(
 			}
 		}
 	}
+
 	if len(out) == 0 && len(r.Hosts) > 0 {
 		return nil, errNoSharedRange(r.Hosts)
 	}
@@ -488,6 +499,7 @@ func checkRepair(state *meta.State, me *meta.Node, r report.RepairRequest) error
 			return report.Errorf(report.Invalid, "Unrecognized data center: %s", dc)
 		}
 	}
+
 	self := false
 	for _, name := range r.Hosts {
 		i := slices.IndexFunc(state.Topology.Nodes(), func(n *ring.Node) bool { return hasName(n, name) })
@@ -497,6 +509,7 @@ func checkRepair(state *meta.State, me *meta.Node, r report.RepairRequest) error
 		}
 		self = self || state.Topology.Nodes()[i].HostID == me.HostID
 	}
+
 	switch {
 	case len(r.Hosts) > 0 && (len(r.Datacenters) > 0 || r.Local):
 		return report.Errorf(report.Invalid, "Cannot combine -dc and -hosts options.")

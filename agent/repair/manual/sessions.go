@@ -28,6 +28,7 @@ func (a *Admin) repairSessions(_ context.Context, q report.RepairQuery) (out rep
 	if err != nil {
 		return out, err
 	}
+
 	out.Sessions = []report.RepairSession{}
 	add := func(r *meta.Repair, how string, seconds int64) {
 		one := report.RepairSession{
@@ -38,12 +39,14 @@ func (a *Admin) repairSessions(_ context.Context, q report.RepairQuery) (out rep
 			Proves:      r.AllReplicas,
 			Seconds:     max(0, seconds),
 		}
+
 		var tables []*schema.Table
 		for _, id := range r.Tables {
 			if t := state.Schema.Table(id); t != nil && slices.Contains(in, id) {
 				tables, one.Tables = append(tables, t), append(one.Tables, t.QualifiedName())
 			}
 		}
+
 		for _, n := range participants(state, tables, r.Ranges) {
 			one.Participants = append(one.Participants, n.Addr().String())
 		}
@@ -53,6 +56,7 @@ func (a *Admin) repairSessions(_ context.Context, q report.RepairQuery) (out rep
 			out.Sessions = append(out.Sessions, one)
 		}
 	}
+
 	for i := range state.Repairs {
 		r := &state.Repairs[i]
 		add(r, "REPAIRING", now.Unix()-r.Before-r.LoweredBy-int64(a.opts.Settings.LongestRequest().Seconds()))
@@ -105,6 +109,7 @@ func (a *Admin) pendingRepairs(_ context.Context, q report.RepairQuery) (out rep
 	if err != nil {
 		return out, err
 	}
+
 	out.Tables = []report.RepairPending{}
 	state := a.opts.Members.State()
 	for _, id := range in {
@@ -115,6 +120,7 @@ func (a *Admin) pendingRepairs(_ context.Context, q report.RepairQuery) (out rep
 		if _, local := state.Placement(t.Keyspace).Strategy.(ring.Local); local {
 			continue
 		}
+
 		p := a.opts.Store.PendingRepairs(id, within.Unwrap())
 		out.Tables = append(out.Tables,
 			report.RepairPending{
@@ -125,6 +131,7 @@ func (a *Admin) pendingRepairs(_ context.Context, q report.RepairQuery) (out rep
 				Sessions: len(p.Sessions),
 			})
 	}
+
 	slices.SortFunc(out.Tables, func(a, b report.RepairPending) int {
 		return cmp.Or(cmp.Compare(a.Keyspace, b.Keyspace), cmp.Compare(a.Table, b.Table))
 	})

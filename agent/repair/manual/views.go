@@ -76,6 +76,7 @@ func sessionRecord(state *meta.State, r *meta.Repair, until time.Time) system.Re
 	if n := state.Node(r.Host); n != nil {
 		out["initiator"] = n.Broadcast.String()
 	}
+
 	var tables []*schema.Table
 	var names, qualified, ranges, nodes []string
 	for _, id := range r.Tables {
@@ -91,12 +92,14 @@ func sessionRecord(state *meta.State, r *meta.Repair, until time.Time) system.Re
 	} else if len(tables) > 0 {
 		out["keyspace_name"] = tables[0].Keyspace
 	}
+
 	for _, x := range r.Ranges {
 		ranges = append(ranges, "("+state.Partitioner.Format(x.Left)+","+state.Partitioner.Format(x.Right)+"]")
 	}
 	for _, n := range participants(state, tables, r.Ranges) {
 		nodes = append(nodes, n.String())
 	}
+
 	out["table_names"] = names
 	out["tables"] = qualified
 	out["ranges"] = ranges

@@ -300,6 +300,7 @@ func (c *Cluster) Review() []Review {
 				all.Late++
 			}
 		}
+
 		for _, table := range tables {
 			oldest.Table, never.Table = table, table
 			out[table] = c.completeReview(all, oldest, never)

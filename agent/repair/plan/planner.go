@@ -188,12 +188,14 @@ func (p *Planner) seeds(c *Cluster, soon func(time.Time)) []Piece {
 	// A piece that would get a repair time reserves its replicas, even if it must wait for one of them. Comparisons of
 	// views could otherwise occupy them in turn, so that they are never all free at once.
 	reserved := map[helenus.HostID]bool{}
-	// An urgent piece that waits reserves its replicas for the same reason, against those that are not urgent.
+	// An urgent piece that is waiting reserves its replicas for the same reason, against pieces that are not urgent.
 	awaited := map[helenus.HostID]bool{}
+
 	for piece, tables := range c.leadingPieces() {
 		if !p.ready(c, &piece, tables, soon) {
 			continue
 		}
+
 		if c.DownMember != "" && !c.awaitsMember(piece.Table) {
 			for _, h := range piece.Replicas.Hosts {
 				reserved[h] = true
@@ -208,6 +210,7 @@ func (p *Planner) seeds(c *Cluster, soon func(time.Time)) []Piece {
 			}
 			continue
 		}
+
 		if last := len(seeds) - 1; last < 0 || seeds[last].Replicas != piece.Replicas {
 			if len(seeds) == cap(seeds) {
 				seeds = slices.Grow(seeds, len(c.Tables[piece.Table].Ring.Sets))
@@ -217,6 +220,7 @@ func (p *Planner) seeds(c *Cluster, soon func(time.Time)) []Piece {
 			seeds[last] = piece
 		}
 	}
+
 	isReserved := func(h helenus.HostID) bool { return reserved[h] }
 	isAwaited := func(h helenus.HostID) bool { return awaited[h] }
 	seeds = slices.DeleteFunc(seeds, func(seed Piece) bool {
@@ -225,6 +229,7 @@ func (p *Planner) seeds(c *Cluster, soon func(time.Time)) []Piece {
 		}
 		return c.awaitsMember(seed.Table) && slices.ContainsFunc(seed.Replicas.Hosts, isReserved)
 	})
+
 	slices.SortFunc(seeds, func(a, b Piece) int {
 		return cmp.Or(c.rank(&a, &b), a.Table-b.Table, a.Range.Left.Compare(b.Range.Left))
 	})
@@ -402,9 +407,11 @@ func (p *Planner) Ended(now time.Time, s *Session, how Outcome, took time.Durati
 		}
 		p.rests[h] = next
 	}
+
 	if how == Done && s.RecordsNoTime {
 		p.noteCompared(s)
 	}
+
 	for _, id := range s.Tables {
 		at := tableReplicasOf(id, s.Replicas)
 		failed := p.failures[at]

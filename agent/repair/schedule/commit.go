@@ -23,6 +23,7 @@ const (
 func (s *Scheduler) commitBegins(ctx context.Context, runs []*run) ([]*run, meta.Epoch) {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
+
 	// A write that began within the longest request timeout may reach a replica after the comparison, so the repair
 	// time must not cover it.
 	before := s.opts.Now().Add(-s.opts.Host.LongestRequest()).Unix()
@@ -39,11 +40,13 @@ func (s *Scheduler) commitBegins(ctx context.Context, runs []*run) ([]*run, meta
 		}
 		steps.Begun = append(steps.Begun, one)
 	}
+
 	state, err := s.opts.Metadata.Commit(ctx, steps)
 	if err != nil {
 		s.opts.Log.Warn("cannot start scheduled repairs; will retry", "repairs", len(runs), "error", err)
 		state = s.opts.Metadata.State()
 	}
+
 	return slices.DeleteFunc(runs, func(r *run) bool {
 		// A repair that overlaps another one is left out of the committed State.
 		refused := err != nil || state.Repair(r.repair) == nil

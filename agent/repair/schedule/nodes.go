@@ -24,13 +24,14 @@ type Missed struct {
 	Last  time.Time      // the time of the latest missed write
 }
 
-// pollNodes asks each live member whether it is too busy for repair, which nodes have missed writes, and which of
-// its tables are under tombstone pressure. It reports whether there are newly missed or lost writes, new tables
-// under pressure, or other damaged ranges.
+// pollNodes asks each live member whether it is too busy for repair, which nodes have missed writes, and which of its
+// tables are under tombstone pressure. It reports whether there are newly missed or lost writes, new tables under
+// pressure, or a change in the damaged ranges.
 func (s *Scheduler) pollNodes(ctx context.Context, now time.Time) (news bool) {
 	s.asked = now
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
+
 	type answer struct {
 		from helenus.HostID
 		report.RepairReadiness
@@ -55,6 +56,7 @@ func (s *Scheduler) pollNodes(ctx context.Context, now time.Time) (news bool) {
 	}
 	all.Wait()
 	close(answers)
+
 	underPressure := map[string]bool{}
 	damaged := map[string][]int{}
 	for ready := range answers {
@@ -77,6 +79,7 @@ func (s *Scheduler) pollNodes(ctx context.Context, now time.Time) (news bool) {
 			}
 		}
 	}
+
 	news = s.noteDamage(damaged) || news
 	return s.notePressure(underPressure) || news
 }
@@ -223,12 +226,14 @@ func (v *view) oldestRepairs(host helenus.HostID) map[schema.TableID]time.Time {
 func (s *Scheduler) progress(ctx context.Context, of []report.RepairSession) {
 	ctx, cancel := context.WithTimeout(ctx, progressTimeout)
 	defer cancel()
+
 	taking := map[string]bool{}
 	for _, one := range of {
 		for _, at := range one.Participants {
 			taking[at] = true
 		}
 	}
+
 	var mu checked.Mutex
 	runs := map[string]*report.RepairRun{}
 	var all sync.WaitGroup
@@ -252,6 +257,7 @@ func (s *Scheduler) progress(ctx context.Context, of []report.RepairSession) {
 		})
 	}
 	all.Wait()
+
 	for i := range of {
 		of[i].Run = runs[of[i].ID]
 	}

@@ -256,6 +256,7 @@ func (s *Scheduler) lead(ctx context.Context, _ *meta.State) error {
 	if s.planner == nil {
 		s.planner = plan.NewPlanner()
 	}
+
 	changed := s.trackLiveness(v.state, now)
 	interval := missedInterval
 	if len(s.damaged) > 0 { // the damaged ranges may be due, and most heal within seconds
@@ -267,6 +268,7 @@ func (s *Scheduler) lead(ctx context.Context, _ *meta.State) error {
 	if !changed && s.planned == v && now.Before(s.wake) {
 		return nil
 	}
+
 	c := s.cluster(v, now)
 	s.addLeaderState(c)
 	s.planned, s.wake = v, now.Add(readyInterval)
@@ -274,6 +276,7 @@ func (s *Scheduler) lead(ctx context.Context, _ *meta.State) error {
 		s.wake = c.Wake()
 		return nil
 	}
+
 	if now.Sub(s.asked) >= readyInterval {
 		s.pollNodes(ctx, now)
 	}
@@ -282,6 +285,7 @@ func (s *Scheduler) lead(ctx context.Context, _ *meta.State) error {
 	if wake.Before(s.wake) {
 		s.wake = wake
 	}
+
 	s.begin(ctx, v, sessions)
 	return nil
 }
@@ -382,10 +386,12 @@ func (s *Scheduler) begin(ctx context.Context, v *view, sessions []plan.Session)
 	for i := range sessions {
 		runs[i] = &run{Session: sessions[i]}
 	}
+
 	var epoch meta.Epoch
 	if len(runs) > 0 {
 		runs, epoch = s.commitBegins(ctx, runs)
 	}
+
 	for _, r := range runs {
 		s.running = append(s.running, r)
 		request := request(v, r, epoch)
@@ -397,6 +403,7 @@ func (s *Scheduler) begin(ctx context.Context, v *view, sessions []plan.Session)
 				s.opts.Log.Warn("scheduled repair failed; will retry", "tables", request.Tables,
 					"ranges", len(request.Ranges), "node", runner.Broadcast.Addr(), "reason", reason)
 			}
+
 			s.mu.Lock()
 			s.finished = append(s.finished, ended{r, how, time.Since(began)})
 			s.mu.Unlock()
@@ -503,6 +510,7 @@ func workOf(state *meta.State, r report.RepairTask) (w Work, err error) {
 		}
 		w.Repair, w.Epoch = meta.RepairID(id), meta.Epoch(r.Epoch)
 	}
+
 	for _, name := range r.Tables {
 		keyspace, table, _ := strings.Cut(name, ".")
 		t := state.Schema.Find(keyspace, table)
@@ -511,6 +519,7 @@ func workOf(state *meta.State, r report.RepairTask) (w Work, err error) {
 		}
 		w.Tables = append(w.Tables, t.ID)
 	}
+
 	for _, text := range r.Ranges {
 		var x token.Range
 		if x.Left, err = state.Partitioner.Parse(text[0]); err == nil {
@@ -521,6 +530,7 @@ func workOf(state *meta.State, r report.RepairTask) (w Work, err error) {
 		}
 		w.Ranges = append(w.Ranges, x)
 	}
+
 	for _, text := range r.Replicas {
 		i := slices.IndexFunc(state.Nodes, func(n *meta.Node) bool { return n.HostID.String() == text })
 		if i < 0 {

@@ -82,6 +82,7 @@ func apply(state *meta.State, r *report.RepairSchedule, change report.RepairSche
 	if change.IntervalSeconds != nil {
 		r.IntervalSeconds = *change.IntervalSeconds
 	}
+
 	if change.Intensity != nil {
 		r.Intensity = *change.Intensity
 	}
@@ -90,6 +91,7 @@ func apply(state *meta.State, r *report.RepairSchedule, change report.RepairSche
 			"intensity must be a fraction of time between 0 and 1, such as 0.25; 0 selects the default (%v)",
 			intensityDefault)
 	}
+
 	if change.Blackouts != nil {
 		r.Blackouts = *change.Blackouts
 	}
@@ -98,6 +100,7 @@ func apply(state *meta.State, r *report.RepairSchedule, change report.RepairSche
 			return report.Errorf(report.Invalid, "%v", err)
 		}
 	}
+
 	for _, rule := range change.Rules {
 		r.Rules = slices.DeleteFunc(r.Rules, func(have report.RepairRule) bool { return have.Name == rule.Name })
 		if rule == (report.RepairRule{Name: rule.Name}) {
@@ -110,6 +113,7 @@ func apply(state *meta.State, r *report.RepairSchedule, change report.RepairSche
 		r.Rules = append(r.Rules, rule)
 	}
 	slices.SortFunc(r.Rules, func(a, b report.RepairRule) int { return strings.Compare(a.Name, b.Name) })
+
 	for _, seconds := range append(intervals(r.Rules), r.IntervalSeconds) {
 		if seconds != 0 && seconds < int64(intervalLeast/time.Second) {
 			return report.Errorf(report.Invalid,

@@ -61,6 +61,7 @@ func (s *Scheduler) status(ctx context.Context, r report.TablesRequest) (report.
 	if err != nil {
 		return report.RepairStatus{}, err
 	}
+
 	c := s.observed(v)
 	reviews := c.Review()
 	out := report.RepairStatus{
@@ -69,16 +70,19 @@ func (s *Scheduler) status(ctx context.Context, r report.TablesRequest) (report.
 		Running: []report.RepairSession{},
 		Tables:  []report.RepairTable{},
 	}
+
 	if running, err := operation.ListRepairs.Ask(ctx, s.opts.Node, report.RepairQuery{}); err == nil {
 		out.Running = running.Sessions
 		s.progress(ctx, out.Running)
 	}
+
 	for i, t := range v.tables {
 		if in(t) && reviews[i].Pieces > 0 {
 			out.Tables = append(out.Tables, tableOf(t, c, i, &reviews[i]))
 		}
 	}
 	slices.SortStableFunc(out.Tables, func(a, b report.RepairTable) int { return a.Deadline.Compare(*b.Deadline) })
+
 	for _, t := range v.off {
 		if in(t) {
 			out.Tables = append(out.Tables,
@@ -131,6 +135,7 @@ func summary(v *view, c *plan.Cluster, reviews []plan.Review) string {
 			worst = i
 		}
 	}
+
 	text := ""
 	switch {
 	case worst >= 0:
@@ -159,6 +164,7 @@ func summary(v *view, c *plan.Cluster, reviews []plan.Review) string {
 			text = count(never, "range") + " not repaired yet; all others within " + span(c.Now.Sub(repaired))
 		}
 	}
+
 	if c.PauseReason != "" {
 		text += "; " + c.PauseReason
 	}
@@ -202,6 +208,7 @@ func (s *Scheduler) prove(_ context.Context, r report.RepairQuery) (report.Repai
 	if err != nil {
 		return out, report.Errorf(report.Invalid, "%v", err)
 	}
+
 	var pieces []plan.Piece
 	for i, t := range v.tables {
 		if !in(t) {
@@ -213,10 +220,11 @@ func (s *Scheduler) prove(_ context.Context, r report.RepairQuery) (report.Repai
 			}
 		}
 	}
-	// The tables of a view are sorted by keyspace and name.
+	// The tables in v are sorted by keyspace and name, so sorting by table index gives the same order.
 	slices.SortFunc(pieces, func(a, b plan.Piece) int {
 		return cmp.Or(a.Table-b.Table, a.Range.Left.Compare(b.Range.Left))
 	})
+
 	names := map[*plan.Set][]string{}
 	for _, p := range pieces {
 		t := v.tables[p.Table]
@@ -226,6 +234,7 @@ func (s *Scheduler) prove(_ context.Context, r report.RepairQuery) (report.Repai
 			}
 			slices.Sort(names[p.Replicas])
 		}
+
 		one := report.RepairProof{
 			Keyspace: t.Keyspace,
 			Table:    t.Name,
@@ -265,6 +274,7 @@ func (s *Scheduler) Metrics() []metrics.Metric {
 			},
 		}
 	}
+
 	return []metrics.Metric{
 		of("repair_time_left", "Time until the earliest repair deadline of a table; negative if overdue. Alert "+
 			"below one day.", metrics.Nanoseconds,

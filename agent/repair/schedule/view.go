@@ -56,17 +56,20 @@ func newView(s *meta.State, previous *view, now time.Time) *view {
 			v.base.Blackouts = append(v.base.Blackouts, w)
 		}
 	}
+
 	for _, ks := range s.Schema.Sorted() {
 		p := s.Placement(ks.Name)
 		if meta.IsSystemKeyspace(ks.Name) || p == nil {
 			continue // system keyspaces have no replicated rows on disk
 		}
+
 		// Keyspaces with the same replication share a placement, and therefore share repairs.
 		if previous != nil && previous.rings[p] != nil {
 			v.rings[p] = previous.rings[p]
 		} else if v.rings[p] == nil {
 			v.rings[p] = ringOf(p, s.NeedsRepair(ks.Name))
 		}
+
 		for _, t := range ks.SortedTables() {
 			interval := intervalOf(&v.schedule, t)
 			if t.Rendered || interval == 0 {
@@ -75,6 +78,7 @@ func newView(s *meta.State, previous *view, now time.Time) *view {
 				}
 				continue
 			}
+
 			v.tables = append(v.tables, t)
 			table := plan.Table{ID: t.ID, Ring: v.rings[p], RepairedAt: s.RepairedTimes(t.ID), Interval: interval,
 				Created: createdAt(s, t), IsView: t.View != nil}

@@ -102,12 +102,14 @@ func Open(opts Options) (*Log, error) {
 	} else if err := l.lockDir(); err != nil {
 		return nil, fmt.Errorf("audit_logs_dir must be writable and used by no other node: %w", err)
 	}
+
 	security := limits{queueBytes: securityQueueBytes, diskBytes: s.SecurityBytesMax / (streamCount - 1),
 		roll: day, keep: s.SecurityAgeMin}
 	names := [streamCount]string{"audit", "roles", "admin", "drops", "logins", "refusals", "unauthenticated"}
 	for i, name := range names {
 		l.streams[i] = newStream(l, s.Dir, name, security, i != optionalStream)
 	}
+
 	for t := range typeCount {
 		switch to := t.info().stream; to {
 		case loginsStream:
@@ -118,6 +120,7 @@ func Open(opts Options) (*Log, error) {
 			}
 		}
 	}
+
 	l.configure(*s)
 	for _, s := range l.streams {
 		l.writers.Go(func() { s.run(l.stop) })
@@ -177,6 +180,7 @@ func (l *Log) Record(r Record) {
 	if l == nil {
 		return
 	}
+
 	if r.Time.IsZero() {
 		r.Time = l.opts.Now()
 	}
@@ -184,10 +188,12 @@ func (l *Log) Record(r Record) {
 	if r.Type == LoginError && r.User != "" && !l.opts.IsRole(r.User) {
 		r.User, r.Error = unknownUser, "unknown role" // the error may quote the name
 	}
+
 	// An unauthenticated party must not be able to fill the optional log, where nothing is summarized.
 	if f := l.optional.Load(); f != nil && !r.unauthenticated() && f.selects(r.Type, r.User, r.Keyspace) {
 		l.streams[optionalStream].add(&r)
 	}
+
 	switch to := r.Type.info().stream; to {
 	case loginsStream, refusalsStream:
 		if r.unauthenticated() {
@@ -263,6 +269,7 @@ func (l *Log) Metrics() []metrics.Metric {
 				}
 			}}
 	}
+
 	return []metrics.Metric{
 		{Name: "auth_logins", Help: "Login attempts.", Kind: metrics.CounterKind,
 			Labels: []string{"interface", "result"}, Read: func(emit func(metrics.Value)) {

@@ -66,6 +66,7 @@ func (r *Record) appendJSON(b []byte, host string) []byte {
 		b = append(append(b, `","interface":"`...), r.Interface.String()...)
 	}
 	b = append(b, '"')
+
 	truncated := false
 	b = appendField(b, `,"user":"`, r.User, nameBytesMax, &truncated)
 	b = appendSource(b, r.Source)
@@ -75,12 +76,14 @@ func (r *Record) appendJSON(b []byte, host string) []byte {
 	}
 	b = appendField(b, `,"keyspace":"`, r.Keyspace, nameBytesMax, &truncated)
 	b = appendField(b, `,"scope":"`, r.Scope, nameBytesMax, &truncated)
+
 	operationMax := OperationBytesMax
 	if info.stream == refusalsStream {
 		operationMax = refusedBytesMax
 	}
 	b = appendField(b, `,"operation":"`, r.Operation, operationMax, &truncated)
 	b = appendField(b, `,"error":"`, r.Error, errorBytesMax, &truncated)
+
 	if r.Count > 0 {
 		b = strconv.AppendInt(append(b, `,"count":`...), int64(r.Count), 10)
 	}

@@ -99,18 +99,21 @@ func (s *series) roll(now time.Time) error {
 		s.started = now
 		return nil
 	}
+
 	if err := s.close(); err != nil {
 		return err
 	}
 	if err := s.scan(); err != nil {
 		return err
 	}
+
 	next := seriesFile{sequence: s.current.sequence + 1, started: now}
 	if len(s.older) > 0 {
 		next.sequence = max(next.sequence, s.older[len(s.older)-1].sequence+1)
 	}
 	next.path = fmt.Sprintf("%s/%s-%08d-%s%s", s.dir, s.name, next.sequence, now.UTC().Format(fileTimeLayout),
 		fileSuffix)
+
 	file, err := s.fs.Create(next.path)
 	if err != nil {
 		return err
@@ -118,6 +121,7 @@ func (s *series) roll(now time.Time) error {
 	if err := s.fs.SyncDir(s.dir); err != nil {
 		return errors.Join(err, file.Close(), s.fs.Remove(next.path))
 	}
+
 	s.current = next
 	s.file = file
 	s.started = now
@@ -134,6 +138,7 @@ func (s *series) scan() error {
 	if err != nil {
 		return err
 	}
+
 	s.older, s.olderBytes = s.older[:0], 0
 	for _, name := range names {
 		parts := strings.Split(name, "-")
@@ -144,6 +149,7 @@ func (s *series) scan() error {
 		if err != nil {
 			continue
 		}
+
 		info, err := s.fs.Stat(s.dir + "/" + name)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
@@ -155,6 +161,7 @@ func (s *series) scan() error {
 		s.older = append(s.older, seriesFile{s.dir + "/" + name, sequence, info.Size, started})
 		s.olderBytes += info.Size
 	}
+
 	slices.SortFunc(s.older, func(a, b seriesFile) int { return cmp.Compare(a.sequence, b.sequence) })
 	return nil
 }

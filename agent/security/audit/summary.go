@@ -84,21 +84,25 @@ func (s *summary) admit(r *Record) (first bool) {
 	if s.closed {
 		return false
 	}
+
 	if first = s.timer == nil; first {
 		s.timer, s.since = time.AfterFunc(summaryWindow, s.endWindow), r.Time
 		s.events, s.parties = map[Record]*Record{}, map[party]*partyCounts{}
 	}
+
 	event := eventOf(r)
 	if count := s.events[event]; count != nil {
 		count.Count++
 		return first
 	}
+
 	who := partyOf(&event)
 	p := s.parties[who]
 	if p == nil && len(s.parties) < s.limits.parties {
 		p = &partyCounts{}
 		s.parties[who] = p
 	}
+
 	switch {
 	case p == nil:
 		s.countLocked(&s.rest[r.Interface], party{via: r.Interface})

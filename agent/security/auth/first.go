@@ -94,6 +94,7 @@ func retry(ctx context.Context, try func() error, report func(error)) {
 func (g *Guard) tryEnsureSuperuser(ctx context.Context, f SuperuserOptions) error {
 	info, err := f.FS.Stat(f.Dir + "/" + resetFile)
 	reset := err == nil && !info.IsDir
+
 	file := f.Dir + "/" + PasswordFile
 	state := g.opts.States.State()
 	b, err := vfs.ReadFile(f.FS, file, 1<<10)
@@ -101,11 +102,12 @@ func (g *Guard) tryEnsureSuperuser(ctx context.Context, f SuperuserOptions) erro
 		return err
 	}
 	password := strings.TrimSpace(string(b))
+
 	if reset || len(state.Roles.Sorted()) == 0 {
 		if reset || password == "" {
 			chance := make([]byte, firstPasswordBytes)
 			g.opts.Rand(chance)
-			// Only letters and digits: cqlsh takes a password that starts with a hyphen for a flag.
+			// Use only letters and digits, because cqlsh mistakes a password that starts with a hyphen for a flag.
 			password = base32.StdEncoding.EncodeToString(chance)
 			if err := vfs.WriteFile(f.FS, file, []byte(password+"\n")); err != nil {
 				return err
@@ -115,12 +117,14 @@ func (g *Guard) tryEnsureSuperuser(ctx context.Context, f SuperuserOptions) erro
 			return err
 		}
 	}
+
 	if password == "" {
 		return nil
 	}
 	if role := state.Roles.Find(InitialSuperuser); role == nil || !g.verify(role.Hash, password) {
 		return f.FS.Remove(file)
 	}
+
 	f.Log.Info("created initial superuser; change the password and delete the file",
 		"role", InitialSuperuser, "password_file", file)
 	if reset {

@@ -96,6 +96,7 @@ func (p *Policy) violations(password string, place int) (out []string) {
 	case n > p.LengthMax:
 		out = append(out, fmt.Sprintf("Password must be no more than %d characters in length.", p.LengthMax))
 	}
+
 	var lacking []string
 	kinds := p.kinds()
 	for _, k := range kinds {
@@ -115,6 +116,7 @@ func (p *Policy) violations(password string, place int) (out []string) {
 			fmt.Sprintf("Password matches %d of %d character rules, but %d are required.", matches, len(kinds),
 				p.Characteristics[place]+1))
 	}
+
 	if strings.ContainsAny(password, " \t\n\v\f\r") {
 		out = append(out, "Password contains a whitespace character.")
 	}
@@ -156,11 +158,13 @@ func (p *Policy) Password(rand func([]byte)) (string, error) {
 		return "", helenus.Invalid("You have to enable password_policy and its generator_class_name property in " +
 			"cassandra.yaml to be able to generate passwords.")
 	}
+
 	below := func(n int) int { // modulo bias is negligible with 64 bits
 		var b [8]byte
 		rand(b[:])
 		return int(binary.BigEndian.Uint64(b[:]) % uint64(n))
 	}
+
 	for range attemptsMax {
 		var password []byte
 		all := ""
@@ -173,6 +177,7 @@ func (p *Policy) Password(rand func([]byte)) (string, error) {
 		for len(password) < p.Length[warns] {
 			password = append(password, all[below(len(all))])
 		}
+
 		for i := range password {
 			j := below(i + 1)
 			password[i], password[j] = password[j], password[i]
@@ -181,6 +186,7 @@ func (p *Policy) Password(rand func([]byte)) (string, error) {
 			return string(password), nil
 		}
 	}
+
 	return "", helenus.Errorf(helenus.CodeConfig,
 		"It was not possible to generate a valid password in %d attempts. Check your configuration and try again.",
 		attemptsMax)

@@ -187,7 +187,7 @@ func replacedBy(state *meta.State, r *joinRequest) *meta.Node {
 	return meta.FindNode(state, r.Replace)
 }
 
-// checkApplicant returns an error if the node cannot join, whatever its token is.
+// checkApplicant returns an error if the node cannot join, regardless of its token.
 func (m *Keeper) checkApplicant(state *meta.State, s *meta.Security, r *joinRequest) error {
 	now := m.opts.Now()
 	occupant := slices.IndexFunc(state.Nodes, func(n *meta.Node) bool {
@@ -214,6 +214,7 @@ func (m *Keeper) checkApplicant(state *meta.State, s *meta.Security, r *joinRequ
 	case !member && r.Replace != "" && replacedBy(state, r) == nil:
 		return fmt.Errorf("it replaces %q, which is not a member; `ctl status` lists them", r.Replace)
 	}
+
 	if dead := replacedBy(state, r); dead != nil && !member {
 		datacenter, rack := string(dead.Datacenter), string(dead.Rack)
 		if cmp.Or(r.Datacenter, datacenter) != datacenter || cmp.Or(r.Rack, rack) != rack {
@@ -221,12 +222,14 @@ func (m *Keeper) checkApplicant(state *meta.State, s *meta.Security, r *joinRequ
 				datacenter, rack)
 		}
 	}
+
 	if self := state.Node(m.opts.Self); self != nil &&
 		self.Broadcast.Addr().IsLoopback() != r.Address.Addr().IsLoopback() {
 		return fmt.Errorf("its address is %s and this member's is %s, but other hosts cannot reach a loopback "+
 			"address, so all nodes or none must have one; use another --address", r.Address.Addr(),
 			self.Broadcast.Addr())
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(m.opts.Binding)) {
 		if value, chosen := r.Chosen[name]; chosen && value != m.opts.Binding[name] {
 			return fmt.Errorf("its %s is %q, but the cluster's is %q; omit the flag that sets it", name, value,

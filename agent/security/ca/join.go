@@ -130,6 +130,7 @@ func Join(ctx context.Context, a Applicant, address string, token Token) (Joined
 	if err != nil {
 		return Joined{}, err
 	}
+
 	previous, _ := a.Store.read() // empty for a new node
 	response, err := a.ask(ctx, key, previous.Security, address, token)
 	if err != nil {
@@ -141,10 +142,12 @@ func Join(ctx context.Context, a Applicant, address string, token Token) (Joined
 	if response.Refusal != "" {
 		return Joined{}, fmt.Errorf("%s refused this node: %s", address, response.Refusal)
 	}
+
 	own := response.Security.Node(a.Host)
 	if own == nil || own.TLS != key.fingerprint || response.Epoch == 0 {
 		return Joined{}, fmt.Errorf("the response of %s does not contain this node's key", address)
 	}
+
 	if response.Security.Node(own.Replaces) != nil {
 		a.Replace = own.Replaces.String() // the cluster has chosen
 	}

@@ -135,6 +135,7 @@ func (m *Keeper) maintain(ctx context.Context, state *meta.State) error {
 	if m.id == nil || state.Node(m.opts.Self) == nil {
 		return nil
 	}
+
 	v, own := m.id.view.Load(), m.id.key.public(m.opts.Self)
 	if v.security != nil && v != m.written {
 		if err := m.id.save(); err != nil {
@@ -142,6 +143,7 @@ func (m *Keeper) maintain(ctx context.Context, state *meta.State) error {
 		}
 		m.written = v
 	}
+
 	switch registered := v.security.Node(m.opts.Self); {
 	case v.security == nil:
 		first, err := newSecurity(own, nil, m.opts.Now())

@@ -125,6 +125,7 @@ func (m *Keeper) listCertificates(context.Context, report.Empty) (report.Certifi
 	if err != nil {
 		return report.Certificates{}, err
 	}
+
 	out := report.Certificates{Trusted: string(m.id.Trusted()), Rotating: s.Previous != nil, Exposed: s.Exposed}
 	add := func(kind, id, name string, expires time.Time) {
 		out.Certificates = append(out.Certificates,
@@ -134,6 +135,7 @@ func (m *Keeper) listCertificates(context.Context, report.Empty) (report.Certifi
 	if s.Previous != nil {
 		add("previous ca", certificateID(pki.Fingerprint(s.Previous[0])), "", pki.Expiry(s.Previous[0]))
 	}
+
 	state := m.opts.Metadata.State()
 	for _, k := range s.Nodes {
 		switch n := state.Node(k.Host); {
@@ -147,6 +149,7 @@ func (m *Keeper) listCertificates(context.Context, report.Empty) (report.Certifi
 			add("node", k.Host.String(), n.Broadcast.Addr().String(), time.Time{})
 		}
 	}
+
 	for _, c := range s.Clients {
 		out.Certificates = append(out.Certificates, report.Certificate{Kind: "client", ID: certificateID(c.Certificate),
 			Name: c.Identity, Expires: time.Unix(c.Expires, 0).UTC(), Creator: report.Creator(c.Creator)})
@@ -168,12 +171,14 @@ func (m *Keeper) issue(ctx context.Context, r report.IssueRequest) (out report.I
 	if r.LifetimeSeconds < 1 || r.LifetimeSeconds > authorityYears*366*24*3600 {
 		return out, report.Errorf(report.Invalid, "the lifetime must be between 1s and %d years", authorityYears)
 	}
+
 	// Each certificate has its own identity. With one per role, a new certificate would revive all those that were
 	// locked out by dropping the identity, or by dropping and recreating the role.
 	identity := &url.URL{Scheme: "spiffe", Host: "helenus", Path: fmt.Sprintf("/role/%s/%x", r.Role, randomBytes(8))}
 	if _, err := m.opts.Metadata.Commit(ctx, meta.AddIdentity{Identity: identity.String(), Role: r.Role}); err != nil {
 		return out, report.Errorf(report.Invalid, "%v", err)
 	}
+
 	var expired []string
 	now := m.opts.Now()
 	_, err = m.update(ctx, func(state *meta.State, s *meta.Security, secrets *secrets) error {
@@ -187,11 +192,13 @@ func (m *Keeper) issue(ctx context.Context, r report.IssueRequest) (out report.I
 		if len(s.Clients) >= clientsMax {
 			return report.Errorf(report.Conflict, "there are %d valid client certificates; revoke some", clientsMax)
 		}
+
 		cert, err := secrets.authority.Sign(pki.Subject{Name: r.Role, URI: identity,
 			NotBefore: now.Add(-backdating), NotAfter: now.Add(time.Duration(r.LifetimeSeconds) * time.Second)}, key)
 		if err != nil {
 			return report.Errorf(report.Invalid, "%v", err)
 		}
+
 		issued := meta.ClientCertificate{Certificate: pki.Fingerprint(cert.Raw), Identity: identity.String(),
 			Expires: cert.NotAfter.Unix()}
 		issued.Creator = string(operation.CallerOf(ctx).Creator())
@@ -200,6 +207,7 @@ func (m *Keeper) issue(ctx context.Context, r report.IssueRequest) (out report.I
 			Expires: cert.NotAfter, Chain: string(pki.Encode(append([][]byte{cert.Raw}, s.Chain...)...))}
 		return nil
 	})
+
 	if err != nil {
 		expired = []string{identity.String()}
 	}
@@ -261,6 +269,7 @@ func (m *Keeper) rotateCA(ctx context.Context, r report.RotateCARequest) (report
 				"a CA rotation is in progress; give clients the output of ctl cert ca, "+
 					"then run ctl cert rotate-ca --finish")
 		}
+
 		next, err := newAuthority([]byte(r.Authority), m.opts.Now())
 		if err != nil {
 			return report.Errorf(report.Invalid, "%v", err)
@@ -269,6 +278,7 @@ func (m *Keeper) rotateCA(ctx context.Context, r report.RotateCARequest) (report
 			pki.KeyFingerprint(secrets.authority.Certificate().PublicKey) {
 			s.Exposed = false
 		}
+
 		if chain := next.Chain(); !bytes.Equal(chain[len(chain)-1], s.Chain[len(s.Chain)-1]) {
 			if s.Cross, err = secrets.authority.CrossSign(next); err != nil {
 				return report.Errorf(report.Invalid,
@@ -276,6 +286,7 @@ func (m *Keeper) rotateCA(ctx context.Context, r report.RotateCARequest) (report
 						"the same root", err)
 			}
 		}
+
 		s.Previous = s.Chain
 		s.Tokens = nil
 		s.InstanceToken = nil // the tokens name the previous CA

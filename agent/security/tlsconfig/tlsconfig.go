@@ -67,7 +67,7 @@ const reloadInterval = 10 * time.Minute
 // expiryWarning is how long before a certificate from a file expires that warnings start.
 const expiryWarning = 14 * 24 * time.Hour
 
-// Load reads the files that client_encryption_options and server_encryption_options name. managed is nil unless
+// Load reads the files named in client_encryption_options and server_encryption_options. managed is nil unless
 // certificates are managed.
 func Load(cfg *config.Config, read Files, managed Managed, log *slog.Logger) (*Set, error) {
 	s := &Set{managed: managed}
@@ -83,6 +83,7 @@ func Load(cfg *config.Config, read Files, managed Managed, log *slog.Logger) (*S
 		outbound.KeyFile = nodes.OutboundKeyFile
 		outbound.KeyPassword = nodes.OutboundKeyPassword
 	}
+
 	encrypts := nodes.Internode != config.EncryptNone
 	for _, kind := range []struct {
 		to      *Source
@@ -102,10 +103,12 @@ func Load(cfg *config.Config, read Files, managed Managed, log *slog.Logger) (*S
 		if !kind.used {
 			continue
 		}
+
 		kind.to.setting = kind.setting
 		kind.to.build = kind.build
 		kind.to.managed = managed
 		kind.to.log = log
+
 		// The managed certificate is not available before the node has opened its metadata. Use an empty certificate in
 		// its place, so that errors in the configured files are reported now.
 		var own *tls.Certificate
@@ -116,6 +119,7 @@ func Load(cfg *config.Config, read Files, managed Managed, log *slog.Logger) (*S
 			return nil, err
 		}
 	}
+
 	return s, nil
 }
 
@@ -274,7 +278,7 @@ func (read Files) common(opt *config.TLS, own *tls.Certificate) (*tls.Config, er
 	return c, tlsCiphers(c, opt.CipherSuites)
 }
 
-// forClients returns the TLS configuration for inbound connections. Their certificates are verified against the
+// forClients returns the TLS configuration for inbound connections. Client certificates are verified against the
 // truststore in opt. With managed certificates the truststore is optional, and client certificates that the cluster has
 // issued are accepted too.
 func (read Files) forClients(opt *config.TLS, own *tls.Certificate, managed Managed) (*tls.Config, error) {
@@ -282,12 +286,14 @@ func (read Files) forClients(opt *config.TLS, own *tls.Certificate, managed Mana
 	if err != nil || opt.ClientAuth == "false" {
 		return c, err
 	}
+
 	var files pki.Trust
 	if managed == nil || opt.Trust+opt.TrustFile != "" {
 		if files, err = read.trusted(opt); err != nil {
 			return nil, err
 		}
 	}
+
 	optional := opt.ClientAuth == "optional"
 	if managed == nil {
 		c.ClientCAs, c.ClientAuth = files.Pool, tls.RequireAndVerifyClientCert
@@ -296,6 +302,7 @@ func (read Files) forClients(opt *config.TLS, own *tls.Certificate, managed Mana
 		}
 		return c, nil
 	}
+
 	// A signature by the cluster's CA is not enough, because a removed node may still have the CA's key. ClientCAs is
 	// left empty because clients offer only certificates from the CAs listed there. A certificate that was issued
 	// before a CA rotation is still valid, and would not be offered.

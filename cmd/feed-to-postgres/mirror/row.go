@@ -37,16 +37,18 @@ type expiry struct {
 	Fields  map[string][]int           // for a user-defined type, which field each time belongs to
 }
 
-// At returns the row with After and NextExpiry as they are in a Unix second.
+// At returns the row with After and NextExpiry computed for the given Unix time in seconds.
 func (r Row) At(second int64) (Row, error) {
 	r.After, r.NextExpiry = r.Written, 0
 	if r.Expires == "" {
 		return r, nil
 	}
+
 	var times expiry
 	if err := json.Unmarshal([]byte(r.Expires), &times); err != nil {
 		return r, err
 	}
+
 	hasExpired := func(at int64) bool {
 		if at > second && (r.NextExpiry == 0 || at < r.NextExpiry) {
 			r.NextExpiry = at
@@ -57,6 +59,7 @@ func (r Row) At(second int64) (Row, error) {
 		r.After = nil
 		return r, nil
 	}
+
 	columns, err := split(r.Written)
 	if err != nil {
 		return r, err
@@ -83,6 +86,7 @@ func expireColumn(value, times []byte, fields []int, hasExpired func(int64) bool
 		}
 		return value, nil
 	}
+
 	var each []int64
 	var text string // a collection is JSON in a string
 	if err := errors.Join(json.Unmarshal(times, &each), json.Unmarshal(value, &text)); err != nil {
@@ -92,6 +96,8 @@ func expireColumn(value, times []byte, fields []int, hasExpired func(int64) bool
 	if err != nil {
 		return nil, err
 	}
+
+	// Iterate backward, so that deleting an element does not shift those that are still to be visited.
 	left := len(each)
 	for i, at := range slices.Backward(each) {
 		switch {
@@ -106,6 +112,7 @@ func expireColumn(value, times []byte, fields []int, hasExpired func(int64) bool
 		}
 		left--
 	}
+
 	if left == 0 {
 		return []byte(null), nil
 	}

@@ -20,6 +20,7 @@ func (r *reader) gossip() error {
 	head := r.at
 	name := strings.TrimSpace(r.lines[r.at])
 	name = name[strings.LastIndexByte(name, '/')+1:] // "/127.0.0.1" or "host/127.0.0.1"
+
 	states := map[string]string{}
 	for r.at++; r.at < len(r.lines); r.at++ {
 		line := r.lines[r.at]
@@ -35,8 +36,11 @@ func (r *reader) gossip() error {
 		}
 		states[key] = value
 	}
+
+	// Go back to the first line of the block, so that errors are reported at that line.
 	end := r.at
 	r.at = head
+
 	status := states["STATUS_WITH_PORT"]
 	if status == "" {
 		status = states["STATUS"]
@@ -49,6 +53,7 @@ func (r *reader) gossip() error {
 				need)
 		}
 	}
+
 	state := map[string]string{
 		"NORMAL":       "UN",
 		"LEAVING":      "UL",
@@ -58,6 +63,7 @@ func (r *reader) gossip() error {
 		"shutdown":     "DN",
 		"hibernate":    "DN",
 	}[word]
+
 	// TOKENS is the last line for every node that has not left, so its absence shows that the text is cut off.
 	_, whole := states["TOKENS"]
 	switch {
@@ -71,6 +77,7 @@ func (r *reader) gossip() error {
 	case state == "":
 		return r.fail("gossipinfo of %s: unknown status %q", name, clip(word))
 	}
+
 	m := r.member(name, inGossip)
 	m.hostID = states["HOST_ID"]
 	if word == "NORMAL" && len(m.tokens) == 0 && isToken(token) {

@@ -256,6 +256,7 @@ func (r *reader) ring(opt Options) (*balance.Ring, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	names := r.ids()
 	for i, m := range r.members {
 		n := balance.Node{
@@ -276,6 +277,7 @@ func (r *reader) ring(opt Options) (*balance.Ring, error) {
 		}
 		out.Nodes = append(out.Nodes, n)
 	}
+
 	if err := r.keyspaces(out, opt); err != nil {
 		return nil, err
 	}

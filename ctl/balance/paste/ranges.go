@@ -23,6 +23,7 @@ func (r *reader) tokenRange() error {
 	if !strings.HasSuffix(line, ")])") {
 		return r.fail("the line of describering is cut off: it does not end with \")])\"")
 	}
+
 	start, ok1 := between(line, "start_token:", ",")
 	end, ok2 := between(line, "end_token:", ",")
 	// The list does not end at the first "]", because with -pp an IPv6 address is itself in brackets.
@@ -31,10 +32,12 @@ func (r *reader) tokenRange() error {
 	if !ok1 || !ok2 || !ok3 || !ok4 {
 		return r.fail("cannot parse describering line %q", clip(line))
 	}
+
 	t := tokenRange{cleanToken(start), cleanToken(end), strings.Split(list, ", ")}
 	if !isToken(t.start) || !isToken(t.end) {
 		return r.fail("describering: %q or %q is not a token", clip(t.start), clip(t.end))
 	}
+
 	for _, d := range strings.Split(details, "EndpointDetails(") {
 		host, ok := between(d, "host:", ",")
 		if !ok {
@@ -50,12 +53,14 @@ func (r *reader) tokenRange() error {
 			return err
 		}
 	}
+
 	for i, e := range t.endpoints {
 		if r.byName[canonical(e)] == nil {
 			return r.fail("describering: no details for endpoint %q", clip(e))
 		}
 		t.endpoints[i] = canonical(e)
 	}
+
 	r.ranges = append(r.ranges, t)
 	r.at++
 	return nil
@@ -81,6 +86,7 @@ func (r *reader) closeRanges() error {
 		}
 		ends[t.end], starts[t.start] = true, true
 	}
+
 	for _, t := range r.ranges {
 		if !ends[t.start] {
 			return fmt.Errorf("paste: describering is cut off: no range ends at %s, where (%s, %s] begins", t.start,
@@ -91,6 +97,7 @@ func (r *reader) closeRanges() error {
 				t.start, t.end)
 		}
 	}
+
 	if r.seen&^inDescribe != 0 {
 		return nil
 	}
@@ -101,6 +108,7 @@ func (r *reader) closeRanges() error {
 		m := r.byName[t.endpoints[0]]
 		m.tokens = append(m.tokens, t.end)
 	}
+
 	for _, m := range r.members {
 		if len(m.tokens) == 0 {
 			return fmt.Errorf("paste: describering shows no primary range for %s; paste \"nodetool ring\" instead",
@@ -117,10 +125,12 @@ func (r *reader) inferReplication() (balance.Keyspace, bool) {
 	if len(r.ranges) == 0 {
 		return balance.Keyspace{}, false
 	}
+
 	k := balance.Keyspace{Name: pastedName, Strategy: "NetworkTopologyStrategy", DCs: map[string]int{}}
 	for _, e := range r.ranges[0].endpoints {
 		k.DCs[r.byName[e].dc]++
 	}
+
 	even, simple := true, true
 	next := make(map[string]*tokenRange, len(r.ranges))
 	for i := range r.ranges {
@@ -138,6 +148,7 @@ func (r *reader) inferReplication() (balance.Keyspace, bool) {
 		even = even && len(n) == len(k.DCs)
 		simple = simple && nextOwners(t, next)
 	}
+
 	if even && (!simple || len(k.DCs) == len(r.dcs())) && !(simple && r.rackRepeats()) {
 		return k, true
 	}

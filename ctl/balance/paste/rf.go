@@ -23,6 +23,7 @@ func ParseRF(s string, dcs []string) (balance.Keyspace, error) {
 		}
 		return k, nil
 	}
+
 	for part := range strings.SplitSeq(s, ",") {
 		dc, number, ok := strings.Cut(strings.TrimSpace(part), "=")
 		n, err := factor(number)
@@ -38,6 +39,7 @@ func ParseRF(s string, dcs []string) (balance.Keyspace, error) {
 		case !slices.Contains(dcs, dc):
 			return k, fmt.Errorf("--rf %q: there is no datacenter %s, only %s", s, dc, strings.Join(dcs, ", "))
 		}
+
 		if _, twice := k.DCs[dc]; twice {
 			return k, fmt.Errorf("--rf %q: %s is listed twice", s, dc)
 		}
@@ -65,6 +67,7 @@ func (r *reader) keyspaces(ring *balance.Ring, opt Options) error {
 		}
 		return err
 	}
+
 	if k, ok := r.inferReplication(); ok {
 		ring.Keyspaces = []balance.Keyspace{k}
 		r.notes = append(r.notes, "replication inferred from describering: "+replication(k))
@@ -73,6 +76,7 @@ func (r *reader) keyspaces(ring *balance.Ring, opt Options) error {
 	if !r.effective || r.primary {
 		return nil
 	}
+
 	k := balance.Keyspace{Name: pastedName, Strategy: "NetworkTopologyStrategy", DCs: map[string]int{}}
 	sum := map[string]float64{}
 	for _, m := range r.members {
@@ -81,6 +85,7 @@ func (r *reader) keyspaces(ring *balance.Ring, opt Options) error {
 		}
 		sum[m.dc] += m.owns
 	}
+
 	for dc, owned := range sum {
 		k.DCs[dc] = int(math.Round(owned))
 		if math.Abs(owned-math.Round(owned)) > 0.0006*float64(len(r.members)+1) {
@@ -89,6 +94,7 @@ func (r *reader) keyspaces(ring *balance.Ring, opt Options) error {
 			return nil
 		}
 	}
+
 	ring.Keyspaces = []balance.Keyspace{k}
 	r.notes = append(r.notes, "replication inferred from total ownership: "+replication(k))
 	return nil

@@ -57,6 +57,7 @@ func (r *reader) ringTable(dc string) error {
 	last, wrap := "", ""
 	rows := 0
 	r.effective = true // nodetool ring prints "?" if it cannot compute effective ownership
+
 	for r.at++; r.at < len(r.lines); r.at++ {
 		line := r.lines[r.at]
 		f := strings.Fields(line)
@@ -69,6 +70,7 @@ func (r *reader) ringTable(dc string) error {
 		if tableEnd(line) {
 			break
 		}
+
 		m, token, err := r.ringRow(dc, f)
 		if err != nil {
 			return err
@@ -78,6 +80,7 @@ func (r *reader) ringTable(dc string) error {
 		r.many = r.many || len(m.tokens) > 1
 		rows++
 	}
+
 	switch {
 	case rows == 0:
 		return fmt.Errorf("paste: datacenter %s: nodetool ring has no rows", dc)
@@ -111,6 +114,7 @@ func (r *reader) ringRow(dc string, f []string) (*member, string, error) {
 	if len(f) < 6 {
 		return short()
 	}
+
 	n := len(f)
 	token := cleanToken(f[n-1])
 	owns, ok := share(f[n-2])
@@ -123,6 +127,7 @@ func (r *reader) ringRow(dc string, f []string) (*member, string, error) {
 	if !ok {
 		return short()
 	}
+
 	up, glued := "", ""
 	if letter, whole := ringUp[f[stateAt-1]]; whole && stateAt >= 3 {
 		up = letter
@@ -137,6 +142,7 @@ func (r *reader) ringRow(dc string, f []string) (*member, string, error) {
 	if up == "" {
 		return short()
 	}
+
 	rack := append([]string{}, f[1:stateAt-1]...)
 	if glued != "" {
 		rack = append(rack, glued)
@@ -209,12 +215,14 @@ func (r *reader) statusRow(dc string, f []string, one bool) error {
 	if len(f) < 6 || !isLetters(f[0]) {
 		return short()
 	}
+
 	rest := f[2:]
 	load, used, ok := size(rest[:min(2, len(rest))])
 	if (used == 1 && len(rest) > 1 && rest[0] != "?") || !ok {
 		return short()
 	}
 	rest = rest[used:]
+
 	count := 1
 	if !one {
 		n, err := strconv.Atoi(rest[0])
@@ -223,6 +231,7 @@ func (r *reader) statusRow(dc string, f []string, one bool) error {
 		}
 		count, rest = n, rest[1:]
 	}
+
 	if len(rest) < 3 || (one && len(rest) < 4) {
 		return short()
 	}
@@ -230,6 +239,7 @@ func (r *reader) statusRow(dc string, f []string, one bool) error {
 	if !ok {
 		return short()
 	}
+
 	m := r.member(f[1], inStatus)
 	m.hostID = rest[1]
 	r.vnodes = r.vnodes || count > 1

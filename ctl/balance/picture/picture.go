@@ -120,6 +120,7 @@ func (b *builder) nodes(p *balance.Plan) {
 		}, dc: dc})
 		return index[id]
 	}
+
 	for i := range b.ring.Nodes {
 		n := &b.ring.Nodes[i]
 		at := add(n.ID, n.DC, n.Rack)
@@ -131,6 +132,7 @@ func (b *builder) nodes(p *balance.Plan) {
 	if p == nil {
 		return
 	}
+
 	for _, j := range p.Goal.Join {
 		if _, there := index[j.ID]; !there {
 			add(j.ID, j.DC, j.Rack)
@@ -142,6 +144,7 @@ func (b *builder) nodes(p *balance.Plan) {
 			b.all[at].apply(s)
 		}
 	}
+
 	for i := range b.all {
 		b.all[i].After = b.places(b.all[i].tokens)
 	}
@@ -253,6 +256,7 @@ func (b *builder) steps(p *balance.Plan) {
 		if !ok {
 			continue
 		}
+
 		from, to := b.place(s.From), b.place(s.To)
 		if len(s.Tokens) > 0 {
 			to = b.place(s.Tokens[0])
@@ -263,6 +267,7 @@ func (b *builder) steps(p *balance.Plan) {
 		}
 		dc := &b.v.DCs[at[0]]
 		dc.Moves = append(dc.Moves, Move{s.N, at[1], from, to, title + ", " + b.bytes(s.Bytes)})
+
 		for _, st := range s.Streams {
 			key := [2]string{st.From, st.To}
 			if _, there := sums[key]; !there {
@@ -271,6 +276,7 @@ func (b *builder) steps(p *balance.Plan) {
 			sums[key] += st.Bytes.Float()
 		}
 	}
+
 	for _, key := range order {
 		from, ok1 := b.at[key[0]]
 		to, ok2 := b.at[key[1]]

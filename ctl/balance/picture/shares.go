@@ -25,6 +25,7 @@ func (w *drawing) shares(d *DC) {
 		order[i] = i
 	}
 	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(d.Nodes[a].RackIndex, d.Nodes[b].RackIndex) })
+
 	part, spots := 1/float64(len(order)), make([]float64, len(order))
 	var tags []tag
 	for k, i := range order {
@@ -36,6 +37,7 @@ func (w *drawing) shares(d *DC) {
 		}
 		tags = append(tags, t)
 	}
+
 	if w.v.Plan {
 		w.chords(d, barStart-4, chordsBar, func(node int) (float64, bool) { return spots[node], true })
 	}
@@ -47,6 +49,7 @@ func (w *drawing) shares(d *DC) {
 			w.bar(d, i, false, spots[i]-0.4*part, spots[i]+0.4*part, "now", "")
 		}
 	}
+
 	w.put(`<circle cx="%[1]s" cy="%[1]s" r="%[2]s" class="m f" stroke-dasharray="4 4"/>`+"\n", num(center),
 		num(barStart+barIdeal))
 	if len(tags) <= labelsMax {

@@ -70,6 +70,7 @@ func (v *View) SVG(title string) string {
 	legendRows := (len(v.Racks) + 3) / 4
 	width := panel * float64(perRow)
 	height := 70 + panel*float64(rows) + legendRow*float64(legendRows+2)
+
 	w.put(`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %s %s" width="%s" height="%s" role="img">`+"\n",
 		num(width), num(height), num(width), num(height))
 	w.put("<title>%s</title>\n%s", escapes.Replace(title), svgStyle)
@@ -77,6 +78,7 @@ func (v *View) SVG(title string) string {
 	for i, line := range wrap(title, titleWidth*perRow) {
 		w.put(`<text class="t h" x="24" y="%d">%s</text>`+"\n", 30+20*i, escapes.Replace(line))
 	}
+
 	binned, bars := false, false
 	for i := range v.DCs {
 		d := &v.DCs[i]
@@ -94,6 +96,7 @@ func (v *View) SVG(title string) string {
 		w.middle(d)
 		w.put("</g>\n")
 	}
+
 	w.legend(60+panel*float64(rows), binned, bars)
 	w.put("</svg>\n")
 	return w.String()
@@ -156,12 +159,14 @@ func (w *drawing) chords(d *DC, radius float64, limit int, spot func(node int) (
 	chords := slices.Clone(d.Chords)
 	slices.SortStableFunc(chords, func(a, b Chord) int { return cmp.Compare(b.Bytes, a.Bytes) })
 	chords = chords[:min(len(chords), limit)]
+
 	for _, c := range chords {
 		from, ok1 := spot(c.From)
 		to, ok2 := spot(c.To)
 		if !ok1 || !ok2 || chords[0].Bytes == 0 {
 			continue
 		}
+
 		// bend is the distance of the curve's control point from the center. It is larger for nodes that are close
 		// together, which keeps their curve near the edge.
 		bend := radius * 0.2
@@ -232,15 +237,18 @@ func arrows(d *DC) (out []arrow, lanes int) {
 		}
 		out = append(out, f)
 	}
+
 	order := make([]int, len(out))
 	for i := range order {
 		order[i] = i
 	}
 	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(math.Abs(out[b].way), math.Abs(out[a].way)) })
+
 	overlap := func(a, b *arrow) bool {
 		apart := math.Abs(math.Mod(a.from+a.way/2-b.from-b.way/2+3.5, 1) - 0.5)
 		return apart < (math.Abs(a.way)+math.Abs(b.way))/2+margin
 	}
+
 	for k, i := range order {
 		f := &out[i]
 		for taken := true; taken; {
@@ -265,17 +273,20 @@ func (w *drawing) moves(d *DC) {
 	all, lanes := arrows(d)
 	var badges strings.Builder
 	var placed [][2]float64 // centers of the step numbers drawn so far
+
 	for _, f := range all {
 		radius := (low + high) / 2
 		if lanes > 1 {
 			radius = low + (high-low)*float64(f.lane)/float64(lanes-1)
 		}
+
 		to := f.from + f.way
 		turn := min(math.Abs(f.way)/3, 0.015)
 		if f.way < 0 {
 			turn = -turn
 		}
 		path := fmt.Sprintf("M%s Q%s %s", at(start, f.from), at(radius, f.from), at(radius, f.from+turn))
+
 		large, sweep := 0, 1
 		if math.Abs(f.way) > 0.5 {
 			large = 1
@@ -292,6 +303,7 @@ func (w *drawing) moves(d *DC) {
 			path += fmt.Sprintf(" A%s %s 0 %d %d %s Q%s %s", num(radius), num(radius), large, sweep,
 				at(radius, to-turn), at(radius, to), at(end, to))
 		}
+
 		class, few := "m f", len(all) <= badgesMax
 		if few {
 			class = "m"
@@ -300,11 +312,13 @@ func (w *drawing) moves(d *DC) {
 		if !few {
 			continue
 		}
+
 		tip := end
 		if f.leaves {
 			tip = radius + 12
 		}
 		w.head(tip+1, to)
+
 		spots := [][2]float64{{radius, 0.5}, {radius, 0.35}, {radius, 0.65}, {radius, 0.2}, {radius, 0.8},
 			{(radius + end) / 2, 1}, {(radius + start) / 2, 0}, {end - 9, 1}}
 		x, y := freeSpot(spots, &f, placed)
@@ -313,6 +327,7 @@ func (w *drawing) moves(d *DC) {
 			`<circle class="b" cx="%s" cy="%s" r="%s"/><text class="t bt" x="%s" y="%s" text-anchor="middle">%d</text>`+
 				"\n", num(x), num(y), num(badgeRadius), num(x), num(y+4), f.N)
 	}
+
 	w.put("%s", badges.String())
 }
 
@@ -534,6 +549,7 @@ func (w *drawing) legend(y float64, binned, bars bool) {
 		w.put(`<rect x="%s" y="%s" width="12" height="12" rx="2" fill="%s"/><text class="t" x="%s" y="%s">%s</text>`+
 			"\n", num(x), num(row), fill, num(x+18), num(row+11), escapes.Replace(name))
 	}
+
 	if binned {
 		w.put(
 			`<text class="t s" x="24" y="%s">Ownership relative to the ideal share. Each segment shows the node farthest from ideal.</text>`+
@@ -545,9 +561,11 @@ func (w *drawing) legend(y float64, binned, bars bool) {
 		}
 		return
 	}
+
 	for i, name := range w.v.Racks {
 		text(24+float64(i%4)*170, y+legendRow*float64(i/4), svgColors[i%len(svgColors)], name)
 	}
+
 	words := ""
 	switch {
 	case bars && w.v.Plan:

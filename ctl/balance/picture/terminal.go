@@ -284,6 +284,7 @@ func (v *View) labels(c *canvas, d *DC, cx, cy, radius float64) {
 			all = append(all, label{t, n})
 		}
 	}
+
 	slices.SortStableFunc(all, func(a, b label) int {
 		if a.node.Moved != b.node.Moved {
 			if a.node.Moved {
@@ -293,6 +294,7 @@ func (v *View) labels(c *canvas, d *DC, cx, cy, radius float64) {
 		}
 		return cmp.Compare(a.place, b.place)
 	})
+
 	for _, l := range all {
 		text := fmt.Sprint(l.node.Number) + rackLetter(l.node.RackIndex)
 		if l.node.Moved {
@@ -361,6 +363,7 @@ func (v *View) strips(d *DC, s Style) string {
 		}
 	}
 	slices.Sort(racks)
+
 	width := max(10, s.Width-name-10)
 	var out strings.Builder
 	for _, rack := range racks {

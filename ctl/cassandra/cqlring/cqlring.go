@@ -166,6 +166,7 @@ func (r *reader) member(row client.Record, native string, local bool) error {
 	if id == "" {
 		return fmt.Errorf("system.local or system.peers lists a node without an address")
 	}
+
 	p.tokens = slices.Sorted(slices.Values(row.Texts("tokens")))
 	incomplete := len(p.tokens) == 0 || row.Text("data_center") == "" || row["host_id"] == nil
 	if incomplete && !local {
@@ -173,6 +174,7 @@ func (r *reader) member(row client.Record, native string, local bool) error {
 			"host ID or tokens in the system tables (it is joining or has left)", id)
 		return nil
 	}
+
 	p.node = balance.Node{
 		ID:     id,
 		HostID: hostID(row["host_id"]),

@@ -65,6 +65,7 @@ func (r *reader) estimates(reports []nodeReport) {
 			disks[name] = usage{disks[name].mib + more.mib, disks[name].tables + more.tables}
 		}
 	}
+
 	known, scaled := false, true
 	for i := range r.ring.Keyspaces {
 		k := &r.ring.Keyspaces[i]
@@ -75,11 +76,13 @@ func (r *reader) estimates(reports []nodeReport) {
 			scaled = whole && scale(k, total, disks[k.Name]) && scaled
 		}
 	}
+
 	for i := range r.ring.Keyspaces {
 		if k := &r.ring.Keyspaces[i]; known && k.PerToken == "" {
 			k.PerToken = "0" // other keyspaces have estimates, so this one is empty
 		}
 	}
+
 	r.ring.Estimated = known
 	switch {
 	case known && scaled:
@@ -164,12 +167,14 @@ func (a *nodeReport) estimates(ctx context.Context, s Session) error {
 	a.sizes = map[string][]rangeSize{}
 	a.disks = map[string]usage{}
 	a.largest = map[string]largestPartition{}
+
 	rows, err := s.QueryRecords(ctx, "SELECT * FROM system.table_estimates")
 	if err != nil {
 		if rows, err = s.QueryRecords(ctx, "SELECT * FROM system.size_estimates"); err != nil {
 			return err
 		}
 	}
+
 	for _, row := range rows {
 		if kind, ok := row["range_type"]; ok && kind != "primary" {
 			continue
@@ -183,6 +188,7 @@ func (a *nodeReport) estimates(ctx context.Context, s Session) error {
 		a.sizes[name] = append(a.sizes[name],
 			rangeSize{row.Text("range_start"), row.Text("range_end"), float64(mean) * float64(count)})
 	}
+
 	// Cassandra 3 has neither of the next two tables, so errors are ignored.
 	if largest, err := s.QueryRecords(ctx, "SELECT * FROM system_views.max_partition_size"); err == nil {
 		for _, row := range largest {
@@ -191,6 +197,7 @@ func (a *nodeReport) estimates(ctx context.Context, s Session) error {
 			a.notePartition(row, float64(mib-1)*(1<<20))
 		}
 	}
+
 	if usages, err := s.QueryRecords(ctx, "SELECT * FROM system_views.disk_usage"); err == nil {
 		for _, row := range usages {
 			mib, _ := row["mebibytes"].(int64)

@@ -38,6 +38,7 @@ func convert(class string, o *object) (v any, ok bool) {
 		}
 		return rows, true
 	}
+
 	if name, ok := strings.CutPrefix(class, "java.util."); ok {
 		return collection(name, o)
 	}

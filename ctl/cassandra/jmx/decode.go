@@ -147,6 +147,7 @@ func (d *decoder) tagged(tag byte) any {
 	if !d.charge(valueCost) {
 		return nil
 	}
+
 	switch tag {
 	case tagNull:
 	case tagReference:
@@ -228,6 +229,7 @@ func (d *decoder) instance(tag byte, c *class) any {
 		}
 		return list
 	}
+
 	d.charge(objectCost)
 	o, classes := &object{class: c, fields: map[string]any{}}, []*class(nil)
 	for ; c != nil && d.charge(valueCost); c = c.super {
@@ -237,6 +239,7 @@ func (d *decoder) instance(tag byte, c *class) any {
 		d.annotation(o)
 		return o
 	}
+
 	for _, c := range slices.Backward(classes) {
 		for _, f := range c.fields {
 			if d.err != nil {
@@ -248,6 +251,7 @@ func (d *decoder) instance(tag byte, c *class) any {
 			d.annotation(o)
 		}
 	}
+
 	for _, c := range classes {
 		if v, ok := convert(c.name, o); ok {
 			m, _ := v.(map[string]any)

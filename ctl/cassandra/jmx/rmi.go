@@ -148,6 +148,7 @@ func (s *session) logout() {
 func (c *Client) login(ctx context.Context) (*session, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, loginTimeout, fmt.Errorf("no response within %s", loginTimeout))
 	defer cancel()
+
 	registry, err := c.connect(ctx, c.address, c.opt.TLS)
 	if c.opt.TLS != nil && errors.Is(err, ErrNoTLS) {
 		registry, err = c.connect(ctx, c.address, nil) // a server may use TLS although its registry does not
@@ -155,6 +156,7 @@ func (c *Client) login(ctx context.Context) (*session, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	server, err := registry.reference(ctx, lookup())
 	switch {
 	case err != nil:
@@ -169,10 +171,12 @@ func (c *Client) login(ctx context.Context) (*session, error) {
 		_ = registry.Close()
 		return nil, err
 	}
+
 	host, port, _ := net.SplitHostPort(c.address) // it has been dialed, so it is valid
 	if port == server.port && server.secure == registry.secure {
 		return c.open(ctx, registry, server)
 	}
+
 	second, err := c.connect(ctx, net.JoinHostPort(host, server.port), c.opt.TLS)
 	if err == nil {
 		var s *session
@@ -181,6 +185,7 @@ func (c *Client) login(ctx context.Context) (*session, error) {
 			return s, err
 		}
 	}
+
 	// The server may share the registry's port, which is forwarded under another number, as containers often do.
 	if server.secure == registry.secure {
 		if s, again := c.open(ctx, registry, server); s != nil || !isGone(again) {

@@ -182,6 +182,7 @@ func assign(to reflect.Value, value any) error {
 	if f, ok := value.(float64); value == nil || (ok && (math.IsNaN(f) || math.IsInf(f, 0))) {
 		return nil
 	}
+
 	from := reflect.ValueOf(value)
 	list, isList := value.([]any)
 	entries, isMap := value.(map[string]any)

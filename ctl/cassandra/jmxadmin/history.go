@@ -89,6 +89,7 @@ func (h *history) extend(before, now *sample) report.History {
 		}
 		return float32(float64(to-from) / max(now.at.Sub(before.at).Seconds(), 1e-3))
 	}
+
 	out := report.History{StepSeconds: 1, Step: now.at.Unix(), MemoryBytes: now.memoryBytes}
 	var replicaReads, replicaWrites, failed float32
 	for t, is := range now.tables {
@@ -102,9 +103,11 @@ func (h *history) extend(before, now *sample) report.History {
 	slices.SortFunc(out.Tables, func(a, b report.TableActivity) int {
 		return table{a.Keyspace, a.Table}.compare(table{b.Keyspace, b.Table})
 	})
+
 	for i := range now.failures {
 		failed += rate(before.failures[i], now.failures[i])
 	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	s, steps := &h.series, int(min(max(now.at.Unix()-before.at.Unix(), 0), stepsMax))
@@ -124,6 +127,7 @@ func (h *history) extend(before, now *sample) report.History {
 		all := slices.Concat(*series, slices.Repeat([]float32{value}, steps))
 		*series = all[max(len(all)-stepsMax, 0):]
 	}
+
 	h.last, out.Series = now, *s
 	return out
 }

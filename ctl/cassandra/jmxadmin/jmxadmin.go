@@ -133,12 +133,14 @@ const (
 	v4_1  = 401
 )
 
-// Greet connects to the node and reads its release, unless that has been done. Every operation begins with it.
+// Greet connects to the node and reads its release version, unless it has already done so. Every operation calls it
+// first.
 func (n *Node) Greet(ctx context.Context) error {
 	if err := n.greeting.Acquire(ctx, 1); err != nil {
 		return err
 	}
 	defer n.greeting.Release(1)
+
 	if n.version != 0 {
 		return nil
 	}
@@ -147,6 +149,7 @@ func (n *Node) Greet(ctx context.Context) error {
 			return err
 		}
 	}
+
 	var hostID string
 	b := n.batch()
 	b.get(&n.release, storageBean, "ReleaseVersion").optional()
@@ -154,11 +157,13 @@ func (n *Node) Greet(ctx context.Context) error {
 	if err := b.run(ctx); err != nil {
 		return err
 	}
+
 	var major, minor int
 	if _, err := fmt.Sscanf(n.release, "%d.%d", &major, &minor); err != nil {
 		return &operation.Unreachable{Address: n.address,
 			Cause: errors.New("the JMX server is not Cassandra's, or the node is still starting")}
 	}
+
 	switch version := 100*major + minor; {
 	case version < v3_11:
 		return report.Errorf(report.Unsupported, "%s is Apache Cassandra %s; ctl needs 3.11 or later", n.address,
@@ -178,17 +183,20 @@ func (n *Node) locate(ctx context.Context) error {
 	if err := first.Greet(ctx); err != nil {
 		return err
 	}
+
 	var hostIDs map[string]string
 	b := first.batch()
 	b.hostIDs(&hostIDs)
 	if err := b.run(ctx); err != nil {
 		return err
 	}
+
 	for text, id := range hostIDs {
 		at := parseEndpoint(text)
 		if n.member != id && n.member != at.address && n.member != at.String() {
 			continue
 		}
+
 		n.hostID = id
 		if id == first.hostID {
 			n.server, n.address = first.server, first.address

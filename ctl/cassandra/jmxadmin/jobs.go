@@ -37,9 +37,11 @@ type progress func(done, total int64, unit string)
 func (s *jobs) start(
 	ctx context.Context, o *operation.Spec, target string, run func(context.Context, progress) (string, error),
 ) report.Job {
+	// The job outlives the request that starts it, so it must not be canceled with that request.
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.started++
 	j := &job{report.Job{ID: strconv.Itoa(s.started), Kind: o.Name, Target: target, State: report.Running,
 		Started: time.Now()}, cancel}
@@ -49,6 +51,7 @@ func (s *jobs) start(
 		}
 	}
 	s.list = append(s.list, j)
+
 	s.running.Go(func() {
 		defer cancel()
 		summary, err := run(ctx, func(done, total int64, unit string) {
@@ -58,6 +61,7 @@ func (s *jobs) start(
 			j.Total = total
 			j.Unit = unit
 		})
+
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		j.State = report.Done

@@ -191,6 +191,7 @@ func (n *Node) listSnapshots(ctx context.Context, _ report.Empty) (report.Snapsh
 		Expires   string `jmx:"Expiration time"`
 		Ephemeral string `jmx:"Ephemeral"`
 	}
+
 	list, b := report.SnapshotList{Snapshots: []report.Snapshot{}}, n.batch()
 	if n.version >= v4_1 {
 		b.invoke(&byName, storageBean, "getSnapshotDetails", map[string]string{"include_ephemeral": "true"})
@@ -199,6 +200,7 @@ func (n *Node) listSnapshots(ctx context.Context, _ report.Empty) (report.Snapsh
 	}
 	b.invoke(&list.TrueBytes, storageBean, "trueSnapshotsSize")
 	err := b.run(ctx)
+
 	instant := func(text string) *time.Time {
 		if t, err := time.Parse(time.RFC3339, text); err == nil {
 			return &t
@@ -219,17 +221,21 @@ func (n *Node) clearSnapshots(ctx context.Context, r report.ClearSnapshotsReques
 	if err := n.accept(r, "name keyspaces before"); err != nil {
 		return report.Empty{}, err
 	}
+
 	if r.Before == nil {
 		return report.Empty{}, n.storage(ctx, nil, "clearSnapshot", r.Name, r.Keyspaces)
 	}
 	if n.version < v4_1 {
 		return report.Empty{}, n.lacks("clearing snapshots by age")
 	}
+
 	list, err := n.listSnapshots(ctx, report.Empty{})
 	if err != nil {
 		return report.Empty{}, err
 	}
-	// Cassandra clears a name in a whole keyspace, so all its tables there must be old enough.
+
+	// Cassandra clears a snapshot name in a whole keyspace at once, so the snapshots of all its tables must be old
+	// enough.
 	old := map[[2]string]bool{}
 	for _, s := range list.Snapshots {
 		if (r.Name == "" || r.Name == s.Name) && (len(r.Keyspaces) == 0 || slices.Contains(r.Keyspaces, s.Keyspace)) {
@@ -238,6 +244,7 @@ func (n *Node) clearSnapshots(ctx context.Context, r report.ClearSnapshotsReques
 			old[id] = (others || !seen) && s.Created != nil && s.Created.Before(*r.Before)
 		}
 	}
+
 	b := n.batch()
 	for id, ok := range old {
 		if ok {

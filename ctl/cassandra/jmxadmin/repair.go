@@ -35,14 +35,16 @@ func (n *Node) repair(ctx context.Context, r report.RepairRequest) (report.Job, 
 	if err != nil {
 		return report.Job{}, err
 	}
+
 	return n.jobs.start(ctx, operation.Repair.Spec, r.Target(),
 		func(ctx context.Context, show progress) (string, error) {
-			// Listen first, because a short repair can end before its number is known.
+			// Subscribe first, because a short repair can finish before its number is known.
 			events, err := n.server.Subscribe(ctx, storageBean)
 			if err != nil {
 				return "", n.connectionError(ctx, err)
 			}
 			defer events.Close()
+
 			var outcomes []string
 			for i, keyspace := range keyspaces {
 				run := repairRun{Node: n, events: events, show: show}
@@ -80,6 +82,7 @@ func (n *Node) repairOptions(ctx context.Context, r report.RepairRequest) (map[s
 	if err := n.accept(r, known); err != nil {
 		return nil, err
 	}
+
 	if r.Local {
 		r.Datacenters = []string{""}
 		b := n.batch()
@@ -88,6 +91,7 @@ func (n *Node) repairOptions(ctx context.Context, r report.RepairRequest) (map[s
 			return nil, err
 		}
 	}
+
 	preview, text := r.Preview || r.Validate, strconv.FormatBool
 	options := map[string]string{
 		"parallelism": "parallel", "primaryRange": text(r.Primary), "jobThreads": strconv.Itoa(max(r.Jobs, 1)),
@@ -95,15 +99,17 @@ func (n *Node) repairOptions(ctx context.Context, r report.RepairRequest) (map[s
 		"forceRepair": text(r.Force), "repairPaxos": text(!r.SkipPaxos && !preview), "paxosOnly": text(r.PaxosOnly),
 		"columnFamilies": strings.Join(r.Tables, ","), "dataCenters": strings.Join(r.Datacenters, ","),
 		"hosts": strings.Join(r.Hosts, ","),
-		// Without a keyspace, those that have no replicas in the node's datacenter are not an error.
+		// If no keyspace is given, keyspaces without replicas in the node's datacenter are not an error.
 		"ignoreUnreplicatedKeyspaces": text(r.Keyspace == ""),
 	}
+
 	switch {
 	case r.Sequential:
 		options["parallelism"] = "sequential"
 	case r.DCParallel:
 		options["parallelism"] = "dc_parallel"
 	}
+
 	switch {
 	case r.Validate:
 		options["previewKind"] = "REPAIRED"
@@ -112,6 +118,7 @@ func (n *Node) repairOptions(ctx context.Context, r report.RepairRequest) (map[s
 	case r.Preview:
 		options["previewKind"] = "UNREPAIRED"
 	}
+
 	switch {
 	case r.StartToken+r.EndToken == "":
 	case r.Primary:

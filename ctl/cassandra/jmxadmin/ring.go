@@ -128,10 +128,12 @@ func (b *batch) members(ctx context.Context) ([]report.Member, error) {
 	if err := b.run(ctx); err != nil {
 		return nil, err
 	}
+
 	tokens := map[string][]string{}
 	for token, owner := range owners {
 		tokens[owner] = append(tokens[owner], token)
 	}
+
 	members, index := make([]report.Member, len(tokens)), map[endpoint]*report.Member{}
 	ids, load := byEndpoint(hostIDs), byEndpoint(loads)
 	for i, owner := range slices.SortedFunc(maps.Keys(tokens), func(a, b string) int {
@@ -146,6 +148,7 @@ func (b *batch) members(ctx context.Context) ([]report.Member, error) {
 		b.invoke(&members[i].Datacenter, snitchBean, "getDatacenter", owner)
 		b.invoke(&members[i].Rack, snitchBean, "getRack", owner)
 	}
+
 	mark := func(list []string, set func(*report.Member)) {
 		for _, text := range list {
 			if m := index[parseEndpoint(text)]; m != nil {
@@ -166,6 +169,7 @@ func (n *Node) describeCluster(ctx context.Context, _ report.Empty) (report.Clus
 	var inner, gossip string
 	var schemas, releases map[string][]string
 	var keyspaces []string
+
 	b := n.batch()
 	b.get(&c.Name, storageBean, "ClusterName")
 	b.get(&c.Partitioner, storageBean, "PartitionerName")
@@ -181,6 +185,7 @@ func (n *Node) describeCluster(ctx context.Context, _ report.Empty) (report.Clus
 	if err := b.run(ctx); err != nil {
 		return c, err
 	}
+
 	ring, err := n.ring(ctx, report.KeyspaceRequest{})
 	if err != nil {
 		return c, err
@@ -190,6 +195,7 @@ func (n *Node) describeCluster(ctx context.Context, _ report.Empty) (report.Clus
 		c.Snitch = inner
 	}
 	countMembers(&c, ring.Members)
+
 	for _, version := range slices.Sorted(maps.Keys(schemas)) {
 		s := report.SchemaVersion{Version: version}
 		for _, text := range schemas[version] {
@@ -198,12 +204,14 @@ func (n *Node) describeCluster(ctx context.Context, _ report.Empty) (report.Clus
 		}
 		c.Schemas = append(c.Schemas, s)
 	}
+
 	if releases == nil {
 		releases = releasesIn(gossip)
 	}
 	for _, release := range slices.Sorted(maps.Keys(releases)) {
 		c.Releases = append(c.Releases, report.ReleaseCount{Release: release, Endpoints: releases[release]})
 	}
+
 	replication := make([]string, len(keyspaces))
 	for i, name := range keyspaces {
 		b.invoke(&replication[i], storageBean, "getKeyspaceReplicationInfo", name).optional()
@@ -275,6 +283,7 @@ func (n *Node) describeRing(ctx context.Context, r report.KeyspaceRequest) (repo
 	if _, err := n.keyspaces(ctx, r.Keyspace, allKeyspaces); err != nil {
 		return out, err
 	}
+
 	var lines []string
 	var hostIDs map[string]string
 	b := n.batch()
@@ -284,6 +293,7 @@ func (n *Node) describeRing(ctx context.Context, r report.KeyspaceRequest) (repo
 	if err := b.run(ctx); err != nil {
 		return out, err
 	}
+
 	ids := byEndpoint(hostIDs)
 	for _, line := range lines {
 		parts := rangeText.FindStringSubmatch(line)
@@ -298,6 +308,7 @@ func (n *Node) describeRing(ctx context.Context, r report.KeyspaceRequest) (repo
 		}
 		out.Ranges = append(out.Ranges, one)
 	}
+
 	slices.SortFunc(out.Ranges, func(a, b report.TokenRange) int { return compareTokens(a.End, b.End) })
 	return out, nil
 }

@@ -34,10 +34,12 @@ func (n *Node) info(ctx context.Context, _ report.Empty) (report.Info, error) {
 	if err != nil {
 		return i, err
 	}
+
 	for k := range tables.Tables {
 		t := &tables.Tables[k]
 		i.OffHeapBytes += t.MemtableMapped + t.FilterBytes + t.SummaryBytes + t.CompressionBytes
 	}
+
 	b := n.batch()
 	b.get(&i.HostID, storageBean, "LocalHostId")
 	b.get(&i.GossipActive, storageBean, "GossipRunning")
@@ -60,6 +62,7 @@ func (n *Node) info(ctx context.Context, _ report.Empty) (report.Info, error) {
 	b.get(&mode, storageBean, "OperationMode")
 	caches := b.caches()
 	err = b.run(ctx)
+
 	i.Caches = caches()
 	i.UptimeSeconds = i.UptimeSeconds / 1000
 	i.Repaired = i.Repaired / 100
@@ -121,6 +124,7 @@ func (n *Node) pools(ctx context.Context, _ report.Empty) (report.Pools, error) 
 	if err := b.run(ctx); err != nil {
 		return report.Pools{}, err
 	}
+
 	slices.SortFunc(beans, func(a, b string) int { return cmp.Compare(key(a, "scope"), key(b, "scope")) })
 	out := report.Pools{Pools: make([]report.Pool, len(beans)), Dropped: make([]report.Dropped, len(dropped))}
 	for i, bean := range beans {
@@ -134,6 +138,7 @@ func (n *Node) pools(ctx context.Context, _ report.Empty) (report.Pools, error) 
 		b.count(&p.Blocked, of, "CurrentlyBlockedTasks").optional()
 		b.count(&p.BlockedAllTime, of, "TotalBlockedTasks").optional()
 	}
+
 	for i, kind := range slices.Sorted(maps.Keys(dropped)) {
 		d := &out.Dropped[i]
 		d.Kind, d.Count = kind, dropped[kind]
@@ -145,6 +150,7 @@ func (n *Node) pools(ctx context.Context, _ report.Empty) (report.Pools, error) 
 			})
 		}
 	}
+
 	return out, b.run(ctx)
 }
 
@@ -164,6 +170,7 @@ func (n *Node) compactions(ctx context.Context, _ report.Empty) (report.Compacti
 		SSTables  string `jmx:"sstables"`
 		Directory string `jmx:"targetDirectory"`
 	}
+
 	const of, finished = "Compaction", "TotalCompactionsCompleted"
 	b := n.batch()
 	b.get(&s.Concurrent, compactionBean, "CoreCompactorThreads")
@@ -181,6 +188,7 @@ func (n *Node) compactions(ctx context.Context, _ report.Empty) (report.Compacti
 	if err := b.run(ctx); err != nil {
 		return s, err
 	}
+
 	if limit := throughput().Amount; limit != nil {
 		s.ThroughputBytes = *limit
 	}
@@ -188,6 +196,7 @@ func (n *Node) compactions(ctx context.Context, _ report.Empty) (report.Compacti
 	if perSecond > 0 {
 		s.UptimeSeconds = float64(s.Completed) / perSecond
 	}
+
 	for _, keyspace := range slices.Sorted(maps.Keys(pending)) {
 		for _, table := range slices.Sorted(maps.Keys(pending[keyspace])) {
 			s.Pending = append(s.Pending,
@@ -246,6 +255,7 @@ func (n *Node) network(ctx context.Context, _ report.Empty) (report.Network, err
 	var out report.Network
 	var streams []stream
 	var lanes [3]struct{ pending, completed, dropped map[string]uint64 } // by peer
+
 	names, b := []string{"Large", "Small", "Gossip"}, n.batch()
 	b.get(&out.Mode, storageBean, "OperationMode")
 	b.get(&streams, "org.apache.cassandra.net:type=StreamManager", "CurrentStreams")
@@ -258,6 +268,7 @@ func (n *Node) network(ctx context.Context, _ report.Empty) (report.Network, err
 		b.get(&lanes[i].dropped, messagingBean, n.ported(name+"MessageDroppedTasks*"))
 	}
 	err := b.run(ctx)
+
 	sum := func(byPeer map[string]uint64) (total uint64) {
 		for _, count := range byPeer {
 			total += count

@@ -168,6 +168,7 @@ func (b *batch) tableMetrics(of string, s *report.TableStats) {
 	b.gauge(&s.FilterFalsePositives, of, "BloomFilterFalsePositives")
 	b.gauge(&s.FilterFalseRatio, of, "RecentBloomFilterFalseRatio")
 	b.gauge(&s.FilterFileBytes, of, "BloomFilterDiskSpaceUsed")
+
 	s.LiveCells, s.Tombstones = new(report.Histogram), new(report.Histogram)
 	b.histogram(&s.ReadLatency, of, "ReadLatency")
 	b.histogram(&s.WriteLatency, of, "WriteLatency")
@@ -192,12 +193,13 @@ func (b *batch) partitions(of string, s *report.TableStats) func() {
 	}
 }
 
-// summarize summarizes the bucket counts of an SSTable's histogram. The upper bound of the first bucket is 1, and that
-// of each other is a fifth more than the one before.
+// summarize summarizes the bucket counts of an SSTable's histogram. The upper bound of the first bucket is 1, and each
+// further bound is 20% greater than the previous one.
 func summarize(buckets []int64) (h report.Histogram) {
 	for _, count := range buckets {
 		h.Count += count
 	}
+
 	var seen int64
 	lower, upper := -1.0, 1.0
 	for _, count := range buckets {
@@ -220,6 +222,7 @@ func summarize(buckets []int64) (h report.Histogram) {
 			h.Max = upper
 			h.Mean += upper * float64(count) / float64(h.Count)
 		}
+
 		lower, upper = upper, max(upper+1, math.Round(upper*1.2))
 	}
 	return h

@@ -74,6 +74,7 @@ func (c *Cluster) Balance(
 		return run, report.Errorf(report.Unsupported, "Cassandra can move only nodes with a single token; "+
 			"to balance vnodes, replace nodes with the tokens of ctl balance plan --join")
 	}
+
 	b := &balancer{Cluster: c, ring: ring, goal: plan.Goal, pacing: pacing}
 	limit := cmp.Or(plan.Goal.MovesMax, max(len(plan.Steps), movesPerNodeMax*len(ring.Nodes)))
 	for steps := plan.Steps; len(steps) > 0; {
@@ -81,6 +82,7 @@ func (c *Cluster) Balance(
 		if i > 0 {
 			pause.For(ctx, pacing.Delay)
 		}
+
 		move := report.BalanceMove{N: i + 1, Node: s.Node, Host: b.expected(s.Node).HostID, From: s.From, To: s.To,
 			Began: now()}
 		if ring.Measured() {
@@ -89,10 +91,12 @@ func (c *Cluster) Balance(
 		if err := b.step(ctx, &move, s); err != nil {
 			return run, resumable(ctx, err)
 		}
+
 		move.Ended = new(now())
 		run.Moves++
 		run.Bytes += move.Bytes
 		run.Done = append(run.Done, move)
+
 		steps = steps[1:]
 		if ring.Sampled() {
 			if steps, err = b.revise(ctx, &run, steps, limit); err != nil {
@@ -100,6 +104,7 @@ func (c *Cluster) Balance(
 			}
 		}
 	}
+
 	run.State = report.BalanceDone
 	return run, nil
 }
@@ -118,8 +123,8 @@ func (b *balancer) expected(id string) *balance.Node {
 	return &b.ring.Nodes[slices.IndexFunc(b.ring.Nodes, func(n balance.Node) bool { return n.ID == id })]
 }
 
-// revise measures the ring, and returns the remaining steps while they still help, or else those of a new plan. If the
-// run ends unbalanced, it sets the reason.
+// revise measures the ring again. It returns the remaining steps if they still help, and otherwise the steps of a new
+// plan. If the run ends unbalanced, it sets run.Reason.
 func (b *balancer) revise(
 	ctx context.Context, run *report.Balancing, steps []balance.Step, limit int,
 ) ([]balance.Step, error) {
@@ -130,6 +135,7 @@ func (b *balancer) revise(
 	if err != nil {
 		return nil, err
 	}
+
 	state := fmt.Sprintf("the farthest node is about %.0f%% from its share",
 		100*t.WorstDeviation(balance.NewReplay(t.Model)))
 	b.say("move %d: measured again: %s", run.Moves, state)
@@ -140,9 +146,11 @@ func (b *balancer) revise(
 		run.Reason = fmt.Sprintf("stopped at the limit of %d moves; %s", limit, state)
 		return nil, nil
 	}
+
 	if steps = planner.Resume(b.ring, b.goal, steps); len(steps) > 0 {
 		return steps, nil
 	}
+
 	goal := b.goal
 	goal.MovesMax, goal.Frontier = limit-run.Moves, 0
 	p, err := planner.MakePlan(b.ring, goal)
@@ -186,11 +194,14 @@ func (b *balancer) step(ctx context.Context, m *report.BalanceMove, s *balance.S
 	if err != nil {
 		return err
 	}
+
 	var owed cleanup
 	for try := 1; ; try++ {
 		if err := b.ready(ctx); err != nil {
 			return err
 		}
+
+		// Record the cleanups before the move, so that they are not forgotten if ctl is interrupted.
 		changed, err := b.changedBy(ctx, s)
 		if err != nil {
 			return err
@@ -202,6 +213,7 @@ func (b *balancer) step(ctx context.Context, m *report.BalanceMove, s *balance.S
 		if err := b.save(balanceFile, &owed); err != nil {
 			return err
 		}
+
 		failure, err := b.move(ctx, m)
 		if err != nil {
 			return err
@@ -209,11 +221,13 @@ func (b *balancer) step(ctx context.Context, m *report.BalanceMove, s *balance.S
 		if failure == "" {
 			break
 		}
+
 		b.say("move %d: failed: %s", m.N, failure)
 		if try == triesMax {
 			return fmt.Errorf("%s did not get token %s in %d attempts", m.Node, m.To, triesMax)
 		}
 	}
+
 	b.expected(m.Node).Tokens = []balance.Position{to}
 	b.say("move %d: %s has token %s", m.N, m.Node, m.To)
 	return b.cleanUp(ctx, &owed)

@@ -78,7 +78,9 @@ func Open(ctx context.Context, opts Options) (*Cluster, error) {
 	if _, err := c.readRing(ctx); err != nil {
 		return nil, err
 	}
-	// Unreachable ports are reported now instead of waited for. The nodes also stay reachable if the first goes down.
+
+	// Connect to every node now, so that an unreachable port is reported instead of waited for later. This also keeps
+	// the other nodes reachable if the first one goes down.
 	for _, m := range c.members {
 		if m.Liveness != report.Up {
 			continue
@@ -87,7 +89,9 @@ func Open(ctx context.Context, opts Options) (*Cluster, error) {
 			return nil, err
 		}
 	}
-	// Cluster names are not unique, and members come and go, so the directory may have the host ID of any member.
+
+	// Cluster names are not unique, and members come and go, so the directory may be named after the host ID of any
+	// member.
 	c.dir = filepath.Join(opts.Dir, filepath.Base(c.members[0].HostID))
 	for _, m := range c.members {
 		if dir := filepath.Join(opts.Dir, filepath.Base(m.HostID)); c.exists(dir) {
@@ -95,6 +99,7 @@ func Open(ctx context.Context, opts Options) (*Cluster, error) {
 			break
 		}
 	}
+
 	err := opts.FS.MkdirAll(c.dir)
 	if err == nil {
 		c.lock, err = opts.FS.Lock(filepath.Join(c.dir, "lock"))

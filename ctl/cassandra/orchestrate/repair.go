@@ -213,6 +213,7 @@ func (x *repairer) start(ctx context.Context, sessions *sync.WaitGroup, s *plan.
 	for _, h := range s.Replicas.Hosts {
 		x.busy[h] = true
 	}
+
 	request, ranges := x.request, x.cut(s.Ranges)
 	request.Keyspace, request.Tables = x.names(s.Tables)
 	n, partitioner := x.node(s.Runner.String()), x.partitioner
@@ -223,6 +224,7 @@ func (x *repairer) start(ctx context.Context, sessions *sync.WaitGroup, s *plan.
 		case <-ctx.Done():
 		}
 	}
+
 	sessions.Go(func() {
 		began, end := time.Now(), event{session: s, outcome: plan.Done}
 		for _, r := range ranges {
@@ -263,7 +265,7 @@ func stopRepairs(ctx context.Context, n operation.Node) {
 	}
 }
 
-// record applies an event. It fails if the session's error would only repeat.
+// record applies an event. It returns the session's error if a retry would only fail in the same way.
 func (x *repairer) record(e event) error {
 	if e.repaired != nil {
 		x.markRepaired(e.session.Tables, *e.repaired)
@@ -273,6 +275,7 @@ func (x *repairer) record(e event) error {
 		x.unsaved = true
 		return nil
 	}
+
 	for _, h := range e.session.Replicas.Hosts {
 		delete(x.busy, h)
 	}
@@ -281,9 +284,11 @@ func (x *repairer) record(e event) error {
 	if e.err == nil {
 		return nil
 	}
+
 	if kind := report.KindOf(e.err); kind == report.Unsupported || kind == report.Forbidden {
 		return e.err
 	}
+
 	x.say("%v; it will be retried", e.err)
 	if x.streak++; x.streak <= streakMax {
 		x.progressed = time.Now()

@@ -41,9 +41,11 @@ func Measure(ctx context.Context, n operation.Node, r *balance.Ring) error {
 			}
 		}
 	}
+
 	if !r.Sampled() && total < int64(len(r.Nodes))*(report.BalanceGoal{}).WithDefaults().BytesMin {
 		return nil
 	}
+
 	stored := storedByReplication(r, sizes)
 	m, err := balance.NewModel(r)
 	if err != nil {
@@ -135,6 +137,7 @@ func fit(m *balance.Model, p *balance.Placement, stored []float64) (out []balanc
 	if len(prior) == 0 {
 		prior = []balance.Sample{{At: m.Ring.Size().Sub(balance.At(1))}}
 	}
+
 	cells := cellsOf(prior, l.Tokens)
 	before := make([]float64, len(l.Tokens))
 	replicas := make([][]int32, len(l.Tokens))
@@ -144,6 +147,7 @@ func fit(m *balance.Model, p *balance.Placement, stored []float64) (out []balanc
 	for i := range replicas {
 		replicas[i], _ = p.Replicas(m, l, p.Terms(l), i, nil)
 	}
+
 	after, total := slices.Clone(before), 0.0
 	for range fitRounds {
 		fitted := make([]float64, len(stored))
@@ -162,6 +166,7 @@ func fit(m *balance.Model, p *balance.Placement, stored []float64) (out []balanc
 			total += after[i]
 		}
 	}
+
 	for _, c := range cells {
 		i := l.HolderOf(c.right)
 		c.bytes *= after[i] / before[i]

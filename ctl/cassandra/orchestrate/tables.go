@@ -54,6 +54,7 @@ func (x *repairer) readTables(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	next := repairScope{byID: map[[16]byte]tableName{}, sizes: map[[16]byte]int64{}, basis: layout(x.members)}
 	for _, s := range about.Schemas {
 		if _, err := uuid.Parse(s.Version); err == nil { // nodes that are down are listed as UNREACHABLE
@@ -63,6 +64,7 @@ func (x *repairer) readTables(ctx context.Context) error {
 	if next.basis == x.basis {
 		return nil
 	}
+
 	if next.partitioner, err = token.ByName(about.Partitioner); err != nil {
 		return err
 	}
@@ -72,6 +74,7 @@ func (x *repairer) readTables(ctx context.Context) error {
 	if err := next.readTokens(x.members); err != nil {
 		return err
 	}
+
 	keyspaces, err := selectKeyspaces(about.Keyspaces, x.request.Keyspace)
 	if err != nil {
 		return err
@@ -81,6 +84,7 @@ func (x *repairer) readTables(ctx context.Context) error {
 			return fmt.Errorf("keyspace %s: %w", k.Name, err)
 		}
 	}
+
 	repairedAt := map[[16]byte]token.Times{}
 	for _, t := range x.tables {
 		repairedAt[t.ID] = t.RepairedAt
@@ -132,6 +136,7 @@ func (x *repairer) readKeyspace(ctx context.Context, n operation.Node, k report.
 	if err != nil || len(ring.Sets) == 0 {
 		return err
 	}
+
 	i := slices.IndexFunc(x.members, func(m report.Member) bool {
 		return m.Liveness == report.Up && shares[m.HostID] > 0
 	})
@@ -144,6 +149,7 @@ func (x *repairer) readKeyspace(ctx context.Context, n operation.Node, k report.
 	if err != nil {
 		return err
 	}
+
 	for i := range stats.Tables {
 		t := &stats.Tables[i]
 		if isIndex(t.Table) {
@@ -168,6 +174,7 @@ func (c *repairScope) replicaSets(ranges []report.TokenRange) (*plan.Ring, map[s
 	shares := map[string]float64{}
 	sets := map[string]*plan.Set{}
 	unwanted := token.Complement([]token.Range{c.wanted})
+
 	for _, one := range ranges {
 		if len(one.Replicas) < 2 {
 			continue
@@ -176,6 +183,7 @@ func (c *repairScope) replicaSets(ranges []report.TokenRange) (*plan.Ring, map[s
 		if err != nil {
 			return nil, nil, err
 		}
+
 		var hosts []helenus.HostID
 		for _, replica := range one.Replicas {
 			if err := uuid.Validate(replica.HostID); err != nil {
@@ -184,6 +192,7 @@ func (c *repairScope) replicaSets(ranges []report.TokenRange) (*plan.Ring, map[s
 			hosts = append(hosts, hostOf(replica.HostID))
 			shares[replica.HostID] += c.partitioner.Share(r.Left, r.Right)
 		}
+
 		parts := token.Subtract([]token.Range{r}, unwanted)
 		if len(parts) == 0 {
 			continue
@@ -196,6 +205,7 @@ func (c *repairScope) replicaSets(ranges []report.TokenRange) (*plan.Ring, map[s
 		}
 		sets[key].Ranges = append(sets[key].Ranges, parts...)
 	}
+
 	for _, s := range ring.Sets {
 		s.Ranges = token.Normalize(s.Ranges)
 	}
@@ -344,10 +354,12 @@ func (x *repairer) resume() error {
 	if found, err := x.load(x.file, &j); !found {
 		return err
 	}
+
 	if idle := time.Since(j.Saved); idle.Abs() > resumeWithin {
 		x.say("starting again, because the earlier run last made progress %s ago", idle.Round(time.Hour))
 		return nil
 	}
+
 	x.began, x.unsaved = j.Began, false
 	repairedAt := map[string]token.Times{}
 	for _, entry := range j.Repaired {
@@ -367,11 +379,13 @@ func (x *repairer) resume() error {
 			repairedAt[name] = times
 		}
 	}
+
 	for i := range x.tables {
 		if name := x.byID[x.tables[i].ID]; j.Replication[name.keyspace] == name.replication {
 			x.tables[i].RepairedAt = repairedAt[name.String()]
 		}
 	}
+
 	x.say("resuming the repair that began at %s: %d%% done", x.began.UTC().Format(time.RFC3339), int(100*x.done()))
 	return nil
 }

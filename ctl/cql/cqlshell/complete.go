@@ -27,6 +27,7 @@ func (s *Shell) learnNames() {
 	if s.names.known {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), namesWait)
 	defer cancel()
 	n := names{known: true, tables: map[string][]string{}, columns: map[string][]string{}}
@@ -41,6 +42,7 @@ func (s *Shell) learnNames() {
 			}
 		}
 	}
+
 	for _, schema := range []string{"system_schema", "system_virtual_schema"} {
 		ask("SELECT keyspace_name FROM "+schema+".keyspaces",
 			func(row map[string]string) { n.tables[row["keyspace_name"]] = nil })

@@ -97,6 +97,7 @@ func (s *Shell) copyData(ctx context.Context, argument string) error {
 	if err != nil {
 		return err
 	}
+
 	names := "*"
 	if len(o.columns) > 0 {
 		names = strings.Join(o.columns, ", ")
@@ -108,15 +109,18 @@ func (s *Shell) copyData(ctx context.Context, argument string) error {
 	if err != nil {
 		return err
 	}
+
 	o.columns = nil
 	for _, c := range read.Columns() {
 		o.columns = append(o.columns, identifier(c.Name))
 	}
+
 	began, table := time.Now(), o.table
 	if !strings.Contains(table, ".") {
 		table = s.keyspace + "." + table
 	}
 	fmt.Fprintf(s.opts.Err, "\nStarting copy of %s with columns [%s].\n", table, strings.Join(o.columns, ", "))
+
 	if o.from {
 		rows, bad, err := s.importRows(ctx, &o)
 		fmt.Fprintf(s.opts.Err, "%d rows imported from 1 files in %.3f seconds (0 skipped).\n", rows,
@@ -126,6 +130,7 @@ func (s *Shell) copyData(ctx context.Context, argument string) error {
 		}
 		return err
 	}
+
 	rows, err := s.exportRows(ctx, &o, read)
 	fmt.Fprintf(s.opts.Err, "%d rows exported to 1 files in %.3f seconds.\n", rows, time.Since(began).Seconds())
 	return err
@@ -144,6 +149,7 @@ func (s *Shell) exportRows(ctx context.Context, o *copyCommand, read *client.Pre
 		defer func() { err = errors.Join(err, f.Close()) }()
 		to = f
 	}
+
 	out := bufio.NewWriter(to)
 	columns, fields := read.Columns(), make([]string, len(o.columns))
 	var line []byte
@@ -153,12 +159,14 @@ func (s *Shell) exportRows(ctx context.Context, o *copyCommand, read *client.Pre
 		}
 		line = o.write(line, fields)
 	}
+
 	r := s.conn.ExecuteRequest(read)
 	r.Params.Consistency, r.Params.PageSize = s.consistency, fetchRows
 	for row, err := range s.conn.Rows(ctx, r) {
 		if err != nil {
 			return n, errors.Join(err, out.Flush())
 		}
+
 		for i, v := range row {
 			fields[i] = o.null
 			if v != nil {
@@ -172,6 +180,7 @@ func (s *Shell) exportRows(ctx context.Context, o *copyCommand, read *client.Pre
 		line = line[:0]
 		n++
 	}
+
 	if _, err := out.Write(line); err != nil { // If there were no rows, line still holds the header.
 		return n, err
 	}
@@ -272,6 +281,7 @@ func (x *importer) write(ctx context.Context, fields []string) error {
 	if len(fields) != len(x.columns) {
 		return fmt.Errorf("row has %d values, expected %d", len(fields), len(x.columns))
 	}
+
 	values := make([]proto.Value, len(fields))
 	literals := make([]string, len(fields))
 	plain := true
@@ -293,6 +303,7 @@ func (x *importer) write(ctx context.Context, fields []string) error {
 			values[i] = client.Bytes(v)
 		}
 	}
+
 	var err error
 	if plain {
 		r := x.s.conn.ExecuteRequest(x.insert, values...)
@@ -300,6 +311,7 @@ func (x *importer) write(ctx context.Context, fields []string) error {
 		_, err = x.s.conn.DoPrepared(ctx, x.insert, r)
 		return err
 	}
+
 	var names, terms []string
 	var bound []proto.Value
 	for i, name := range x.columns {
@@ -313,6 +325,7 @@ func (x *importer) write(ctx context.Context, fields []string) error {
 		}
 		names = append(names, name)
 	}
+
 	r := x.s.conn.QueryRequest(fmt.Sprintf("INSERT INTO %s (%s) VALUES (%s)", x.table, strings.Join(names, ", "),
 		strings.Join(terms, ", ")), bound...)
 	r.Params.Consistency = x.s.consistency

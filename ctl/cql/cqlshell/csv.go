@@ -58,6 +58,7 @@ func (f *csvFormat) read(in *bufio.Reader) (fields []string, lines int, err erro
 		if len(field) > fieldBytesMax {
 			return nil, lines, errors.New("field is too long")
 		}
+
 		some = true
 		if c == '\n' {
 			lines++

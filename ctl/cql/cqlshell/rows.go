@@ -29,6 +29,7 @@ func (s *Shell) showRows(ctx context.Context, r *proto.Request, result *client.R
 			s.showPage(result.Rows.Columns, page, rows)
 		}
 		rows += len(page)
+
 		if result.Rows.PagingState == nil {
 			break
 		}
@@ -37,11 +38,13 @@ func (s *Shell) showRows(ctx context.Context, r *proto.Request, result *client.R
 				return nil //nolint:nilerr // Ctrl-C or Ctrl-D at the prompt just stops paging
 			}
 		}
+
 		r.Params.PagingState = result.Rows.PagingState
 		if result, err = s.send(ctx, r); err != nil {
 			return err
 		}
 	}
+
 	if counted {
 		fmt.Fprintf(s.out(), "(%d rows)\n", rows)
 	}

@@ -115,6 +115,7 @@ func (s *Shell) Run(ctx context.Context) (bool, error) {
 func (s *Shell) read(ctx context.Context, from source) error {
 	s.sources = append(s.sources, from)
 	defer func() { s.sources = s.sources[:len(s.sources)-1] }()
+
 	var text splitter
 	for !s.exited {
 		s.typed = text.text
@@ -133,6 +134,7 @@ func (s *Shell) read(ctx context.Context, from source) error {
 		case err != nil:
 			return err
 		}
+
 		text.add(line)
 		for !s.exited {
 			statement, at, ok := text.next()

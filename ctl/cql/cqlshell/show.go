@@ -98,6 +98,7 @@ func (s *Shell) showTrace(ctx context.Context, id [16]byte) error {
 	if err != nil {
 		return err
 	}
+
 	result, err := s.internalQuery(ctx, "SELECT activity, event_id, source, source_elapsed, "+
 		"thread FROM system_traces.events WHERE session_id = "+session)
 	if err != nil {
@@ -107,6 +108,7 @@ func (s *Shell) showTrace(ctx context.Context, id [16]byte) error {
 	if err != nil {
 		return err
 	}
+
 	t := table{w: s.out(), color: s.opts.Color && s.capture == nil, names: traceColumns}
 	line := func(texts ...string) {
 		cells := make([]cell, len(texts))
@@ -115,6 +117,7 @@ func (s *Shell) showTrace(ctx context.Context, id [16]byte) error {
 		}
 		t.rows = append(t.rows, cells)
 	}
+
 	line(head["request"], head["started_at"], head["coordinator"], "0", head["client"])
 	for i, e := range records(result.Rows.Columns, rows) {
 		activity := e["activity"]
@@ -124,6 +127,7 @@ func (s *Shell) showTrace(ctx context.Context, id [16]byte) error {
 		line(activity, timeOf(rows[i][1]), e["source"], e["source_elapsed"], head["client"])
 	}
 	line("Request complete", head["ended_at"], head["coordinator"], head["duration"], head["client"])
+
 	fmt.Fprintf(s.out(), "\nTracing session: %s\n\n", session)
 	t.write()
 	fmt.Fprintln(s.out())

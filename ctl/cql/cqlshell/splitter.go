@@ -90,6 +90,7 @@ func endOf(text string, batch bool) int {
 			i += n
 			continue
 		}
+
 		switch c := text[i]; {
 		case c == '\'' || c == '"':
 			close := strings.IndexByte(text[i+1:], c)

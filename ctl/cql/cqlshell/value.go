@@ -47,6 +47,7 @@ func formatNested(t *types.Type, v []byte) string {
 	case types.Tuple:
 		return "(" + elements(t, v) + ")"
 	}
+
 	if len(v) == 0 {
 		return t.FormatLiteral(v)
 	}

@@ -83,9 +83,11 @@ func (s *Spec) Encode(request any) (path string, body io.Reader, err error) {
 			query.Set(f.Name, fmt.Sprint(field))
 		}
 	}
+
 	if len(query) > 0 {
 		path += "?" + query.Encode()
 	}
+
 	switch s.ContentType() {
 	case BinaryContent:
 		body, _ = reflect.TypeAssert[io.Reader](v.FieldByName(uploadField))

@@ -123,18 +123,21 @@ func Collect(
 	if err != nil {
 		return nil, err
 	}
+
 	c := &Cluster{At: time.Now().UTC(), Backup: ring.Backup, Feeds: ring.Feeds}
 	note := func(what string, err error) {
 		if err != nil && report.KindOf(err) != report.Unsupported { // tolerate an older release
 			c.Problems = append(c.Problems, what+": "+err.Error())
 		}
 	}
+
 	c.About, err = operation.DescribeCluster.Ask(ctx, here, report.Empty{})
 	note("cluster description", err)
 	c.Movement, err = operation.Movement.Ask(ctx, here, report.Empty{})
 	note("movement status", err)
 	c.Repairs, err = operation.RepairStatus.Ask(ctx, here, report.TablesRequest{})
 	note("repair status", err)
+
 	for _, m := range ring.Members {
 		if q.Only == "" || q.Only == m.Address || q.Only == m.HostID {
 			n := Node{Member: m}
@@ -148,8 +151,10 @@ func Collect(
 		return cmp.Or(cmp.Compare(a.Datacenter, b.Datacenter), cmp.Compare(a.Rack, b.Rack),
 			report.CompareAddresses(a.Address, b.Address), cmp.Compare(a.Port, b.Port))
 	})
+
 	share := max(recordsMax/max(len(c.Nodes), 1), recordsMin)
 	q.Events, q.Log = min(q.Events, share), min(q.Log, share)
+
 	var g errgroup.Group
 	g.SetLimit(concurrency)
 	if q.Statements > 0 {
@@ -159,6 +164,7 @@ func Collect(
 			return nil
 		})
 	}
+
 	for i := range c.Nodes {
 		n := &c.Nodes[i]
 		if n.Liveness == report.Down {
@@ -178,6 +184,7 @@ func Collect(
 			return nil
 		})
 	}
+
 	_ = g.Wait() // errors are recorded per node
 	c.add()
 	return c, nil
@@ -208,6 +215,7 @@ func (n *Node) ask(ctx context.Context, at operation.Node, q Request, moving boo
 	n.last = h.Step
 	n.step = h.StepSeconds
 	n.MemoryBytes = h.MemoryBytes
+
 	if q.Hosts {
 		if host, err := operation.Host.Ask(ctx, at, report.Empty{}); err == nil {
 			n.Host = &host
@@ -228,6 +236,7 @@ func (n *Node) ask(ctx context.Context, at operation.Node, q Request, moving boo
 			n.Log = log.Records
 		}
 	}
+
 	if jobs, err := operation.Jobs.Ask(ctx, at, report.Empty{}); err == nil {
 		n.Jobs = jobs.Jobs
 	}
@@ -237,6 +246,7 @@ func (n *Node) ask(ctx context.Context, at operation.Node, q Request, moving boo
 	if moving {
 		n.Copied, _ = operation.Movement.Ask(ctx, at, report.Empty{}) // best effort
 	}
+
 	if n.Compactions, err = operation.CompactionStats.Ask(ctx, at, report.Empty{}); err != nil {
 		return err
 	}
@@ -266,6 +276,7 @@ func (c *Cluster) add() {
 	c.addTables()
 	c.addEvents()
 	c.addLog()
+
 	var last int64
 	length := 0
 	for i := range c.Nodes {
@@ -281,6 +292,7 @@ func (c *Cluster) add() {
 	if length == 0 {
 		return
 	}
+
 	c.End = time.Unix(last*int64(c.Step/time.Second), 0).UTC()
 	c.Partial = make([]bool, length)
 	for i := range c.Nodes {
@@ -293,6 +305,7 @@ func (c *Cluster) add() {
 			}
 		}
 	}
+
 	plus := func(a, b float32) float32 { return a + b }
 	larger := func(a, b float32) float32 { return max(a, b) }
 	for _, column := range []struct {
@@ -309,10 +322,12 @@ func (c *Cluster) add() {
 		{func(s *report.Series) *[]float32 { return &s.WriteP50 }, larger},
 		{func(s *report.Series) *[]float32 { return &s.WriteP99 }, larger},
 	} {
+		// A negative value marks a step for which no node has data.
 		total := make([]float32, length)
 		for i := range total {
 			total[i] = -1
 		}
+
 		for i := range c.Nodes {
 			n := &c.Nodes[i]
 			values := *column.of(&n.Series)
@@ -365,6 +380,7 @@ func (c *Cluster) addTables() {
 		}
 		return t
 	}
+
 	for i := range c.Nodes {
 		n := &c.Nodes[i]
 		// Compute the load from the tables. Unlike the value in gossip, it is current and includes memtables.
@@ -381,12 +397,14 @@ func (c *Cluster) addTables() {
 		if len(n.Tables) > 0 {
 			n.LoadBytes = &load
 		}
+
 		for _, a := range c.Nodes[i].Activity {
 			t := table(a.Keyspace, a.Table)
 			t.Reads, t.Writes = sum(t.Reads, a.Reads), sum(t.Writes, a.Writes)
 			t.ReadP99, t.WriteP99 = max(t.ReadP99, a.ReadP99), max(t.WriteP99, a.WriteP99)
 		}
 	}
+
 	for _, t := range byName {
 		c.Tables = append(c.Tables, *t)
 	}

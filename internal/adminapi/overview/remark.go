@@ -60,11 +60,12 @@ func (c *Cluster) Summary() string {
 	return fmt.Sprintf("%d of %d nodes are down", down, total)
 }
 
-// Remarks returns what the doctor's rules find in the reports that an overview has, followed by what is too brief or
-// too harmless to be a finding, such as pending hints. The most severe come first.
+// Remarks returns the findings of the doctor's rules for the reports in an overview, followed by conditions that are
+// too brief or too harmless to be findings, such as pending hints. The most severe come first.
 func (c *Cluster) Remarks() []Remark {
 	trouble, warnings := c.diagnose()
 	var notices []Remark
+
 	waiting, needRepair := map[string]int64{}, map[string]bool{}
 	rejects := map[string]bool{}
 	for i := range c.Nodes {
@@ -79,6 +80,7 @@ func (c *Cluster) Remarks() []Remark {
 			rejects[h.Address] = rejects[h.Address] || len(h.Rejected) > 0
 		}
 	}
+
 	for _, p := range c.Problems {
 		warnings = append(warnings, Remark{Warning, "Cannot read the " + p, ""})
 	}
@@ -95,6 +97,7 @@ func (c *Cluster) Remarks() []Remark {
 	if h := c.Backup; h != nil && !h.Checked.IsZero() && h.Problem+h.Missing+h.DrillProblem() != "" {
 		warnings = append(warnings, Remark{Warning, "Backup: " + h.Summary() + ".", "See ctl backup status."})
 	}
+
 	// Report each address once. A replacement node can have the same address as the dead node.
 	reported := map[string]bool{}
 	for i := range c.Nodes {
@@ -103,6 +106,7 @@ func (c *Cluster) Remarks() []Remark {
 			continue
 		}
 		reported[address] = true
+
 		if rejects[address] {
 			warnings = append(warnings, Remark{Warning, address + " rejects hints, which are kept and sent again.",
 				"Run ctl listpendinghints on the other nodes to see the tables and the error."})
@@ -117,6 +121,7 @@ func (c *Cluster) Remarks() []Remark {
 					""})
 		}
 	}
+
 	return append(append(append(trouble, warnings...), notices...), c.moving()...)
 }
 

@@ -39,6 +39,7 @@ func (c *Cluster) Work() (out []Work) {
 			}
 			out = append(out, w)
 		}
+
 		isNode := func(name string) bool { return name == n.Address || name == report.WithHostID(n.Address, n.HostID) }
 		if c.Moves() && slices.ContainsFunc(c.Movement.Waits, isNode) {
 			w := Work{
@@ -52,6 +53,7 @@ func (c *Cluster) Work() (out []Work) {
 			}
 			out = append(out, w)
 		}
+
 		for _, k := range n.Compactions.Active {
 			out = append(out, Work{What: strings.ToLower(k.Kind) + " of " + k.Keyspace + "." + k.Table, At: n.Address,
 				Done: share(k.CompletedBytes, k.TotalBytes), Left: bytesize.Format(k.FileBytes) + " in total"})

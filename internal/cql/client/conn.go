@@ -115,6 +115,7 @@ func connect(ctx context.Context, addr string, cfg Config, v proto.Version) (*Co
 	if err != nil {
 		return nil, err
 	}
+
 	c := &Conn{
 		cfg: cfg, addr: addr, nc: nc, version: v,
 		dec:     proto.Decoder{Responses: true, FrameSizeMax: cfg.FrameSizeMax},
@@ -126,6 +127,8 @@ func connect(ctx context.Context, addr string, cfg Config, v proto.Version) (*Co
 		w:       proto.NewWriter(),
 		pending: make([]*Call, cfg.InFlightMax),
 	}
+
+	// The handshake does not take a context, so cancellation interrupts it by closing the connection.
 	stop := context.AfterFunc(ctx, func() { _ = nc.Close() })
 	err = c.start()
 	if !stop() && err == nil {
@@ -138,9 +141,11 @@ func connect(ctx context.Context, addr string, cfg Config, v proto.Version) (*Co
 		}
 		return nil, err
 	}
+
 	for i := range cfg.InFlightMax {
 		c.free = append(c.free, int16(cfg.InFlightMax-1-i))
 	}
+
 	c.finished.Add(2)
 	go c.readLoop()
 	go c.writeLoop()

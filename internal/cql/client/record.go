@@ -33,6 +33,7 @@ func (c *Conn) Records(ctx context.Context, req *proto.Request) (out []Record, e
 		if err != nil {
 			return nil, err
 		}
+
 		for _, cells := range rows {
 			r := Record{}
 			for i, column := range res.Rows.Columns {
@@ -46,6 +47,7 @@ func (c *Conn) Records(ctx context.Context, req *proto.Request) (out []Record, e
 			}
 			out = append(out, r)
 		}
+
 		if next.Params.PagingState = res.Rows.PagingState; next.Params.PagingState == nil {
 			return out, nil
 		}

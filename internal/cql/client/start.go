@@ -18,6 +18,7 @@ func (c *Conn) start() error {
 	if c.cfg.ThrowOnOverload {
 		req.Options = append(req.Options, proto.Option{Key: proto.OptionThrowOnOverload, Value: "1"})
 	}
+
 	compression := ""
 	switch c.cfg.Compression {
 	case proto.CompressLZ4:
@@ -28,17 +29,20 @@ func (c *Conn) start() error {
 	if compression != "" {
 		req.Options = append(req.Options, proto.Option{Key: proto.OptionCompression, Value: compression})
 	}
+
 	// In v4, Cassandra already compresses its response to STARTUP, so the decoder must know the algorithm now.
 	c.dec.SetCompression(c.cfg.Compression)
 	var resp proto.Response
 	if err := c.roundTrip(&req, &resp); err != nil {
 		return err
 	}
+
 	s := proto.Startup{Compression: c.cfg.Compression}
 	c.dec.SetVersion(c.version)
 	c.dec.SetFraming(s.Framing(c.version))
 	c.w.SetFraming(s.Framing(c.version))
 	c.w.SetCompression(c.cfg.Compression)
+
 	if resp.Op == proto.OpReady {
 		return nil
 	}

@@ -44,6 +44,7 @@ func (r Rules) Fold(text []byte) []byte {
 	if r == 0 || len(text) == 0 {
 		return text
 	}
+
 	plain := true
 	for _, b := range text {
 		if b >= utf8.RuneSelf || (r&Case != 0 && b >= 'A' && b <= 'Z') {
@@ -54,6 +55,7 @@ func (r Rules) Fold(text []byte) []byte {
 	if plain {
 		return text
 	}
+
 	if r&Case != 0 {
 		text = cases.Lower(language.Und).Bytes(text)
 	}
@@ -63,6 +65,7 @@ func (r Rules) Fold(text []byte) []byte {
 	if r&Accent == 0 {
 		return text
 	}
+
 	out := make([]byte, 0, len(text))
 	for _, sign := range string(text) {
 		if to, known := ascii[sign]; known {

@@ -205,11 +205,13 @@ func nextWord(text []byte) (word, rest []byte) {
 				continue
 			}
 		}
+
 		if from >= 0 && s != other {
 			last, real = s, real || s == letter || s == digit
 		}
 		i += size
 	}
+
 	if from < 0 || !real {
 		return nil, nil
 	}

@@ -33,6 +33,7 @@ func (p *parser) create() Statement {
 		p.expect(kwReplace)
 		replace = true
 	}
+
 	switch {
 	case p.accept(kwFunction):
 		return p.createFunction(replace)
@@ -181,6 +182,7 @@ func (p *parser) property(list []Property) []Property {
 	if !p.failed && !p.accept(tokEq) && (v.Name != "options" || !p.at(tokLBrace)) {
 		p.noViableFrom(first)
 	}
+
 	switch k := p.tok.kind; {
 	case k == tokLBrace:
 		v.IsMap, v.Map = true, p.propertyMap()
@@ -195,6 +197,7 @@ func (p *parser) property(list []Property) []Property {
 		}
 		v.Value = *c
 	}
+
 	if len(list) >= propertiesMax {
 		p.plain("more than 256 properties")
 	}
@@ -216,6 +219,7 @@ func (p *parser) propertyMap() []PropertyEntry {
 	if p.accept(tokRBrace) {
 		return list
 	}
+
 	for {
 		key := p.term()
 		p.expect(tokColon)
@@ -223,6 +227,7 @@ func (p *parser) propertyMap() []PropertyEntry {
 		if p.failed {
 			return nil
 		}
+
 		k, ok := key.(*Constant)
 		if !ok || k.Kind == Null {
 			p.plain("Invalid property name: " + describe(key))
@@ -234,6 +239,7 @@ func (p *parser) propertyMap() []PropertyEntry {
 			p.plain("Invalid property value: " + describeValue(value, name))
 			return nil
 		}
+
 		if seen[k.Text] {
 			p.plain("Multiple definition for property " + k.Text)
 			return nil
@@ -244,6 +250,7 @@ func (p *parser) propertyMap() []PropertyEntry {
 			break
 		}
 	}
+
 	p.expect(tokRBrace)
 	return list
 }

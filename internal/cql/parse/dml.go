@@ -188,6 +188,7 @@ func (p *parser) assigned(a *Assignment) {
 		}
 		return
 	}
+
 	same := p.columnName() == a.Column
 	switch op := p.tok.kind; op {
 	case tokPlus, tokMinus:

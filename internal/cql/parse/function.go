@@ -6,6 +6,7 @@ import "strings"
 func (p *parser) createFunction(replace bool) Statement {
 	s := &CreateFunction{OrReplace: replace, IfNotExists: p.ifNotExists()}
 	s.Name = p.newFunctionName()
+
 	p.expect(tokLParen)
 	if !p.accept(tokRParen) {
 		s.Args = append(s.Args, p.field())
@@ -14,6 +15,7 @@ func (p *parser) createFunction(replace bool) Statement {
 		}
 		p.expect(tokRParen)
 	}
+
 	switch {
 	case p.acceptAll(kwReturns, kwNull):
 	case p.accept(kwCalled):
@@ -24,8 +26,10 @@ func (p *parser) createFunction(replace bool) Statement {
 	p.expect(kwOn)
 	p.expect(kwNull)
 	p.expect(kwInput)
+
 	p.expect(kwReturns)
 	s.Returns = p.typeExpr()
+
 	p.expect(kwLanguage)
 	if p.at(tokIdent) || (isName(p.tok.kind) && !p.at(tokQuoted)) {
 		s.Language = p.text(p.tok)
@@ -33,6 +37,7 @@ func (p *parser) createFunction(replace bool) Statement {
 	} else {
 		p.mismatch(tokIdent)
 	}
+
 	p.expect(kwAs)
 	s.Body = p.expectText(tokString)
 	return s
@@ -94,6 +99,7 @@ func (p *parser) annotation() Statement {
 	default:
 		return nil
 	}
+
 	p.expect(kwOn)
 	switch {
 	case p.accept(kwKeyspace):
@@ -111,6 +117,7 @@ func (p *parser) annotation() Statement {
 	default:
 		p.noViable()
 	}
+
 	p.expect(kwIs)
 	if s.Null = p.accept(kwNull); !s.Null {
 		s.Text = p.expectText(tokString)

@@ -73,10 +73,12 @@ func (l *lexer) next() token {
 	if !l.skipHidden() {
 		return token{kind: tokStop, start: int32(l.errAt), end: int32(l.errAt)}
 	}
+
 	start := l.pos
 	if start >= len(l.src) {
 		return token{kind: tokEOF, start: int32(start), end: int32(start)}
 	}
+
 	c := l.src[start]
 	switch {
 	case isLetter(c):

@@ -82,13 +82,14 @@ func (n *normalizer) endItem() {
 	}
 }
 
-// collapse replaces the list that starts at or after the token opening by an ellipsis, if it has only values. It returns
-// the last token that it has consumed.
+// collapse replaces a list that contains only values with an ellipsis. The list starts at or after the token opening.
+// collapse returns the last token that it consumed.
 func (n *normalizer) collapse(l *lexer, opening token) token {
 	ahead := *l
 	if opening.start < n.searched || (opening.kind == kwIn && ahead.next().kind != tokLParen) {
 		return opening
 	}
+
 	for depth := 1; ; {
 		t := ahead.next()
 		switch t.kind {
@@ -106,6 +107,7 @@ func (n *normalizer) collapse(l *lexer, opening token) token {
 		if depth > 0 {
 			continue
 		}
+
 		if opening.kind == kwIn {
 			n.out = append(n.out, " ("...)
 		}

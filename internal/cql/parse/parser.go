@@ -373,6 +373,7 @@ func (p *parser) statement() Statement {
 		p.expect(kwIdentity)
 		return p.addIdentity()
 	}
+
 	if s := p.annotation(); s != nil {
 		return s
 	}

@@ -14,6 +14,7 @@ func (s *Role) print(w *printer) {
 	default:
 		w.str("ROLE ")
 	}
+
 	switch {
 	case s.IfExists && s.Alter:
 		w.str(ifExistsText)
@@ -23,6 +24,7 @@ func (s *Role) print(w *printer) {
 	if !s.Generated {
 		w.string(s.Name)
 	}
+
 	for i := range s.Options {
 		if s.User {
 			s.Options[i].printUser(w)

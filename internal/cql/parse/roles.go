@@ -145,6 +145,7 @@ func (p *parser) roleOption(s *Role) {
 	default:
 		p.noViable()
 	}
+
 	if len(s.Options) >= propertiesMax {
 		p.plain("more than 256 options")
 	}
@@ -162,6 +163,7 @@ func (p *parser) boolean() bool { return strings.EqualFold(p.expectText(tokBoole
 func (p *parser) access(o *RoleOption) {
 	first := p.tok
 	p.advance()
+
 	all := RoleAllDatacenters
 	listed := RoleDatacenters
 	what := kwDatacenters
@@ -172,12 +174,14 @@ func (p *parser) access(o *RoleOption) {
 	} else if !p.accept(kwTo) {
 		p.noViableFrom(first)
 	}
+
 	o.Kind = listed
 	if p.accept(kwAll) {
 		o.Kind = all
 		p.expect(what)
 		return
 	}
+
 	if !p.at(what) {
 		p.noViableBehind(first)
 	}
@@ -343,6 +347,7 @@ func (p *parser) list() Statement {
 		p.noViableFrom(first)
 		return nil
 	}
+
 	s := &ListPermissions{Permissions: p.permissions()}
 	if p.accept(kwOn) {
 		s.Resource = p.resource()

@@ -3,6 +3,7 @@ package parse
 func (p *parser) selectStatement() Statement {
 	p.expect(kwSelect)
 	s := &Select{}
+
 	if p.at(kwJson) && startsSelection(p.peek()) {
 		p.advance()
 		s.JSON = true
@@ -14,11 +15,13 @@ func (p *parser) selectStatement() Statement {
 	if !p.accept(tokStar) {
 		s.Columns = p.selectors()
 	}
+
 	p.expect(kwFrom)
 	s.From = p.table()
 	if p.accept(kwWhere) {
 		s.Where = p.where()
 	}
+
 	if p.acceptAll(kwGroup, kwBy) {
 		s.GroupBy = append(s.GroupBy, p.selection())
 		for p.accept(tokComma) {
@@ -31,12 +34,14 @@ func (p *parser) selectStatement() Statement {
 			s.OrderBy = append(s.OrderBy, p.ordering())
 		}
 	}
+
 	if p.acceptAll(kwPer, kwPartition, kwLimit) {
 		s.PerPartitionLimit = p.intValue()
 	}
 	if p.accept(kwLimit) {
 		s.Limit = p.intValue()
 	}
+
 	s.AllowFiltering = p.acceptAll(kwAllow, kwFiltering)
 	if p.accept(kwWith) {
 		p.indexHint(s)
@@ -44,6 +49,7 @@ func (p *parser) selectStatement() Statement {
 			p.indexHint(s)
 		}
 	}
+
 	s.list = p.marks
 	return s
 }
@@ -190,6 +196,7 @@ func (p *parser) primary() Expr {
 	if c := p.literal(); c != nil {
 		return c
 	}
+
 	switch k := p.tok.kind; {
 	case k == kwNull:
 		return p.constant(Null, "")
@@ -319,9 +326,11 @@ func (p *parser) columnOrCall() Expr {
 		}
 		return p.call(true)
 	}
+
 	if next == tokDot && p.callFollows() {
 		return p.call(true)
 	}
+
 	p.advance()
 	if next == tokDot && isName(p.peek()) {
 		p.fieldFollow(first)

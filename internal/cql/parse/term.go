@@ -192,6 +192,7 @@ func (p *parser) compoundTerm() Expr {
 			return c
 		}
 	}
+
 	if isName(p.tok.kind) || p.at(kwToken) {
 		return p.call(false)
 	}
@@ -224,6 +225,7 @@ func (p *parser) call(selection bool) Expr {
 	if selection {
 		arg = p.selection
 	}
+
 	first := p.tok
 	name, ok := p.functionName()
 	if p.failed {
@@ -237,6 +239,7 @@ func (p *parser) call(selection bool) Expr {
 		}
 		return nil
 	}
+
 	p.advance()
 	c := &Call{Name: name}
 	if p.accept(tokRParen) {
@@ -250,6 +253,7 @@ func (p *parser) call(selection bool) Expr {
 		}
 		return nil
 	}
+
 	c.Args = append(c.Args, arg())
 	for p.accept(tokComma) {
 		c.Args = append(c.Args, arg())
@@ -284,6 +288,7 @@ func (p *parser) braces() Expr {
 	if p.accept(tokRBrace) {
 		return &SetLit{}
 	}
+
 	if isName(p.tok.kind) {
 		switch p.peek() {
 		case tokColon:
@@ -295,6 +300,7 @@ func (p *parser) braces() Expr {
 			return nil
 		}
 	}
+
 	first := p.term()
 	if p.at(tokColon) {
 		m := &MapLit{}
@@ -308,6 +314,7 @@ func (p *parser) braces() Expr {
 		p.expect(tokRBrace)
 		return m
 	}
+
 	s := &SetLit{Elems: []Expr{first}}
 	for p.accept(tokComma) {
 		s.Elems = append(s.Elems, p.term())

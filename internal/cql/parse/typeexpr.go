@@ -63,6 +63,7 @@ func (p *parser) typeExpr() TypeExpr {
 	if !p.enter() {
 		return TypeExpr{}
 	}
+
 	k := p.tok.kind
 	if (isNative(k) || k == kwFrozen || k == kwList || k == kwMap || k == kwTuple || k == kwVector) &&
 		p.peek() == tokDot {
@@ -74,6 +75,7 @@ func (p *parser) typeExpr() TypeExpr {
 	if k == tokString {
 		return TypeExpr{Kind: CustomType, Name: QualifiedName{Name: p.expectText(tokString)}}
 	}
+
 	parametric := k == kwSet || p.peek() == tokLt
 	switch {
 	case !parametric:
@@ -195,6 +197,7 @@ func (t *TypeExpr) resolve(udt func(ks, name string) (*types.Type, error), froze
 		}
 		return u, err
 	}
+
 	// Frozen applies to all nested types. Tuples and vectors are always frozen.
 	frozen = frozen || t.Kind == TupleType || t.Kind == VectorType
 	elems := make([]*types.Type, len(t.Params))
@@ -209,6 +212,7 @@ func (t *TypeExpr) resolve(udt func(ks, name string) (*types.Type, error), froze
 		}
 		elems[i] = e
 	}
+
 	switch t.Kind {
 	case ListType:
 		return types.ListOf(elems[0], frozen), nil

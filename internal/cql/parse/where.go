@@ -165,6 +165,7 @@ func (p *parser) parenthesized() Relation {
 	if !p.enter() {
 		return Relation{}
 	}
+
 	s := p.save()
 	p.advance()
 	if isColumnName(p.tok.kind) {
@@ -185,6 +186,7 @@ func (p *parser) parenthesized() Relation {
 		p.noViableFrom(open)
 		return Relation{}
 	}
+
 	r := p.relation()
 	p.expect(tokRParen)
 	return r
@@ -237,16 +239,19 @@ func (p *parser) tupleInValues() (Expr, []Expr) {
 		p.noViable()
 		return nil, nil
 	}
+
 	open := p.tok
 	p.advance()
 	if p.accept(tokRParen) {
 		return nil, nil
 	}
+
 	list := []Expr{}
 	markers := p.atMarker()
 	if !markers && !p.at(tokLParen) {
 		p.noViableFrom(open)
 	}
+
 	for {
 		switch {
 		case !markers:

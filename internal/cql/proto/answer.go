@@ -125,6 +125,7 @@ func AppendError(dst []byte, v Version, e *helenus.Error) []byte {
 		message = "ERROR FUNCTION_FAILURE: " + message
 	}
 	dst = appendString(appendI32(dst, int(code)), message)
+
 	counts := func() {
 		dst = appendI32(appendI32(appendConsistency(dst, e.Consistency), e.Alive), e.Required)
 	}

@@ -94,6 +94,7 @@ func (d *Decoder) Buffer() []byte {
 	if d.AtRest > 0 && !d.filled {
 		want = d.AtRest
 	}
+
 	if d.start == d.end && len(d.segment) == 0 {
 		d.start, d.end = 0, 0
 		if cap(d.buf) > readIdle {
@@ -106,6 +107,7 @@ func (d *Decoder) Buffer() []byte {
 	if !d.inLarge && cap(d.large) > readIdle {
 		d.large = nil // the reassembled envelope is no longer valid
 	}
+
 	if len(d.segment) > 0 {
 		// The caller has not consumed all envelopes of the current segment. d.segment may still point into the old
 		// buffer, so that buffer must not be overwritten.
@@ -113,6 +115,7 @@ func (d *Decoder) Buffer() []byte {
 		d.start, d.end = 0, len(d.buf)
 		d.buf = d.buf[:cap(d.buf)]
 	}
+
 	if d.needsSpace(want) && d.start > 0 {
 		d.end = copy(d.buf, d.buf[d.start:d.end])
 		d.start = 0
@@ -125,6 +128,7 @@ func (d *Decoder) Buffer() []byte {
 		}
 		d.buf = append(make([]byte, 0, size), d.buf[:d.end]...)[:size]
 	}
+
 	return d.buf[d.end:]
 }
 
@@ -282,10 +286,12 @@ func (d *Decoder) plainBody(e Envelope) (Envelope, bool, *ProtocolError) {
 	if e.Flags&FlagCompressed == 0 || e.Version >= V5 {
 		return e, true, nil
 	}
+
 	limit := d.FrameSizeMax
 	if limit <= 0 {
 		limit = FrameSizeMaxDefault
 	}
+
 	var codec compress.Codec
 	var n int
 	var err error
@@ -303,6 +309,7 @@ func (d *Decoder) plainBody(e Envelope) (Envelope, bool, *ProtocolError) {
 			Err:    protocolErrorf("Received a compressed frame, but no compression was negotiated"),
 		}
 	}
+
 	if err == nil && n > limit {
 		return e, false, &ProtocolError{Stream: e.Stream,
 			Err: helenus.Invalid("Request is too big: length %d exceeds maximum allowed length %d.", n, limit)}
@@ -310,6 +317,7 @@ func (d *Decoder) plainBody(e Envelope) (Envelope, bool, *ProtocolError) {
 	if err == nil && !d.reserve(d.scratch, n) {
 		return e, false, &ProtocolError{Stream: e.Stream, Err: errNoMemory(n)}
 	}
+
 	if err == nil {
 		d.scratch = sized(d.scratch, n)
 		_, err = codec.Decompress(d.scratch, e.Body)
@@ -321,6 +329,7 @@ func (d *Decoder) plainBody(e Envelope) (Envelope, bool, *ProtocolError) {
 			Err:    protocolErrorf("Cannot decompress a frame: %v", err),
 		}
 	}
+
 	e.Flags &^= FlagCompressed
 	e.Body = d.scratch[:n:n]
 	return e, true, nil
@@ -338,10 +347,12 @@ func (d *Decoder) nextSegment() (more bool, err *helenus.Error) {
 	if err != nil {
 		return false, err
 	}
+
 	size := d.framing.headerSize() + h.size + segmentTrailer
 	if len(b) < size {
 		return false, nil
 	}
+
 	if !d.reserve(d.scratch, h.plainSize) {
 		return false, errNoMemory(h.plainSize)
 	}
@@ -351,6 +362,7 @@ func (d *Decoder) nextSegment() (more bool, err *helenus.Error) {
 	}
 	d.scratch = scratch
 	d.start += size
+
 	if h.selfContained {
 		if d.inLarge {
 			return false, protocolErrorf("Self-contained frame inside a message of several frames")
@@ -358,6 +370,7 @@ func (d *Decoder) nextSegment() (more bool, err *helenus.Error) {
 		d.segment = payload
 		return true, nil
 	}
+
 	if !d.inLarge {
 		d.inLarge = true
 		d.large = d.large[:0]
@@ -365,6 +378,7 @@ func (d *Decoder) nextSegment() (more bool, err *helenus.Error) {
 			d.large = nil
 		}
 	}
+
 	if d.skip > 0 {
 		if len(payload) > d.skip {
 			return false, protocolErrorf("Frame longer than the message it is part of")
@@ -374,6 +388,7 @@ func (d *Decoder) nextSegment() (more bool, err *helenus.Error) {
 		}
 		return true, nil
 	}
+
 	if need := len(d.large) + len(payload); need > cap(d.large) {
 		// Grow like append, but reserve the memory first.
 		grown := max(need, fitEnvelope(2*cap(d.large), d.large))

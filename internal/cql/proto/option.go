@@ -74,6 +74,7 @@ func appendOption(dst []byte, v Version, t *types.Type) []byte {
 		}
 		return appendString(appendU16(dst, optionCustom), t.ClassName(false))
 	}
+
 	switch t.Kind {
 	case types.List:
 		return appendOption(appendU16(dst, optionList), v, t.Elems[0])
@@ -110,6 +111,7 @@ func (r *reader) option(depth int) *types.Type {
 	if r.err != nil {
 		return types.Native(types.Invalid)
 	}
+
 	nested := depth > 0
 	switch code := r.u16(); code {
 	case optionCustom:

@@ -95,12 +95,14 @@ func (q *Request) Decode(e Envelope) *helenus.Error {
 	if e.Response || !e.Op.IsRequest() {
 		return wrongOpcode(e.Op)
 	}
+
 	if e.Flags&FlagPayload != 0 {
 		if e.Version < V4 {
 			return protocolErrorf("Received frame with CUSTOM_PAYLOAD flag for native protocol version < 4")
 		}
 		q.Payload = r.payload()
 	}
+
 	switch e.Op {
 	case OpStartup:
 		q.startup(&r)
@@ -169,6 +171,7 @@ func (q *Request) batch(r *reader, v Version) {
 	if q.BatchType > BatchCounter {
 		r.fail("Invalid BATCH message type %d", q.BatchType)
 	}
+
 	n := r.count(int(r.u16()), 5, "statements")
 	for range n {
 		var it BatchItem
@@ -180,6 +183,7 @@ func (q *Request) batch(r *reader, v Version) {
 		default:
 			r.fail("Invalid query kind in BATCH messages. Must be 0 or 1 but got %d", int8(kind))
 		}
+
 		// If batchValues is reallocated, earlier items keep pointing to the old array. That is safe, since it is never
 		// written again.
 		from := len(q.batchValues)
@@ -189,9 +193,11 @@ func (q *Request) batch(r *reader, v Version) {
 		if r.err != nil {
 			return
 		}
+
 		it.Values = q.batchValues[from:len(q.batchValues):len(q.batchValues)]
 		q.Batch = append(q.Batch, it)
 	}
+
 	q.Params.decode(r, v)
 	if q.Params.Has(ParamNames) {
 		r.fail("Named values are not supported in BATCH messages")
@@ -205,6 +211,7 @@ func (p *Params) decode(r *reader, v Version) {
 	} else {
 		p.Flags = ParamFlags(r.u8())
 	}
+
 	if p.Has(ParamValues) {
 		p.values(r, v)
 	}

@@ -100,6 +100,7 @@ func (p *Params) append(dst []byte, v Version) []byte {
 		f &^= ParamKeyspace | ParamNow
 		dst = append(dst, byte(f))
 	}
+
 	if f&ParamValues != 0 {
 		dst = appendU16(dst, len(p.Values))
 		for i, val := range p.Values {

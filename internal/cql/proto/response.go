@@ -49,6 +49,7 @@ type Rows struct {
 func (p *Response) Decode(e Envelope) error {
 	*p = Response{Header: e.Header}
 	r := reader{b: e.Body, lenientUTF8: true}
+
 	if e.Flags&FlagTracing != 0 {
 		p.HasTracing = true
 		copy(p.Tracing[:], r.take(len(p.Tracing)))
@@ -59,6 +60,7 @@ func (p *Response) Decode(e Envelope) error {
 	if e.Flags&FlagPayload != 0 {
 		p.Payload = r.payload()
 	}
+
 	switch e.Op {
 	case OpError:
 		p.Err = r.error(e.Version)
@@ -79,6 +81,7 @@ func (p *Response) Decode(e Envelope) error {
 	default:
 		r.fail("Unexpected opcode %d in a response", uint8(e.Op))
 	}
+
 	if r.err != nil {
 		return r.err
 	}
@@ -236,6 +239,7 @@ func (r *reader) error(v Version) *helenus.Error {
 		e.Alive = int(r.i32())
 		e.Required = int(r.i32())
 	}
+
 	switch e.Code {
 	case helenus.CodeUnavailable:
 		e.Consistency = r.consistency()

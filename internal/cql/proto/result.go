@@ -99,6 +99,7 @@ type RowsWriter struct {
 func (w *RowsWriter) Begin(dst []byte, head RowsHead) {
 	*w = RowsWriter{hasMore: head.PagingState != nil}
 	dst = appendI32(dst, int(ResultRows))
+
 	w.flagsAt = len(dst)
 	flags := 0
 	skip := head.Skip && head.NewID == nil
@@ -114,6 +115,7 @@ func (w *RowsWriter) Begin(dst []byte, head RowsHead) {
 		flags |= metaMore
 	}
 	dst = appendI32(appendI32(dst, flags), head.Columns.count)
+
 	w.stateAt = len(dst)
 	if w.hasMore {
 		dst = appendBytes(dst, head.PagingState)
@@ -124,6 +126,7 @@ func (w *RowsWriter) Begin(dst []byte, head RowsHead) {
 	if !skip {
 		dst = append(dst, head.Columns.specs...)
 	}
+
 	w.countAt = len(dst)
 	w.buf = appendI32(dst, 0)
 }

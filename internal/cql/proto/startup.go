@@ -42,6 +42,7 @@ func (q *Request) Startup() (Startup, *helenus.Error) {
 		DriverName:      q.Option(OptionDriverName),
 		DriverVersion:   q.Option(OptionDriverVersion),
 	}
+
 	cql := q.Option(OptionCQLVersion)
 	if cql == "" {
 		return s, protocolErrorf("Missing value CQL_VERSION in STARTUP message")
@@ -53,6 +54,7 @@ func (q *Request) Startup() (Startup, *helenus.Error) {
 		return s, protocolErrorf("CQL version %s is not supported by the binary protocol (supported version "+
 			"are >= 3.0.0)", cql)
 	}
+
 	switch name := strings.ToLower(q.Option(OptionCompression)); name {
 	case "":
 	case "lz4":

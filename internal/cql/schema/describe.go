@@ -81,6 +81,7 @@ func (t *Table) CreateStatement(internals bool) string {
 			return t.createAndRename(key)
 		}
 	}
+
 	var b strings.Builder
 	if t.Virtual {
 		fmt.Fprintf(&b, "/*\nWarning: Table %s is a virtual table and cannot be recreated with CQL.\n"+
@@ -89,12 +90,14 @@ func (t *Table) CreateStatement(internals bool) string {
 		b.WriteString("CREATE ")
 	}
 	fmt.Fprintf(&b, "TABLE %s (\n", t.quotedName())
+
 	dropped := t.Dropped
 	if !internals {
 		dropped = nil
 	}
 	b.WriteString(strings.Join(t.columnLines(dropped), ",\n"))
 	b.WriteString("\n) WITH ")
+
 	var with []string
 	if internals {
 		with = append(with, "ID = "+t.PublicID().String())
@@ -111,10 +114,12 @@ func (t *Table) CreateStatement(internals bool) string {
 		with = slices.Concat(with, t.Options.lines(), t.thriftOption())
 	}
 	b.WriteString(strings.Join(with, "\n    AND ") + ";")
+
 	if t.Virtual {
 		b.WriteString("\n*/")
 		return b.String()
 	}
+
 	for _, d := range dropped {
 		fmt.Fprintf(&b, "\nALTER TABLE %s DROP %s USING TIMESTAMP %d;", t.quotedName(), types.QuoteName(d.Name),
 			d.DroppedMicros)
@@ -181,6 +186,7 @@ func (t *Table) columnLines(dropped []DroppedColumn) []string {
 	for _, d := range dropped {
 		gone[d.Name] = true
 	}
+
 	single := len(t.PartitionKey) == 1 && (len(t.Clustering) == 0 || t.Compact == Sparse)
 	var lines []string
 	for _, c := range slices.Concat(t.PartitionKey, t.Clustering, t.Statics, t.Regulars) {
@@ -191,6 +197,7 @@ func (t *Table) columnLines(dropped []DroppedColumn) []string {
 		if t.Compact == Sparse {
 			kind = Regular // as the user declared it
 		}
+
 		line := "    " + columnText(c.Name, c.Type, kind)
 		if c.Mask != nil {
 			line += " MASKED WITH " + c.Mask.String()
@@ -203,6 +210,7 @@ func (t *Table) columnLines(dropped []DroppedColumn) []string {
 		}
 		lines = append(lines, line)
 	}
+
 	for _, d := range dropped {
 		lines = append(lines, "    "+columnText(d.Name, d.Type, d.Kind))
 	}
@@ -250,6 +258,7 @@ func (o *Options) lines() []string {
 		}
 		extensions = append(extensions, Literal(k)+": 0x"+hex.EncodeToString(o.Extensions[k]))
 	}
+
 	lines := []string{
 		"additional_write_policy = " + Literal(o.AdditionalWritePolicy),
 		fmt.Sprintf("allow_auto_snapshot = %t", o.AllowAutoSnapshot),
@@ -271,6 +280,7 @@ func (o *Options) lines() []string {
 		"read_repair = " + Literal(o.ReadRepair),
 		"speculative_retry = " + Literal(o.SpeculativeRetry),
 	}
+
 	if mode := o.GCMode(); mode != "" {
 		lines = append(lines, TombstoneGC+" = {'mode': "+Literal(mode)+"}")
 	}

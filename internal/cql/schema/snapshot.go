@@ -17,17 +17,20 @@ func (s *Schema) SnapshotStatements(t *Table) string {
 				}
 			}
 		}
+
 		for _, columns := range [][]*Column{t.PartitionKey, t.Clustering, t.Statics, t.Regulars} {
 			for _, c := range columns {
 				Uses(c.Type, note)
 			}
 		}
+
 		for _, u := range ks.TypesInOrder() {
 			if used[u.Name] {
 				b.WriteString(ifNotExists(CreateTypeStatement(u)) + "\n")
 			}
 		}
 	}
+
 	b.WriteString(ifNotExists(t.CreateStatement(true)) + "\n")
 	for i := range t.Indexes {
 		b.WriteString(strings.Replace(t.CreateIndexStatement(&t.Indexes[i]), "INDEX ", "INDEX IF NOT EXISTS ",

@@ -16,11 +16,13 @@ func (t *Table) Finish() *Table {
 	t.HasMasks = false
 	t.hasUserTypes = false
 	t.byName = make(map[string]*Column)
+
 	ids := 0 // the size of byID; NextColumnID can be much larger after a metadata recovery
 	for _, c := range slices.Concat(t.PartitionKey, t.Clustering, t.Statics, t.Regulars) {
 		ids = max(ids, int(c.ID)+1)
 	}
 	t.byID = make([]*Column, ids)
+
 	storage := func(a, b *Column) int {
 		if a.IsComplex() != b.IsComplex() {
 			if b.IsComplex() {
@@ -30,6 +32,7 @@ func (t *Table) Finish() *Table {
 		}
 		return CompareNames(a.Name, b.Name)
 	}
+
 	for _, group := range []*[]*Column{&t.PartitionKey, &t.Clustering, &t.Statics, &t.Regulars} {
 		*group = slices.Clone(*group)
 		for i, c := range *group {
@@ -39,6 +42,7 @@ func (t *Table) Finish() *Table {
 	}
 	slices.SortFunc(t.Statics, storage)
 	slices.SortFunc(t.Regulars, storage)
+
 	for _, group := range [][]*Column{t.PartitionKey, t.Clustering, t.Statics, t.Regulars} {
 		for i, c := range group {
 			c.Position = i
@@ -52,11 +56,13 @@ func (t *Table) Finish() *Table {
 			t.byID[c.ID] = c
 		}
 	}
+
 	t.clusteringTypes, t.clusteringReversed = nil, nil
 	for _, c := range t.Clustering {
 		t.clusteringTypes = append(t.clusteringTypes, c.Type)
 		t.clusteringReversed = append(t.clusteringReversed, c.Reversed)
 	}
+
 	t.finishIndexes()
 	t.finishDropped()
 	return t

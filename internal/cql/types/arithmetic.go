@@ -165,11 +165,13 @@ func calculateDecimal(op byte, a, b *number) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if op != '*' {
 		if err := ComparableScales(x, y); err != nil {
 			return nil, err
 		}
 	}
+
 	d := new(inf.Dec)
 	switch op {
 	case '+':

@@ -81,16 +81,18 @@ func appendClasses(b []byte, ts []*Type, frozen bool) []byte {
 	return b
 }
 
-// appendClass appends the marshal class of t. frozen says that t is nested in a frozen type. Only the outermost frozen
-// type is wrapped in FrozenType, because everything inside it is implicitly frozen.
+// appendClass appends the marshal class of t. frozen reports whether t is nested in a frozen type. Only the outermost
+// frozen type is wrapped in FrozenType, because everything inside it is implicitly frozen.
 func (t *Type) appendClass(b []byte, frozen bool) []byte {
 	if t.Kind == Custom {
 		return append(b, t.Name...)
 	}
+
 	wrap := !frozen && t.Frozen && (t.IsCollection() || t.Kind == UDT)
 	if wrap {
 		b = append(b, marshal+"FrozenType("...)
 	}
+
 	b = append(append(b, marshal...), classNames[t.Kind]...)
 	switch t.Kind {
 	case List, Set, Map:
@@ -110,6 +112,7 @@ func (t *Type) appendClass(b []byte, frozen bool) []byte {
 		}
 		b = append(b, ')')
 	}
+
 	if wrap {
 		b = append(b, ')')
 	}
@@ -238,6 +241,7 @@ func (p *classParser) parse(depth int) (*Type, error) {
 	if depth > nestingMax {
 		return nil, fmt.Errorf("nested deeper than %d", nestingMax)
 	}
+
 	p.space()
 	start := p.pos
 	full := p.word()
@@ -245,6 +249,7 @@ func (p *classParser) parse(depth int) (*Type, error) {
 	if full == "" {
 		return nil, fmt.Errorf("expected a class name at offset %d", p.pos)
 	}
+
 	k, known := kindByClass[name]
 	if name == "FrozenType" {
 		return p.frozen(depth)
@@ -255,6 +260,7 @@ func (p *classParser) parse(depth int) (*Type, error) {
 	if k <= Empty {
 		return Native(k), nil
 	}
+
 	if err := p.expect('('); err != nil {
 		return nil, err
 	}
@@ -264,6 +270,7 @@ func (p *classParser) parse(depth int) (*Type, error) {
 	case Vector:
 		return p.vector(depth)
 	}
+
 	elems, err := p.list(depth)
 	if err != nil {
 		return nil, err
@@ -272,6 +279,7 @@ func (p *classParser) parse(depth int) (*Type, error) {
 	if len(elems) != want {
 		return nil, fmt.Errorf("%s has %d parameters", name, len(elems))
 	}
+
 	t := &Type{Kind: k, Elems: elems}
 	if k == Tuple {
 		return t.freezeElems(), nil

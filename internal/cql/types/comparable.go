@@ -84,6 +84,7 @@ func (t *Type) AppendComparable(dst, v []byte) []byte {
 	if len(v) == 0 {
 		return dst
 	}
+
 	switch t.Kind {
 	case BigInt:
 		if len(v) == 8 {
@@ -225,15 +226,18 @@ func appendDecimalOrder(dst, v []byte) []byte {
 	if len(v) < 4 {
 		return append(dst, v...)
 	}
+
 	var buf [24]byte
 	digits, negative := decimalDigits(buf[:0], v[4:])
 	if len(digits) == 0 {
 		return append(dst, 0x80)
 	}
+
 	// value = 0.digits * 10^point = 0.pairs * 100^exponent
 	point := int64(len(digits)) - int64(int32(binary.BigEndian.Uint32(v)))
 	exponent := (point + 1) >> 1
 	dst = appendExponent(dst, exponent, negative)
+
 	for len(digits) > 0 && digits[len(digits)-1] == '0' {
 		digits = digits[:len(digits)-1]
 	}
@@ -247,6 +251,7 @@ func appendDecimalOrder(dst, v []byte) []byte {
 				pair, digits = pair+digits[0]-'0', digits[1:]
 			}
 		}
+
 		switch last := len(digits) == 0; {
 		case !negative:
 			pair = 0x80 + pair

@@ -103,6 +103,7 @@ func (t *Type) ParseConstantIn(zone *time.Location, kind ConstantKind, text stri
 	if kind == HexConst {
 		return t.parseHex(text)
 	}
+
 	switch t.Kind {
 	case ASCII, Text:
 		return t.parseText(text)

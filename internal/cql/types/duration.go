@@ -111,6 +111,7 @@ func (s *durationSum) part(count uint64, unit int) error {
 		return badValue("Invalid duration. The %s should be after %s", durationUnits[s.unit].name, u.name)
 	}
 	s.unit = unit
+
 	for _, f := range []struct {
 		sum  *int64
 		each int64

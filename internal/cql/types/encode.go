@@ -151,6 +151,7 @@ func (t *Type) encodeSequence(v reflect.Value) ([]byte, error) {
 	if (t.Kind == Tuple && v.Len() > len(t.Elems)) || (t.Kind == Vector && v.Len() != t.Dimension) {
 		return nil, fmt.Errorf("wrong number of elements: %d", v.Len())
 	}
+
 	var elems [][]byte
 	for i := range v.Len() {
 		et := t.Elems[0]
@@ -163,6 +164,7 @@ func (t *Type) encodeSequence(v reflect.Value) ([]byte, error) {
 		}
 		elems = append(elems, e)
 	}
+
 	switch t.Kind {
 	case Tuple:
 		return EncodeFields(elems), nil
@@ -186,6 +188,7 @@ func (t *Type) encodeMap(v reflect.Value) ([]byte, error) {
 	if t.Kind != Map {
 		return nil, fmt.Errorf("unsupported conversion")
 	}
+
 	var entries [][2][]byte
 	for it := v.MapRange(); it.Next(); {
 		key, err := encode(t.Elems[0], it.Key().Interface())
@@ -198,6 +201,7 @@ func (t *Type) encodeMap(v reflect.Value) ([]byte, error) {
 		}
 		entries = append(entries, [2][]byte{key, value})
 	}
+
 	slices.SortFunc(entries, func(a, b [2][]byte) int { return t.Elems[0].Compare(a[0], b[0]) })
 	var parts [][]byte
 	for _, e := range entries {

@@ -76,6 +76,7 @@ func decodeJSON(d *json.Decoder, depth int) (any, error) {
 	if depth > jsonDepthMax {
 		return nil, errors.New("nested too deep")
 	}
+
 	token, err := d.Token()
 	if err != nil {
 		return nil, err
@@ -121,6 +122,7 @@ func (t *Type) FromJSON(zone *time.Location, v any) ([]byte, error) {
 	case List, Set, Map, Tuple, UDT, Vector:
 		return t.compositeFromJSON(zone, v)
 	}
+
 	text, isText := v.(string)
 	number, isNumber := v.(json.Number)
 	switch t.Kind {
@@ -150,6 +152,7 @@ func (t *Type) FromJSON(zone *time.Location, v any) ([]byte, error) {
 		}
 		return b, nil
 	}
+
 	if isText {
 		return t.constantFromJSON(zone, text)
 	}
@@ -289,12 +292,14 @@ func (t *Type) compositeFromJSON(zone *time.Location, v any) ([]byte, error) {
 		}
 		v = inner
 	}
+
 	switch t.Kind {
 	case Map:
 		return t.mapFromJSON(zone, v)
 	case UDT:
 		return t.fieldsFromJSON(zone, v)
 	}
+
 	list, ok := v.([]any)
 	if !ok {
 		return nil, t.unexpectedJSON(v)
@@ -309,6 +314,7 @@ func (t *Type) compositeFromJSON(zone *time.Location, v any) ([]byte, error) {
 		return nil, badValue("List had incorrect size: expected %d but given %d; %s", t.Dimension, len(list),
 			javaText(v))
 	}
+
 	var values [][]byte
 	for i, e := range list {
 		if e == nil && t.Kind != Tuple {
@@ -320,6 +326,7 @@ func (t *Type) compositeFromJSON(zone *time.Location, v any) ([]byte, error) {
 		}
 		values = append(values, b)
 	}
+
 	if t.Kind == Tuple {
 		return EncodeFields(values), nil
 	}

@@ -72,6 +72,7 @@ func (e *Elements) Next() (v []byte, ok bool) {
 	if e.failed || e.left == 0 || (e.left < 0 && len(e.rest) == 0) {
 		return nil, false
 	}
+
 	n := e.size
 	switch {
 	case e.size == sizeVInt:
@@ -88,10 +89,12 @@ func (e *Elements) Next() (v []byte, ok bool) {
 		}
 		n, e.rest = int(int32(binary.BigEndian.Uint32(e.rest))), e.rest[4:]
 	}
+
 	if n > len(e.rest) {
 		e.failed = true
 		return nil, false
 	}
+
 	if e.left > 0 {
 		e.left--
 	}

@@ -78,6 +78,7 @@ func (t *Type) appendScalar(b, v []byte) []byte {
 		d, _ := DurationFromBytes(v)
 		return append(b, d.String()...)
 	}
+
 	b = append(b, '\'')
 	switch t.Kind {
 	case Timestamp:
@@ -139,8 +140,8 @@ func (t *Type) appendFields(b, v []byte, open, closing byte) []byte {
 	return append(b, closing)
 }
 
-// appendJavaFloat formats a number as Java does: with at least one digit after the point, and with an exponent below
-// 1e-3 and from 1e7 up.
+// appendJavaFloat formats a number as Java does: with at least one digit after the point, and with an exponent if the
+// magnitude is below 1e-3 or at least 1e7.
 func appendJavaFloat(b []byte, f float64, size int) []byte {
 	switch {
 	case f != f:
@@ -150,6 +151,7 @@ func appendJavaFloat(b []byte, f float64, size int) []byte {
 	case math.IsInf(f, -1):
 		return append(b, "-Infinity"...)
 	}
+
 	if m := math.Abs(f); m == 0 || (m >= 1e-3 && m < 1e7) {
 		b = strconv.AppendFloat(b, f, 'f', -1, size)
 		if f == math.Trunc(f) {
@@ -160,9 +162,10 @@ func appendJavaFloat(b []byte, f float64, size int) []byte {
 	if f == math.Trunc(f) && math.Abs(f) < 0x1p63 {
 		return appendJavaWhole(b, f, size)
 	}
+
 	mantissa, exponent, _ := strings.Cut(strconv.FormatFloat(f, 'e', -1, size), "e")
 	if !strings.Contains(mantissa, ".") {
-		// Java has at least two digits, the nearest two: 4.9E-324, not 5.0E-324.
+		// Java prints at least two digits, and chooses the nearest two: 4.9E-324, not 5.0E-324.
 		mantissa, exponent, _ = strings.Cut(strconv.FormatFloat(f, 'e', 1, size), "e")
 	}
 	if size == 32 && math.Abs(f) == 0x1p-12 {
@@ -201,6 +204,7 @@ func appendDecimalText(b, v []byte) []byte {
 	if negative {
 		b = append(b, '-')
 	}
+
 	scale := int64(int32(binary.BigEndian.Uint32(v)))
 	exponent := int64(len(digits)) - 1 - scale
 	point := int64(len(digits)) - scale
@@ -213,10 +217,12 @@ func appendDecimalText(b, v []byte) []byte {
 		}
 		return append(append(append(b, digits[:point]...), '.'), digits[point:]...)
 	}
+
 	b = append(b, digits[0])
 	if len(digits) > 1 {
 		b = append(append(b, '.'), digits[1:]...)
 	}
+
 	if exponent == 0 {
 		return b
 	}

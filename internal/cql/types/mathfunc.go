@@ -33,6 +33,7 @@ func (f Function) Apply(t *Type, v []byte) ([]byte, error) {
 	if len(v) == 0 {
 		return nil, nil
 	}
+
 	n := readNumber(t.Kind, v)
 	switch t.Kind {
 	case Float:
@@ -51,6 +52,7 @@ func (f Function) Apply(t *Type, v []byte) ([]byte, error) {
 		}
 		return AppendDecimal(nil, d), nil
 	}
+
 	whole := n.whole
 	switch f {
 	case Abs:
@@ -121,6 +123,7 @@ func (f Function) decimal(d *inf.Dec) (*inf.Dec, error) {
 		}
 		return new(inf.Dec).Round(d, 0, inf.RoundHalfUp), nil
 	}
+
 	if d.Sign() <= 0 && f == Log {
 		return nil, ValueError("Natural log of number zero or less")
 	}
@@ -133,12 +136,14 @@ func (f Function) decimal(d *inf.Dec) (*inf.Dec, error) {
 	case f != Exp && ComparableScales(d, inf.NewDec(1, 0)) == nil && d.Cmp(inf.NewDec(1, 0)) == 0:
 		return inf.NewDec(0, 0), nil
 	}
+
 	digits := int(min(max(digitsOf(d.UnscaledBig()), quotientScaleMin), functionDigitsMax))
 	p := precision(float64(digits)*math.Log2(10) + 96)
 	x, _, err := big.ParseFloat((&number{dec: d}).decimalText(), 10, uint(p), big.ToNearestEven)
 	if err != nil || x.IsInf() || x.Sign() == 0 {
 		return nil, ValueError("Overflow")
 	}
+
 	switch f {
 	case Exp:
 		if x.MantExp(nil) > exponentBitsMax {

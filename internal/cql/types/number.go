@@ -193,6 +193,7 @@ func Convert(from, to *Type, v []byte) ([]byte, error) {
 	if len(v) == 0 {
 		return nil, nil
 	}
+
 	n := readNumber(from.Kind, v)
 	switch to.Kind {
 	case TinyInt:
@@ -210,6 +211,7 @@ func Convert(from, to *Type, v []byte) ([]byte, error) {
 	case VarInt:
 		return AppendVarInt(nil, n.bigInt()), nil
 	}
+
 	if n.kind != Float && n.kind != Double && n.kind != Decimal {
 		return AppendDecimal(nil, inf.NewDecBig(n.bigInt(), 0)), nil
 	}

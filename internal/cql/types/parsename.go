@@ -151,6 +151,7 @@ func (p *nameParser) composite(word string, depth int) (*Type, error) {
 	if err := p.expect('>'); err != nil {
 		return nil, err
 	}
+
 	switch {
 	case word == "frozen" && len(elems) == 1:
 		return elems[0].Freeze(), nil

@@ -119,6 +119,7 @@ func AppendJSONString[S string | []byte](b []byte, s S) []byte {
 		plain++
 	}
 	b = append(b, s[:plain]...)
+
 	for _, c := range string(s[plain:]) {
 		switch c {
 		case '"', '\\':

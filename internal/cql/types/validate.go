@@ -45,6 +45,7 @@ func (t *Type) Validate(v []byte) error {
 			return badValue(r.text, len(v))
 		}
 	}
+
 	switch t.Kind {
 	case ASCII:
 		return validateASCII(v)
@@ -123,6 +124,7 @@ func javaUTF8(v []byte) bool {
 		default:
 			return false
 		}
+
 		for ; more > 0; more-- {
 			if i == len(v) || v[i] < low || v[i] > 0xbf {
 				return false
@@ -141,6 +143,7 @@ func (t *Type) validateCollection(v []byte) error {
 	if v[0]&0x80 != 0 { // the count is negative
 		return badValue("The data cannot be deserialized as a %s", t.Kind)
 	}
+
 	// If the count is too large, fail only when the bytes run out, so that an invalid element is reported first.
 	it.failed = false
 	for i := 0; ; i++ {
@@ -155,6 +158,7 @@ func (t *Type) validateCollection(v []byte) error {
 			return err
 		}
 	}
+
 	if it.Failed() {
 		return badValue("Not enough bytes to read a %s", t.Kind)
 	}

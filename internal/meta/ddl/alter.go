@@ -43,11 +43,13 @@ func (c AddColumns) apply(s *Catalog) (*Catalog, error) {
 	if t == nil {
 		return s, err
 	}
+
 	counter := isCounterTable(t)
 	known := make(map[string]bool)
 	for _, col := range t.AllColumns() {
 		known[col.Name] = true
 	}
+
 	changed := false
 	for _, def := range c.Columns {
 		if known[def.Name] {
@@ -56,6 +58,7 @@ func (c AddColumns) apply(s *Catalog) (*Catalog, error) {
 			}
 			return nil, invalid("Column with name '%s' already exists", def.Name)
 		}
+
 		if t.Compact != schema.NotCompact {
 			if err := declare(t, &def); err != nil {
 				return nil, err
@@ -65,6 +68,7 @@ func (c AddColumns) apply(s *Catalog) (*Catalog, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		if isCounter(col) != counter {
 			return nil, errMixedCounters(t, col)
 		}
@@ -72,12 +76,14 @@ func (c AddColumns) apply(s *Catalog) (*Catalog, error) {
 			return nil, invalid("Cannot add column '%s': table %s has used all its column ids; copy the data "+
 				"to a new table", def.Name, t.QualifiedName())
 		}
+
 		if i := slices.IndexFunc(c.Rules, func(r ColumnRule) bool { return r.Column == def.Name }); i >= 0 {
 			col.Mask, col.Checks = c.Rules[i].Mask, c.Rules[i].Checks
 		}
 		if col.ID == t.NextColumnID {
 			t.NextColumnID++
 		}
+
 		if def.Static {
 			t.Statics = append(slices.Clone(t.Statics), col)
 		} else {
@@ -85,6 +91,7 @@ func (c AddColumns) apply(s *Catalog) (*Catalog, error) {
 		}
 		known[def.Name], changed = true, true
 	}
+
 	if !changed {
 		return s, nil
 	}
@@ -119,6 +126,7 @@ func newColumn(t *schema.Table, ks *schema.Keyspace, def ColumnDef) (*schema.Col
 	if err != nil {
 		return nil, err
 	}
+
 	col := &schema.Column{ID: t.NextColumnID, Name: def.Name, Kind: schema.Regular, Type: typ}
 	if def.Static {
 		col.Kind = schema.Static
@@ -126,6 +134,7 @@ func newColumn(t *schema.Table, ks *schema.Keyspace, def ColumnDef) (*schema.Col
 			return nil, errUselessStatic
 		}
 	}
+
 	if t.Compact != schema.NotCompact && typ.IsMultiCell() {
 		return nil, invalid("Non-frozen collections and UDTs are not supported with COMPACT STORAGE")
 	}
@@ -133,6 +142,7 @@ func newColumn(t *schema.Table, ks *schema.Keyspace, def ColumnDef) (*schema.Col
 		return nil, invalid("Non-frozen UDTs with nested non-frozen collections are not supported for column %s",
 			def.Name)
 	}
+
 	for _, d := range t.Dropped {
 		if d.Name != def.Name {
 			continue
@@ -171,6 +181,7 @@ func (c DropColumns) apply(s *Catalog) (*Catalog, error) {
 	if t == nil {
 		return s, err
 	}
+
 	changed := false
 	gone := make(map[string]bool)
 	for _, name := range c.Names {
@@ -195,17 +206,20 @@ func (c DropColumns) apply(s *Catalog) (*Catalog, error) {
 		if err := refuseIfIndexed(t, name, "Cannot drop"); err != nil {
 			return nil, err
 		}
+
 		gone[name], changed = true, true
 		d := schema.DroppedColumn{ID: col.ID, Name: name, Kind: col.Kind, Type: expandUserTypes(col.Type),
-			// never earlier than a previous drop of this column
+			// The drop time is never earlier than that of a previous drop of this column.
 			DroppedMicros: max(c.Micros, col.DroppedMicros)}
 		t.Dropped = slices.DeleteFunc(slices.Clone(t.Dropped),
 			func(d schema.DroppedColumn) bool { return d.Name == name })
 		t.Dropped = append(t.Dropped, d)
 	}
+
 	if !changed {
 		return s, nil
 	}
+
 	isGone := func(c *schema.Column) bool { return gone[c.Name] }
 	t.Statics = slices.DeleteFunc(slices.Clone(t.Statics), isGone)
 	t.Regulars = slices.DeleteFunc(slices.Clone(t.Regulars), isGone)
@@ -220,6 +234,7 @@ func (c RenameColumns) apply(s *Catalog) (*Catalog, error) {
 	if t == nil {
 		return s, err
 	}
+
 	for _, r := range c.Renames {
 		col := t.Column(r.From)
 		switch {
@@ -235,12 +250,14 @@ func (c RenameColumns) apply(s *Catalog) (*Catalog, error) {
 		if err := refuseIfIndexed(t, r.From, "Can't rename"); err != nil {
 			return nil, err
 		}
+
 		renamed := *col
 		renamed.Name = r.To
 		next := *t
 		next.PartitionKey, next.Clustering = swap(t.PartitionKey, col, &renamed), swap(t.Clustering, col, &renamed)
 		t, s = next.Finish(), s.withNoteMoved(c.Keyspace, "COLUMN", c.Table, r.From, r.To)
 	}
+
 	s, err = s.withTable(t)
 	if err != nil {
 		return nil, err

@@ -69,10 +69,12 @@ func compaction(given map[string]string) (map[string]string, error) {
 	if !ok {
 		return nil, config("Unable to find compaction strategy class '%s%s'", compactionPackage, name)
 	}
+
 	known := maps.Clone(strategyCommon)
 	for _, g := range groups {
 		maps.Copy(known, g)
 	}
+
 	out := maps.Clone(given)
 	out["class"] = compactionPackage + name
 	if known["min_threshold"] != nil {
@@ -82,6 +84,7 @@ func compaction(given map[string]string) (map[string]string, error) {
 			return nil, err
 		}
 	}
+
 	var unknown []string
 	for _, k := range slices.Sorted(maps.Keys(given)) {
 		if known[k] == nil {
@@ -90,6 +93,7 @@ func compaction(given map[string]string) (map[string]string, error) {
 			return nil, err
 		}
 	}
+
 	if name != "LeveledCompactionStrategy" {
 		if err := checkBuckets(given); err != nil {
 			return nil, err

@@ -32,6 +32,7 @@ func compression(given map[string]string) (map[string]string, error) {
 		}
 		return off, nil
 	}
+
 	class, there := options["class"]
 	if !there {
 		return nil, config("Missing sub-option 'class' for the 'compression' option.")
@@ -40,6 +41,7 @@ func compression(given map[string]string) (map[string]string, error) {
 		return nil, config("The 'class' option must not be empty. To disable compression use 'enabled' : false")
 	}
 	delete(options, "class")
+
 	out := map[string]string{"chunk_length_in_kb": "16"}
 	if err := chunkLength(options, out); err != nil {
 		return nil, err
@@ -47,12 +49,14 @@ func compression(given map[string]string) (map[string]string, error) {
 	if err := compressRatio(options, out); err != nil {
 		return nil, err
 	}
+
 	name := strings.TrimPrefix(class, compressPackage)
 	own, known := compressors[name]
 	if !known {
 		return nil, config("Could not create Compression for type %s%s", compressPackage, name)
 	}
 	out["class"] = compressPackage + name
+
 	for _, k := range slices.Sorted(maps.Keys(options)) {
 		if !slices.Contains(own, k) {
 			return nil, config("Unknown compression options %s", k)

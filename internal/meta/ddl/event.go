@@ -135,6 +135,7 @@ func diffOf[V comparable](
 		}
 	}
 	slices.Sort(names)
+
 	for _, name := range names {
 		a, before := old[name]
 		b, after := new[name]

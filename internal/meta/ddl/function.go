@@ -70,6 +70,7 @@ func (c CreateFunction) apply(s *Catalog) (*Catalog, error) {
 	if err := userKeyspace(f.Keyspace); err != nil {
 		return nil, err
 	}
+
 	ks := s.Schema.Keyspaces[f.Keyspace]
 	switch {
 	case c.IfNotExists && c.OrReplace:
@@ -83,6 +84,7 @@ func (c CreateFunction) apply(s *Catalog) (*Catalog, error) {
 				strings.Join(f.ArgNames, ", "))
 		}
 	}
+
 	var err error
 	if f.Args, err = ResolveTypes(f.Args, ks); err != nil {
 		return nil, err
@@ -90,6 +92,7 @@ func (c CreateFunction) apply(s *Catalog) (*Catalog, error) {
 	if f.Returns, err = resolve(f.Returns, ks); err != nil {
 		return nil, err
 	}
+
 	if ks.Aggregates[f.Signature()] != nil {
 		return nil, invalid("Function '%s' cannot replace an aggregate", f.Name)
 	}
@@ -108,6 +111,7 @@ func (c CreateFunction) apply(s *Catalog) (*Catalog, error) {
 				f.Name, f.Returns, have.Returns)
 		}
 	}
+
 	return s.withKeyspace(ks.WithFunction(&f)), nil
 }
 
@@ -116,6 +120,7 @@ func (c CreateAggregate) apply(s *Catalog) (*Catalog, error) {
 	if err := userKeyspace(a.Keyspace); err != nil {
 		return nil, err
 	}
+
 	ks := s.Schema.Keyspaces[a.Keyspace]
 	switch {
 	case c.IfNotExists && c.OrReplace:
@@ -123,6 +128,7 @@ func (c CreateAggregate) apply(s *Catalog) (*Catalog, error) {
 	case ks == nil:
 		return nil, invalid("Keyspace '%s' doesn't exist", a.Keyspace)
 	}
+
 	var err error
 	if a.Args, err = ResolveTypes(a.Args, ks); err != nil {
 		return nil, err
@@ -133,6 +139,7 @@ func (c CreateAggregate) apply(s *Catalog) (*Catalog, error) {
 	if err := bindAggregate(ks, &a); err != nil {
 		return nil, err
 	}
+
 	if ks.Functions[a.Signature()] != nil {
 		return nil, invalid("Aggregate '%s' cannot replace a function", a.Name)
 	}
@@ -148,6 +155,7 @@ func (c CreateAggregate) apply(s *Catalog) (*Catalog, error) {
 				a.Name, a.Returns, have.Returns)
 		}
 	}
+
 	return s.withKeyspace(ks.WithAggregate(&a)), nil
 }
 
@@ -156,6 +164,7 @@ func bindAggregate(ks *schema.Keyspace, a *schema.Aggregate) error {
 	full := func(name string, args []*types.Type) string {
 		return ks.Name + "." + name + "(" + schema.TypeList(args) + ")"
 	}
+
 	args := append([]*types.Type{a.StateType}, a.Args...)
 	state, what := ks.Functions[schema.Signature(a.State, args)], full(a.State, args)
 	switch {
@@ -167,6 +176,7 @@ func bindAggregate(ks *schema.Keyspace, a *schema.Aggregate) error {
 		return invalid("State function %s return type must be the same as the first argument type - check STYPE, "+
 			"argument and return types", what)
 	}
+
 	a.Returns = a.StateType
 	if a.Final != "" {
 		args := args[:1]
@@ -179,6 +189,7 @@ func bindAggregate(ks *schema.Keyspace, a *schema.Aggregate) error {
 		}
 		a.Returns = final.Returns
 	}
+
 	if !state.CalledOnNullInput && a.Initial == nil {
 		return invalid("Cannot create aggregate '%s' without INITCOND because state function %s.%s does not accept "+
 			"'null' arguments", a.Name, ks.Name, a.State)
@@ -194,10 +205,12 @@ func (c DropFunction) apply(s *Catalog) (*Catalog, error) {
 	if err := userKeyspace(c.Keyspace); err != nil {
 		return nil, err
 	}
+
 	name := c.Keyspace + "." + c.Name
 	if c.HasArgs {
 		name += "(" + schema.TypeList(c.Args) + ")"
 	}
+
 	ks := s.Schema.Keyspaces[c.Keyspace]
 	var found []string
 	if ks != nil {
@@ -212,6 +225,7 @@ func (c DropFunction) apply(s *Catalog) (*Catalog, error) {
 			}
 		}
 	}
+
 	switch {
 	case len(found) > 1:
 		upper := strings.ToUpper(kind)
@@ -224,6 +238,7 @@ func (c DropFunction) apply(s *Catalog) (*Catalog, error) {
 	case len(found) == 0:
 		return nil, invalid("%s '%s' doesn't exist", kind, name)
 	}
+
 	if f := ks.Functions[found[0]]; f != nil && !c.Aggregate {
 		if err := checkUnused(ks, f, name); err != nil {
 			return nil, err

@@ -44,10 +44,12 @@ func (c CreateIndex) apply(s *Catalog) (*Catalog, error) {
 	case on.View != nil:
 		return nil, invalid("Secondary indexes on materialized views aren't supported")
 	}
+
 	t, err := s.tableToAlter(c.Keyspace, c.Table, false)
 	if err != nil {
 		return nil, err
 	}
+
 	index := c.Index
 	if _, have := ks.FindIndex(index.Name); have != nil {
 		if c.IfNotExists {
@@ -55,12 +57,14 @@ func (c CreateIndex) apply(s *Catalog) (*Catalog, error) {
 		}
 		return nil, invalid("Index '%s' already exists", index.Name)
 	}
+
 	if err := checkIndex(t, &index); err != nil {
 		return nil, err
 	}
 	if err := checkIndexOptions(t, &index); err != nil {
 		return nil, err
 	}
+
 	if index.Name == "" {
 		index.Name = freeIndexName(ks, t, index.Column)
 	}
@@ -72,6 +76,7 @@ func (c CreateIndex) apply(s *Catalog) (*Catalog, error) {
 			return nil, err
 		}
 	}
+
 	t.Indexes = append(slices.Clone(t.Indexes), index)
 	slices.SortFunc(t.Indexes, func(a, b schema.Index) int { return cmp.Compare(a.Name, b.Name) })
 	return s.withTable(t)
@@ -83,6 +88,7 @@ func checkIndex(t *schema.Table, x *schema.Index) error {
 	if slices.ContainsFunc(slices.Concat(t.Regulars, t.Statics), isCounter) {
 		return invalid("Secondary indexes on counter tables aren't supported")
 	}
+
 	col := t.Column(x.Column)
 	if col == nil || col.Hidden() {
 		return invalid("Undefined column name %s in table %s", x.Column, t.QualifiedName())
@@ -93,6 +99,7 @@ func checkIndex(t *schema.Table, x *schema.Index) error {
 	if t.Compact != schema.NotCompact && (col.Kind == schema.PartitionKey || col.Kind == schema.Clustering) {
 		return invalid("Secondary indexes are not supported on PRIMARY KEY columns in COMPACT STORAGE tables")
 	}
+
 	collection := col.Type.Kind == types.List || col.Type.Kind == types.Set || col.Type.Kind == types.Map
 	part := cmp.Or(x.Part, "values")
 	switch {
@@ -118,6 +125,7 @@ func checkIndex(t *schema.Table, x *schema.Index) error {
 			"(column[key] = value) are not supported on clustering columns. Use FULL, KEYS, or VALUES index instead.",
 			x.Column)
 	}
+
 	if collection {
 		x.Part = part
 	}

@@ -79,9 +79,11 @@ func checkFolding(col *schema.Column, x *schema.Index) error {
 	if !some {
 		return nil
 	}
+
 	if col.Kind == schema.PartitionKey || col.Kind == schema.Clustering {
 		return invalid("Analysis options are not supported on primary key columns, but found %s", x.OptionsText())
 	}
+
 	typ := col.Type
 	elems := typ.Elems
 	switch x.Part {

@@ -59,6 +59,7 @@ func (c CreateKeyspace) apply(s *Catalog) (*Catalog, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	switch {
 	case IsSystemKeyspace(c.Name) && !replicatedSystem[c.Name]:
 		return nil, invalid("System keyspace '%s' is not user-modifiable", c.Name)
@@ -81,6 +82,7 @@ func (c CreateKeyspace) apply(s *Catalog) (*Catalog, error) {
 		return nil, &helenus.Error{Code: helenus.CodeAlreadyExists, Keyspace: c.Name,
 			Message: fmt.Sprintf(`Cannot add existing keyspace "%s"`, c.Name)}
 	}
+
 	ks := &schema.Keyspace{
 		Name:          c.Name,
 		DurableWrites: true,
@@ -188,6 +190,7 @@ func (s *Catalog) replication(
 	r := schema.Replication{Class: given["class"], Options: maps.Clone(given)}
 	delete(r.Options, "class")
 	impliedFactor := cmp.Or(previous[ring.FactorOption], strconv.Itoa(cmp.Or(defaultFactor, 1)))
+
 	switch r.Class {
 	case ring.SimpleName:
 		if r.Options[ring.FactorOption] == "" {
@@ -206,15 +209,18 @@ func (s *Catalog) replication(
 			r.Options[ring.FactorOption] = impliedFactor
 		}
 		s.expand(r.Options, previous)
+
 		for _, dc := range slices.Sorted(maps.Keys(r.Options)) {
 			if err := checkFactor(r.Options[dc]); err != nil {
 				return r, err
 			}
 		}
+
 		maps.DeleteFunc(r.Options, func(_, rf string) bool { n, _ := strconv.Atoi(rf); return n == 0 })
 		if len(r.Options) == 0 {
 			return r, config("Configuration for at least one datacenter must be present")
 		}
+
 		known := s.Datacenters
 		for _, dc := range slices.Sorted(maps.Keys(r.Options)) {
 			if known[dc] == 0 {

@@ -30,12 +30,14 @@ func (s *Catalog) Merge(in *schema.Keyspace) (_ *schema.Schema, err error) {
 		}
 		s = s.withKeyspace(copyNotes(s.Schema.Keyspaces[in.Name], in, "KEYSPACE", "", "", ""))
 	}
+
 	if s, err = s.withoutReplaced(in); err != nil {
 		return nil, err
 	}
 	if s, in, err = s.mergeTypes(in); err != nil {
 		return nil, err
 	}
+
 	ks := s.Schema.Keyspaces[in.Name]
 	for _, f := range in.SortedFunctions() {
 		if ks.Functions[f.Signature()] == nil && ks.Aggregates[f.Signature()] == nil {
@@ -47,6 +49,7 @@ func (s *Catalog) Merge(in *schema.Keyspace) (_ *schema.Schema, err error) {
 			ks = ks.WithAggregate(a)
 		}
 	}
+
 	if ks, err = s.addTables(ks, in); err != nil {
 		return nil, err
 	}

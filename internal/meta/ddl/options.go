@@ -238,6 +238,7 @@ func checkOptions(o *schema.Options) error {
 		return config("crc_check_chance must be larger than or equal to 0 and smaller than or equal to 1.0 (got %s)",
 			schema.FormatDouble(f))
 	}
+
 	for _, c := range []struct {
 		name       string
 		value, min int32
@@ -251,6 +252,7 @@ func checkOptions(o *schema.Options) error {
 			return config("%s must be greater than or equal to %d (got %d)", c.name, c.min, c.value)
 		}
 	}
+
 	if o.DefaultTTLSeconds > ttlMaxSeconds {
 		return config("default_time_to_live must be less than or equal to %d (got %d)", ttlMaxSeconds,
 			o.DefaultTTLSeconds)
@@ -276,6 +278,7 @@ func speculation(s string) (string, error) {
 		if len(args) != 2 || !strings.HasSuffix(u, ")") {
 			return "", bad
 		}
+
 		a, aKind, err := speculationTerm(strings.TrimSpace(args[0]), s)
 		b, bKind, err2 := speculationTerm(strings.TrimSpace(args[1]), s)
 		if err != nil || err2 != nil {
@@ -285,6 +288,7 @@ func speculation(s string) (string, error) {
 			return "", config("Invalid value %s for option 'speculative_retry': MIN()/MAX() arguments should be of "+
 				"different types, but both are of type %s", s, aKind)
 		}
+
 		if bKind == percentile {
 			a, b = b, a
 		}

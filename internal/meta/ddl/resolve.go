@@ -51,6 +51,7 @@ func lookUp(t *types.Type, ks *schema.Keyspace) (*types.Type, error) {
 		r.Frozen = t.Frozen
 		return &r, nil
 	}
+
 	if t.Kind == types.Custom {
 		known, _, err := types.ParseClass(t.Name)
 		if err != nil || known.Kind == types.Custom {
@@ -58,6 +59,7 @@ func lookUp(t *types.Type, ks *schema.Keyspace) (*types.Type, error) {
 		}
 		return known, nil
 	}
+
 	if len(t.Elems) == 0 {
 		return t, nil
 	}
@@ -169,6 +171,7 @@ func readableAs(t, old *types.Type) bool {
 	if t.Equal(old) {
 		return true
 	}
+
 	if len(t.Elems) > 0 && t.Kind == old.Kind && t.Kind != types.UDT && len(t.Elems) == len(old.Elems) {
 		same := func(i int) bool { return readableAs(t.Elems[i], old.Elems[i]) }
 		for i := range t.Elems {
@@ -178,6 +181,7 @@ func readableAs(t, old *types.Type) bool {
 		}
 		return t.Dimension == old.Dimension
 	}
+
 	if t.FixedLength() != old.FixedLength() {
 		return false
 	}

@@ -90,6 +90,7 @@ func makeCompact(t *schema.Table) error {
 		names = append(names, c.Name)
 	}
 	slices.Sort(names)
+
 	switch {
 	case len(t.Clustering) == 0 && len(columns) == 0:
 		return invalid("No definition found that is not part of the PRIMARY KEY")
@@ -103,6 +104,7 @@ func makeCompact(t *schema.Table) error {
 		}
 		return nil
 	}
+
 	t.Compact = schema.Sparse
 	value := types.Blob
 	if columns[0].Type.Kind == types.Counter {
@@ -111,6 +113,7 @@ func makeCompact(t *schema.Table) error {
 	for _, c := range columns {
 		c.Kind = schema.Static
 	}
+
 	t.Statics = columns
 	t.Clustering = []*schema.Column{hidden(t, "column1", schema.Clustering, types.Text)}
 	t.Regulars = []*schema.Column{hidden(t, "value", schema.Regular, value)}
@@ -172,6 +175,7 @@ func (c CopyTable) apply(s *Catalog) (*Catalog, error) {
 	if err := Guard(s.Schema, "CREATE", c.Keyspace, AllTables); err != nil {
 		return nil, err
 	}
+
 	ks, from := s.Schema.Keyspaces[c.Keyspace], s.Schema.Keyspaces[c.FromKeyspace]
 	switch {
 	case from == nil:
@@ -188,6 +192,7 @@ func (c CopyTable) apply(s *Catalog) (*Catalog, error) {
 	case from.Tables[c.From].Compact != schema.NotCompact:
 		return nil, invalid("Cannot create a table like '%s.%s', which has COMPACT STORAGE", c.FromKeyspace, c.From)
 	}
+
 	source := from.Tables[c.From]
 	t := *source
 	t.Keyspace = c.Keyspace
@@ -195,6 +200,7 @@ func (c CopyTable) apply(s *Catalog) (*Catalog, error) {
 	t.Dropped = nil
 	t.Indexes = nil
 	t.Published = false
+
 	options, id, err := tableOptions(source.Options.Clone(), c.Properties)
 	if err != nil {
 		return nil, err
@@ -203,6 +209,7 @@ func (c CopyTable) apply(s *Catalog) (*Catalog, error) {
 	if err := s.identify(&t, c.ID, id); err != nil {
 		return nil, err
 	}
+
 	if from != ks {
 		for _, col := range source.AllColumns() {
 			var missing string
@@ -216,6 +223,7 @@ func (c CopyTable) apply(s *Catalog) (*Catalog, error) {
 			}
 		}
 	}
+
 	if c.Indexes {
 		for _, x := range source.Indexes {
 			x.Name = freeIndexNameLike(ks, x.Name)
@@ -223,6 +231,7 @@ func (c CopyTable) apply(s *Catalog) (*Catalog, error) {
 		}
 		slices.SortFunc(t.Indexes, func(a, b schema.Index) int { return cmp.Compare(a.Name, b.Name) })
 	}
+
 	next, err := s.withNotesOf(c, from, ks)
 	if err != nil {
 		return nil, err
@@ -263,10 +272,12 @@ func (c Annotate) apply(s *Catalog) (*Catalog, error) {
 	if err := Guard(s.Schema, "ALTER", c.Keyspace, ""); err != nil {
 		return nil, err
 	}
+
 	ks := s.Schema.Keyspaces[c.Keyspace]
 	if ks == nil {
 		return nil, invalid("Keyspace '%s' doesn't exist", c.Keyspace)
 	}
+
 	t, u := ks.Tables[c.Name], ks.Types[c.Name]
 	switch {
 	case (c.Object == "TABLE" || c.Object == "COLUMN") && t == nil:
@@ -278,6 +289,7 @@ func (c Annotate) apply(s *Catalog) (*Catalog, error) {
 	case c.Object == "FIELD" && !slices.Contains(u.FieldNames, c.Part):
 		return nil, invalid("Field '%s' doesn't exist in type '%s.%s'", c.Part, c.Keyspace, c.Name)
 	}
+
 	key := schema.NoteKey(c.Object, c.Name, c.Part)
 	n := ks.Notes[key]
 	to := &n.Comment

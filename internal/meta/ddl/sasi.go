@@ -28,6 +28,7 @@ func checkSASI(t *schema.Table, x *schema.Index) error {
 	case col.Kind == schema.PartitionKey:
 		return refuse("partition key columns are not yet supported by SASI")
 	}
+
 	isText := col.Type.Kind == types.Text || col.Type.Kind == types.ASCII
 	if class, given := x.Options["analyzer_class"]; given {
 		analyzer := class[strings.LastIndexByte(class, '.')+1:]
@@ -46,6 +47,7 @@ func checkSASI(t *schema.Table, x *schema.Index) error {
 			return refuse("Only single character delimiters supported, was %s", x.Options["delimiter"])
 		}
 	}
+
 	switch mode := x.SASI(col.Type).Mode; {
 	case mode != "PREFIX" && mode != "CONTAINS" && mode != "SPARSE":
 		return refuse("Incorrect index mode: %s", x.Options["mode"])
@@ -54,6 +56,7 @@ func checkSASI(t *schema.Table, x *schema.Index) error {
 	case mode == "SPARSE" && x.SASIAnalyzer() != "":
 		return refuse("SPARSE mode doesn't support analyzers.")
 	}
+
 	for _, name := range unsupportedSASIOptions {
 		if x.SASIAnalyzer() == "StandardAnalyzer" && x.Options["tokenization_locale"] != "" &&
 			strings.EqualFold(x.Options[name], "true") {

@@ -1,11 +1,11 @@
 package ddl
 
-// Satisfies reports whether the schema already is as a statement asks for: the object that it creates or the column
-// that it adds exists. Applications send such statements whenever they start. Without IF NOT EXISTS, the statement may
-// fail for that very reason.
+// Satisfies reports whether the schema already contains what a statement asks for, that is, the object that it creates
+// or the column that it adds. Applications send such statements whenever they start. Without IF NOT EXISTS, the
+// statement may fail precisely because the object exists.
 //
 // It reports false for all statements that set options, that drop, rename or mask something, or that replace a
-// function, which may be a mask. Their authors rely on the effect in the whole cluster, whose schema may be newer.
+// function, which may be a mask. Their senders rely on the effect in the whole cluster, whose schema may be newer.
 func (s *Catalog) Satisfies(statement Statement) bool {
 	switch c := statement.(type) {
 	case CreateKeyspace:

@@ -21,10 +21,12 @@ func (c CreateTable) apply(s *Catalog) (*Catalog, error) {
 	if err := c.checkClauses(); err != nil {
 		return nil, err
 	}
+
 	options, id, err := tableOptions(schema.DefaultOptions(), c.Properties)
 	if err != nil {
 		return nil, err
 	}
+
 	ks := s.Schema.Keyspaces[c.Keyspace]
 	switch {
 	case ks == nil:
@@ -35,6 +37,7 @@ func (c CreateTable) apply(s *Catalog) (*Catalog, error) {
 		return nil, &helenus.Error{Code: helenus.CodeAlreadyExists, Keyspace: c.Keyspace, Table: c.Name,
 			Message: fmt.Sprintf(`Cannot add already existing table "%s" to keyspace "%s"`, c.Name, c.Keyspace)}
 	}
+
 	t := &schema.Table{Keyspace: c.Keyspace, Name: c.Name, Options: options}
 	if err := s.identify(t, c.ID, id); err != nil {
 		return nil, err
@@ -43,6 +46,7 @@ func (c CreateTable) apply(s *Catalog) (*Catalog, error) {
 	if err := c.columns(t, ks, recreates); err != nil {
 		return nil, err
 	}
+
 	if c.Compact {
 		if err := makeCompact(t); err != nil {
 			return nil, err
@@ -52,6 +56,7 @@ func (c CreateTable) apply(s *Catalog) (*Catalog, error) {
 		return nil, err
 	}
 	applyRules(t, c.Rules)
+
 	t.Finish()
 	if err := checkTable(t); err != nil {
 		return nil, err
@@ -88,8 +93,8 @@ func (c CreateTable) checkClauses() error {
 
 // columns resolves the column types and adds the columns to t by their kind.
 //
-// As in Cassandra, ALTER TYPE can give a table a column that CREATE TABLE rejects. recreates accepts such columns, so
-// that the statement in a snapshot's schema.cql, which names the table's ID, can be run.
+// As in Cassandra, ALTER TYPE can give a table a column that CREATE TABLE rejects. If recreates is set, such columns
+// are accepted, so that the statement in a snapshot's schema.cql, which names the table's ID, can be run.
 func (c CreateTable) columns(t *schema.Table, ks *schema.Keyspace, recreates bool) error {
 	columns := make(map[string]*schema.Column)
 	for _, def := range c.Columns {
@@ -104,6 +109,7 @@ func (c CreateTable) columns(t *schema.Table, ks *schema.Keyspace, recreates boo
 		columns[def.Name] = &schema.Column{ID: t.NextColumnID, Name: def.Name, Kind: kind, Type: typ}
 		t.NextColumnID++
 	}
+
 	for i, name := range slices.Concat(c.PartitionKey, c.Clustering) {
 		col := columns[name]
 		if col == nil {
@@ -120,9 +126,11 @@ func (c CreateTable) columns(t *schema.Table, ks *schema.Keyspace, recreates boo
 			t.Clustering = append(t.Clustering, col)
 		}
 	}
+
 	if err := c.order(t, columns); err != nil {
 		return err
 	}
+
 	for _, def := range c.Columns {
 		col := columns[def.Name]
 		switch col.Kind {
@@ -135,6 +143,7 @@ func (c CreateTable) columns(t *schema.Table, ks *schema.Keyspace, recreates boo
 			return invalid("Non-frozen UDTs with nested non-frozen collections are not supported")
 		}
 	}
+
 	if len(t.Statics) > 0 && len(t.Clustering) == 0 {
 		return errUselessStatic
 	}

@@ -71,6 +71,7 @@ func (c AddField) apply(s *Catalog) (*Catalog, error) {
 	if t == nil {
 		return s, err
 	}
+
 	ks := s.Schema.Keyspaces[c.Keyspace]
 	if slices.Contains(t.FieldNames, c.Field.Name) {
 		if c.IfNotExists {
@@ -79,6 +80,7 @@ func (c AddField) apply(s *Catalog) (*Catalog, error) {
 		return nil, invalid("Cannot add field %s to type %s.%s: a field with name %s already exists",
 			c.Field.Name, c.Keyspace, c.Type, c.Field.Name)
 	}
+
 	typ, err := resolveField(c.Field.Type, ks)
 	if err != nil {
 		return nil, err
@@ -94,6 +96,7 @@ func (c AddField) apply(s *Catalog) (*Catalog, error) {
 			"partition key by the following tables: %s", c.Field.Name, typ, c.Keyspace, c.Type,
 			strings.Join(keyed, ", "))
 	}
+
 	t.FieldNames, t.Elems = append(t.FieldNames, c.Field.Name), append(t.Elems, typ)
 	return s.withUserType(t), nil
 }
@@ -120,6 +123,7 @@ func (c RenameFields) apply(s *Catalog) (*Catalog, error) {
 	if t == nil {
 		return s, err
 	}
+
 	changed := false
 	for _, r := range c.Renames {
 		i := slices.Index(t.FieldNames, r.From)
@@ -134,6 +138,7 @@ func (c RenameFields) apply(s *Catalog) (*Catalog, error) {
 		t.FieldNames[i], changed = r.To, true
 		s = s.withNoteMoved(c.Keyspace, "FIELD", c.Type, r.From, r.To)
 	}
+
 	seen := make(map[string]bool)
 	for _, f := range t.FieldNames {
 		if seen[f] { // Cassandra, too, prints the keyspace instead of the type
@@ -141,6 +146,7 @@ func (c RenameFields) apply(s *Catalog) (*Catalog, error) {
 		}
 		seen[f] = true
 	}
+
 	if !changed {
 		return s, nil
 	}
@@ -223,6 +229,7 @@ func (c DropType) apply(s *Catalog) (*Catalog, error) {
 	if err := Guard(s.Schema, "DROP", c.Keyspace, AllTables); err != nil {
 		return nil, err
 	}
+
 	ks := s.Schema.Keyspaces[c.Keyspace]
 	if ks == nil || ks.Types[c.Name] == nil {
 		if c.IfExists {
@@ -230,6 +237,7 @@ func (c DropType) apply(s *Catalog) (*Catalog, error) {
 		}
 		return nil, invalid("Type '%s.%s' doesn't exist", c.Keyspace, c.Name)
 	}
+
 	var users []string
 	for _, f := range ks.SortedFunctions() {
 		if slices.ContainsFunc(append(f.Args[:len(f.Args):len(f.Args)], f.Returns),
@@ -240,6 +248,7 @@ func (c DropType) apply(s *Catalog) (*Catalog, error) {
 	if len(users) > 0 {
 		return nil, inUse(c, "functions", users)
 	}
+
 	for _, t := range ks.SortedTypes() {
 		if t.Name != c.Name && slices.ContainsFunc(t.Elems, func(e *types.Type) bool { return usesDeep(e, c.Name) }) {
 			users = append(users, t.Name)
@@ -248,6 +257,7 @@ func (c DropType) apply(s *Catalog) (*Catalog, error) {
 	if len(users) > 0 {
 		return nil, inUse(c, "user types", users)
 	}
+
 	for _, t := range ks.SortedTables() {
 		if slices.ContainsFunc(t.AllColumns(), func(col *schema.Column) bool { return usesDeep(col.Type, c.Name) }) {
 			users = append(users, t.Name)
@@ -256,6 +266,7 @@ func (c DropType) apply(s *Catalog) (*Catalog, error) {
 	if len(users) > 0 {
 		return nil, inUse(c, "tables", users)
 	}
+
 	return s.withKeyspace(withoutNotes(ks, "TYPE", "FIELD", c.Name, "").WithoutType(c.Name)), nil
 }
 

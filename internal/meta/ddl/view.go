@@ -56,10 +56,12 @@ func (c CreateView) apply(s *Catalog) (*Catalog, error) {
 	if err := Guard(s.Schema, "CREATE", c.Keyspace, AllTables); err != nil {
 		return nil, err
 	}
+
 	ks := s.Schema.Keyspaces[c.Keyspace]
 	if ks == nil {
 		return nil, noKeyspace(c.Keyspace)
 	}
+
 	base := ks.Tables[c.Base]
 	switch {
 	case base == nil || base.View != nil:
@@ -67,6 +69,7 @@ func (c CreateView) apply(s *Catalog) (*Catalog, error) {
 	case slices.ContainsFunc(base.Regulars, isCounter):
 		return nil, errViewOfCounters
 	}
+
 	if have := ks.Tables[c.Name]; have != nil {
 		switch {
 		case have.View == nil:
@@ -78,6 +81,7 @@ func (c CreateView) apply(s *Catalog) (*Catalog, error) {
 		return nil, &helenus.Error{Code: helenus.CodeAlreadyExists, Keyspace: c.Keyspace, Table: c.Name,
 			Message: fmt.Sprintf("Materialized view '%s.%s' already exists", c.Keyspace, c.Name)}
 	}
+
 	if err := noDuplicates(c.Properties); err != nil {
 		return nil, err
 	}
@@ -90,6 +94,7 @@ func (c CreateView) apply(s *Catalog) (*Catalog, error) {
 			"Data in a materialized view always expire at the same time than the corresponding data in the " +
 			"parent table.")
 	}
+
 	t := &schema.Table{Keyspace: c.Keyspace, Name: c.Name, Options: options,
 		View: &schema.View{Base: base.ID, AllColumns: c.AllColumns, Where: c.Where}}
 	if err := s.identify(t, c.ID, id); err != nil {
@@ -98,6 +103,7 @@ func (c CreateView) apply(s *Catalog) (*Catalog, error) {
 	if err := c.columns(t, base); err != nil {
 		return nil, err
 	}
+
 	t.Finish()
 	if err := checkTable(t); err != nil {
 		return nil, err
@@ -119,6 +125,7 @@ func (c CreateView) columns(t, base *schema.Table) error {
 			selected[col.Name] = true
 		}
 	}
+
 	for _, col := range base.Statics {
 		if selected[col.Name] {
 			return invalid("Cannot include static column '%s' in materialized view '%s'", col.Name, c.Name)
@@ -127,6 +134,7 @@ func (c CreateView) columns(t, base *schema.Table) error {
 	if err := c.key(t, base, selected); err != nil {
 		return err
 	}
+
 	t.NextColumnID = base.NextColumnID
 	for _, col := range base.Regulars {
 		if col.Name == t.View.Added {
@@ -141,6 +149,7 @@ func (c CreateView) columns(t, base *schema.Table) error {
 		}
 		t.Regulars = append(t.Regulars, of)
 	}
+
 	return c.conditions(t, base)
 }
 
@@ -160,6 +169,7 @@ func (c CreateView) key(t, base *schema.Table, selected map[string]bool) error {
 			return invalid("Unknown column '%s' referenced in PRIMARY KEY for materialized view '%s'", name, c.Name)
 		}
 		in[name] = true
+
 		from := base.Column(name)
 		if err := checkKeyColumn(from, false); err != nil {
 			return err
@@ -167,6 +177,7 @@ func (c CreateView) key(t, base *schema.Table, selected map[string]bool) error {
 		if from.Kind == schema.Regular {
 			added = append(added, name)
 		}
+
 		col := viewColumn(from)
 		if i < len(c.PartitionKey) {
 			col.Kind = schema.PartitionKey
@@ -176,6 +187,7 @@ func (c CreateView) key(t, base *schema.Table, selected map[string]bool) error {
 			t.Clustering = append(t.Clustering, col)
 		}
 	}
+
 	var missing []string
 	for _, col := range slices.Concat(base.PartitionKey, base.Clustering) {
 		if !in[col.Name] {
@@ -192,6 +204,7 @@ func (c CreateView) key(t, base *schema.Table, selected map[string]bool) error {
 	case len(added) == 1:
 		t.View.Added = added[0]
 	}
+
 	columns := make(map[string]*schema.Column)
 	for _, col := range t.Clustering {
 		columns[col.Name] = col
@@ -288,6 +301,7 @@ func (s *Catalog) withBase(t *schema.Table) (*Catalog, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, view := range s.Schema.ViewsOf(t) {
 		v := *view
 		v.NextColumnID = t.NextColumnID
@@ -302,12 +316,14 @@ func (s *Catalog) withBase(t *schema.Table) (*Catalog, error) {
 			}
 			v.Regulars = append(slices.Clone(v.Regulars), of)
 		}
+
 		v.Finish() // clones the columns, so that they can be modified
 		for _, col := range slices.Concat(v.PartitionKey, v.Clustering, v.Regulars) {
 			if of := t.ColumnByID(col.ID); of != nil {
 				col.Mask = of.Mask
 			}
 		}
+
 		if next, err = next.withTable(&v); err != nil {
 			return nil, err
 		}

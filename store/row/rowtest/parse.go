@@ -126,6 +126,7 @@ func (p *textParser) partition() error {
 	if len(p.words) == 0 {
 		return errors.New("missing partition key")
 	}
+
 	var columns []*types.Type
 	for _, c := range p.t.PartitionKey {
 		columns = append(columns, c.Type)
@@ -137,6 +138,7 @@ func (p *textParser) partition() error {
 	if len(values) != len(columns) {
 		return errors.New("incomplete partition key")
 	}
+
 	key := values[0]
 	if len(values) > 1 {
 		key = nil
@@ -145,6 +147,7 @@ func (p *textParser) partition() error {
 			key = append(append(key, v...), 0)
 		}
 	}
+
 	p.b.Begin(p.t, key)
 	p.begun = true
 	for _, w := range p.words[1:] {
@@ -227,11 +230,13 @@ func (p *textParser) cell(name, text string) error {
 	if col == nil || col.IsComplex() != complex || (col.Kind == schema.Static) != p.static {
 		return fmt.Errorf("unknown column %s, or wrong kind of cell for it", name)
 	}
+
 	at := strings.LastIndexByte(text, '@')
 	if at < 0 {
 		return fmt.Errorf("column %s: missing timestamp", name)
 	}
 	value, when := text[:at], text[at+1:]
+
 	c := row.Cell{LocalTime: row.NoDeletionTime}
 	var err error
 	if value, found := strings.CutPrefix(value, "#"); found {
@@ -240,6 +245,7 @@ func (p *textParser) cell(name, text string) error {
 	} else {
 		text = value
 	}
+
 	if text == "~" {
 		d, err := parseDeletion(when)
 		if err != nil {
@@ -263,6 +269,7 @@ func (p *textParser) cell(name, text string) error {
 			}
 		}
 	}
+
 	if complex {
 		if c.Path, err = ParseValue(row.PathType(col), path); err != nil {
 			return err
@@ -273,6 +280,7 @@ func (p *textParser) cell(name, text string) error {
 			return err
 		}
 	}
+
 	p.b.Cell(col, c)
 	return nil
 }
@@ -360,6 +368,7 @@ func ParseValue(t *types.Type, s string) ([]byte, error) {
 		v, err := strconv.Unquote(s)
 		return []byte(v), err
 	}
+
 	if size := intSize(t); size > 0 {
 		n, err := strconv.ParseInt(s, 10, 8*size)
 		return binary.BigEndian.AppendUint64(nil, uint64(n))[8-size:], err

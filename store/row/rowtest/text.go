@@ -170,6 +170,7 @@ func PrintRow(dst []byte, t *schema.Table, r *row.Row) []byte {
 			dst = printValues(dst, t, len(t.Clustering), r.Clustering.Values)
 		}
 	}
+
 	if !r.Liveness.IsEmpty() {
 		dst = append(dst, " live="...)
 		dst = strconv.AppendInt(dst, r.Liveness.Timestamp, 10)
@@ -180,6 +181,7 @@ func PrintRow(dst []byte, t *schema.Table, r *row.Row) []byte {
 	if !r.Deletion.IsLive() {
 		dst = printDeletion(append(dst, " del="...), r.Deletion)
 	}
+
 	columns := row.ColumnsOf(t, r.Static)
 	cx := 0
 	for i := range r.Cells {
@@ -239,6 +241,7 @@ func printValue(dst []byte, t *types.Type, v []byte) []byte {
 	if size := intSize(t); size == len(v) {
 		return strconv.AppendInt(dst, readInt(v), 10)
 	}
+
 	switch {
 	case t.Kind == types.Text || t.Kind == types.ASCII:
 		s := string(v)

@@ -17,6 +17,7 @@ import (
 func ParseTable(line string) (*schema.Table, error) {
 	t := &schema.Table{Keyspace: "ks", Name: "t", Options: schema.DefaultOptions()}
 	copy(t.ID[:], "helenus row test")
+
 	groups := []*[]*schema.Column{&t.PartitionKey, &t.Clustering, &t.Regulars}
 	for i, part := range strings.Split(line, "|") {
 		if i == len(groups) {
@@ -27,6 +28,7 @@ func ParseTable(line string) (*schema.Table, error) {
 			if err != nil {
 				return nil, fmt.Errorf("row: parse table %q: %w", line, err)
 			}
+
 			c.ID = t.NextColumnID
 			t.NextColumnID++
 			group := groups[i]
@@ -41,6 +43,7 @@ func ParseTable(line string) (*schema.Table, error) {
 			*group = append(*group, c)
 		}
 	}
+
 	if len(t.PartitionKey) == 0 {
 		return nil, fmt.Errorf("row: parse table %q: no partition key", line)
 	}
@@ -86,10 +89,12 @@ func parseType(s string, frozen bool) (*types.Type, error) {
 		}
 		return nil, fmt.Errorf("unknown type %q", s)
 	}
+
 	args = strings.TrimSuffix(args, "]")
 	if name == "frozen" {
 		return parseType(args, true)
 	}
+
 	var elems []*types.Type
 	for _, a := range splitOutside(args, ',') {
 		e, err := parseType(a, true)
@@ -98,6 +103,7 @@ func parseType(s string, frozen bool) (*types.Type, error) {
 		}
 		elems = append(elems, e)
 	}
+
 	switch {
 	case name == "list" && len(elems) == 1:
 		return types.ListOf(elems[0], frozen), nil

@@ -65,6 +65,7 @@ type coordinated struct {
 func discover(ctx context.Context, src Source) (*cluster, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+
 	c := &cluster{Source: src, members: map[string]int{}, up: map[string]int{}}
 	version, err := operation.Version.Ask(ctx, src.Node, report.Empty{})
 	if err != nil {
@@ -75,10 +76,12 @@ func discover(ctx context.Context, src Source) (*cluster, error) {
 		return nil, fmt.Errorf("release %s of Cassandra cannot describe its schema over CQL, which needs 4.0; write a "+
 			"profile by hand, starting from ctl stress example", version.Release)
 	}
+
 	ring, err := operation.Status.Ask(ctx, src.Node, report.KeyspaceRequest{})
 	if err != nil {
 		return nil, err
 	}
+
 	conn, err := c.connect(ctx)
 	if err != nil {
 		return nil, err
@@ -91,6 +94,7 @@ func discover(ctx context.Context, src Source) (*cluster, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, m := range ring.Members {
 		if strings.HasSuffix(m.Letters(), "J") { // a joining node has only a part of its data, and serves no reads
 			continue
@@ -102,12 +106,15 @@ func discover(ctx context.Context, src Source) (*cluster, error) {
 				cql: addresses[strings.ReplaceAll(m.HostID, "-", "")]})
 		}
 	}
+
 	for _, datacenter := range c.datacenters() {
 		if c.up[datacenter] == 0 {
 			return nil, fmt.Errorf("all nodes of %s are down; try again when one is up", datacenter)
 		}
 	}
-	// With the statistics of one cluster and the schema of another, the result would look plausible.
+
+	// If the statistics came from one cluster and the schema from another, the result would be wrong but look
+	// plausible.
 	if !slices.ContainsFunc(c.nodes, func(n *node) bool { return n.cql != "" }) {
 		return nil, fmt.Errorf("%s belongs to another cluster; name the right CQL address with --cql", src.CQL)
 	}
@@ -174,6 +181,7 @@ func (c *cluster) sampleAll(ctx context.Context) error {
 func (c *cluster) sample(ctx context.Context, n *node) (s sample, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+
 	// This comes first, so that the time to connect does not count as part of the interval.
 	if c.cassandra {
 		s.latencies, err = operation.ProxyHistograms.Ask(ctx, n.admin, report.Empty{})
@@ -184,11 +192,13 @@ func (c *cluster) sample(ctx context.Context, n *node) (s sample, err error) {
 	if err != nil {
 		return s, err
 	}
+
 	s.tables = map[tableName]tableSample{}
 	for i, d := range c.tables {
 		if i > 0 && d.keyspace == c.tables[i-1].keyspace {
 			continue
 		}
+
 		// JMX is slow. Asking for each keyspace leaves out the many system tables, and gives more exact times.
 		start := time.Now()
 		list, err := operation.TableStats.Ask(ctx, n.admin, report.TablesRequest{Keyspace: d.keyspace})
@@ -200,6 +210,7 @@ func (c *cluster) sample(ctx context.Context, n *node) (s sample, err error) {
 			s.tables[tableName{t.Keyspace, t.Table}] = tableSample{t, at}
 		}
 	}
+
 	if c.cassandra {
 		s.coordinated = c.readCoordinated(ctx, n.cql)
 	}

@@ -23,12 +23,14 @@ func (s *Survey) Need() string {
 			fmt.Fprintf(&b, "%s# %s\n", indent, escape.Line(line))
 		}
 	}
+
 	comment("", "Written by ctl size --from. Check what was assumed, here and in each profile:")
 	comment("", bullets(s.Assumptions)...)
 	if len(s.LeftOut) > 0 {
 		comment("", "Left out:")
 		comment("", bullets(s.LeftOut)...)
 	}
+
 	b.WriteString("tables:\n")
 	for _, t := range s.Tables {
 		rates := map[string]int{}
@@ -40,6 +42,7 @@ func (s *Survey) Need() string {
 		if len(rates) == 0 {
 			rates[slices.Min(slices.Collect(maps.Keys(t.Replicas)))] = 1
 		}
+
 		fmt.Fprintf(&b, "  - profile: %s\n", t.File)
 		fmt.Fprintf(&b, "    ops: %s  # weights\n", t.weights())
 		fmt.Fprintf(&b, "    cl: %s\n", t.Consistency)

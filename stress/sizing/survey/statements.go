@@ -110,6 +110,7 @@ func (c *cluster) setLoadFromStatements(
 	slices.SortFunc(u.statements, func(a, b *statement) int {
 		return cmp.Or(cmp.Compare(sum(b.calls), sum(a.calls)), cmp.Compare(a.id, b.id))
 	})
+
 	// Several statements can have the same query.
 	rates := map[campaign.DraftQuery]float64{}
 	var order []campaign.DraftQuery
@@ -120,6 +121,7 @@ func (c *cluster) setLoadFromStatements(
 		}
 		rates[q] += rate
 	}
+
 	reads := map[string]float64{}
 	var transactions float64
 	for _, s := range u.statements {
@@ -133,6 +135,7 @@ func (c *cluster) setLoadFromStatements(
 			}
 			continue
 		}
+
 		cql, perCall := readFor(t, s, draft.Schema, canBind)
 		atOne := min(s.atOne, calls)
 		add(cql, false, (calls-atOne)*perCall)
@@ -141,10 +144,12 @@ func (c *cluster) setLoadFromStatements(
 			reads[datacenter] += rate * perCall
 		}
 	}
+
 	// The replicas count the inserts, because the statistics attribute a whole batch to one of its tables.
 	inserts := max(u.replicaWrites/copies-transactions, 0)
 	c.setRates(t, u, reads, inserts+transactions)
 	t.Consistency = "LOCAL_QUORUM"
+
 	t.addOperation("insert", inserts)
 	for i, q := range order {
 		rate := rates[q]

@@ -163,10 +163,12 @@ func readDefinitions(ctx context.Context, conn *client.Conn) ([]*definition, err
 			return nil, fmt.Errorf("read system_schema.%s: %w", table, err)
 		}
 	}
+
 	replication := map[string]map[string]string{}
 	for _, r := range rows["keyspaces"] {
 		replication[r.Text("keyspace_name")] = r.TextMap("replication")
 	}
+
 	var all []*definition
 	byName := map[tableName]*definition{}
 	for _, r := range rows["tables"] {
@@ -176,6 +178,7 @@ func readDefinitions(ctx context.Context, conn *client.Conn) ([]*definition, err
 			all = append(all, byName[name])
 		}
 	}
+
 	for _, r := range rows["views"] {
 		if base := byName[nameIn(r, "base_table_name")]; base != nil {
 			base.views = append(base.views, nameIn(r, "view_name"))
@@ -186,6 +189,7 @@ func readDefinitions(ctx context.Context, conn *client.Conn) ([]*definition, err
 			base.indexed = true
 		}
 	}
+
 	slices.SortFunc(all, func(a, b *definition) int { return cmp.Compare(a.String(), b.String()) })
 	return all, nil
 }
