@@ -301,8 +301,11 @@ func (m *Migration) checkSchema(ctx context.Context, s *survey, st *state) error
 				request.Statements = append(request.Statements, o.statements...)
 			}
 			result, err := operation.CheckSchema.Ask(ctx, m.Target.Node, request)
-			if err != nil || len(result.Errors) != len(request.Statements) {
+			if err != nil {
 				return fmt.Errorf("cannot check the schema on the target, which must be a Helenus cluster: %w", err)
+			}
+			if len(result.Errors) != len(request.Statements) {
+				return fmt.Errorf("the target has checked %d of %d statements", len(result.Errors), len(request.Statements))
 			}
 			for i, owner := range owners {
 				result.Errors = s.keepAccepted(owner, objects[i], result.Errors)

@@ -130,7 +130,7 @@ func (c *Campaign) readTrace() error {
 			rate = 3
 			continue
 		}
-		if kind >= 0 && row[kind] != "total" {
+		if kind >= 0 && kind < len(row) && row[kind] != "total" {
 			continue
 		}
 
