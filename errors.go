@@ -90,7 +90,7 @@ func Unavailable(cl Consistency, required, alive int) *Error {
 
 type misconfigured struct{ error }
 
-func (e misconfigured) Unwrap() error { return e.error }
+func (m misconfigured) Unwrap() error { return m.error }
 
 // Misconfigured marks an error that will recur at every start of a node until an operator acts; see ExitMisconfigured.
 // It keeps the message, and returns nil if err is nil.

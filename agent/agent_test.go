@@ -239,7 +239,12 @@ func TestConfirmedRestoreForgetsFeedCursors(t *testing.T) {
 
 	env := r.r.Env
 	env.FS = disk
-	if err := Recover(t.Context(), r.r.Config, env, offline.Request{Action: offline.Restored, Out: io.Discard}); err != nil {
+	if err := Recover(
+		t.Context(),
+		r.r.Config,
+		env,
+		offline.Request{Action: offline.Restored, Out: io.Discard},
+	); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := disk.CrashNone().Stat(file); err == nil {

@@ -213,7 +213,7 @@ func (d *dataPath) readCluster(level helenus.Consistency, command *row.Command, 
 type clusterRead struct{ replica.ReadOwner }
 
 // ReadDone implements coord.ReadOwner.
-func (q clusterRead) ReadDone(r *coord.Read) { q.ReadOwner.ReadDone(r.Err) }
+func (c clusterRead) ReadDone(r *coord.Read) { c.ReadOwner.ReadDone(r.Err) }
 
 func (d *dataPath) viewOptions() views.Options {
 	r, c := d.r, d.c

@@ -246,7 +246,8 @@ func (c *storeCluster) CheckGCBefore(t *schema.Table, now int64) error {
 // RowHorizon implements store.Cluster. Like GCBefore, it allows nothing while the metadata is not known to be as new as
 // the data.
 func (c *storeCluster) RowHorizon(t *schema.Table) compact.RowHorizon {
-	if !store.IsPaxos(t) || !c.events.wired.Load() || c.member.Applied.State().PrecedesRollback(c.member.Log.Restored()) {
+	if !store.IsPaxos(t) || !c.events.wired.Load() ||
+		c.member.Applied.State().PrecedesRollback(c.member.Log.Restored()) {
 		return nil
 	}
 	return paxos.RowHorizon(t, c.member.Applied)

@@ -75,18 +75,18 @@ func command(o ActionKind, s *Step) []string {
 // recordCleanups fills in the bytes and the cleanups of step s, which has just been replayed. The goal's cleanup policy
 // decides which nodes are listed. With deferred cleanup, the final step of the plan lists every node that still has
 // data to clean up.
-func (j *verifier) recordCleanups(s *Step, out *StepVerdict) {
+func (ve *verifier) recordCleanups(s *Step, out *StepVerdict) {
 	s.Bytes, s.CleanupNeeded = out.Bytes, out.CleanupNeeded
-	switch j.goal.Cleanup {
+	switch ve.goal.Cleanup {
 	case CleanupEach:
 		s.Cleanup = slices.Clone(out.Cleanup)
 	case CleanupNeeded:
 		s.Cleanup = slices.Clone(out.CleanupNeeded)
 	case CleanupDeferred:
-		for v, dirty := range j.dirty {
-			waits := s.N < len(j.plan.Steps) && j.leftovers.defers(j.r, int32(v))
-			if dirty && j.owning(v) && !waits {
-				s.Cleanup = append(s.Cleanup, j.m.Ring.Nodes[v].ID)
+		for v, dirty := range ve.dirty {
+			waits := s.N < len(ve.plan.Steps) && ve.leftovers.defers(ve.r, int32(v))
+			if dirty && ve.owning(v) && !waits {
+				s.Cleanup = append(s.Cleanup, ve.m.Ring.Nodes[v].ID)
 			}
 		}
 		slices.Sort(s.Cleanup)
@@ -101,22 +101,22 @@ func (j *verifier) recordCleanups(s *Step, out *StepVerdict) {
 
 // diskAfter records in step s how much each affected node has on disk once the step's cleanups have run. For a node
 // that the step does not clean up, this includes ranges that the node no longer replicates.
-func (j *verifier) diskAfter(s *Step, out *StepVerdict) {
+func (ve *verifier) diskAfter(s *Step, out *StepVerdict) {
 	s.DiskAfter = make(map[string]Amount, len(out.Disk))
 	for id := range out.Disk {
-		v := j.m.ByID[id]
-		s.DiskAfter[id] = j.m.show(j.r.Stored[v].Add(j.r.Uncleaned[v]))
+		v := ve.m.ByID[id]
+		s.DiskAfter[id] = ve.m.show(ve.r.Stored[v].Add(ve.r.Uncleaned[v]))
 	}
 }
 
 // ranges returns the ranges that a node replicates in any keyspace, with adjacent ranges merged.
-func (j *verifier) ranges(node int32) [][2]string {
-	m := j.m
+func (ve *verifier) ranges(node int32) [][2]string {
+	m := ve.m
 	out := [][2]string{}
 	var ends []Position
 	for _, p := range m.Places {
 		if m.InDomain(int(node), p.Domain) {
-			ends = append(ends, j.r.Layout(p.Domain).Tokens...)
+			ends = append(ends, ve.r.Layout(p.Domain).Tokens...)
 		}
 	}
 	slices.SortFunc(ends, Position.Compare)
@@ -128,7 +128,7 @@ func (j *verifier) ranges(node int32) [][2]string {
 	type arc struct{ left, right Position }
 	var arcs []arc
 	for i, right := range ends {
-		if !j.holds(node, right) {
+		if !ve.holds(node, right) {
 			continue
 		}
 		left := ends[(i+len(ends)-1)%len(ends)]
@@ -150,17 +150,17 @@ func (j *verifier) ranges(node int32) [][2]string {
 	return out
 }
 
-func (j *verifier) holds(node int32, at Position) bool {
+func (ve *verifier) holds(node int32, at Position) bool {
 	var buf [16]int32
-	for _, p := range j.m.Places {
-		if !j.m.InDomain(int(node), p.Domain) {
+	for _, p := range ve.m.Places {
+		if !ve.m.InDomain(int(node), p.Domain) {
 			continue
 		}
-		l := j.r.Layout(p.Domain)
+		l := ve.r.Layout(p.Domain)
 		if len(l.Tokens) == 0 {
 			continue
 		}
-		if replicas, _ := p.Replicas(j.m, l, p.Terms(l), l.HolderOf(at), buf[:0]); slices.Contains(replicas, node) {
+		if replicas, _ := p.Replicas(ve.m, l, p.Terms(l), l.HolderOf(at), buf[:0]); slices.Contains(replicas, node) {
 			return true
 		}
 	}

@@ -13,11 +13,11 @@ type ownershipSnapshot struct {
 
 // ownership computes the nodes' shares after the steps replayed so far, and reports whether every circle is balanced.
 // It considers only the nodes for which alive returns true.
-func (j *verifier) ownership(alive func(int) bool) (ownershipSnapshot, bool) {
-	m, r := j.m, j.r
-	circles := m.circles(j.goal.Mode, alive)
+func (ve *verifier) ownership(alive func(int) bool) (ownershipSnapshot, bool) {
+	m, r := ve.m, ve.r
+	circles := m.circles(ve.goal.Mode, alive)
 	c := ownershipSnapshot{shares: make(map[string]Share, len(m.Ring.Nodes)), mode: resolved(circles)}
-	loads := r.Loads(&j.goal)
+	loads := r.Loads(&ve.goal)
 
 	totals := make([]float64, len(m.DCs)) // of one replica
 	for dc := range totals {
@@ -30,10 +30,10 @@ func (j *verifier) ownership(alive func(int) bool) (ownershipSnapshot, bool) {
 	}
 
 	if m.Ring.Sampled() {
-		c.bound, c.notes = m.limits(&j.goal, circles, loads)
+		c.bound, c.notes = m.limits(&ve.goal, circles, loads)
 	}
 
-	primary := j.primaries()
+	primary := ve.primaries()
 	for v := range m.Ring.Nodes {
 		if alive(v) {
 			c.shares[m.Ring.Nodes[v].ID] = Share{
@@ -46,7 +46,7 @@ func (j *verifier) ownership(alive func(int) bool) (ownershipSnapshot, bool) {
 
 	balanced := true
 	for i := range circles {
-		judged := circles[i].Judge(m, &j.goal, r.Tokens, loads)
+		judged := circles[i].Judge(m, &ve.goal, r.Tokens, loads)
 		balanced = balanced && judged.Balanced
 		c.stats.Worst = max(c.stats.Worst, judged.worst)
 		for v, d := range judged.deviation {
@@ -56,18 +56,18 @@ func (j *verifier) ownership(alive func(int) bool) (ownershipSnapshot, bool) {
 		}
 	}
 
-	j.evenness(&c, loads, alive)
+	ve.evenness(&c, loads, alive)
 	return c, balanced
 }
 
 // primaries returns the fraction of its datacenter's token space that each node owns as primary replica.
-func (j *verifier) primaries() []float64 {
-	out := make([]float64, len(j.m.Ring.Nodes))
-	size := j.m.Size.Float()
-	for dc := range j.m.DCs {
-		l := j.r.Layout(dc)
+func (ve *verifier) primaries() []float64 {
+	out := make([]float64, len(ve.m.Ring.Nodes))
+	size := ve.m.Size.Float()
+	for dc := range ve.m.DCs {
+		l := ve.r.Layout(dc)
 		for i, p := range l.Tokens {
-			w := Distance(l.Tokens[(i+len(l.Tokens)-1)%len(l.Tokens)], p, j.m.Size).Float()
+			w := Distance(l.Tokens[(i+len(l.Tokens)-1)%len(l.Tokens)], p, ve.m.Size).Float()
 			if len(l.Tokens) == 1 {
 				w = size
 			}
@@ -79,21 +79,21 @@ func (j *verifier) primaries() []float64 {
 
 // evenness fills in c.stats. It divides each node's load by the amount that the node would have if its
 // datacenter's load were divided by weight, and records the maximum, minimum and standard deviation of that ratio.
-func (j *verifier) evenness(c *ownershipSnapshot, loads []Bytes, alive func(int) bool) {
-	sum, weight := make([]float64, len(j.m.DCs)), make([]float64, len(j.m.DCs))
-	for v := range j.m.Ring.Nodes {
+func (ve *verifier) evenness(c *ownershipSnapshot, loads []Bytes, alive func(int) bool) {
+	sum, weight := make([]float64, len(ve.m.DCs)), make([]float64, len(ve.m.DCs))
+	for v := range ve.m.Ring.Nodes {
 		if alive(v) {
-			sum[j.m.DCOf[v]] += loads[v].Float()
-			weight[j.m.DCOf[v]] += float64(j.m.Ring.Nodes[v].Weight.Value())
+			sum[ve.m.DCOf[v]] += loads[v].Float()
+			weight[ve.m.DCOf[v]] += float64(ve.m.Ring.Nodes[v].Weight.Value())
 		}
 	}
 	n, squares := 0.0, 0.0
-	for v := range j.m.Ring.Nodes {
-		dc := j.m.DCOf[v]
+	for v := range ve.m.Ring.Nodes {
+		dc := ve.m.DCOf[v]
 		if !alive(v) || sum[dc] == 0 {
 			continue
 		}
-		x := loads[v].Float() / (sum[dc] * float64(j.m.Ring.Nodes[v].Weight.Value()) / weight[dc])
+		x := loads[v].Float() / (sum[dc] * float64(ve.m.Ring.Nodes[v].Weight.Value()) / weight[dc])
 		c.stats.MaxOverMean = max(c.stats.MaxOverMean, x)
 		if n == 0 || x < c.stats.MinOverMean {
 			c.stats.MinOverMean = x

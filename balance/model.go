@@ -236,32 +236,32 @@ func (m *Model) TokensAsData(domain int) *Placement {
 }
 
 // DensityAt returns the bytes per token just after p.
-func (s *KeyspaceData) DensityAt(p Position) uint64 {
-	i := len(s.Cuts) - 1
-	for i > 0 && p.Less(s.Cuts[i]) {
+func (d *KeyspaceData) DensityAt(p Position) uint64 {
+	i := len(d.Cuts) - 1
+	for i > 0 && p.Less(d.Cuts[i]) {
 		i--
 	}
-	return s.density[i]
+	return d.density[i]
 }
 
 // UpTo returns how many bytes one replica has from the start of the ring up to p.
-func (s *KeyspaceData) UpTo(p Position) Bytes {
-	if len(s.Cuts) == 1 {
-		return bytesIn(p, s.density[0])
+func (d *KeyspaceData) UpTo(p Position) Bytes {
+	if len(d.Cuts) == 1 {
+		return bytesIn(p, d.density[0])
 	}
-	i := sort.Search(len(s.Cuts), func(i int) bool { return !s.Cuts[i].Less(p) })
+	i := sort.Search(len(d.Cuts), func(i int) bool { return !d.Cuts[i].Less(p) })
 	if i == 0 {
 		return Bytes{}
 	}
-	return s.cum[i-1].Add(bytesIn(p.Sub(s.Cuts[i-1]), s.density[i-1]))
+	return d.cum[i-1].Add(bytesIn(p.Sub(d.Cuts[i-1]), d.density[i-1]))
 }
 
 // between returns the bytes of one replica in (a, b]. If a equals b, that is the whole ring.
-func (s *KeyspaceData) between(a, b Position) Bytes {
+func (d *KeyspaceData) between(a, b Position) Bytes {
 	if a.Less(b) {
-		return s.UpTo(b).Sub(s.UpTo(a))
+		return d.UpTo(b).Sub(d.UpTo(a))
 	}
-	return s.Total.Sub(s.UpTo(a)).Add(s.UpTo(b))
+	return d.Total.Sub(d.UpTo(a)).Add(d.UpTo(b))
 }
 
 // Between returns the bytes in the range (a, b], counting one replica of each of the placement's keyspaces. If a equals

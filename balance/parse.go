@@ -82,10 +82,10 @@ type keyspaceJSON struct {
 type numberLiteral Decimal
 
 // MarshalJSON implements json.Marshaler.
-func (b numberLiteral) MarshalJSON() ([]byte, error) { return []byte(b), nil }
+func (l numberLiteral) MarshalJSON() ([]byte, error) { return []byte(l), nil }
 
 // UnmarshalJSON accepts a string or a number.
-func (b *numberLiteral) UnmarshalJSON(data []byte) error { return (*Decimal)(b).UnmarshalJSON(data) }
+func (l *numberLiteral) UnmarshalJSON(data []byte) error { return (*Decimal)(l).UnmarshalJSON(data) }
 
 // text is a JSON string or number, kept as written.
 type text string
@@ -209,16 +209,16 @@ func number(what string, s text) (*big.Int, error) {
 	return n, nil
 }
 
-func (in *nodeJSON) node(r *Ring) (n Node, err error) {
-	n = Node{ID: in.ID, HostID: in.HostID, DC: in.DC, Rack: in.Rack, State: in.State}
-	if n.Weight, err = ParseWeight(Decimal(in.Weight)); err != nil {
+func (j *nodeJSON) node(r *Ring) (n Node, err error) {
+	n = Node{ID: j.ID, HostID: j.HostID, DC: j.DC, Rack: j.Rack, State: j.State}
+	if n.Weight, err = ParseWeight(Decimal(j.Weight)); err != nil {
 		return n, err
 	}
 	for _, f := range []struct {
 		what string
 		text text
 		into **big.Int
-	}{{"load_bytes", in.Load, &n.Load}, {"disk_free_bytes", in.DiskFree, &n.DiskFree}} {
+	}{{"load_bytes", j.Load, &n.Load}, {"disk_free_bytes", j.DiskFree, &n.DiskFree}} {
 		if f.text == "" || f.text == "?" {
 			continue
 		}
@@ -226,10 +226,10 @@ func (in *nodeJSON) node(r *Ring) (n Node, err error) {
 			return n, err
 		}
 	}
-	if in.Token != "" {
-		in.Tokens = append(in.Tokens, in.Token)
+	if j.Token != "" {
+		j.Tokens = append(j.Tokens, j.Token)
 	}
-	for _, t := range in.Tokens {
+	for _, t := range j.Tokens {
 		p, err := r.ParseToken(string(t))
 		if err != nil {
 			return n, err
@@ -253,15 +253,15 @@ func ParseWeight(d Decimal) (Weight, error) {
 	return Weight(max(w, 1)), nil
 }
 
-func (in *keyspaceJSON) keyspace(r *Ring) (k Keyspace, err error) {
-	k = Keyspace{Name: in.Name, Strategy: shortStrategy(in.Strategy), DCs: in.DCs, PerToken: in.PerToken}
-	if in.RF != nil {
-		k.RF = *in.RF
+func (j *keyspaceJSON) keyspace(r *Ring) (k Keyspace, err error) {
+	k = Keyspace{Name: j.Name, Strategy: shortStrategy(j.Strategy), DCs: j.DCs, PerToken: j.PerToken}
+	if j.RF != nil {
+		k.RF = *j.RF
 	}
 	if k.Strategy == NetworkStrategy && k.RF != 0 && len(k.DCs) > 0 {
 		return k, fmt.Errorf("%s takes either rf (one factor for all datacenters) or dcs, not both", NetworkStrategy)
 	}
-	for _, d := range in.Density {
+	for _, d := range j.Density {
 		at, err := r.ParseToken(string(d[0]))
 		if err != nil {
 			return k, fmt.Errorf("density: %w", err)

@@ -111,27 +111,27 @@ func Advance(p, d, size Position) Position {
 type Bytes [4]uint64
 
 // Add returns a + b.
-func (a Bytes) Add(b Bytes) Bytes {
+func (by Bytes) Add(b Bytes) Bytes {
 	var c uint64
-	for i := range a {
-		a[i], c = bits.Add64(a[i], b[i], c)
+	for i := range by {
+		by[i], c = bits.Add64(by[i], b[i], c)
 	}
-	return a
+	return by
 }
 
 // Sub returns a - b.
-func (a Bytes) Sub(b Bytes) Bytes {
+func (by Bytes) Sub(b Bytes) Bytes {
 	var c uint64
-	for i := range a {
-		a[i], c = bits.Sub64(a[i], b[i], c)
+	for i := range by {
+		by[i], c = bits.Sub64(by[i], b[i], c)
 	}
-	return a
+	return by
 }
 
-func (a Bytes) cmp(b Bytes) int {
-	for i := len(a) - 1; i >= 0; i-- {
-		if a[i] != b[i] {
-			if a[i] < b[i] {
+func (by Bytes) cmp(b Bytes) int {
+	for i := len(by) - 1; i >= 0; i-- {
+		if by[i] != b[i] {
+			if by[i] < b[i] {
 				return -1
 			}
 			return 1
@@ -141,23 +141,23 @@ func (a Bytes) cmp(b Bytes) int {
 }
 
 // IsZero reports whether a is zero.
-func (a Bytes) IsZero() bool { return a == Bytes{} }
+func (by Bytes) IsZero() bool { return by == Bytes{} }
 
 // Float returns a as a float.
-func (a Bytes) Float() float64 {
+func (by Bytes) Float() float64 {
 	f := 0.0
-	for i := len(a) - 1; i >= 0; i-- {
-		f = float64(f*(1<<64)) + float64(a[i])
+	for i := len(by) - 1; i >= 0; i-- {
+		f = float64(f*(1<<64)) + float64(by[i])
 	}
 	return f
 }
 
 // Big returns a as a big number.
-func (a Bytes) Big() *big.Int {
+func (by Bytes) Big() *big.Int {
 	n := new(big.Int)
-	for i := len(a) - 1; i >= 0; i-- {
+	for i := len(by) - 1; i >= 0; i-- {
 		n.Lsh(n, 64)
-		n.Add(n, new(big.Int).SetUint64(a[i]))
+		n.Add(n, new(big.Int).SetUint64(by[i]))
 	}
 	return n
 }

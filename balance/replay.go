@@ -25,7 +25,7 @@ const (
 	OpMoveToken = "move-token"
 )
 
-func (o ActionKind) String() string { return [...]string{OpMove, OpJoin, OpLeave, OpMoveToken}[o] }
+func (k ActionKind) String() string { return [...]string{OpMove, OpJoin, OpLeave, OpMoveToken}[k] }
 
 // Action is the indexed form of a step: a node releases the tokens From and takes the tokens To.
 type Action struct {

@@ -16,7 +16,7 @@ type Impossible struct {
 }
 
 // Error implements error.
-func (e *Impossible) Error() string { return "balance: impossible: " + e.Reason }
+func (im *Impossible) Error() string { return "balance: impossible: " + im.Reason }
 
 // Task is a validated ring and goal: the input of the planners.
 type Task struct {
@@ -82,15 +82,15 @@ func NewTask(r *Ring, g Goal) (*Task, error) {
 
 // checkEnoughNodes returns an *Impossible if the leaving nodes would leave a domain with fewer nodes than its
 // replication factor.
-func (w *Task) checkEnoughNodes(alive func(int) bool) error {
-	m := w.Model
+func (t *Task) checkEnoughNodes(alive func(int) bool) error {
+	m := t.Model
 	for _, p := range m.Places {
 		leave, left := false, 0
 		for v := range m.Ring.Nodes {
 			if !m.InDomain(v, p.Domain) {
 				continue
 			}
-			leave = leave || w.Leaving[v]
+			leave = leave || t.Leaving[v]
 			if alive(v) {
 				left++
 			}
@@ -145,38 +145,38 @@ func (r *Ring) Down() (ids []string) {
 
 // Avoided returns the IDs of the nodes that are down, and must keep exactly the ranges that they have. Only a plan that
 // moves tokens for a measured load has the freedom to avoid them.
-func (w *Task) Avoided() []string {
-	changesMembers := len(w.Goal.Join)+len(w.Goal.Leave) > 0
-	if changesMembers || w.Goal.NodesDown || !w.Ring.Sampled() {
+func (t *Task) Avoided() []string {
+	changesMembers := len(t.Goal.Join)+len(t.Goal.Leave) > 0
+	if changesMembers || t.Goal.NodesDown || !t.Ring.Sampled() {
 		return nil
 	}
-	return w.Ring.Down()
+	return t.Ring.Down()
 }
 
 // DownWarnings says what the nodes that are down mean for a plan.
-func (w *Task) DownWarnings() (out []string) {
+func (t *Task) DownWarnings() (out []string) {
 	effect := "a step that streams to or from it must wait until it is back"
-	if len(w.Avoided()) > 0 {
+	if len(t.Avoided()) > 0 {
 		effect = "its load is estimated from the other replicas, and no data moves to or from it; plan again when " +
 			"it is back or replaced"
 	}
-	for _, id := range w.Ring.Down() {
+	for _, id := range t.Ring.Down() {
 		out = append(out, id+" is down, so "+effect)
 	}
 	return out
 }
 
 // Settled reports whether the ring already meets the goal.
-func (w *Task) Settled() bool {
-	if len(w.Goal.Join)+len(w.Goal.Leave) > 0 {
+func (t *Task) Settled() bool {
+	if len(t.Goal.Join)+len(t.Goal.Leave) > 0 {
 		return false
 	}
-	r := NewReplay(w.Model)
-	if w.Goal.racksJustifyMoves() && w.Model.rackScore(r) > 0 {
+	r := NewReplay(t.Model)
+	if t.Goal.racksJustifyMoves() && t.Model.rackScore(r) > 0 {
 		return false
 	}
-	for i := range w.Circles {
-		if !w.Circles[i].Judge(w.Model, &w.Goal, r.Tokens, r.Loads(&w.Goal)).Balanced {
+	for i := range t.Circles {
+		if !t.Circles[i].Judge(t.Model, &t.Goal, r.Tokens, r.Loads(&t.Goal)).Balanced {
 			return false
 		}
 	}
@@ -184,14 +184,14 @@ func (w *Task) Settled() bool {
 }
 
 // Finish builds and verifies the Plan for acts. It returns an *Impossible if the plan is invalid.
-func (w *Task) Finish(acts []Action, q Quality) (*Plan, error) {
-	p, v, err := BuildPlan(w.Ring, w.Goal, acts, w.Model)
+func (t *Task) Finish(acts []Action, q Quality) (*Plan, error) {
+	p, v, err := BuildPlan(t.Ring, t.Goal, acts, t.Model)
 	if err != nil {
 		return nil, err
 	}
 	if !v.Valid {
 		if !v.Balanced && v.Step == 0 {
-			w.Missed = v.Ownership.Stats.After.Worst
+			t.Missed = v.Ownership.Stats.After.Worst
 		}
 		return nil, &Impossible{
 			Reason:   fmt.Sprintf("the best plan found fails at step %d: %s", v.Step, v.Reason),
@@ -207,7 +207,7 @@ func (w *Task) Finish(acts []Action, q Quality) (*Plan, error) {
 
 	bytes, bound := v.Bytes.Float(), 0.0
 	if q.Known {
-		unit, _ := Decimal("1e-" + fmt.Sprint(w.Model.Scale)).Rat().Float64()
+		unit, _ := Decimal("1e-" + fmt.Sprint(t.Model.Scale)).Rat().Float64()
 		bound = q.Bound * unit
 	}
 	p.Summary.LowerBound = showFloat(bound)
@@ -223,9 +223,9 @@ func (w *Task) Finish(acts []Action, q Quality) (*Plan, error) {
 func showFloat(f float64) Amount { return Amount(PositionOfFloat(f).Big().String()) }
 
 // Actions converts the steps of a plan to Actions.
-func (w *Task) Actions(p *Plan) (out []Action) {
+func (t *Task) Actions(p *Plan) (out []Action) {
 	for i := range p.Steps {
-		if a, err := w.Model.action(&p.Steps[i]); err == nil {
+		if a, err := t.Model.action(&p.Steps[i]); err == nil {
 			out = append(out, a)
 		}
 	}
@@ -233,9 +233,9 @@ func (w *Task) Actions(p *Plan) (out []Action) {
 }
 
 // WorstDeviation returns the largest relative deviation of any node from its ideal share.
-func (w *Task) WorstDeviation(r *Replay) (worst float64) {
-	for i := range w.Circles {
-		worst = max(worst, w.Circles[i].Judge(w.Model, &w.Goal, r.Tokens, r.Loads(&w.Goal)).worst)
+func (t *Task) WorstDeviation(r *Replay) (worst float64) {
+	for i := range t.Circles {
+		worst = max(worst, t.Circles[i].Judge(t.Model, &t.Goal, r.Tokens, r.Loads(&t.Goal)).worst)
 	}
 	return worst
 }

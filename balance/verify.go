@@ -143,55 +143,55 @@ func newVerifier(p *Plan, r *Ring) (*verifier, error) {
 	return j, nil
 }
 
-func (j *verifier) fail(step int, format string, args ...any) {
-	if j.v.Valid {
-		j.v.Valid = false
-		j.v.Step = step
-		j.v.Reason = fmt.Sprintf(format, args...)
+func (ve *verifier) fail(step int, format string, args ...any) {
+	if ve.v.Valid {
+		ve.v.Valid = false
+		ve.v.Step = step
+		ve.v.Reason = fmt.Sprintf(format, args...)
 	}
 }
 
-func (j *verifier) run(p *Plan) {
-	before, _ := j.ownership(j.owning)
-	j.v.Ownership.Before, j.v.Ownership.Stats.Before = before.shares, before.stats
+func (ve *verifier) run(p *Plan) {
+	before, _ := ve.ownership(ve.owning)
+	ve.v.Ownership.Before, ve.v.Ownership.Stats.Before = before.shares, before.stats
 	for i := range p.Steps {
-		if !j.step(i+1, &p.Steps[i]) {
+		if !ve.step(i+1, &p.Steps[i]) {
 			break
 		}
 	}
-	after, balanced := j.ownership(j.owning)
-	j.v.Ownership.After, j.v.Ownership.Stats.After = after.shares, after.stats
-	j.v.Balanced = balanced
-	j.v.Mode = after.mode
-	j.v.DeviationBound = after.bound
-	j.v.Warnings = append(j.v.Warnings, after.notes...)
-	j.v.Bytes, j.v.Distance = j.m.show(j.bytes), show(j.distance.Big(), 0)
-	if j.m.Ring.Sampled() {
-		j.v.Rewritten = showFloat(j.rewritten)
+	after, balanced := ve.ownership(ve.owning)
+	ve.v.Ownership.After, ve.v.Ownership.Stats.After = after.shares, after.stats
+	ve.v.Balanced = balanced
+	ve.v.Mode = after.mode
+	ve.v.DeviationBound = after.bound
+	ve.v.Warnings = append(ve.v.Warnings, after.notes...)
+	ve.v.Bytes, ve.v.Distance = ve.m.show(ve.bytes), show(ve.distance.Big(), 0)
+	if ve.m.Ring.Sampled() {
+		ve.v.Rewritten = showFloat(ve.rewritten)
 	}
-	j.v.RackScore = j.m.rackScore(j.r)
-	j.v.Warnings = append(j.v.Warnings, j.m.warnings(&j.goal, j.owning)...)
-	if (j.goal.Racks == RacksRequire || j.goal.Objective[0] == ByRack) && j.v.RackScore > 0 {
-		j.v.Warnings = append(j.v.Warnings,
+	ve.v.RackScore = ve.m.rackScore(ve.r)
+	ve.v.Warnings = append(ve.v.Warnings, ve.m.warnings(&ve.goal, ve.owning)...)
+	if (ve.goal.Racks == RacksRequire || ve.goal.Objective[0] == ByRack) && ve.v.RackScore > 0 {
+		ve.v.Warnings = append(ve.v.Warnings,
 			fmt.Sprintf("racks should alternate, but %d runs of consecutive tokens repeat a rack; "+
-				"racks of unequal size cannot alternate everywhere", j.v.RackScore))
+				"racks of unequal size cannot alternate everywhere", ve.v.RackScore))
 	}
-	j.finish(p)
+	ve.finish(p)
 }
 
 // unknownKeyspaces adds a warning for each keyspace that the plan streams but the ring does not have. This happens if
 // the plan is for another cluster, or was made from pasted nodetool output, which has no keyspace names.
-func (j *verifier) unknownKeyspaces(p *Plan) {
+func (ve *verifier) unknownKeyspaces(p *Plan) {
 	// If a ring has no keyspaces, the model assumes one, whose name is empty.
 	known := map[string]bool{"": true}
-	for _, s := range j.m.spaces {
+	for _, s := range ve.m.spaces {
 		known[s.name] = true
 	}
 	for i := range p.Steps {
 		for _, s := range p.Steps[i].Streams {
 			if !known[s.Keyspace] {
 				known[s.Keyspace] = true
-				j.v.Warnings = append(j.v.Warnings,
+				ve.v.Warnings = append(ve.v.Warnings,
 					fmt.Sprintf("step %d streams keyspace %s, which the ring does not have", i+1, s.Keyspace))
 			}
 		}
@@ -199,62 +199,62 @@ func (j *verifier) unknownKeyspaces(p *Plan) {
 }
 
 // owning reports whether a node currently holds tokens.
-func (j *verifier) owning(node int) bool { return len(j.r.Tokens[node]) > 0 }
+func (ve *verifier) owning(node int) bool { return len(ve.r.Tokens[node]) > 0 }
 
 // measurementError is by how much two measurements of a node's deviation may differ.
 const measurementError = 0.03
 
-func (j *verifier) finish(p *Plan) {
+func (ve *verifier) finish(p *Plan) {
 	// Measured load may not allow any balanced ring. Such a plan must say how far it gets.
 	claimed := p.Ownership.Stats.After.Worst + measurementError
-	closest := j.m.Ring.Sampled() && (j.building || j.v.Ownership.Stats.After.Worst <= claimed)
-	partial := j.goal.MovesMax > 0 || j.goal.BytesMax != "" || closest
+	closest := ve.m.Ring.Sampled() && (ve.building || ve.v.Ownership.Stats.After.Worst <= claimed)
+	partial := ve.goal.MovesMax > 0 || ve.goal.BytesMax != "" || closest
 
-	if j.goal.MovesMax > 0 && j.v.Moves > j.goal.MovesMax {
-		j.fail(0, "%d moves exceed the limit of %d", j.v.Moves, j.goal.MovesMax)
+	if ve.goal.MovesMax > 0 && ve.v.Moves > ve.goal.MovesMax {
+		ve.fail(0, "%d moves exceed the limit of %d", ve.v.Moves, ve.goal.MovesMax)
 	}
-	if j.goal.BytesMax != "" && Decimal(j.v.Bytes).Rat().Cmp(Decimal(j.goal.BytesMax).Rat()) > 0 {
-		j.fail(0, "%s bytes exceed the limit of %s", j.v.Bytes, j.goal.BytesMax)
+	if ve.goal.BytesMax != "" && Decimal(ve.v.Bytes).Rat().Cmp(Decimal(ve.goal.BytesMax).Rat()) > 0 {
+		ve.fail(0, "%s bytes exceed the limit of %s", ve.v.Bytes, ve.goal.BytesMax)
 	}
-	if !j.v.Balanced && !partial {
-		j.fail(0, "unbalanced end: %s deviates from its ideal share by %.4g%%", j.worstName(),
-			100*j.v.Ownership.Stats.After.Worst)
+	if !ve.v.Balanced && !partial {
+		ve.fail(0, "unbalanced end: %s deviates from its ideal share by %.4g%%", ve.worstName(),
+			100*ve.v.Ownership.Stats.After.Worst)
 	}
 
-	for _, join := range j.goal.Join {
-		if !j.owning(j.m.ByID[join.ID]) {
-			j.fail(0, "%s should join but does not", join.ID)
+	for _, join := range ve.goal.Join {
+		if !ve.owning(ve.m.ByID[join.ID]) {
+			ve.fail(0, "%s should join but does not", join.ID)
 		}
 	}
-	for _, id := range j.goal.Leave {
-		if j.owning(j.m.ByID[id]) {
-			j.fail(0, "%s should leave but does not", id)
+	for _, id := range ve.goal.Leave {
+		if ve.owning(ve.m.ByID[id]) {
+			ve.fail(0, "%s should leave but does not", id)
 		}
 	}
-	for node, dirty := range j.dirty {
-		if dirty && j.owning(node) {
-			j.fail(0, "missing cleanup: %s never cleans up what it lost", j.m.Ring.Nodes[node].ID)
+	for node, dirty := range ve.dirty {
+		if dirty && ve.owning(node) {
+			ve.fail(0, "missing cleanup: %s never cleans up what it lost", ve.m.Ring.Nodes[node].ID)
 		}
 	}
 
 	if c := p.Claims; c != nil {
-		if c.Moves != nil && *c.Moves != j.v.Moves {
-			j.fail(0, "claims %d moves, has %d", *c.Moves, j.v.Moves)
+		if c.Moves != nil && *c.Moves != ve.v.Moves {
+			ve.fail(0, "claims %d moves, has %d", *c.Moves, ve.v.Moves)
 		}
-		if c.Bytes != "" && !c.Bytes.same(j.v.Bytes) {
-			j.fail(0, "claims %s bytes, streams %s", c.Bytes, j.v.Bytes)
+		if c.Bytes != "" && !c.Bytes.same(ve.v.Bytes) {
+			ve.fail(0, "claims %s bytes, streams %s", c.Bytes, ve.v.Bytes)
 		}
-		if c.RackScore != nil && *c.RackScore != j.v.RackScore {
-			j.fail(0, "claims rack score %d, ends with %d", *c.RackScore, j.v.RackScore)
+		if c.RackScore != nil && *c.RackScore != ve.v.RackScore {
+			ve.fail(0, "claims rack score %d, ends with %d", *c.RackScore, ve.v.RackScore)
 		}
 	}
 }
 
-func (j *verifier) worstName() string {
+func (ve *verifier) worstName() string {
 	worst, name := -1.0, "a node"
-	for i := range j.m.Ring.Nodes {
-		id := j.m.Ring.Nodes[i].ID
-		if s, ok := j.v.Ownership.After[id]; ok && math.Abs(s.Deviation) > worst {
+	for i := range ve.m.Ring.Nodes {
+		id := ve.m.Ring.Nodes[i].ID
+		if s, ok := ve.v.Ownership.After[id]; ok && math.Abs(s.Deviation) > worst {
 			worst, name = math.Abs(s.Deviation), id
 		}
 	}
@@ -262,116 +262,116 @@ func (j *verifier) worstName() string {
 }
 
 // step replays one step, and returns false if it is impossible.
-func (j *verifier) step(n int, s *Step) bool {
-	a, err := j.m.action(s)
+func (ve *verifier) step(n int, s *Step) bool {
+	a, err := ve.m.action(s)
 	if err == nil && a.Kind == LeaveNode {
-		a.From = slices.Clone(j.r.Tokens[a.Node])
+		a.From = slices.Clone(ve.r.Tokens[a.Node])
 	}
 	if err == nil {
-		err = j.r.Check(a)
+		err = ve.r.Check(a)
 	}
 	if err != nil {
-		j.fail(n, "%v", err)
-		if j.v.Stale {
-			j.v.Reason += fmt.Sprintf(" (step %d: %v)", n, err)
+		ve.fail(n, "%v", err)
+		if ve.v.Stale {
+			ve.v.Reason += fmt.Sprintf(" (step %d: %v)", n, err)
 		}
 		return false
 	}
 
 	out := StepVerdict{N: n}
-	ranges := j.rangesBefore()
-	if j.goal.Cleanup == CleanupDeferred {
-		j.r.Try(a, func(c RangeChange) { j.checkReceivers(n, c) })
+	ranges := ve.rangesBefore()
+	if ve.goal.Cleanup == CleanupDeferred {
+		ve.r.Try(a, func(c RangeChange) { ve.checkReceivers(n, c) })
 	}
-	e := j.r.Apply(a, j.rangeVisitor(&out, s))
+	e := ve.r.Apply(a, ve.rangeVisitor(&out, s))
 
-	if j.building && ranges != nil {
+	if ve.building && ranges != nil {
 		s.Ranges = map[string]RangeDiff{}
 		for _, v := range e.touched {
-			s.Ranges[j.m.Ring.Nodes[v].ID] = RangeDiff{ranges[v], j.ranges(v)}
+			s.Ranges[ve.m.Ring.Nodes[v].ID] = RangeDiff{ranges[v], ve.ranges(v)}
 		}
 	}
 
 	if a.Kind == MoveNode || a.Kind == MoveToken {
-		j.v.Moves++
-		d := Distance(a.From[0], a.To[0], j.m.Size)
-		if back := j.m.Size.Sub(d); back.Less(d) {
+		ve.v.Moves++
+		d := Distance(a.From[0], a.To[0], ve.m.Size)
+		if back := ve.m.Size.Sub(d); back.Less(d) {
 			d = back
 		}
-		j.distance = j.distance.Add(bytesIn(d, 1))
+		ve.distance = ve.distance.Add(bytesIn(d, 1))
 	}
 
-	j.bytes = j.bytes.Add(e.Bytes)
-	out.Bytes = j.m.show(e.Bytes)
-	if s.Bytes != "" && !s.Bytes.same(out.Bytes) && !j.building {
-		j.v.Warnings = append(j.v.Warnings, fmt.Sprintf("step %d says %s bytes, streams %s", n, s.Bytes, out.Bytes))
+	ve.bytes = ve.bytes.Add(e.Bytes)
+	out.Bytes = ve.m.show(e.Bytes)
+	if s.Bytes != "" && !s.Bytes.same(out.Bytes) && !ve.building {
+		ve.v.Warnings = append(ve.v.Warnings, fmt.Sprintf("step %d says %s bytes, streams %s", n, s.Bytes, out.Bytes))
 	}
 
-	j.disk(n, &out, e)
-	j.cleanup(n, s, a, &out, e)
-	j.v.Steps = append(j.v.Steps, out)
+	ve.disk(n, &out, e)
+	ve.cleanup(n, s, a, &out, e)
+	ve.v.Steps = append(ve.v.Steps, out)
 	return true
 }
 
 // rangesBefore returns the ranges of all nodes, or nil if the plan does not list them.
-func (j *verifier) rangesBefore() [][][2]string {
-	if !j.building || !j.listRanges {
+func (ve *verifier) rangesBefore() [][][2]string {
+	if !ve.building || !ve.listRanges {
 		return nil
 	}
-	out := make([][][2]string, len(j.m.Ring.Nodes))
+	out := make([][][2]string, len(ve.m.Ring.Nodes))
 	for v := range out {
-		out[v] = j.ranges(int32(v))
+		out[v] = ve.ranges(int32(v))
 	}
 	return out
 }
 
 // rangeVisitor returns the function to call for each range whose replicas a step changes. The function records the
 // leftovers and the streams.
-func (j *verifier) rangeVisitor(out *StepVerdict, s *Step) func(RangeChange) {
+func (ve *verifier) rangeVisitor(out *StepVerdict, s *Step) func(RangeChange) {
 	return func(c RangeChange) {
-		j.leftovers.record(c)
-		if !j.detail {
+		ve.leftovers.record(c)
+		if !ve.detail {
 			return
 		}
 		for _, space := range c.Place.Data {
-			w := j.m.show(space.between(c.Left, c.Right))
+			w := ve.m.show(space.between(c.Left, c.Right))
 			for _, v := range c.After {
 				if slices.Contains(c.Before, v) {
 					continue
 				}
-				id := j.m.Ring.Nodes[v].ID
-				out.received(space.name, id, space.between(c.Left, c.Right), j.m)
-				if j.building {
-					s.Streams = append(s.Streams, j.stream(space.name, c, v, w))
+				id := ve.m.Ring.Nodes[v].ID
+				out.received(space.name, id, space.between(c.Left, c.Right), ve.m)
+				if ve.building {
+					s.Streams = append(s.Streams, ve.stream(space.name, c, v, w))
 				}
 			}
 		}
 	}
 }
 
-func (out *StepVerdict) received(keyspace, node string, w Bytes, m *Model) {
-	if out.Keyspaces == nil {
-		out.Keyspaces = map[string]map[string]Amount{}
+func (v *StepVerdict) received(keyspace, node string, w Bytes, m *Model) {
+	if v.Keyspaces == nil {
+		v.Keyspaces = map[string]map[string]Amount{}
 	}
-	if out.Keyspaces[keyspace] == nil {
-		out.Keyspaces[keyspace] = map[string]Amount{}
+	if v.Keyspaces[keyspace] == nil {
+		v.Keyspaces[keyspace] = map[string]Amount{}
 	}
 	sum := new(big.Rat).SetFrac(w.Big(), pow10(m.Scale))
-	if was := out.Keyspaces[keyspace][node]; was != "" {
+	if was := v.Keyspaces[keyspace][node]; was != "" {
 		sum.Add(sum, Decimal(was).Rat())
 	}
 	scaled := sum.Mul(sum, new(big.Rat).SetInt(pow10(m.Scale)))
-	out.Keyspaces[keyspace][node] = show(new(big.Int).Quo(scaled.Num(), scaled.Denom()), m.Scale)
+	v.Keyspaces[keyspace][node] = show(new(big.Int).Quo(scaled.Num(), scaled.Denom()), m.Scale)
 }
 
 // stream describes the transfer of range c to the node to. The source is a replica that loses the range, or the range's
 // primary replica if none loses it.
-func (j *verifier) stream(keyspace string, c RangeChange, to int32, w Amount) Stream {
-	st := Stream{Keyspace: keyspace, To: j.m.Ring.Nodes[to].ID, Bytes: w,
-		Range: [2]string{j.m.Ring.FormatToken(c.Left), j.m.Ring.FormatToken(c.Right)}}
+func (ve *verifier) stream(keyspace string, c RangeChange, to int32, w Amount) Stream {
+	st := Stream{Keyspace: keyspace, To: ve.m.Ring.Nodes[to].ID, Bytes: w,
+		Range: [2]string{ve.m.Ring.FormatToken(c.Left), ve.m.Ring.FormatToken(c.Right)}}
 	for i, v := range c.Before {
 		if i == 0 || !slices.Contains(c.After, v) {
-			st.From = j.m.Ring.Nodes[v].ID
+			st.From = ve.m.Ring.Nodes[v].ID
 		}
 		if !slices.Contains(c.After, v) {
 			break
@@ -383,68 +383,68 @@ func (j *verifier) stream(keyspace string, c RangeChange, to int32, w Amount) St
 // checkReceivers handles a node that becomes a replica of range c while it still has leftovers. Those of the same range
 // could resurrect deleted rows whose tombstones have been purged in the meantime. When building a plan, checkReceivers
 // adds a cleanup to the previous step. When verifying a plan, it marks the plan as invalid.
-func (j *verifier) checkReceivers(n int, c RangeChange) {
+func (ve *verifier) checkReceivers(n int, c RangeChange) {
 	for _, v := range c.After {
 		switch {
-		case !j.leftovers.blocks(v, c):
-		case j.building:
-			j.cleanUpBefore(n, v)
-		case j.m.Ring.CleansBeforeReceiving: // the cluster cleans up first, whatever the plan says
-			j.clean(v)
+		case !ve.leftovers.blocks(v, c):
+		case ve.building:
+			ve.cleanUpBefore(n, v)
+		case ve.m.Ring.CleansBeforeReceiving: // the cluster cleans up first, whatever the plan says
+			ve.clean(v)
 		default:
-			j.fail(n, "unsafe deferral: %s regains (%s, %s], which it lost and has not cleaned up",
-				j.m.Ring.Nodes[v].ID, j.m.Ring.FormatToken(c.Left), j.m.Ring.FormatToken(c.Right))
+			ve.fail(n, "unsafe deferral: %s regains (%s, %s], which it lost and has not cleaned up",
+				ve.m.Ring.Nodes[v].ID, ve.m.Ring.FormatToken(c.Left), ve.m.Ring.FormatToken(c.Right))
 		}
 	}
 }
 
 // cleanUpBefore makes node v clean up before step n, by adding it to the cleanups of the previous step.
-func (j *verifier) cleanUpBefore(n int, v int32) {
-	s, id := &j.plan.Steps[n-2], j.m.Ring.Nodes[v].ID
+func (ve *verifier) cleanUpBefore(n int, v int32) {
+	s, id := &ve.plan.Steps[n-2], ve.m.Ring.Nodes[v].ID
 	s.Cleanup = append(s.Cleanup, id)
 	if _, listed := s.DiskAfter[id]; listed {
-		s.DiskAfter[id] = j.m.show(j.r.Stored[v])
+		s.DiskAfter[id] = ve.m.show(ve.r.Stored[v])
 	}
-	j.clean(v)
+	ve.clean(v)
 }
 
-func (j *verifier) clean(v int32) {
-	j.v.Cleanups++
-	j.dirty[v], j.r.Uncleaned[v] = false, Bytes{}
-	j.rewritten += j.leftovers.clean(v)
+func (ve *verifier) clean(v int32) {
+	ve.v.Cleanups++
+	ve.dirty[v], ve.r.Uncleaned[v] = false, Bytes{}
+	ve.rewritten += ve.leftovers.clean(v)
 }
 
 // disk checks that the affected nodes have enough disk space during step n. At its peak, a node holds the data that it
 // had before, the data that it receives, and any data from earlier steps that it has not cleaned up.
-func (j *verifier) disk(n int, out *StepVerdict, e Effect) {
-	if j.detail {
+func (ve *verifier) disk(n int, out *StepVerdict, e Effect) {
+	if ve.detail {
 		out.Disk = make(map[string]Amount, len(e.touched))
 	}
 	for _, v := range e.touched {
-		node := &j.m.Ring.Nodes[v]
+		node := &ve.m.Ring.Nodes[v]
 		// Stored already excludes the ranges lost in this step, but they stay on disk until the cleanup.
-		held := j.r.Stored[v].Add(j.r.Loss[v]).Add(j.r.Uncleaned[v])
-		if j.detail {
-			out.Disk[node.ID] = j.m.show(held)
+		held := ve.r.Stored[v].Add(ve.r.Loss[v]).Add(ve.r.Uncleaned[v])
+		if ve.detail {
+			out.Disk[node.ID] = ve.m.show(held)
 		}
 
-		if held.cmp(j.start[v]) <= 0 {
+		if held.cmp(ve.start[v]) <= 0 {
 			continue
 		}
-		extra := held.Sub(j.start[v])
-		if j.peak.cmp(extra) < 0 {
-			j.peak = extra
-			j.v.PeakDisk = &DiskPeak{node.ID, j.m.show(extra)}
+		extra := held.Sub(ve.start[v])
+		if ve.peak.cmp(extra) < 0 {
+			ve.peak = extra
+			ve.v.PeakDisk = &DiskPeak{node.ID, ve.m.show(extra)}
 		}
 
-		if node.DiskFree == nil || !j.sized {
+		if node.DiskFree == nil || !ve.sized {
 			continue
 		}
-		free := new(big.Rat).SetInt(new(big.Int).Mul(node.DiskFree, pow10(j.m.Scale)))
-		free.Mul(free, new(big.Rat).Sub(big.NewRat(1, 1), j.goal.Headroom.Rat()))
+		free := new(big.Rat).SetInt(new(big.Int).Mul(node.DiskFree, pow10(ve.m.Scale)))
+		free.Mul(free, new(big.Rat).Sub(big.NewRat(1, 1), ve.goal.Headroom.Rat()))
 		if new(big.Rat).SetInt(extra.Big()).Cmp(free) > 0 {
-			j.fail(n, "disk: %s needs %s bytes more and has %s free (headroom %s)", node.ID, j.m.show(extra),
-				node.DiskFree, orZero(j.goal.Headroom))
+			ve.fail(n, "disk: %s needs %s bytes more and has %s free (headroom %s)", node.ID, ve.m.show(extra),
+				node.DiskFree, orZero(ve.goal.Headroom))
 		}
 	}
 }
@@ -458,49 +458,49 @@ func orZero(d Decimal) Decimal {
 
 // cleanup works out which nodes must clean up after step n under the goal's cleanup policy, and marks the plan as
 // invalid if the step does not list them all.
-func (j *verifier) cleanup(n int, s *Step, a Action, out *StepVerdict, e Effect) {
+func (ve *verifier) cleanup(n int, s *Step, a Action, out *StepVerdict, e Effect) {
 	mover := int32(a.Node)
 	if a.Kind == MoveNode || a.Kind == MoveToken {
-		out.Cleanup = append(out.Cleanup, j.m.Ring.Nodes[mover].ID)
+		out.Cleanup = append(out.Cleanup, ve.m.Ring.Nodes[mover].ID)
 	}
 	for _, v := range e.touched {
-		if len(j.r.Tokens[v]) == 0 || (a.Kind == JoinNode && v == mover) {
+		if len(ve.r.Tokens[v]) == 0 || (a.Kind == JoinNode && v == mover) {
 			continue // a departed or new node has nothing to clean up
 		}
-		id := j.m.Ring.Nodes[v].ID
+		id := ve.m.Ring.Nodes[v].ID
 		if v != mover {
 			out.Cleanup = append(out.Cleanup, id)
 		}
-		if j.r.mark[v]&markLost != 0 {
+		if ve.r.mark[v]&markLost != 0 {
 			out.CleanupNeeded = append(out.CleanupNeeded, id)
-			j.dirty[v] = true
-			j.r.Uncleaned[v] = j.r.Uncleaned[v].Add(j.r.Loss[v])
+			ve.dirty[v] = true
+			ve.r.Uncleaned[v] = ve.r.Uncleaned[v].Add(ve.r.Loss[v])
 		}
 	}
 	slices.Sort(out.Cleanup)
 	slices.Sort(out.CleanupNeeded)
 
-	if j.building {
-		j.recordCleanups(s, out)
+	if ve.building {
+		ve.recordCleanups(s, out)
 	}
 
 	named := make(map[string]bool, len(s.Cleanup))
 	for _, id := range s.Cleanup {
-		v, ok := j.m.ByID[id]
+		v, ok := ve.m.ByID[id]
 		if !ok {
-			j.fail(n, "cleanup of the unknown node %s", id)
+			ve.fail(n, "cleanup of the unknown node %s", id)
 			continue
 		}
 		named[id] = true
-		j.clean(int32(v))
+		ve.clean(int32(v))
 	}
 
-	if j.building && j.detail {
-		j.diskAfter(s, out)
+	if ve.building && ve.detail {
+		ve.diskAfter(s, out)
 	}
 
 	must := out.Cleanup
-	switch j.goal.Cleanup {
+	switch ve.goal.Cleanup {
 	case CleanupNeeded:
 		must = out.CleanupNeeded
 	case CleanupDeferred:
@@ -508,7 +508,7 @@ func (j *verifier) cleanup(n int, s *Step, a Action, out *StepVerdict, e Effect)
 	}
 	for _, id := range must {
 		if !named[id] {
-			j.fail(n, "missing cleanup: %s", id)
+			ve.fail(n, "missing cleanup: %s", id)
 		}
 	}
 }

@@ -39,8 +39,8 @@ func HostDisks() Disks {
 }
 
 // InstanceStore returns the paths of the local disks, such as /dev/nvme1n1.
-func (s Disks) InstanceStore() (out []string) {
-	models, _ := filepath.Glob(filepath.Join(s.Root, "sys/block/nvme*/device/model")) // the pattern is valid
+func (d Disks) InstanceStore() (out []string) {
+	models, _ := filepath.Glob(filepath.Join(d.Root, "sys/block/nvme*/device/model")) // the pattern is valid
 	for _, file := range models {
 		if model, _ := os.ReadFile(file); strings.TrimSpace(string(model)) == instanceStoreModel {
 			out = append(out, "/dev/"+filepath.Base(filepath.Dir(filepath.Dir(file))))
@@ -52,8 +52,8 @@ func (s Disks) InstanceStore() (out []string) {
 // MountInstanceStore formats the blank local disks, mounts all of them below parent, and adds them to /etc/fstab. It
 // returns the mount points. It keeps the file systems of an earlier call, and changes nothing if a disk has any other
 // content.
-func (s Disks) MountInstanceStore(ctx context.Context, parent string) (dirs []string, err error) {
-	devices := s.InstanceStore()
+func (d Disks) MountInstanceStore(ctx context.Context, parent string) (dirs []string, err error) {
+	devices := d.InstanceStore()
 	if len(devices) == 0 {
 		return nil, errors.New("this instance has no instance-store NVMe disk; choose an instance type that has " +
 			"one, or use --data")
@@ -63,7 +63,7 @@ func (s Disks) MountInstanceStore(ctx context.Context, parent string) (dirs []st
 	var blank []string
 	labeled := map[string]bool{}
 	for _, device := range devices {
-		label, err := s.label(ctx, device)
+		label, err := d.label(ctx, device)
 		if err != nil {
 			return nil, err
 		}
@@ -77,12 +77,12 @@ func (s Disks) MountInstanceStore(ctx context.Context, parent string) (dirs []st
 	for i := range devices {
 		label, dir := fmt.Sprint(labelPrefix, i), filepath.Join(parent, fmt.Sprint("nvme", i))
 		if !labeled[label] && len(blank) > 0 {
-			if err := s.format(ctx, blank[0], label); err != nil {
+			if err := d.format(ctx, blank[0], label); err != nil {
 				return nil, err
 			}
 			blank = blank[1:]
 		}
-		if err := s.mount(ctx, "LABEL="+label, dir); err != nil {
+		if err := d.mount(ctx, "LABEL="+label, dir); err != nil {
 			return nil, err
 		}
 		dirs = append(dirs, dir)
@@ -92,29 +92,29 @@ func (s Disks) MountInstanceStore(ctx context.Context, parent string) (dirs []st
 
 // MountVolume waits for the device of an attached EBS volume, mounts it at dir, and adds it to /etc/fstab. It formats
 // the volume only if that is blank and isNew is set, because a corrupt file system can look blank too.
-func (s Disks) MountVolume(ctx context.Context, id, dir string, isNew bool) error {
+func (d Disks) MountVolume(ctx context.Context, id, dir string, isNew bool) error {
 	device := "/dev/disk/by-id/nvme-Amazon_Elastic_Block_Store_" + strings.ReplaceAll(id, "-", "")
-	if err := s.await(ctx, device); err != nil {
+	if err := d.await(ctx, device); err != nil {
 		return err
 	}
 	if isNew {
-		label, err := s.label(ctx, device)
+		label, err := d.label(ctx, device)
 		if err == nil && label == "" {
-			err = s.format(ctx, device, labelPrefix)
+			err = d.format(ctx, device, labelPrefix)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	return s.mount(ctx, device, dir)
+	return d.mount(ctx, device, dir)
 }
 
 // await returns when a device exists.
-func (s Disks) await(ctx context.Context, device string) error {
+func (d Disks) await(ctx context.Context, device string) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 	for {
-		if _, err := os.Stat(filepath.Join(s.Root, device)); !errors.Is(err, fs.ErrNotExist) {
+		if _, err := os.Stat(filepath.Join(d.Root, device)); !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 		if !pause.For(ctx, time.Second) {
@@ -123,16 +123,16 @@ func (s Disks) await(ctx context.Context, device string) error {
 	}
 }
 
-func (s Disks) format(ctx context.Context, device, label string) error {
+func (d Disks) format(ctx context.Context, device, label string) error {
 	// New disks arrive trimmed, and discarding them again takes minutes.
-	_, err := s.Run(ctx, "mkfs.ext4", "-q", "-m", "0", "-E", "nodiscard", "-L", label, device)
+	_, err := d.Run(ctx, "mkfs.ext4", "-q", "-m", "0", "-E", "nodiscard", "-L", label, device)
 	return err
 }
 
 // label returns the label that Disks has given to a disk, or "" if the disk is blank.
-func (s Disks) label(ctx context.Context, device string) (string, error) {
+func (d Disks) label(ctx context.Context, device string) (string, error) {
 	const nothingFound = 2 // blkid's exit status
-	found, err := s.Run(ctx, "blkid", "--probe", "--output", "export", device)
+	found, err := d.Run(ctx, "blkid", "--probe", "--output", "export", device)
 	var exit interface{ ExitCode() int }
 	if errors.As(err, &exit) && exit.ExitCode() == nothingFound {
 		return "", nil
@@ -148,8 +148,8 @@ func (s Disks) label(ctx context.Context, device string) (string, error) {
 		"needed, or mount it and use --data", device)
 }
 
-func (s Disks) mount(ctx context.Context, source, dir string) error {
-	fstab := filepath.Join(s.Root, "etc/fstab")
+func (d Disks) mount(ctx context.Context, source, dir string) error {
+	fstab := filepath.Join(d.Root, "etc/fstab")
 	text, err := os.ReadFile(fstab)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -169,9 +169,9 @@ func (s Disks) mount(ctx context.Context, source, dir string) error {
 			return err
 		}
 	}
-	if _, notMounted := s.Run(ctx, "mountpoint", "-q", dir); notMounted != nil {
-		if err = os.MkdirAll(filepath.Join(s.Root, dir), 0o755); err == nil {
-			_, err = s.Run(ctx, "mount", dir)
+	if _, notMounted := d.Run(ctx, "mountpoint", "-q", dir); notMounted != nil {
+		if err = os.MkdirAll(filepath.Join(d.Root, dir), 0o755); err == nil {
+			_, err = d.Run(ctx, "mount", dir)
 		}
 		return err
 	}

@@ -60,21 +60,21 @@ func (d *pendingDrops) writeRecord(from *schema.Schema, epoch uint64, tables []*
 	return n
 }
 
-func (n *dropRecord) describeCluster(o *Options) {
-	if slices.ContainsFunc(n.tables, (*table).keepsSnapshots) {
-		n.cluster = o.Cluster.Describe()
+func (d *dropRecord) describeCluster(o *Options) {
+	if slices.ContainsFunc(d.tables, (*table).keepsSnapshots) {
+		d.cluster = o.Cluster.Describe()
 	}
 }
 
-func (n *dropRecord) encode() []byte {
-	b := binary.BigEndian.AppendUint64(nil, uint64(len(n.tables)))
+func (d *dropRecord) encode() []byte {
+	b := binary.BigEndian.AppendUint64(nil, uint64(len(d.tables)))
 	keyspaces := map[string]*schema.Keyspace{}
-	for _, t := range n.tables {
-		b = binary.BigEndian.AppendUint64(append(b, t.id[:]...), uint64(n.at[t.id].UnixMilli()))
+	for _, t := range d.tables {
+		b = binary.BigEndian.AppendUint64(append(b, t.id[:]...), uint64(d.at[t.id].UnixMilli()))
 		def := t.def.Load()
-		key, from := def.Keyspace, n.from.Keyspaces
+		key, from := def.Keyspace, d.from.Keyspaces
 		if def.Staged { // a live table of the same name may be dropped at the same time
-			key, from = "staged "+key, n.from.Staged
+			key, from = "staged "+key, d.from.Staged
 		}
 		if keyspaces[key] == nil {
 			ks := *from[def.Keyspace]
@@ -86,7 +86,7 @@ func (n *dropRecord) encode() []byte {
 	return meta.EncodeKeyspaces(b, keyspaces)
 }
 
-func (n *dropRecord) decode(b []byte) error {
+func (d *dropRecord) decode(b []byte) error {
 	r := field.Read(b)
 	at := map[schema.TableID]time.Time{}
 	for left := r.Uint64(); left > 0 && r.OK(); left-- {
@@ -97,7 +97,7 @@ func (n *dropRecord) decode(b []byte) error {
 	if err != nil {
 		return err
 	}
-	n.from, n.at = schema.New(keyspaces), at
+	d.from, d.at = schema.New(keyspaces), at
 	return nil
 }
 

@@ -570,15 +570,15 @@ type txnIDs struct {
 	count *atomic.Uint32 // see tableDirectory.transactions
 }
 
-func (x *txnIDs) init(t *table, kind byte) {
-	x.node = t.store.seed
-	x.node[0] ^= kind
-	x.count = &t.directory.transactions[kind]
+func (d *txnIDs) init(t *table, kind byte) {
+	d.node = t.store.seed
+	d.node[0] ^= kind
+	d.count = &t.directory.transactions[kind]
 }
 
-func (x *txnIDs) next(s *Store) [16]byte {
-	node := x.node
-	binary.BigEndian.PutUint32(node[4:], binary.BigEndian.Uint32(node[4:])+x.count.Add(1))
+func (d *txnIDs) next(s *Store) [16]byte {
+	node := d.node
+	binary.BigEndian.PutUint32(node[4:], binary.BigEndian.Uint32(node[4:])+d.count.Add(1))
 	return types.TimeUUIDFromMicros(s.opts.Now().UnixMicro(), node)
 }
 

@@ -328,9 +328,9 @@ const (
 )
 
 // noteVectorSearch is called for the active memtable of each vector search.
-func (g *tableMemtable) noteVectorSearch() {
-	if g.memtable.Stats().Used >= slowSearchBytes {
-		g.slowSearches.Add(1)
+func (m *tableMemtable) noteVectorSearch() {
+	if m.memtable.Stats().Used >= slowSearchBytes {
+		m.slowSearches.Add(1)
 	}
 }
 

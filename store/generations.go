@@ -48,20 +48,20 @@ type tableDirectories struct {
 	byName map[string]*tableDirectory
 }
 
-func (all *tableDirectories) of(def *schema.Table) *tableDirectory {
-	return all.named(tableDir(def.Keyspace, def))
+func (d *tableDirectories) of(def *schema.Table) *tableDirectory {
+	return d.named(tableDir(def.Keyspace, def))
 }
 
-func (all *tableDirectories) named(name string) *tableDirectory {
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	if all.byName == nil {
-		all.byName = map[string]*tableDirectory{}
+func (d *tableDirectories) named(name string) *tableDirectory {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.byName == nil {
+		d.byName = map[string]*tableDirectory{}
 	}
-	if all.byName[name] == nil {
-		all.byName[name] = &tableDirectory{name: name, manifests: map[schema.TableID]*manifest{}}
+	if d.byName[name] == nil {
+		d.byName[name] = &tableDirectory{name: name, manifests: map[schema.TableID]*manifest{}}
 	}
-	return all.byName[name]
+	return d.byName[name]
 }
 
 // The range in which the numbers of a table's SSTables begin. It lies above the numbers that Cassandra reaches, and

@@ -91,38 +91,38 @@ type transferTable struct{ t *table }
 func (t *table) forTransfer() transfer.Table { return transferTable{t} }
 
 // FS implements transfer.Table.
-func (x transferTable) FS() vfs.FS { return x.t.store.opts.FS }
+func (tt transferTable) FS() vfs.FS { return tt.t.store.opts.FS }
 
 // Background implements transfer.Table.
-func (x transferTable) Background(work func()) {
-	x.t.store.opts.Scheduler.Run(elastic.Compaction, work)
+func (tt transferTable) Background(work func()) {
+	tt.t.store.opts.Scheduler.Run(elastic.Compaction, work)
 }
 
 // Def implements transfer.Table.
-func (x transferTable) Def() *schema.Table { return x.t.def.Load() }
+func (tt transferTable) Def() *schema.Table { return tt.t.def.Load() }
 
 // PickDir implements transfer.Table.
-func (x transferTable) PickDir() string { return x.t.pickDir() }
+func (tt transferTable) PickDir() string { return tt.t.pickDir() }
 
 // Release implements transfer.Table.
-func (x transferTable) Release(files []*sstable.Table) { x.t.releaseFiles(files) }
+func (tt transferTable) Release(files []*sstable.Table) { tt.t.releaseFiles(files) }
 
 // Open implements transfer.Table.
-func (x transferTable) Open(dir string, d sstable.Descriptor, valueBytesMax int64) (*sstable.Table, error) {
-	options := x.t.openOptions(dir, d, x.t.store.opts.Now())
+func (tt transferTable) Open(dir string, d sstable.Descriptor, valueBytesMax int64) (*sstable.Table, error) {
+	options := tt.t.openOptions(dir, d, tt.t.store.opts.Now())
 	options.Limits.ValueBytes = valueBytesMax
-	return x.t.openFileWith(options)
+	return tt.t.openFileWith(options)
 }
 
 // ValueBytesMax implements transfer.Table. A compaction holds a value several times. Whatever a client can write is
 // accepted.
-func (x transferTable) ValueBytesMax() int64 {
-	return max(x.t.store.opts.Budget.Limit()/32, int64(x.t.store.MutationBytesMax()))
+func (tt transferTable) ValueBytesMax() int64 {
+	return max(tt.t.store.opts.Budget.Limit()/32, int64(tt.t.store.MutationBytesMax()))
 }
 
 // NewWriter implements transfer.Table.
-func (x transferTable) NewWriter() sstable.WriterOptions {
-	t, o := x.t, &x.t.store.opts
+func (tt transferTable) NewWriter() sstable.WriterOptions {
+	t, o := tt.t, &tt.t.store.opts
 	return sstable.WriterOptions{
 		FS:               o.FS,
 		Table:            t.def.Load(),

@@ -20,20 +20,20 @@ type peekedPartition struct {
 }
 
 // Next implements row.Partition.
-func (f *peekedPartition) Next() (*row.Unfiltered, error) {
-	if f.held {
-		f.held = false
-		return f.first, nil
+func (p *peekedPartition) Next() (*row.Unfiltered, error) {
+	if p.held {
+		p.held = false
+		return p.first, nil
 	}
-	return f.Partition.Next()
+	return p.Partition.Next()
 }
 
 // MaxTimestamp implements row.Seeker.
-func (f *peekedPartition) MaxTimestamp() int64 { return row.MaxTimestampOf(f.Partition) }
+func (p *peekedPartition) MaxTimestamp() int64 { return row.MaxTimestampOf(p.Partition) }
 
 // SeekTo implements row.Seeker. A merge has taken the first row before it seeks.
-func (f *peekedPartition) SeekTo(order []byte) (row.Deletion, error) {
-	return f.Partition.(row.Seeker).SeekTo(order)
+func (p *peekedPartition) SeekTo(order []byte) (row.Deletion, error) {
+	return p.Partition.(row.Seeker).SeekTo(order)
 }
 
 // peekFirstRow reads the first row of p, which is a partition from one memtable or SSTable. It returns a partition that

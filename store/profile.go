@@ -153,55 +153,55 @@ type rankedPartition struct {
 	index        int // position in spaceSaving.order
 }
 
-func (t *spaceSaving) add(at partitionID, n int64) {
-	s := t.byPartition[at]
+func (ss *spaceSaving) add(at partitionID, n int64) {
+	s := ss.byPartition[at]
 	switch {
-	case s != nil && t.counts:
+	case s != nil && ss.counts:
 		s.count += n
 	case s != nil:
 		s.count = max(s.count, n)
-	case len(t.order) < t.capacity:
+	case len(ss.order) < ss.capacity:
 		s = &rankedPartition{at: at, count: n}
-		t.byPartition[at] = s
-		heap.Push(&t.order, s)
+		ss.byPartition[at] = s
+		heap.Push(&ss.order, s)
 		return
-	case t.counts:
-		s = t.order[0]
-		delete(t.byPartition, s.at)
+	case ss.counts:
+		s = ss.order[0]
+		delete(ss.byPartition, s.at)
 		s.at = at
 		s.error = s.count
 		s.count += n
-		t.byPartition[at] = s
-	case n <= t.order[0].count:
+		ss.byPartition[at] = s
+	case n <= ss.order[0].count:
 		return
 	default:
-		s = t.order[0]
-		delete(t.byPartition, s.at)
+		s = ss.order[0]
+		delete(ss.byPartition, s.at)
 		s.at, s.count = at, n
-		t.byPartition[at] = s
+		ss.byPartition[at] = s
 	}
-	heap.Fix(&t.order, s.index)
+	heap.Fix(&ss.order, s.index)
 }
 
 // rankHeap implements heap.Interface.
 type rankHeap []*rankedPartition
 
-func (s rankHeap) Len() int           { return len(s) }
-func (s rankHeap) Less(i, j int) bool { return s[i].count < s[j].count }
-func (s rankHeap) Swap(i, j int) {
-	s[i], s[j] = s[j], s[i]
-	s[i].index, s[j].index = i, j
+func (h rankHeap) Len() int           { return len(h) }
+func (h rankHeap) Less(i, j int) bool { return h[i].count < h[j].count }
+func (h rankHeap) Swap(i, j int) {
+	h[i], h[j] = h[j], h[i]
+	h[i].index, h[j].index = i, j
 }
 
-func (s *rankHeap) Push(x any) {
+func (h *rankHeap) Push(x any) {
 	one := x.(*rankedPartition)
-	one.index = len(*s)
-	*s = append(*s, one)
+	one.index = len(*h)
+	*h = append(*h, one)
 }
 
-func (s *rankHeap) Pop() any {
-	last := (*s)[len(*s)-1]
-	*s = (*s)[:len(*s)-1]
+func (h *rankHeap) Pop() any {
+	last := (*h)[len(*h)-1]
+	*h = (*h)[:len(*h)-1]
 	return last
 }
 
@@ -226,13 +226,13 @@ func (p *profile) watch(r *keyRead) row.Partitions {
 }
 
 // Next implements row.Partitions.
-func (w *profiledRead) Next() (row.Partition, error) {
-	p, err := w.Partitions.Next()
+func (r *profiledRead) Next() (row.Partition, error) {
+	p, err := r.Partitions.Next()
 	if p == nil || err != nil {
 		return nil, err
 	}
-	w.seen = append(w.seen, seenPartition{key: string(p.Key().Bytes)})
-	return &profiledPartition{p, w, len(w.seen) - 1}, nil
+	r.seen = append(r.seen, seenPartition{key: string(p.Key().Bytes)})
+	return &profiledPartition{p, r, len(r.seen) - 1}, nil
 }
 
 type profiledPartition struct {

@@ -148,10 +148,10 @@ type rowLimiter struct {
 }
 
 // Next implements row.Partition.
-func (f *rowLimiter) Next() (*row.Unfiltered, error) {
-	u, err := f.Partition.Next()
+func (l *rowLimiter) Next() (*row.Unfiltered, error) {
+	u, err := l.Partition.Next()
 	if u != nil && u.Row != nil {
-		if f.max--; f.max < 0 || u.Row.Pieces != nil {
+		if l.max--; l.max < 0 || u.Row.Pieces != nil {
 			return nil, errTooManyRows
 		}
 	}

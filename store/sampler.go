@@ -73,14 +73,14 @@ type conditions struct {
 }
 
 // wake makes the sampler look for tables that have had much data added. It does not block.
-func (p *sampler) wake() {
+func (sa *sampler) wake() {
 	select {
-	case p.woken <- struct{}{}:
+	case sa.woken <- struct{}{}:
 	default:
 	}
 }
 
-func (p *sampler) run(ctx context.Context) {
+func (sa *sampler) run(ctx context.Context) {
 	tick := time.NewTicker(samplerTick)
 	defer tick.Stop()
 	for {
@@ -88,19 +88,19 @@ func (p *sampler) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-p.woken:
+		case <-sa.woken:
 		case <-tick.C:
 			isTick = true
 		}
 
 		pause.For(ctx, samplerPause)
-		p.sampleDue(ctx, isTick)
+		sa.sampleDue(ctx, isTick)
 	}
 }
 
 // sampleDue samples the tables that have grown by much, and if byTime is set, also those whose interval has passed.
-func (p *sampler) sampleDue(ctx context.Context, byTime bool) {
-	s := p.store
+func (sa *sampler) sampleDue(ctx context.Context, byTime bool) {
+	s := sa.store
 	free, _, err := s.Space()
 	if err != nil {
 		return // writes and compactions report the error
@@ -111,20 +111,20 @@ func (p *sampler) sampleDue(ctx context.Context, byTime bool) {
 		case ctx.Err() != nil:
 			return
 		case t.hasGrownMuch(free):
-			p.sample(ctx, t, 0)
+			sa.sample(ctx, t, 0)
 		case byTime && t.isSampleOutdated():
-			p.sample(ctx, t, s.significantShare(free)/2)
+			sa.sample(ctx, t, s.significantShare(free)/2)
 		default:
 			continue
 		}
 
 		if t.mayHideGarbage(free) && s.Failure() == nil {
-			p.flushAndSample(ctx, t)
+			sa.flushAndSample(ctx, t)
 		}
 		s.Compactor.wake()
 	}
 	if byTime {
-		p.hasSampledAll.Store(true)
+		sa.hasSampledAll.Store(true)
 	}
 }
 
@@ -245,7 +245,7 @@ func (d deadCounter) steps(f *sstable.Table) (steps int64) {
 // sample updates the estimates of a table. If spot checks show that those of the SSTables which are not due have
 // changed by less than tolerance, a share of their bytes, it keeps them. It holds only a few SSTables at a time, so
 // compactions go on freeing theirs.
-func (p *sampler) sample(ctx context.Context, t *table, tolerance float64) {
+func (sa *sampler) sample(ctx context.Context, t *table, tolerance float64) {
 	v := t.acquireView()
 	if v == nil {
 		return
@@ -253,14 +253,14 @@ func (p *sampler) sample(ctx context.Context, t *table, tolerance float64) {
 	due, others := t.garbage.beginSample(v)
 	v.release()
 
-	s := p.store
+	s := sa.store
 	s.opts.Scheduler.Run(elastic.Compaction, func() {
 		maySkipOthers := tolerance > 0 && len(others) > spotChecks
-		if !maySkipOthers || p.spotCheck(ctx, t, others) >= tolerance {
+		if !maySkipOthers || sa.spotCheck(ctx, t, others) >= tolerance {
 			due = append(due, others...)
 		}
 		for _, c := range due {
-			p.update(ctx, t, c, p.nextSeed())
+			sa.update(ctx, t, c, sa.nextSeed())
 		}
 	})
 
@@ -271,14 +271,14 @@ func (p *sampler) sample(ctx context.Context, t *table, tolerance float64) {
 
 // spotCheck measures the SSTables at spotChecks evenly spaced bytes, and returns by what share of all bytes the
 // estimates are off. The size of a write does not tell, because one tombstone may delete any amount of data.
-func (p *sampler) spotCheck(ctx context.Context, t *table, candidates []candidate) float64 {
+func (sa *sampler) spotCheck(ctx context.Context, t *table, candidates []candidate) float64 {
 	var total float64
 	for _, c := range candidates {
 		total += float64(c.file.Bytes())
 	}
 
 	var garbage, alone, unflushed float64
-	position := p.random(p.nextSeed()).Float64() // a check falls on each whole number
+	position := sa.random(sa.nextSeed()).Float64() // a check falls on each whole number
 	for _, c := range candidates {
 		start := position
 		position += spotChecks * float64(c.file.Bytes()) / total
@@ -288,7 +288,7 @@ func (p *sampler) spotCheck(ctx context.Context, t *table, candidates []candidat
 		}
 
 		// With the same partitions as last time, a difference is a change and not an error of the sample.
-		e := p.update(ctx, t, c, c.last.sample.seed)
+		e := sa.update(ctx, t, c, c.last.sample.seed)
 		garbage += share * (e.Garbage - c.last.Garbage)
 		alone += share * (e.Alone - c.last.Alone)
 		unflushed += share * (e.Unflushed - c.last.Unflushed)
@@ -296,25 +296,25 @@ func (p *sampler) spotCheck(ctx context.Context, t *table, candidates []candidat
 	return max(math.Abs(garbage), math.Abs(alone), unflushed)
 }
 
-func (p *sampler) nextSeed() uint64 {
-	p.seeds++
-	return p.seeds
+func (sa *sampler) nextSeed() uint64 {
+	sa.seeds++
+	return sa.seeds
 }
 
-func (p *sampler) random(seed uint64) *rand.Rand {
-	return rand.New(rand.NewPCG(binary.BigEndian.Uint64(p.store.seed[:]), seed))
+func (sa *sampler) random(seed uint64) *rand.Rand {
+	return rand.New(rand.NewPCG(binary.BigEndian.Uint64(sa.store.seed[:]), seed))
 }
 
 // update measures an SSTable, and returns its estimate. An SSTable that has been replaced, is set apart or cannot be
 // read keeps its last one.
-func (p *sampler) update(ctx context.Context, t *table, c candidate, seed uint64) compact.Estimate {
-	s, f := p.store, c.file
+func (sa *sampler) update(ctx context.Context, t *table, c candidate, seed uint64) compact.Estimate {
+	s, f := sa.store, c.file
 	if ctx.Err() != nil || t.health.isSetApart(f) || !f.Ref() {
 		return c.last.Estimate
 	}
 	defer t.releaseFiles([]*sstable.Table{f})
 
-	e, err := t.measure(ctx, f, p.random(seed))
+	e, err := t.measure(ctx, f, sa.random(seed))
 	if err != nil {
 		if ctx.Err() == nil && !t.isClosed() {
 			s.opts.Log.Warn("cannot measure the garbage of an SSTable", "file", f.Path(), "error", err)
@@ -413,12 +413,12 @@ func (t *table) mayHideGarbage(freeBytes int64) bool {
 	return affected >= unflushedBytesMin && garbage+affected > float64(min(v.fileBytes()/2, freeBytes))
 }
 
-func (p *sampler) flushAndSample(ctx context.Context, t *table) {
+func (sa *sampler) flushAndSample(ctx context.Context, t *table) {
 	err := t.flush(ctx)
 	switch {
 	case err == nil:
-		p.sample(ctx, t, 0)
+		sa.sample(ctx, t, 0)
 	case !errors.Is(err, context.Canceled):
-		p.store.health.failFlush(err)
+		sa.store.health.failFlush(err)
 	}
 }

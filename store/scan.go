@@ -44,7 +44,7 @@ type checksumScan struct {
 	owed     time.Duration // the pause for what was read since the last one
 }
 
-func (x *checksumScan) table(ctx context.Context, t *table) error {
+func (c *checksumScan) table(ctx context.Context, t *table) error {
 	s := t.store
 	file, _ := t.manifest.current()
 	var verified []string
@@ -53,11 +53,11 @@ func (x *checksumScan) table(ctx context.Context, t *table) error {
 	for _, name := range slices.Sorted(maps.Keys(file.SSTables)) {
 		// A time in the future was recorded by a clock that was wrong.
 		age := s.opts.Now().Sub(time.Unix(file.SSTables[name].Verified, 0)).Abs()
-		if interval := x.interval(); interval == 0 || age < interval || ctx.Err() != nil {
+		if interval := c.interval(); interval == 0 || age < interval || ctx.Err() != nil {
 			continue
 		}
 
-		read, err := x.verify(ctx, t, name)
+		read, err := c.verify(ctx, t, name)
 		if errors.Is(err, errNotDue) {
 			continue
 		}
@@ -82,7 +82,7 @@ func (x *checksumScan) table(ctx context.Context, t *table) error {
 var errNotDue = errors.New("the SSTable need not be verified any more")
 
 // verify verifies one SSTable, and returns its size.
-func (x *checksumScan) verify(ctx context.Context, t *table, name string) (int64, error) {
+func (c *checksumScan) verify(ctx context.Context, t *table, name string) (int64, error) {
 	s, f := t.store, t.acquireNamed(name)
 	if f == nil {
 		return 0, nil
@@ -91,7 +91,7 @@ func (x *checksumScan) verify(ctx context.Context, t *table, name string) (int64
 	if f.Corruption() != nil {
 		return 0, nil
 	}
-	o := VerifyOptions{pace: func(bytes int) error { return x.pace(ctx, t, f, bytes) }}
+	o := VerifyOptions{pace: func(bytes int) error { return c.pace(ctx, t, f, bytes) }}
 	err := s.opts.Scheduler.Do(elastic.Compaction, func() error { return o.check(f) })
 	if IsUnreadable(err) {
 		err = nil
@@ -100,17 +100,17 @@ func (x *checksumScan) verify(ctx context.Context, t *table, name string) (int64
 }
 
 // pace waits until the next bytes of an SSTable may be read.
-func (x *checksumScan) pace(ctx context.Context, t *table, f *sstable.Table, bytes int) error {
-	s, interval := t.store, x.interval()
+func (c *checksumScan) pace(ctx context.Context, t *table, f *sstable.Table, bytes int) error {
+	s, interval := t.store, c.interval()
 	if interval == 0 || t.isClosed() {
 		return errNotDue
 	}
 	s.stats.ScannedBytes.Add(uint64(bytes))
 	bytesPerSec := max(scanBytesPerSecMin, 2*float64(s.LoadBytes())/interval.Seconds())
-	x.owed += time.Duration(float64(bytes) / bytesPerSec * float64(time.Second))
-	if x.owed >= scanPauseMin {
-		pause.For(ctx, x.owed)
-		x.owed = 0
+	c.owed += time.Duration(float64(bytes) / bytesPerSec * float64(time.Second))
+	if c.owed >= scanPauseMin {
+		pause.For(ctx, c.owed)
+		c.owed = 0
 		if !t.manifest.lists(f.Descriptor()) {
 			return errNotDue
 		}

@@ -33,7 +33,7 @@ func (s *Store) Shortage() *Shortage {
 	return out
 }
 
-func (x *Shortage) add(t *table) {
+func (s *Shortage) add(t *table) {
 	files, err := t.acquireFiles()
 	if err != nil {
 		return // the table has just been dropped
@@ -43,19 +43,19 @@ func (x *Shortage) add(t *table) {
 	owned := t.store.opts.Cluster.Owned(t.def.Load())
 	isDisabled := !t.store.Compactor.Enabled(t.id)
 	for _, f := range files {
-		x.UnownedBytes += unownedBytes(f, owned)
+		s.UnownedBytes += unownedBytes(f, owned)
 
 		garbage := int64(t.garbage.of(f.Descriptor()).Garbage * float64(f.Bytes()))
 		isPinned := f.IsPinned()
 		if isPinned {
-			x.PinnedBytes += f.Bytes()
+			s.PinnedBytes += f.Bytes()
 		}
 
 		switch {
 		case isDisabled:
-			x.DisabledGarbageBytes += garbage
+			s.DisabledGarbageBytes += garbage
 		case isPinned:
-			x.PinnedGarbageBytes += garbage
+			s.PinnedGarbageBytes += garbage
 		}
 	}
 }

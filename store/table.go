@@ -132,14 +132,14 @@ type tableMemtable struct {
 	staleEntries atomic.Int64
 }
 
-func (g *tableMemtable) ref() {
-	g.memtable.Ref()
-	g.entries.Ref()
+func (m *tableMemtable) ref() {
+	m.memtable.Ref()
+	m.entries.Ref()
 }
 
-func (g *tableMemtable) unref() {
-	g.memtable.Unref()
-	g.entries.Unref()
+func (m *tableMemtable) unref() {
+	m.memtable.Unref()
+	m.entries.Unref()
 }
 
 const systemKeyspace = "system"

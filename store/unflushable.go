@@ -176,30 +176,30 @@ type logRewriter struct {
 	diff row.RepairDiff // source 0 is the memtable, and source 1 is empty
 }
 
-func (w *logRewriter) copy(from *tableMemtable) (err error) {
-	s, def := w.t.store, w.t.def.Load().WithDropped()
+func (r *logRewriter) copy(from *tableMemtable) (err error) {
+	s, def := r.t.store, r.t.def.Load().WithDropped()
 	// A mutation can exceed this limit by one cell, and one cell may take most of the store's limit.
-	w.diff.SplitBytes = min(row.PieceBytes, s.MutationBytesMax()/16)
-	w.diff.Sink = w
-	w.diff.Reset(def, &row.Filter{Slices: row.AllRows()}, 2)
-	ps := row.Resolve(s.opts.Partitioner.CompareTie, false, &w.diff, from.memtable.All(def), row.NoPartitions())
+	r.diff.SplitBytes = min(row.PieceBytes, s.MutationBytesMax()/16)
+	r.diff.Sink = r
+	r.diff.Reset(def, &row.Filter{Slices: row.AllRows()}, 2)
+	ps := row.Resolve(s.opts.Partitioner.CompareTie, false, &r.diff, from.memtable.All(def), row.NoPartitions())
 	for err == nil {
 		var p row.Partition
 		if p, err = ps.Next(); p == nil || err != nil {
 			break
 		}
-		err = w.copyPartition(p)
+		err = r.copyPartition(p)
 	}
 	if err = errors.Join(err, ps.Close()); err != nil {
 		return err
 	}
-	return w.TakeDiff()
+	return r.TakeDiff()
 }
 
-func (w *logRewriter) copyPartition(p row.Partition) error {
+func (r *logRewriter) copyPartition(p row.Partition) error {
 	for {
-		if w.diff.SizeBytes() > w.diff.SplitBytes {
-			if err := w.TakeDiff(); err != nil {
+		if r.diff.SizeBytes() > r.diff.SplitBytes {
+			if err := r.TakeDiff(); err != nil {
 				return err
 			}
 		}
@@ -210,13 +210,13 @@ func (w *logRewriter) copyPartition(p row.Partition) error {
 }
 
 // TakeDiff implements row.DiffSink. It writes the rows that have been read so far.
-func (w *logRewriter) TakeDiff() error {
-	if err := w.diff.Refused(); err != nil {
+func (r *logRewriter) TakeDiff() error {
+	if err := r.diff.Refused(); err != nil {
 		return err // the copy would lack a deletion
 	}
-	s := w.t.store
-	for _, mutation := range w.diff.TakeAll(1) {
-		if _, err := s.log.Append([]commitlog.TableID{commitlog.TableID(w.t.id)}, nil, mutation); err != nil {
+	s := r.t.store
+	for _, mutation := range r.diff.TakeAll(1) {
+		if _, err := s.log.Append([]commitlog.TableID{commitlog.TableID(r.t.id)}, nil, mutation); err != nil {
 			return s.health.logError(err)
 		}
 		updates, err := row.Updates(mutation)
@@ -224,11 +224,11 @@ func (w *logRewriter) TakeDiff() error {
 			return err
 		}
 		for _, update := range updates {
-			if err := w.t.applyUpdate(w.to, update, w.t.store.now()); err != nil {
+			if err := r.t.applyUpdate(r.to, update, r.t.store.now()); err != nil {
 				return err
 			}
 		}
 	}
-	w.diff.ReleaseMemory()
+	r.diff.ReleaseMemory()
 	return nil
 }

@@ -304,16 +304,16 @@ func (r *run) keepConnected(n *lane, ended <-chan struct{}) {
 
 // connect gives the lane a new connection with prepared statements, and reports whether it could. Any connection that
 // the lane has must be dead.
-func (n *lane) connect(ctx context.Context) bool {
-	conn, err := n.run.cfg.connect(ctx, n.address)
+func (l *lane) connect(ctx context.Context) bool {
+	conn, err := l.run.cfg.connect(ctx, l.address)
 	if err != nil {
 		return false
 	}
-	if err = n.run.cfg.Load.Prepare(ctx, conn, AllKinds); err != nil {
+	if err = l.run.cfg.Load.Prepare(ctx, conn, AllKinds); err != nil {
 		_ = conn.Close() // never fails
 		return false
 	}
-	if old := n.conn.Swap(conn); old != nil {
+	if old := l.conn.Swap(conn); old != nil {
 		_ = old.Close() // already dead
 	}
 	return true

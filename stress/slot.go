@@ -31,8 +31,8 @@ type preparation struct {
 }
 
 // alive returns the lane's connection, or nil if it has no open one.
-func (n *lane) alive() *client.Conn {
-	conn := n.conn.Load()
+func (l *lane) alive() *client.Conn {
+	conn := l.conn.Load()
 	if conn == nil {
 		return nil
 	}
@@ -226,20 +226,20 @@ func (s *slot) prepareAgain() {
 
 // prepareSince prepares the statements of an operation kind on the lane. Many slots notice the same eviction at once,
 // so if the statements have already been prepared after the time when, it returns the result of that attempt instead.
-func (n *lane) prepareSince(when int64, kind int) error {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	conn, last := n.alive(), &n.prepared[kind]
+func (l *lane) prepareSince(when int64, kind int) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	conn, last := l.alive(), &l.prepared[kind]
 	if conn == nil {
 		return nil
 	}
 	if last.when > when {
 		return last.err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), n.run.cfg.StallTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), l.run.cfg.StallTimeout)
 	defer cancel()
-	last.when = n.run.now()
-	last.err = n.run.cfg.Load.Prepare(ctx, conn, kind)
+	last.when = l.run.now()
+	last.err = l.run.cfg.Load.Prepare(ctx, conn, kind)
 	return last.err
 }
 

@@ -162,8 +162,8 @@ func (b *Backup) lastClaims(ctx context.Context, to destination) (lastClaims, er
 }
 
 // addTo returns the request r for the member with a host ID.
-func (all lastClaims) addTo(r report.BackupConfirm, host helenus.HostID) report.BackupConfirm {
-	if last, ok := all[host]; ok {
+func (c lastClaims) addTo(r report.BackupConfirm, host helenus.HostID) report.BackupConfirm {
+	if last, ok := c[host]; ok {
 		r.Last = &report.BackupClaim{Process: last.Process[:], Count: last.Count}
 	}
 	return r

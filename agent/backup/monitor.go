@@ -212,37 +212,37 @@ type inspection struct {
 }
 
 // findNewest reads what the nodes have uploaded since the last call, and computes the newest restorable time.
-func (x *inspection) findNewest(ctx context.Context, catalog *chain.Catalog) (err error) {
+func (ins *inspection) findNewest(ctx context.Context, catalog *chain.Catalog) (err error) {
 	if err := catalog.Refresh(ctx); err != nil {
 		return err
 	}
-	x.newest, x.held, err = catalog.Newest(ctx, chain.Query{})
+	ins.newest, ins.held, err = catalog.Newest(ctx, chain.Query{})
 	return err
 }
 
 // findMissing compares the chains with what their nodes have uploaded. It then plans a restore to the newest time,
 // which looks for each of its objects.
-func (x *inspection) findMissing(ctx context.Context, catalog *chain.Catalog, uploaded []chain.Uploaded) error {
+func (ins *inspection) findMissing(ctx context.Context, catalog *chain.Catalog, uploaded []chain.Uploaded) error {
 	err := catalog.CheckHistoryMarker(ctx)
 	if err == nil {
 		err = catalog.CheckChains(ctx, uploaded)
 	}
 	if chain.IsLost(err) {
-		x.missing = err.Error()
+		ins.missing = err.Error()
 	} else if err != nil {
 		return err
 	}
-	if x.newest == 0 {
+	if ins.newest == 0 {
 		return nil
 	}
-	plan, err := catalog.Plan(ctx, chain.Query{Time: x.newest})
+	plan, err := catalog.Plan(ctx, chain.Query{Time: ins.newest})
 	switch {
 	case chain.IsLost(err):
-		x.missing, x.unrestorable = err.Error(), true
+		ins.missing, ins.unrestorable = err.Error(), true
 	case err != nil:
 		return err
 	case len(plan.Lost) > 0:
-		x.missing = plan.Lost[0]
+		ins.missing = plan.Lost[0]
 	}
 	return nil
 }

@@ -37,14 +37,14 @@ const (
 type reading struct{ micros int64 }
 
 // AppendTo implements wire.Message.
-func (m *reading) AppendTo(dst []byte) []byte {
-	return binary.BigEndian.AppendUint64(dst, uint64(m.micros))
+func (re *reading) AppendTo(dst []byte) []byte {
+	return binary.BigEndian.AppendUint64(dst, uint64(re.micros))
 }
 
 // Decode implements wire.Message.
-func (m *reading) Decode(b []byte) error {
+func (re *reading) Decode(b []byte) error {
 	r := field.Read(b)
-	m.micros = int64(r.Uint64())
+	re.micros = int64(r.Uint64())
 	return r.Done("clock: decode time")
 }
 
@@ -237,18 +237,18 @@ type timeRequest struct {
 }
 
 // CallDone implements wire.CallOwner.
-func (q *timeRequest) CallDone(*wire.Call) {
-	c := q.clock
-	defer c.responded(q.survey)
-	m, ok := q.Response.(*reading)
-	if q.Err != nil || !ok {
+func (r *timeRequest) CallDone(*wire.Call) {
+	c := r.clock
+	defer c.responded(r.survey)
+	m, ok := r.Response.(*reading)
+	if r.Err != nil || !ok {
 		return
 	}
-	there := m.micros + time.Since(q.began).Microseconds()/2
+	there := m.micros + time.Since(r.began).Microseconds()/2
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	next := sample{id: q.to, offset: there - c.checkStepLocked(), taken: time.Now()}
-	if i := c.findLocked(q.to); i >= 0 {
+	next := sample{id: r.to, offset: there - c.checkStepLocked(), taken: time.Now()}
+	if i := c.findLocked(r.to); i >= 0 {
 		c.samples = slices.Delete(c.samples, i, i+1)
 	}
 	if m.micros != 0 {

@@ -175,17 +175,17 @@ type checkpointed struct {
 }
 
 // Live implements lineage.Node.
-func (n checkpointed) Live() []wire.Target {
-	return slices.DeleteFunc(n.c.Peers(), func(t wire.Target) bool { return !n.c.Gossip.Alive(t.ID) })
+func (c checkpointed) Live() []wire.Target {
+	return slices.DeleteFunc(c.c.Peers(), func(t wire.Target) bool { return !c.c.Gossip.Alive(t.ID) })
 }
 
 // Changes implements lineage.Node.
-func (n checkpointed) Changes() uint64 {
-	return n.c.store.LogStats().Appends + uint64(n.c.Log.State().Epoch)
+func (c checkpointed) Changes() uint64 {
+	return c.c.store.LogStats().Appends + uint64(c.c.Log.State().Epoch)
 }
 
 // WitnessLog implements lineage.Node.
-func (n checkpointed) WitnessLog() error { return n.c.store.WitnessLog() }
+func (c checkpointed) WitnessLog() error { return c.c.store.WitnessLog() }
 
 // Depart is the last step of a decommission: the node erases its key and gives up its access to the cluster. It stops
 // its periodic requests first, each of which the members would refuse with a warning.

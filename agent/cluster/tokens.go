@@ -49,27 +49,27 @@ type tokenRequest struct {
 type tokenResponse struct{ Tokens []token.Token }
 
 // AppendTo implements wire.Message.
-func (m *tokenRequest) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+func (r *tokenRequest) AppendTo(dst []byte) []byte { return codec.Append(dst, r) }
 
 // Decode implements wire.Message.
-func (m *tokenRequest) Decode(b []byte) error {
-	if err := codec.Decode(b, m); err != nil {
+func (r *tokenRequest) Decode(b []byte) error {
+	if err := codec.Decode(b, r); err != nil {
 		return err
 	}
-	if m.Count < 1 || m.Count > ringops.AllocatedTokensMax || m.Factor < 1 {
-		return fmt.Errorf("cluster: cannot allocate %d tokens for replication factor %d", m.Count, m.Factor)
+	if r.Count < 1 || r.Count > ringops.AllocatedTokensMax || r.Factor < 1 {
+		return fmt.Errorf("cluster: cannot allocate %d tokens for replication factor %d", r.Count, r.Factor)
 	}
-	if len(m.Datacenter)+len(m.Rack) > locationBytesMax {
+	if len(r.Datacenter)+len(r.Rack) > locationBytesMax {
 		return errors.New("cluster: the names of the datacenter and the rack are too long")
 	}
 	return nil
 }
 
 // AppendTo implements wire.Message.
-func (m *tokenResponse) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+func (r *tokenResponse) AppendTo(dst []byte) []byte { return codec.Append(dst, r) }
 
 // Decode implements wire.Message.
-func (m *tokenResponse) Decode(b []byte) error { return codec.Decode(b, m) }
+func (r *tokenResponse) Decode(b []byte) error { return codec.Decode(b, r) }
 
 // RequestTokens implements metalog.TokenSource. It asks the voters in their order, which is the same for all new nodes.
 func (c *Cluster) RequestTokens(ctx context.Context, s *meta.State, joins meta.Node) []token.Token {

@@ -266,26 +266,26 @@ type keyed struct {
 	ignored []string
 }
 
-func (m *keyed) set(v value) (err error) {
+func (ke *keyed) set(v value) (err error) {
 	node := v.node
 	if v.text != "" { // a variable or a flag
 		if node, err = yaml.Parse([]byte(v.text)); err != nil {
 			return err
 		}
 	}
-	for _, k := range m.byName {
+	for _, k := range ke.byName {
 		if err := k.set(value{text: k.fallback}); err != nil {
 			return err
 		}
 	}
-	m.shown, m.ignored = nil, nil
+	ke.shown, ke.ignored = nil, nil
 	for _, item := range node.Items() { // Cassandra's parameters are sometimes a list of mappings
 		entries, err := item.Entries()
 		if err != nil {
 			return err
 		}
 		for _, e := range entries {
-			if err := m.key(e); err != nil {
+			if err := ke.key(e); err != nil {
 				return fmt.Errorf("line %d: %w", e.Line, err)
 			}
 		}
@@ -293,23 +293,23 @@ func (m *keyed) set(v value) (err error) {
 	return nil
 }
 
-func (m *keyed) key(e yaml.Entry) error {
-	k := m.byName[e.Key]
+func (ke *keyed) key(e yaml.Entry) error {
+	k := ke.byName[e.Key]
 	switch {
-	case k == nil && !slices.Contains(m.known, e.Key):
-		return fmt.Errorf("unknown key %s%s", e.Key, nearest(e.Key, m.known))
+	case k == nil && !slices.Contains(ke.known, e.Key):
+		return fmt.Errorf("unknown key %s%s", e.Key, nearest(e.Key, ke.known))
 	case e.Value.IsNull():
 		return nil
 	case k == nil:
-		m.ignored = append(m.ignored, e.Key)
+		ke.ignored = append(ke.ignored, e.Key)
 		return nil
 	}
 	v := value{node: e.Value}
 	if err := k.set(v); err != nil {
 		return fmt.Errorf("%s: %w", e.Key, err)
 	}
-	m.shown = append(m.shown, e.Key+": "+k.shown(v))
-	m.ignored = append(m.ignored, k.ignoredKeys()...)
+	ke.shown = append(ke.shown, e.Key+": "+k.shown(v))
+	ke.ignored = append(ke.ignored, k.ignoredKeys()...)
 	return nil
 }
 

@@ -147,7 +147,7 @@ type commitWrite struct {
 }
 
 // WriteDone implements WriteOwner.
-func (m *commitWrite) WriteDone(w *Write) { m.done(w.Err) }
+func (c *commitWrite) WriteDone(w *Write) { c.done(w.Err) }
 
 // isNodeLocal reports whether each node has its own data of a table. Such a table has no Paxos rounds.
 func isNodeLocal(s *meta.State, t *schema.Table) bool {

@@ -24,10 +24,10 @@ type confirmedMatches struct {
 // confirmMax is how many rows of a partition are read again at once.
 const confirmMax = 100
 
-func (o *mergedPart) confirmMatches(sources []row.Partitions) row.Partitions {
-	c := &o.g.command
-	return &confirmedMatches{o: o, rows: c.RereadsRows(),
-		found: row.MergeCandidates(c, o.x.c.opts.Partitioner.CompareTie, o.diff, sources...)}
+func (m *mergedPart) confirmMatches(sources []row.Partitions) row.Partitions {
+	c := &m.g.command
+	return &confirmedMatches{o: m, rows: c.RereadsRows(),
+		found: row.MergeCandidates(c, m.x.c.opts.Partitioner.CompareTie, m.diff, sources...)}
 }
 
 // Next implements row.Partitions.

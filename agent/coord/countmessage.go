@@ -23,20 +23,20 @@ type CountRequest struct {
 }
 
 // AppendTo implements wire.Message.
-func (m *CountRequest) AppendTo(dst []byte) []byte {
-	dst = types.AppendUnsignedVInt(dst, uint64(m.Epoch))
-	dst = binary.BigEndian.AppendUint16(dst, uint16(m.Level))
-	return append(dst, m.Mutation...)
+func (c *CountRequest) AppendTo(dst []byte) []byte {
+	dst = types.AppendUnsignedVInt(dst, uint64(c.Epoch))
+	dst = binary.BigEndian.AppendUint16(dst, uint16(c.Level))
+	return append(dst, c.Mutation...)
 }
 
 // Decode implements wire.Message.
-func (m *CountRequest) Decode(b []byte) error {
+func (c *CountRequest) Decode(b []byte) error {
 	r := field.Read(b)
-	*m = CountRequest{Epoch: meta.Epoch(r.Uvint()), Level: helenus.Consistency(r.Uint16()), Mutation: r.Rest()}
+	*c = CountRequest{Epoch: meta.Epoch(r.Uvint()), Level: helenus.Consistency(r.Uint16()), Mutation: r.Rest()}
 	if err := r.Done("coord: decode counter update"); err != nil {
 		return err
 	}
-	return row.CheckMutation(m.Mutation)
+	return row.CheckMutation(c.Mutation)
 }
 
 // CountResponse reports that the leader has applied the delta. Err is the client's error if replication did not reach
@@ -45,11 +45,11 @@ func (m *CountRequest) Decode(b []byte) error {
 type CountResponse struct{ Err *helenus.Error }
 
 // AppendTo implements wire.Message.
-func (m *CountResponse) AppendTo(dst []byte) []byte {
-	if m.Err == nil {
+func (c *CountResponse) AppendTo(dst []byte) []byte {
+	if c.Err == nil {
 		return dst
 	}
-	e := m.Err
+	e := c.Err
 	dst = binary.BigEndian.AppendUint32(dst, uint32(e.Code))
 	dst = binary.BigEndian.AppendUint16(dst, uint16(e.Consistency))
 	dst = types.AppendUnsignedVInt(dst, uint64(e.Required))
@@ -66,8 +66,8 @@ func (m *CountResponse) AppendTo(dst []byte) []byte {
 const failureBytes = 16 + 2 + 2
 
 // Decode implements wire.Message.
-func (m *CountResponse) Decode(b []byte) error {
-	*m = CountResponse{}
+func (c *CountResponse) Decode(b []byte) error {
+	*c = CountResponse{}
 	if len(b) == 0 {
 		return nil
 	}
@@ -78,7 +78,7 @@ func (m *CountResponse) Decode(b []byte) error {
 		from := netip.AddrPortFrom(netip.AddrFrom16(r.ID()).Unmap(), r.Uint16())
 		e.Failures = append(e.Failures, helenus.Failure{From: from, Reason: r.Uint16()})
 	}
-	e.Message, m.Err = string(r.Rest()), e
+	e.Message, c.Err = string(r.Rest()), e
 	return r.Done("coord: decode counter response")
 }
 

@@ -22,41 +22,41 @@ type forwardedWrites struct {
 	of   map[uint64]*replicatedWrite
 }
 
-func (a *forwardedWrites) add(op *replicatedWrite) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.of == nil {
-		a.of = make(map[uint64]*replicatedWrite)
+func (w *forwardedWrites) add(op *replicatedWrite) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.of == nil {
+		w.of = make(map[uint64]*replicatedWrite)
 	}
-	a.last++
-	op.id = a.last
-	a.of[op.id] = op
+	w.last++
+	op.id = w.last
+	w.of[op.id] = op
 }
 
-func (a *forwardedWrites) remove(op *replicatedWrite) {
+func (w *forwardedWrites) remove(op *replicatedWrite) {
 	if op.id == 0 {
 		return
 	}
-	a.mu.Lock()
-	delete(a.of, op.id)
-	a.mu.Unlock()
+	w.mu.Lock()
+	delete(w.of, op.id)
+	w.mu.Unlock()
 }
 
 // chooseForwarders chooses, in each other datacenter, a replica that forwards the mutation.
-func (op *replicatedWrite) chooseForwarders() {
-	for i := range op.copies {
-		x := &op.copies[i]
-		if !x.alive || x.forwarded || x.node.Datacenter == op.c.opts.Datacenter {
+func (r *replicatedWrite) chooseForwarders() {
+	for i := range r.copies {
+		x := &r.copies[i]
+		if !x.alive || x.forwarded || x.node.Datacenter == r.c.opts.Datacenter {
 			continue
 		}
-		op.giveToForwarder(i)
+		r.giveToForwarder(i)
 	}
-	if op.id == 0 {
+	if r.id == 0 {
 		return
 	}
-	for i := range op.copies {
-		if x := &op.copies[i]; len(x.message.Forward) > 0 {
-			x.message.AckTo, x.message.ID = op.c.opts.Self, op.id
+	for i := range r.copies {
+		if x := &r.copies[i]; len(x.message.Forward) > 0 {
+			x.message.AckTo, x.message.ID = r.c.opts.Self, r.id
 		}
 	}
 }
@@ -64,18 +64,18 @@ func (op *replicatedWrite) chooseForwarders() {
 // giveToForwarder makes the replica of copy i a forwarder. It will pass the mutation on to the other replicas in its
 // datacenter that get the same payload and come later in the list of copies. The order of replicas depends on the key,
 // so the work of forwarding is spread over the datacenter.
-func (op *replicatedWrite) giveToForwarder(i int) {
-	x := &op.copies[i]
-	for j := i + 1; j < len(op.copies); j++ {
-		y := &op.copies[j]
+func (r *replicatedWrite) giveToForwarder(i int) {
+	x := &r.copies[i]
+	for j := i + 1; j < len(r.copies); j++ {
+		y := &r.copies[j]
 		if !y.alive || y.forwarded || y.node.Datacenter != x.node.Datacenter || &y.payload[0] != &x.payload[0] ||
 			len(x.message.Forward) == forwardMax {
 			continue
 		}
 		y.forwarded = true
 		x.message.Forward = append(x.message.Forward, y.node.HostID)
-		if op.id == 0 {
-			op.c.forwardedWrites.add(op)
+		if r.id == 0 {
+			r.c.forwardedWrites.add(r)
 		}
 	}
 }
@@ -85,11 +85,11 @@ const forwardMax = 255
 
 // sendForwardedDirectly is called when the request to x, a forwarder, has failed. It sends the copies that x should
 // have forwarded directly to their replicas.
-func (op *replicatedWrite) sendForwardedDirectly(x *replicaCopy) {
-	for i := range op.copies {
-		y := &op.copies[i]
+func (r *replicatedWrite) sendForwardedDirectly(x *replicaCopy) {
+	for i := range r.copies {
+		y := &r.copies[i]
 		if y.forwarded && y.node.Datacenter == x.node.Datacenter && &y.payload[0] == &x.payload[0] {
-			op.sendUnacknowledged(y)
+			r.sendUnacknowledged(y)
 		}
 	}
 }
@@ -97,34 +97,34 @@ func (op *replicatedWrite) sendForwardedDirectly(x *replicaCopy) {
 // intermediateTimeout is called at most once, partway to the write's deadline. It stops waiting for this node's own
 // copy (see ownCopyWaitMax), and sends the forwarded copies that have not been acknowledged directly to their replicas.
 // Then it queues the write again for its final deadline.
-func (op *replicatedWrite) intermediateTimeout() {
-	op.mu.Lock()
-	op.waitsForOwnCopy = false
-	answer := op.outcomeLocked()
-	op.mu.Unlock()
-	answer.finishOrRetry(op.c)
-	for i := range op.copies {
-		if y := &op.copies[i]; y.forwarded {
-			op.sendUnacknowledged(y)
+func (r *replicatedWrite) intermediateTimeout() {
+	r.mu.Lock()
+	r.waitsForOwnCopy = false
+	answer := r.outcomeLocked()
+	r.mu.Unlock()
+	answer.finishOrRetry(r.c)
+	for i := range r.copies {
+		if y := &r.copies[i]; y.forwarded {
+			r.sendUnacknowledged(y)
 		}
 	}
-	op.mu.Lock()
-	defer op.mu.Unlock()
-	if !op.ended { // otherwise nothing would remove it from the queue before its deadline
-		op.c.deadlines.requeue(op)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.ended { // otherwise nothing would remove it from the queue before its deadline
+		r.c.deadlines.requeue(r)
 	}
 }
 
 // sendUnacknowledged sends a forwarded copy directly to its replica, unless its outcome is already known or it has
 // already been sent directly.
-func (op *replicatedWrite) sendUnacknowledged(y *replicaCopy) {
-	left := op.end - op.c.deadlines.now()
-	op.mu.Lock()
+func (r *replicatedWrite) sendUnacknowledged(y *replicaCopy) {
+	left := r.end - r.c.deadlines.now()
+	r.mu.Lock()
 	ask := !y.sentDirectly && !y.settled && left > 0
 	y.sentDirectly = y.sentDirectly || ask
-	op.mu.Unlock()
+	r.mu.Unlock()
 	if ask {
-		op.sendCopy(y, left)
+		r.sendCopy(y, left)
 	}
 }
 
@@ -170,10 +170,10 @@ func (c *Coordinator) acked(q *wire.Request) {
 }
 
 // find looks up a write by ID, and returns it along with its copy for the given node.
-func (a *forwardedWrites) find(id uint64, from helenus.HostID) (*replicatedWrite, *replicaCopy) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	op := a.of[id]
+func (w *forwardedWrites) find(id uint64, from helenus.HostID) (*replicatedWrite, *replicaCopy) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	op := w.of[id]
 	if op == nil {
 		return nil, nil
 	}

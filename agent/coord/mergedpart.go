@@ -34,16 +34,16 @@ type mergedPart struct {
 	lateDeletion bool
 }
 
-func (s *partsReader) begin(x *replicatedRead, mayWait bool) {
-	*s = partsReader{x: x, mayWait: mayWait}
+func (r *partsReader) begin(x *replicatedRead, mayWait bool) {
+	*r = partsReader{x: x, mayWait: mayWait}
 }
 
 // end closes the part that is being iterated. If the argument whole is true, it first sends the read repairs for the
 // rows that were consumed. The caller passes false if the iteration will be restarted, because the restarted iteration
 // sends those repairs.
-func (s *partsReader) end(whole bool) error {
-	at := s.at
-	s.at = nil
+func (r *partsReader) end(whole bool) error {
+	at := r.at
+	r.at = nil
 	if at == nil {
 		return nil
 	}
@@ -51,49 +51,49 @@ func (s *partsReader) end(whole bool) error {
 }
 
 // Close implements row.Partitions. It does nothing, because the replicatedRead calls end afterwards.
-func (s *partsReader) Close() error { return nil }
+func (r *partsReader) Close() error { return nil }
 
 // Next implements row.Partitions.
-func (s *partsReader) Next() (row.Partition, error) {
+func (r *partsReader) Next() (row.Partition, error) {
 	for {
-		if s.at == nil {
-			if ok, err := s.advance(); !ok || err != nil {
+		if r.at == nil {
+			if ok, err := r.advance(); !ok || err != nil {
 				return nil, err
 			}
 		}
-		p, err := s.at.ps.Next()
+		p, err := r.at.ps.Next()
 		if p != nil || err != nil {
 			return p, err
 		}
-		at := s.at
-		s.at = nil
+		at := r.at
+		r.at = nil
 		if err := at.close(true); err != nil {
 			return nil, err
 		}
 		// Free the part unless the iteration may be restarted. An iteration that is allowed to block is never
 		// restarted.
-		if s.mayWait {
+		if r.mayWait {
 			at.g.free()
-			s.x.partReads[s.next-1] = nil
+			r.x.partReads[r.next-1] = nil
 		}
 	}
 }
 
 // advance opens the next part. It returns false after the last one.
-func (s *partsReader) advance() (bool, error) {
-	x := s.x
-	for s.next == len(x.partReads) { // a batch leaves no parts if its first is planned again
+func (r *partsReader) advance() (bool, error) {
+	x := r.x
+	for r.next == len(x.partReads) { // a batch leaves no parts if its first is planned again
 		if x.partsLeft() == 0 {
 			return false, nil
 		}
 		// The parts so far were only estimated to have enough rows. Ending the iteration here would make the owner take
 		// a short result for a complete one.
-		if !s.mayWait {
+		if !r.mayWait {
 			return false, errMoreNeeded
 		}
 		x.partReads = x.partReads[:0]
 		x.partsCounted = 0
-		s.next = 0
+		r.next = 0
 		err := x.wait(func(signal chan struct{}) error {
 			_, err := x.startBatch(signal)
 			return err
@@ -105,15 +105,15 @@ func (s *partsReader) advance() (bool, error) {
 			return false, err
 		}
 	}
-	s.at = x.mergeResponses(x.partReads[s.next], s.mayWait)
-	s.next++
+	r.at = x.mergeResponses(x.partReads[r.next], r.mayWait)
+	r.next++
 	return true, nil
 }
 
 // wait calls begin, which starts asynchronous work, and blocks until that work signals the channel that begin was
 // given.
-func (x *replicatedRead) wait(begin func(signal chan struct{}) error) error {
-	x.task.Pause()
+func (rr *replicatedRead) wait(begin func(signal chan struct{}) error) error {
+	rr.task.Pause()
 	signal := make(chan struct{}, 1)
 	if err := begin(signal); err != nil {
 		return err
@@ -125,19 +125,19 @@ func (x *replicatedRead) wait(begin func(signal chan struct{}) error) error {
 // readMore issues a follow-up read in the middle of an iteration, and blocks until it completes. It contacts as many
 // replicas as the consistency level needs, or just the replica of only if that is not nil. If mayWait is false, the
 // current goroutine must not block, and readMore returns errMoreNeeded without sending anything.
-func (x *replicatedRead) readMore(c row.Command, mayWait bool, only *replicaCall) (*partRead, error) {
+func (rr *replicatedRead) readMore(c row.Command, mayWait bool, only *replicaCall) (*partRead, error) {
 	if !mayWait {
 		return nil, errMoreNeeded
 	}
-	if err := x.r.Canceled(); err != nil {
+	if err := rr.r.Canceled(); err != nil {
 		return nil, err
 	}
 
-	g := x.c.newPartRead()
+	g := rr.c.newPartRead()
 	g.command = c
 	g.verb = replica.VerbReadLarge
 	g.bytesMax = largeResponseBytes
-	if x.r.from != nil {
+	if rr.r.from != nil {
 		g.bytesMax = smallResponseBytes
 	}
 
@@ -147,20 +147,20 @@ func (x *replicatedRead) readMore(c row.Command, mayWait bool, only *replicaCall
 		// be counted and repaired as if they were this one's.
 		g.contacts.nodes, g.contacts.blockFor = append(g.contacts.nodes[:0], only.node), 1
 	} else {
-		replicas := x.p.Replicas(x.c.opts.Partitioner.Token(c.Keys[0].Bytes))
-		if err := x.c.chooseContacts(&g.contacts, x.p, replicas, x.r.Consistency); err != nil {
+		replicas := rr.p.Replicas(rr.c.opts.Partitioner.Token(c.Keys[0].Bytes))
+		if err := rr.c.chooseContacts(&g.contacts, rr.p, replicas, rr.r.Consistency); err != nil {
 			g.discard()
 			return nil, err
 		}
 		full = false
 	}
 
-	g.prepare(x, full)
-	err := x.wait(func(signal chan struct{}) error {
-		x.mu.Lock()
-		x.pending, x.waits = 1, signal
-		x.mu.Unlock()
-		x.startPartRead(g)
+	g.prepare(rr, full)
+	err := rr.wait(func(signal chan struct{}) error {
+		rr.mu.Lock()
+		rr.pending, rr.waits = 1, signal
+		rr.mu.Unlock()
+		rr.startPartRead(g)
 		return nil
 	})
 	if err == nil {
@@ -171,14 +171,14 @@ func (x *replicatedRead) readMore(c row.Command, mayWait bool, only *replicaCall
 		return nil, err
 	}
 
-	x.noteSlow(g)
+	rr.noteSlow(g)
 	return g, nil
 }
 
 // followUpError returns the error of a read whose follow-up request to one replica has failed. If the replica could not
 // read its data, the read starts again, once for each replica.
-func (x *replicatedRead) followUpError(n *ring.Node, err error) error {
-	r := x.r
+func (rr *replicatedRead) followUpError(n *ring.Node, err error) error {
+	r := rr.r
 	if r.from != nil || !hasFailure(err, replica.ReasonUnknown) || contains(r.failed, n.HostID) {
 		return err
 	}
@@ -187,9 +187,9 @@ func (x *replicatedRead) followUpError(n *ring.Node, err error) error {
 }
 
 // mergeResponses returns a part's responses as merged partitions.
-func (x *replicatedRead) mergeResponses(g *partRead, mayWait bool) *mergedPart {
+func (rr *replicatedRead) mergeResponses(g *partRead, mayWait bool) *mergedPart {
 	o := &g.merged
-	*o = mergedPart{x: x, g: g, mayWait: mayWait, sources: o.sources[:0], of: o.of[:0]}
+	*o = mergedPart{x: rr, g: g, mayWait: mayWait, sources: o.sources[:0], of: o.of[:0]}
 	for i := range g.responses {
 		// After a digest mismatch every response with data is merged. Each may have writes or tombstones that all the
 		// others lack.
@@ -211,26 +211,26 @@ func (x *replicatedRead) mergeResponses(g *partRead, mayWait bool) *mergedPart {
 }
 
 // merge merges the responses of several replicas.
-func (o *mergedPart) merge(ps []row.Partitions) row.Partitions {
-	x, g := o.x, o.g
+func (m *mergedPart) merge(ps []row.Partitions) row.Partitions {
+	x, g := m.x, m.g
 	t, tie := g.command.Table, x.c.opts.Partitioner.CompareTie
 	if t.Options.ReadRepair != "NONE" || x.r.from != nil {
-		o.diff = &row.RepairDiff{SplitBytes: x.c.repairSplitBytes(), Sink: o, Now: g.command.Now,
+		m.diff = &row.RepairDiff{SplitBytes: x.c.repairSplitBytes(), Sink: m, Now: g.command.Now,
 			Refusals: x.c.opts.Refusals}
-		o.diff.Reset(t, &g.command.Filter, len(ps))
+		m.diff.Reset(t, &g.command.Filter, len(ps))
 	}
 	var merged row.Partitions
 	// A replica that filters by a column leaves out its newer version of a row if that no longer matches. A plain merge
 	// would then return another replica's stale version.
 	if g.command.LeadColumn() != nil {
-		merged = o.confirmMatches(ps)
+		merged = m.confirmMatches(ps)
 	} else {
-		merged = row.Resolve(tie, g.command.Filter.Reversed, o.diff, ps...)
+		merged = row.Resolve(tie, g.command.Filter.Reversed, m.diff, ps...)
 	}
-	if o.diff == nil {
+	if m.diff == nil {
 		return merged
 	}
-	return &repairing{Partitions: merged, o: o}
+	return &repairing{Partitions: merged, o: m}
 }
 
 // repairSplitBytes returns row.RepairDiff.SplitBytes. A mutation can exceed that by one cell, which may take 4/5 of the
@@ -274,31 +274,31 @@ func (p *repairingPart) Next() (*row.Unfiltered, error) {
 }
 
 // TakeDiff implements row.DiffSink.
-func (o *mergedPart) TakeDiff() error {
-	o.repair()
-	return o.x.repairError()
+func (m *mergedPart) TakeDiff() error {
+	m.repair()
+	return m.x.repairError()
 }
 
 // repair sends the read repairs for the rows consumed so far. If mayWait is set, it blocks while too many repairs are
 // in progress.
-func (o *mergedPart) repair() {
-	if o.diff == nil {
+func (m *mergedPart) repair() {
+	if m.diff == nil {
 		return
 	}
-	o.x.sendRepairs(o)
-	if o.mayWait {
-		o.x.awaitRepairs()
+	m.x.sendRepairs(m)
+	if m.mayWait {
+		m.x.awaitRepairs()
 	}
 }
 
-func (o *mergedPart) close(whole bool) error {
+func (m *mergedPart) close(whole bool) error {
 	// Close comes before the repair, because it ends the range deletions that are still open in the diff. In the other
 	// order they would not be sent.
-	err := o.ps.Close()
+	err := m.ps.Close()
 	if whole && err == nil {
-		o.repair()
+		m.repair()
 	}
-	for _, s := range o.sources {
+	for _, s := range m.sources {
 		s.free()
 	}
 	return err
@@ -319,100 +319,100 @@ type replicaRows struct {
 }
 
 // addReplicaRows adds one replica's response as a source. It reuses buffers.
-func (o *mergedPart) addReplicaRows(from *replicaCall) {
-	n := len(o.sources)
-	if n == cap(o.sources) {
-		o.sources = append(o.sources, new(replicaRows))
-	} else if o.sources = o.sources[:n+1]; o.sources[n] == nil {
-		o.sources[n] = new(replicaRows)
+func (m *mergedPart) addReplicaRows(from *replicaCall) {
+	n := len(m.sources)
+	if n == cap(m.sources) {
+		m.sources = append(m.sources, new(replicaRows))
+	} else if m.sources = m.sources[:n+1]; m.sources[n] == nil {
+		m.sources[n] = new(replicaRows)
 	}
-	s := o.sources[n]
-	s.o = o
+	s := m.sources[n]
+	s.o = m
 	s.call = from
-	s.command = &o.g.command
+	s.command = &m.g.command
 	s.more = from.more &&
-		len(o.g.command.Keys) != 1
+		len(m.g.command.Keys) != 1
 	s.last.Bytes = s.last.Bytes[:0]
-	s.responses.Reset(from.data, s.command, o.x.c.opts.Partitioner)
+	s.responses.Reset(from.data, s.command, m.x.c.opts.Partitioner)
 }
 
 // Next implements row.Partitions.
-func (s *replicaRows) Next() (row.Partition, error) {
-	s.o.x.pace()
+func (r *replicaRows) Next() (row.Partition, error) {
+	r.o.x.pace()
 	for {
-		s.part.free()
-		p, err := s.responses.Next()
+		r.part.free()
+		p, err := r.responses.Next()
 		if err != nil {
 			return nil, err
 		}
 		if p != nil {
 			k := p.Key()
-			s.last = row.Key{Prefix: k.Prefix, Bytes: append(s.last.Bytes[:0], k.Bytes...)}
-			s.part.begin(s, p)
-			return &s.part, nil
+			r.last = row.Key{Prefix: k.Prefix, Bytes: append(r.last.Bytes[:0], k.Bytes...)}
+			r.part.begin(r, p)
+			return &r.part, nil
 		}
 		// The end of a truncated response is not the end of the replica's data. If the merge went on without this
 		// replica, it would miss the replica's writes and return rows that the replica has deleted.
-		if !s.more {
+		if !r.more {
 			return nil, nil
 		}
-		if err := s.fetchMore(); err != nil {
+		if err := r.fetchMore(); err != nil {
 			return nil, err
 		}
 	}
 }
 
 // fetchMore asks for the partitions after the last one.
-func (s *replicaRows) fetchMore() error {
-	if len(s.last.Bytes) == 0 {
+func (r *replicaRows) fetchMore() error {
+	if len(r.last.Bytes) == 0 {
 		return errors.New("coord: replica returned a truncated response without any rows")
 	}
-	c := *s.command
+	c := *r.command
 	if c.Keys == nil {
-		c.Start = row.KeyBound(row.Key{Prefix: s.last.Prefix, Bytes: append([]byte(nil), s.last.Bytes...)}, false)
+		c.Start = row.KeyBound(row.Key{Prefix: r.last.Prefix, Bytes: append([]byte(nil), r.last.Bytes...)}, false)
 	} else {
-		last := slices.IndexFunc(c.Keys, func(k row.Key) bool { return bytes.Equal(k.Bytes, s.last.Bytes) })
+		last := slices.IndexFunc(c.Keys, func(k row.Key) bool { return bytes.Equal(k.Bytes, r.last.Bytes) })
 		if c.Keys = c.Keys[last+1:]; len(c.Keys) == 0 {
-			s.more = false
+			r.more = false
 			return nil
 		}
 	}
 	// The paging position belongs to a partition that has been read. Left set, it would apply to the first of the
 	// remaining keys and skip rows there.
 	c.After, c.AfterValues = nil, nil
-	g, err := s.ask(c)
+	g, err := r.ask(c)
 	if err != nil {
 		return err
 	}
-	s.free()
-	s.extra, s.command = g, &g.command
-	s.more = g.replicaCalls[0].more
-	s.responses.Reset(g.replicaCalls[0].data, s.command, s.o.x.c.opts.Partitioner)
+	r.free()
+	r.extra, r.command = g, &g.command
+	r.more = g.replicaCalls[0].more
+	r.responses.Reset(g.replicaCalls[0].data, r.command, r.o.x.c.opts.Partitioner)
 	return nil
 }
 
-// ask sends a follow-up read to the replica that s reads from.
-func (s *replicaRows) ask(c row.Command) (*partRead, error) {
-	g, err := s.o.x.readMore(c, s.o.mayWait, s.call)
+// ask sends a follow-up read to the replica that r reads from.
+func (r *replicaRows) ask(c row.Command) (*partRead, error) {
+	g, err := r.o.x.readMore(c, r.o.mayWait, r.call)
 	if err != nil {
-		return nil, s.o.x.followUpError(s.call.node, err)
+		return nil, r.o.x.followUpError(r.call.node, err)
 	}
-	if s == s.o.sources[0] { // the other sources read the same rows
-		s.o.x.countScanned(g)
+	if r == r.o.sources[0] { // the other sources read the same rows
+		r.o.x.countScanned(g)
 	}
 	return g, nil
 }
 
-func (s *replicaRows) free() {
-	s.part.free()
-	if s.extra != nil {
-		s.extra.free()
-		s.extra = nil
+func (r *replicaRows) free() {
+	r.part.free()
+	if r.extra != nil {
+		r.extra.free()
+		r.extra = nil
 	}
 }
 
 // Close implements row.Partitions.
-func (s *replicaRows) Close() error { return nil }
+func (r *replicaRows) Close() error { return nil }
 
 // replicaRowsPart is one partition of a replicaRows. If the response ended in the middle of the partition, it fetches
 // the remaining rows as they are needed.
@@ -524,18 +524,18 @@ func (p *replicaRowsPart) fetchMore() error {
 
 // checkDeletion checks the partition deletion of a follow-up response. The response omits the values and tombstones that
 // this deletion covers. If the merge does not have it, other replicas' older versions of them would win.
-func (o *mergedPart) checkDeletion(rest row.Partition) error {
+func (m *mergedPart) checkDeletion(rest row.Partition) error {
 	hasDeletion := func(s *replicaRows) bool {
 		p := &s.part
 		return p.at != nil && bytes.Equal(p.Key().Bytes, rest.Key().Bytes) && !rest.Deletion().Supersedes(p.Deletion())
 	}
-	if len(o.sources) == 1 || slices.ContainsFunc(o.sources, hasDeletion) {
+	if len(m.sources) == 1 || slices.ContainsFunc(m.sources, hasDeletion) {
 		return nil
 	}
 	// Starting again need not help here. A replica that reads a single row through an index can skip the SSTable with
 	// an old deletion every time.
-	if o.g.command.RereadsRows() {
-		o.lateDeletion = true
+	if m.g.command.RereadsRows() {
+		m.lateDeletion = true
 		return nil
 	}
 	return errPartitionDeleted

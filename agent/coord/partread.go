@@ -88,79 +88,79 @@ func (c *Coordinator) newPartRead() *partRead {
 
 // prepare resets the state of a pooled partRead and encodes its command. The caller must first set command, contacts,
 // verb and bytesMax. If full is set, all replicas are asked for data and none for a digest.
-func (g *partRead) prepare(x *replicatedRead, full bool) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.x = x
-	g.full = full
-	g.late = false
-	g.lostSpares = false
-	g.ended = false
-	g.released = false
-	g.err = nil
-	g.dataReplica = -1
-	g.encoded = row.AppendCommand(g.encoded[:0], &g.command)
-	g.responses = g.responses[:0]
+func (r *partRead) prepare(x *replicatedRead, full bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.x = x
+	r.full = full
+	r.late = false
+	r.lostSpares = false
+	r.ended = false
+	r.released = false
+	r.err = nil
+	r.dataReplica = -1
+	r.encoded = row.AppendCommand(r.encoded[:0], &r.command)
+	r.responses = r.responses[:0]
 }
 
 // start sends the initial requests. speculateAfter is the delay after which one spare replica is asked as well. A delay
 // of zero asks the spare at once, and a negative delay disables speculation.
-func (g *partRead) start(timeout, speculateAfter time.Duration) {
+func (r *partRead) start(timeout, speculateAfter time.Duration) {
 	var buf [8]*replicaCall
-	g.send(g.begin(buf[:0], timeout, speculateAfter))
+	r.send(r.begin(buf[:0], timeout, speculateAfter))
 }
 
-func (g *partRead) begin(send []*replicaCall, timeout, speculateAfter time.Duration) []*replicaCall {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.began = time.Now()
-	g.deadline = g.began.Add(timeout)
-	n := min(g.contacts.blockFor, len(g.contacts.nodes))
-	spare := len(g.contacts.nodes) > n
+func (r *partRead) begin(send []*replicaCall, timeout, speculateAfter time.Duration) []*replicaCall {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.began = time.Now()
+	r.deadline = r.began.Add(timeout)
+	n := min(r.contacts.blockFor, len(r.contacts.nodes))
+	spare := len(r.contacts.nodes) > n
 	if spare && speculateAfter == 0 {
 		n++
 	}
-	allData := g.full || g.contacts.blockFor == 1 // one response suffices, so a digest would be of no use
+	allData := r.full || r.contacts.blockFor == 1 // one response suffices, so a digest would be of no use
 	for i := range n {
-		send = append(send, g.addReplicaLocked(allData || i == 0))
+		send = append(send, r.addReplicaLocked(allData || i == 0))
 	}
-	g.fireAt = g.deadline
-	hasAlternative := spare || g.lostSpares
+	r.fireAt = r.deadline
+	hasAlternative := spare || r.lostSpares
 	if hasAlternative && speculateAfter > 0 && speculateAfter < timeout {
-		g.fireAt = g.began.Add(speculateAfter)
+		r.fireAt = r.began.Add(speculateAfter)
 	}
-	g.watchLocked(g.began)
+	r.watchLocked(r.began)
 	return send
 }
 
-func (g *partRead) watchLocked(now time.Time) {
-	if g.timer == nil {
-		g.timer = time.AfterFunc(g.fireAt.Sub(now), g.fire)
+func (r *partRead) watchLocked(now time.Time) {
+	if r.timer == nil {
+		r.timer = time.AfterFunc(r.fireAt.Sub(now), r.fire)
 		return
 	}
-	g.timer.Reset(g.fireAt.Sub(now))
+	r.timer.Reset(r.fireAt.Sub(now))
 }
 
 // addReplicaLocked prepares a request to the next replica in contacts.
-func (g *partRead) addReplicaLocked(data bool) *replicaCall {
-	i := len(g.responses)
-	g.responses = append(g.responses, replicaResponse{})
-	if i == len(g.replicaCalls) {
-		s := &replicaCall{g: g}
+func (r *partRead) addReplicaLocked(data bool) *replicaCall {
+	i := len(r.responses)
+	r.responses = append(r.responses, replicaResponse{})
+	if i == len(r.replicaCalls) {
+		s := &replicaCall{g: r}
 		s.call.Owner = s
-		g.replicaCalls = append(g.replicaCalls, s)
+		r.replicaCalls = append(r.replicaCalls, s)
 	}
-	g.replicaCalls[i].node = g.contacts.nodes[i]
-	return g.prepareCallLocked(i, data)
+	r.replicaCalls[i].node = r.contacts.nodes[i]
+	return r.prepareCallLocked(i, data)
 }
 
 // prepareCallLocked prepares a request to replica i, which must have none outstanding.
-func (g *partRead) prepareCallLocked(i int, data bool) *replicaCall {
-	g.responses[i] = replicaResponse{waiting: true, expectsData: data}
-	g.openCalls++
-	s := g.replicaCalls[i]
+func (r *partRead) prepareCallLocked(i int, data bool) *replicaCall {
+	r.responses[i] = replicaResponse{waiting: true, expectsData: data}
+	r.openCalls++
+	s := r.replicaCalls[i]
 	s.err = nil
-	s.trace = g.x.r.Trace
+	s.trace = r.x.r.Trace
 	if data {
 		s.trace.Sent("Reading data from", s.node.Endpoint)
 	} else {
@@ -168,36 +168,36 @@ func (g *partRead) prepareCallLocked(i int, data bool) *replicaCall {
 	}
 	// In the first round, the replica that sends data is asked for a digest too. Otherwise its data would be accepted
 	// without being compared with the other replicas.
-	s.request = replica.ReadRequest{Epoch: g.x.r.State.Epoch, Data: data, Digest: !g.full && g.contacts.blockFor > 1,
-		Traced: s.trace != nil, BytesMax: cmp.Or(g.c.opts.ResponseBytes, g.bytesMax), Command: g.encoded,
-		AllTombstones: g.x.r.from != nil}
+	s.request = replica.ReadRequest{Epoch: r.x.r.State.Epoch, Data: data, Digest: !r.full && r.contacts.blockFor > 1,
+		Traced: s.trace != nil, BytesMax: cmp.Or(r.c.opts.ResponseBytes, r.bytesMax), Command: r.encoded,
+		AllTombstones: r.x.r.from != nil}
 	s.sent = time.Now()
-	s.call.Verb = g.verb
+	s.call.Verb = r.verb
 	s.call.Request = &s.request
-	s.call.Timeout = max(g.deadline.Sub(s.sent), 0) + replica.CallSlack
+	s.call.Timeout = max(r.deadline.Sub(s.sent), 0) + replica.CallSlack
 	return s
 }
 
 // send sends the requests. The request to this node is sent last, because it may be served on the calling goroutine,
 // and the other replicas should already be working by then. Responses can arrive, and cause further requests on other
 // goroutines, before send returns.
-func (g *partRead) send(calls []*replicaCall) {
+func (r *partRead) send(calls []*replicaCall) {
 	var local *replicaCall
 	for _, s := range calls {
-		if s.node.HostID == g.c.opts.Self {
+		if s.node.HostID == r.c.opts.Self {
 			local = s
 			continue
 		}
-		g.c.opts.Wire.Call(target(s.node), &s.call)
+		r.c.opts.Wire.Call(target(s.node), &s.call)
 	}
 	if local != nil {
-		g.c.opts.Wire.Call(target(local.node), &local.call)
+		r.c.opts.Wire.Call(target(local.node), &local.call)
 	}
 }
 
 // CallDone implements wire.CallOwner.
-func (s *replicaCall) CallDone(call *wire.Call) {
-	g, took := s.g, time.Since(s.sent)
+func (c *replicaCall) CallDone(call *wire.Call) {
+	g, took := c.g, time.Since(c.sent)
 	if m, ok := call.Response.(*replica.ReadResponse); ok && m.Lost != nil {
 		call.Err = m.Lost
 	}
@@ -206,14 +206,14 @@ func (s *replicaCall) CallDone(call *wire.Call) {
 		took = max(took, g.c.timeouts().Read)
 	}
 	if p := g.c.opts.Proximity; p != nil {
-		p.Record(s.node.HostID, took)
+		p.Record(c.node.HostID, took)
 	}
-	if s.trace != nil {
-		s.traceResponse(call)
-		s.trace = nil
+	if c.trace != nil {
+		c.traceResponse(call)
+		c.trace = nil
 	}
 	var buf [8]*replicaCall
-	g.runStep(s.note(call, took, buf[:0]))
+	g.runStep(c.note(call, took, buf[:0]))
 }
 
 // nextStep is an action that is chosen while partRead.mu is held, but must run after it has been released. At most one
@@ -225,19 +225,19 @@ type nextStep struct {
 }
 
 // runStep executes a nextStep.
-func (g *partRead) runStep(n nextStep) {
+func (r *partRead) runStep(n nextStep) {
 	switch {
 	case n.unused:
-		g.c.partReadPool.Put(g)
+		r.c.partReadPool.Put(r)
 	case n.notify != nil:
-		n.notify.partEnded(g)
+		n.notify.partEnded(r)
 	default:
-		g.send(n.send)
+		r.send(n.send)
 	}
 }
 
-func (s *replicaCall) note(call *wire.Call, took time.Duration, send []*replicaCall) nextStep {
-	g := s.g
+func (c *replicaCall) note(call *wire.Call, took time.Duration, send []*replicaCall) nextStep {
+	g := c.g
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.openCalls--
@@ -245,7 +245,7 @@ func (s *replicaCall) note(call *wire.Call, took time.Duration, send []*replicaC
 	if g.ended {
 		return nextStep{unused: g.clearLocked()}
 	}
-	s.took = took
+	c.took = took
 	claimed := false
 	if m, ok := call.Response.(*replica.ReadResponse); ok && call.Err == nil && len(m.Data) > 0 {
 		var err error
@@ -253,39 +253,39 @@ func (s *replicaCall) note(call *wire.Call, took time.Duration, send []*replicaC
 			return g.endLocked(err)
 		}
 	}
-	s.noteLocked(call, claimed)
+	c.noteLocked(call, claimed)
 	return g.proceedLocked(send)
 }
 
 // claimLocked grows the read's Claim by a response, and reports whether the Claim pays for it. After an error the read
 // must start again.
-func (g *partRead) claimLocked(m *replica.ReadResponse) (claimed bool, err error) {
-	x, n := g.x, int64(len(m.Data))
+func (r *partRead) claimLocked(m *replica.ReadResponse) (claimed bool, err error) {
+	x, n := r.x, int64(len(m.Data))
 	if n > smallResponseBytes {
 		x.lat.rowBytes.Store(n / int64(max(m.Rows, 1)))
 	}
-	g.received += n
+	r.received += n
 	total := x.received.Add(n)
-	if !g.command.Memory.Cover(int(total)) {
+	if !r.command.Memory.Cover(int(total)) {
 		return false, budget.ErrNoMemory
 	}
-	claimed = g.command.Memory.Covers(total)
-	if limit := g.c.opts.Memory; claimed && !x.r.oneByOne && limit != nil && total > limit.Limit() {
+	claimed = r.command.Memory.Covers(total)
+	if limit := r.c.opts.Memory; claimed && !x.r.oneByOne && limit != nil && total > limit.Limit() {
 		return false, errBatchTooLarge
 	}
 	return claimed, nil
 }
 
-func (s *replicaCall) noteLocked(call *wire.Call, claimed bool) {
-	g := s.g
-	v := &g.responses[s.index()]
+func (c *replicaCall) noteLocked(call *wire.Call, claimed bool) {
+	g := c.g
+	v := &g.responses[c.index()]
 	v.waiting = false
 	if call.Err != nil {
 		v.failed = true
 		v.reason = replica.ReasonOf(call.Err)
 		v.overloaded = wire.KindOf(call.Err) == wire.Overloaded
-		s.err = call.Err
-		g.c.noteStale(v.reason, s.node, g.x.r.State)
+		c.err = call.Err
+		g.c.noteStale(v.reason, c.node, g.x.r.State)
 		return
 	}
 
@@ -293,10 +293,10 @@ func (s *replicaCall) noteLocked(call *wire.Call, claimed bool) {
 	if v.hasDigest = m.HasDigest; v.hasDigest {
 		v.digest = m.Digest
 	}
-	s.more = m.More
-	s.rows = m.Rows
-	s.tombstones = m.TombstoneCount
-	s.filtered = m.Filtered
+	c.more = m.More
+	c.rows = m.Rows
+	c.tombstones = m.TombstoneCount
+	c.filtered = m.Filtered
 	if !m.HasData {
 		return
 	}
@@ -314,12 +314,12 @@ func (s *replicaCall) noteLocked(call *wire.Call, claimed bool) {
 	v.hasData = true
 	// The message is only lent to this call (see wire.Borrowed), and the rows are merged after its buffer has been
 	// reused.
-	s.data = append(s.data[:0], m.Data...)
+	c.data = append(c.data[:0], m.Data...)
 }
 
-func (s *replicaCall) index() int {
-	for i, other := range s.g.replicaCalls {
-		if other == s {
+func (c *replicaCall) index() int {
+	for i, other := range c.g.replicaCalls {
+		if other == c {
 			return i
 		}
 	}
@@ -328,34 +328,34 @@ func (s *replicaCall) index() int {
 
 // proceedLocked evaluates the responses so far and returns the next step. That is to complete the read, to request data
 // after a digest mismatch, to replace a failed replica with a spare, or to keep waiting.
-func (g *partRead) proceedLocked(send []*replicaCall) nextStep {
+func (r *partRead) proceedLocked(send []*replicaCall) nextStep {
 	for {
-		if g.full {
-			send = g.replaceDigestsLocked(send)
+		if r.full {
+			send = r.replaceDigestsLocked(send)
 		}
-		state, speaker := evaluateResponses(g.responses, g.contacts.blockFor, g.full)
+		state, speaker := evaluateResponses(r.responses, r.contacts.blockFor, r.full)
 		switch state {
 		case agreed:
-			g.dataReplica = speaker
-			return g.endLocked(nil)
+			r.dataReplica = speaker
+			return r.endLocked(nil)
 		case differing:
-			g.full = true
-			g.c.stats.Mismatches.Add(1)
-			g.x.r.Trace.Event("Digest mismatch, reading data from all contacted replicas")
+			r.full = true
+			r.c.stats.Mismatches.Add(1)
+			r.x.r.Trace.Event("Digest mismatch, reading data from all contacted replicas")
 			continue
 		case tooFew:
-			if !g.failedForAll() && len(g.responses) < len(g.contacts.nodes) {
+			if !r.failedForAll() && len(r.responses) < len(r.contacts.nodes) {
 				// The spare must send data after a mismatch, or if the replica that was to send it has failed. Digests
 				// alone give the read no rows to return.
-				send = append(send, g.addReplicaLocked(g.full || !g.expectsData()))
+				send = append(send, r.addReplicaLocked(r.full || !r.expectsData()))
 				continue
 			}
 			// A replica that is up can fail every read of a range, because it has lost data there or has a corrupt SSTable.
-			if !g.failedForAll() && g.lostSpares {
-				return g.endLocked(errNoSpare)
+			if !r.failedForAll() && r.lostSpares {
+				return r.endLocked(errNoSpare)
 			}
-			if !g.isWorthWaiting() {
-				return g.endLocked(g.errNotEnough())
+			if !r.isWorthWaiting() {
+				return r.endLocked(r.errNotEnough())
 			}
 		}
 		return nextStep{send: send}
@@ -364,10 +364,10 @@ func (g *partRead) proceedLocked(send []*replicaCall) nextStep {
 
 // replaceDigestsLocked requests data from the replicas that have sent only a digest, after a digest mismatch. A replica
 // whose digest is outstanding is asked when that arrives, because its one replicaCall is in use until then.
-func (g *partRead) replaceDigestsLocked(send []*replicaCall) []*replicaCall {
-	for i := range g.responses {
-		if v := &g.responses[i]; v.hasDigest && !v.expectsData {
-			send = append(send, g.prepareCallLocked(i, true))
+func (r *partRead) replaceDigestsLocked(send []*replicaCall) []*replicaCall {
+	for i := range r.responses {
+		if v := &r.responses[i]; v.hasDigest && !v.expectsData {
+			send = append(send, r.prepareCallLocked(i, true))
 		}
 	}
 	return send
@@ -375,11 +375,11 @@ func (g *partRead) replaceDigestsLocked(send []*replicaCall) []*replicaCall {
 
 // isWorthWaiting reports whether outstanding requests can change the outcome of a read that has too few replicas for
 // its data, and no spare left.
-func (g *partRead) isWorthWaiting() bool {
+func (r *partRead) isWorthWaiting() bool {
 	usable := 0
 	waiting, reported := false, false
-	for i := range g.responses {
-		v := &g.responses[i]
+	for i := range r.responses {
+		v := &r.responses[i]
 		waiting = waiting || v.waiting
 		switch {
 		case !v.failed:
@@ -389,9 +389,9 @@ func (g *partRead) isWorthWaiting() bool {
 		}
 	}
 	switch {
-	case !waiting || g.failedForAll():
+	case !waiting || r.failedForAll():
 		return false
-	case usable >= g.contacts.blockFor:
+	case usable >= r.contacts.blockFor:
 		return true // a replica whose digest is outstanding can send its data afterwards
 	}
 	// A refused connection is known before any replica has responded. A timeout at that moment would report no
@@ -400,9 +400,9 @@ func (g *partRead) isWorthWaiting() bool {
 }
 
 // expectsData reports whether some replica has returned data, or has an outstanding request for data.
-func (g *partRead) expectsData() bool {
-	for i := range g.responses {
-		if v := &g.responses[i]; v.hasData || (v.waiting && v.expectsData) {
+func (r *partRead) expectsData() bool {
+	for i := range r.responses {
+		if v := &r.responses[i]; v.hasData || (v.waiting && v.expectsData) {
 			return true
 		}
 	}
@@ -411,9 +411,9 @@ func (g *partRead) expectsData() bool {
 
 // failedForAll reports whether a replica failed in a way that every other replica would fail too, so that trying a
 // spare is pointless. Exceeding the tombstone limit is the only such failure.
-func (g *partRead) failedForAll() bool {
-	for i := range g.responses {
-		if v := &g.responses[i]; v.failed && v.reason == replica.ReasonTombstones {
+func (r *partRead) failedForAll() bool {
+	for i := range r.responses {
+		if v := &r.responses[i]; v.failed && v.reason == replica.ReasonTombstones {
 			return true
 		}
 	}
@@ -421,74 +421,74 @@ func (g *partRead) failedForAll() bool {
 }
 
 // fire runs at the speculative retry threshold and at the deadline.
-func (g *partRead) fire() {
-	defer g.c.opts.Panics.Contain("coord")
+func (r *partRead) fire() {
+	defer r.c.opts.Panics.Contain("coord")
 	var buf [8]*replicaCall
-	g.runStep(g.timerFired(buf[:0]))
+	r.runStep(r.timerFired(buf[:0]))
 }
 
-func (g *partRead) timerFired(send []*replicaCall) nextStep {
-	g.mu.Lock()
-	defer g.mu.Unlock()
+func (r *partRead) timerFired(send []*replicaCall) nextStep {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	now := time.Now()
 	switch {
-	case g.ended || g.released || len(g.responses) == 0 || now.Before(g.fireAt):
+	case r.ended || r.released || len(r.responses) == 0 || now.Before(r.fireAt):
 		// The timer was set during an earlier use of this pooled partRead. Between prepare and begin, fireAt and
 		// deadline are still those of that use, and only the lack of responses shows that the read has not started.
 		return nextStep{}
-	case !now.Before(g.deadline):
-		return g.endLocked(g.errNotEnough())
+	case !now.Before(r.deadline):
+		return r.endLocked(r.errNotEnough())
 	}
 
-	g.fireAt = g.deadline
-	g.watchLocked(now)
-	g.late = true
-	hasSpare := len(g.responses) < len(g.contacts.nodes)
-	if !hasSpare && !g.lostSpares {
+	r.fireAt = r.deadline
+	r.watchLocked(now)
+	r.late = true
+	hasSpare := len(r.responses) < len(r.contacts.nodes)
+	if !hasSpare && !r.lostSpares {
 		return nextStep{}
 	}
 
-	g.c.stats.Speculative.Add(1)
-	g.x.lat.retries.Add(1)
-	g.x.r.Trace.Event("Speculating read retry on another replica")
+	r.c.stats.Speculative.Add(1)
+	r.x.lat.retries.Add(1)
+	r.x.r.Trace.Event("Speculating read retry on another replica")
 	if !hasSpare {
-		return g.endLocked(errNoSpare)
+		return r.endLocked(errNoSpare)
 	}
 
 	dataIsHere := false
-	for i := range g.responses {
-		dataIsHere = dataIsHere || g.responses[i].hasData
+	for i := range r.responses {
+		dataIsHere = dataIsHere || r.responses[i].hasData
 	}
-	return nextStep{send: append(send, g.addReplicaLocked(g.full || !dataIsHere))}
+	return nextStep{send: append(send, r.addReplicaLocked(r.full || !dataIsHere))}
 }
 
 // fail ends the read after a panic.
-func (g *partRead) fail(err error) {
-	g.mu.Lock()
+func (r *partRead) fail(err error) {
+	r.mu.Lock()
 	n := nextStep{}
-	if !g.ended {
-		n = g.endLocked(err)
+	if !r.ended {
+		n = r.endLocked(err)
 	}
-	g.mu.Unlock()
-	g.runStep(n)
+	r.mu.Unlock()
+	r.runStep(n)
 }
 
 // endLocked completes the read. The caller must release the mutex and pass the returned step to runStep, which notifies
 // the owner.
-func (g *partRead) endLocked(err error) nextStep {
-	g.ended, g.err = true, err
-	if g.timer != nil {
-		g.timer.Stop()
+func (r *partRead) endLocked(err error) nextStep {
+	r.ended, r.err = true, err
+	if r.timer != nil {
+		r.timer.Stop()
 	}
-	return nextStep{notify: g.x}
+	return nextStep{notify: r.x}
 }
 
 // errNotEnough returns the error for a read that can no longer get enough responses.
-func (g *partRead) errNotEnough() error {
+func (r *partRead) errNotEnough() error {
 	var received, failed, overloaded int
-	e := &helenus.Error{Code: helenus.CodeReadTimeout, Consistency: g.x.r.Consistency, Required: g.contacts.blockFor}
-	for i := range g.responses {
-		v := &g.responses[i]
+	e := &helenus.Error{Code: helenus.CodeReadTimeout, Consistency: r.x.r.Consistency, Required: r.contacts.blockFor}
+	for i := range r.responses {
+		v := &r.responses[i]
 		switch {
 		case v.failed && v.reason == replica.ReasonStale:
 			// One stale replica outweighs all other failures. The read is then planned again with newer metadata, so
@@ -499,8 +499,8 @@ func (g *partRead) errNotEnough() error {
 			fallthrough
 		case v.failed:
 			failed++
-			e.Failures = append(e.Failures, helenus.Failure{From: g.replicaCalls[i].node.Endpoint, Reason: v.reason})
-		case v.hasData || (v.hasDigest && !g.full):
+			e.Failures = append(e.Failures, helenus.Failure{From: r.replicaCalls[i].node.Endpoint, Reason: v.reason})
+		case v.hasData || (v.hasDigest && !r.full):
 			received++
 		}
 		e.DataPresent = e.DataPresent || v.hasData
@@ -518,19 +518,19 @@ func (g *partRead) errNotEnough() error {
 	default:
 		e.Code = helenus.CodeReadFailure
 		e.Message = fmt.Sprintf("Operation failed - received %d responses and %d failures: %s", received, failed,
-			replica.FailureText(e.Failures)) + g.sizeDetails()
+			replica.FailureText(e.Failures)) + r.sizeDetails()
 	}
 	return e
 }
 
 // sizeDetails returns the message of a replica that has found a row too large, because the reason READ_SIZE names
 // neither the limit nor a remedy.
-func (g *partRead) sizeDetails() string {
-	for i := range g.responses {
-		if g.responses[i].reason != replica.ReasonReadSize {
+func (r *partRead) sizeDetails() string {
+	for i := range r.responses {
+		if r.responses[i].reason != replica.ReasonReadSize {
 			continue
 		}
-		if e, ok := errors.AsType[*wire.Error](g.replicaCalls[i].err); ok {
+		if e, ok := errors.AsType[*wire.Error](r.replicaCalls[i].err); ok {
 			return ": " + e.Reason
 		}
 	}
@@ -540,18 +540,18 @@ func (g *partRead) sizeDetails() string {
 // beforeLastLoss returns the token up to which a failed part of a scan has at least one more replica than it has as a
 // whole. That is just before the last of the positions from which replicas have refused it. ok is false if there is no
 // such token within the part.
-func (g *partRead) beforeLastLoss() (_ token.Token, ok bool) {
-	if g.command.Keys != nil { // only a faulty replica names a position here
+func (r *partRead) beforeLastLoss() (_ token.Token, ok bool) {
+	if r.command.Keys != nil { // only a faulty replica names a position here
 		return token.Token{}, false
 	}
 	var from uint64
-	for i := range g.responses {
-		if lost, ok := errors.AsType[*replica.LostError](g.replicaCalls[i].err); ok {
+	for i := range r.responses {
+		if lost, ok := errors.AsType[*replica.LostError](r.replicaCalls[i].err); ok {
 			from = max(from, lost.From)
 		}
 	}
 	// Each cut must leave a smaller part, or the read would never end.
-	start, end := &g.command.Start, &g.command.End
+	start, end := &r.command.Start, &r.command.End
 	isAfterStart := from > 1 && (start.Open || from-1 > start.Key.Prefix)
 	isBeforeEnd := end.Open || from <= end.Key.Prefix
 	return token.Token{Prefix: from - 1}, isAfterStart && isBeforeEnd
@@ -559,12 +559,12 @@ func (g *partRead) beforeLastLoss() (_ token.Token, ok bool) {
 
 // appendSlow appends the replicas that were asked at the start, and that the part has ended without after the
 // speculative retry threshold.
-func (g *partRead) appendSlow(slow []*ring.Node) []*ring.Node {
-	if !g.late {
+func (r *partRead) appendSlow(slow []*ring.Node) []*ring.Node {
+	if !r.late {
 		return slow
 	}
-	for i := range min(g.contacts.blockFor, len(g.responses)) {
-		if n := g.contacts.nodes[i]; g.responses[i].waiting && !contains(slow, n.HostID) {
+	for i := range min(r.contacts.blockFor, len(r.responses)) {
+		if n := r.contacts.nodes[i]; r.responses[i].waiting && !contains(slow, n.HostID) {
 			slow = append(slow, n)
 		}
 	}
@@ -572,10 +572,10 @@ func (g *partRead) appendSlow(slow []*ring.Node) []*ring.Node {
 }
 
 // rows returns the highest number of live rows that any replica returned.
-func (g *partRead) rows() (n int) {
-	for i := range g.responses {
-		if g.responses[i].hasData {
-			n = max(n, g.replicaCalls[i].rows)
+func (r *partRead) rows() (n int) {
+	for i := range r.responses {
+		if r.responses[i].hasData {
+			n = max(n, r.replicaCalls[i].rows)
 		}
 	}
 	return n
@@ -583,10 +583,10 @@ func (g *partRead) rows() (n int) {
 
 // took returns the latency of the slowest replica that responded. Replicas that did not respond are left out, because
 // they would raise the speculative retry threshold just when speculation is needed.
-func (g *partRead) took() (d time.Duration) {
-	for i := range g.responses {
-		if v := &g.responses[i]; v.hasData || v.hasDigest {
-			d = max(d, g.replicaCalls[i].took)
+func (r *partRead) took() (d time.Duration) {
+	for i := range r.responses {
+		if v := &r.responses[i]; v.hasData || v.hasDigest {
+			d = max(d, r.replicaCalls[i].took)
 		}
 	}
 	return d
@@ -594,10 +594,10 @@ func (g *partRead) took() (d time.Duration) {
 
 // tombstones returns the highest numbers of tombstones that any replica scanned: of all, and of those that count
 // towards the thresholds.
-func (g *partRead) tombstones() (all, withinGrace int) {
-	for i := range g.responses {
-		if g.responses[i].hasData || g.responses[i].hasDigest {
-			n := g.replicaCalls[i].tombstones
+func (r *partRead) tombstones() (all, withinGrace int) {
+	for i := range r.responses {
+		if r.responses[i].hasData || r.responses[i].hasDigest {
+			n := r.replicaCalls[i].tombstones
 			all, withinGrace = max(all, n.Tombstones), max(withinGrace, n.WithinGrace())
 		}
 	}
@@ -605,63 +605,63 @@ func (g *partRead) tombstones() (all, withinGrace int) {
 }
 
 // filtered returns the highest number of rows that any replica filtered out.
-func (g *partRead) filtered() (n int) {
-	for i := range g.responses {
-		if g.responses[i].hasData || g.responses[i].hasDigest {
-			n = max(n, g.replicaCalls[i].filtered)
+func (r *partRead) filtered() (n int) {
+	for i := range r.responses {
+		if r.responses[i].hasData || r.responses[i].hasDigest {
+			n = max(n, r.replicaCalls[i].filtered)
 		}
 	}
 	return n
 }
 
 // bytes returns the size of the responses.
-func (g *partRead) bytes() (n int) {
-	for i := range g.responses {
-		if g.responses[i].hasData {
-			n += len(g.replicaCalls[i].data)
+func (r *partRead) bytes() (n int) {
+	for i := range r.responses {
+		if r.responses[i].hasData {
+			n += len(r.replicaCalls[i].data)
 		}
 	}
 	return n
 }
 
 // discard releases a partRead that was not started.
-func (g *partRead) discard() {
-	g.mu.Lock()
-	g.ended, g.released = true, false
-	g.mu.Unlock()
-	g.free()
+func (r *partRead) discard() {
+	r.mu.Lock()
+	r.ended, r.released = true, false
+	r.mu.Unlock()
+	r.free()
 }
 
 // free releases a partRead that has ended.
-func (g *partRead) free() {
-	g.runStep(nextStep{unused: g.release()})
+func (r *partRead) free() {
+	r.runStep(nextStep{unused: r.release()})
 }
 
-func (g *partRead) release() (unused bool) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	assert.That(!g.released, "coord: partRead released twice")
-	g.released = true
-	if g.received > 0 {
-		g.x.received.Add(-g.received)
-		g.received = 0
+func (r *partRead) release() (unused bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	assert.That(!r.released, "coord: partRead released twice")
+	r.released = true
+	if r.received > 0 {
+		r.x.received.Add(-r.received)
+		r.received = 0
 	}
-	if g.charged > 0 {
-		g.c.opts.Memory.Release(g.charged)
-		g.charged = 0
+	if r.charged > 0 {
+		r.c.opts.Memory.Release(r.charged)
+		r.charged = 0
 	}
-	return g.clearLocked()
+	return r.clearLocked()
 }
 
 // clearLocked drops the partRead's references once the owner has released it and all calls have completed. It reports
 // whether it did so, in which case the partRead can return to the pool.
-func (g *partRead) clearLocked() (unused bool) {
-	if !g.released || g.openCalls > 0 {
+func (r *partRead) clearLocked() (unused bool) {
+	if !r.released || r.openCalls > 0 {
 		return false
 	}
-	for _, s := range g.replicaCalls {
+	for _, s := range r.replicaCalls {
 		if cap(s.data) > responseKeepBytes {
-			s.data, g.merged.sources = nil, nil // their cells point into the data
+			s.data, r.merged.sources = nil, nil // their cells point into the data
 		}
 		checked.Poison(s.data)
 		s.node = nil
@@ -670,11 +670,11 @@ func (g *partRead) clearLocked() (unused bool) {
 		s.call.Request = nil
 		s.call.Response = nil
 	}
-	g.x = nil
-	g.command = row.Command{}
-	g.key = [1]row.Key{}
-	g.merged.x = nil
-	g.merged.ps = nil
-	g.merged.diff = nil
+	r.x = nil
+	r.command = row.Command{}
+	r.key = [1]row.Key{}
+	r.merged.x = nil
+	r.merged.ps = nil
+	r.merged.diff = nil
 	return true
 }

@@ -32,83 +32,83 @@ type rangeParts struct {
 }
 
 // splitRange resets the iterator, so that it yields the parts of the range between the two given bounds.
-func (a *rangeParts) splitRange(c *Coordinator, p *ring.Placement, cl helenus.Consistency, start, end row.Bound) {
-	a.c = c
-	a.p = p
-	a.cl = cl
-	a.start = start
-	a.end = end
-	a.finalEnd = nil
-	a.done = false
-	a.tokens = p.Topology.Tokens()
-	a.at, a.last = replica.Span(c.opts.Partitioner, a.tokens, start, end)
+func (r *rangeParts) splitRange(c *Coordinator, p *ring.Placement, cl helenus.Consistency, start, end row.Bound) {
+	r.c = c
+	r.p = p
+	r.cl = cl
+	r.start = start
+	r.end = end
+	r.finalEnd = nil
+	r.done = false
+	r.tokens = p.Topology.Tokens()
+	r.at, r.last = replica.Span(c.opts.Partitioner, r.tokens, start, end)
 }
 
 // cutAt makes a part end at a token within the range. It must directly follow splitRange.
-func (a *rangeParts) cutAt(t token.Token) {
-	finalEnd := a.end
-	a.splitRange(a.c, a.p, a.cl, a.start, row.TokenBound(t, true))
-	a.finalEnd = &finalEnd
+func (r *rangeParts) cutAt(t token.Token) {
+	finalEnd := r.end
+	r.splitRange(r.c, r.p, r.cl, r.start, row.TokenBound(t, true))
+	r.finalEnd = &finalEnd
 }
 
 // partsLeft returns an upper bound on the number of remaining parts, up to the cut if there is one.
-func (a *rangeParts) partsLeft() int {
-	if a.done {
+func (r *rangeParts) partsLeft() int {
+	if r.done {
 		return 0
 	}
-	return max(a.last-a.at+1, 1)
+	return max(r.last-r.at+1, 1)
 }
 
 // next returns the bounds of the next part and sets its contacts. ok is false after the last part. The only error is
 // Unavailable.
-func (a *rangeParts) next(to *contacts) (start, end row.Bound, ok bool, err error) {
-	if a.done {
+func (r *rangeParts) next(to *contacts) (start, end row.Bound, ok bool, err error) {
+	if r.done {
 		return start, end, false, nil
 	}
-	if err := a.chooseContacts(to, a.at); err != nil {
+	if err := r.chooseContacts(to, r.at); err != nil {
 		return start, end, false, err
 	}
 
-	a.lostSpares = false
-	for a.at < a.last {
+	r.lostSpares = false
+	for r.at < r.last {
 		// If the next range has too few live replicas, the read fails when it gets there.
-		if err := a.chooseContacts(&a.scratch[0], a.at+1); err != nil ||
-			!a.c.intersect(&a.scratch[1], to, &a.scratch[0], a.p, a.cl) {
+		if err := r.chooseContacts(&r.scratch[0], r.at+1); err != nil ||
+			!r.c.intersect(&r.scratch[1], to, &r.scratch[0], r.p, r.cl) {
 			break
 		}
-		if len(a.scratch[1].nodes) < max(len(to.nodes), len(a.scratch[0].nodes)) {
-			if a.keepSpares {
+		if len(r.scratch[1].nodes) < max(len(to.nodes), len(r.scratch[0].nodes)) {
+			if r.keepSpares {
 				break
 			}
-			a.lostSpares = true
+			r.lostSpares = true
 		}
 		// Only the replicas that all merged ranges have in common remain, even as spares. Any other node lacks a piece
 		// of the part.
-		to.nodes = append(to.nodes[:0], a.scratch[1].nodes...)
-		a.at++
+		to.nodes = append(to.nodes[:0], r.scratch[1].nodes...)
+		r.at++
 	}
 
-	start = a.start
-	if a.at >= a.last {
-		end = a.end
-		a.done = true
-		if a.finalEnd != nil {
-			a.splitRange(a.c, a.p, a.cl, row.Bound{Key: end.Key}, *a.finalEnd)
+	start = r.start
+	if r.at >= r.last {
+		end = r.end
+		r.done = true
+		if r.finalEnd != nil {
+			r.splitRange(r.c, r.p, r.cl, row.Bound{Key: end.Key}, *r.finalEnd)
 		}
 		return start, end, true, nil
 	}
 
 	// A ring range includes the token at which it ends. The next part excludes that token, so its keys are read exactly
 	// once, and from their own replicas.
-	end = row.TokenBound(a.tokens[a.at], true)
-	a.start = row.TokenBound(a.tokens[a.at], false)
-	a.at++
+	end = row.TokenBound(r.tokens[r.at], true)
+	r.start = row.TokenBound(r.tokens[r.at], false)
+	r.at++
 	return start, end, true, nil
 }
 
 // chooseContacts selects the contacts for ring range i. The range after the last token belongs to the first token.
-func (a *rangeParts) chooseContacts(to *contacts, i int) error {
-	return a.c.chooseContacts(to, a.p, a.p.Replicas(a.tokens[i%len(a.tokens)]), a.cl)
+func (r *rangeParts) chooseContacts(to *contacts, i int) error {
+	return r.c.chooseContacts(to, r.p, r.p.Replicas(r.tokens[i%len(r.tokens)]), r.cl)
 }
 
 // concurrencyMax limits how many parts of a read are asked for at once.

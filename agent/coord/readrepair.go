@@ -54,12 +54,12 @@ type repairCall struct {
 }
 
 // sendRepairs sends each replica of a part the data that it lacks, for the rows consumed so far.
-func (x *replicatedRead) sendRepairs(o *mergedPart) {
+func (rr *replicatedRead) sendRepairs(o *mergedPart) {
 	// The replicas still differ after a refusal. If the read succeeded, a later one could return older data.
 	if err := o.diff.Refused(); err != nil {
-		x.mu.Lock()
-		x.err = cmp.Or(x.err, err)
-		x.mu.Unlock()
+		rr.mu.Lock()
+		rr.err = cmp.Or(rr.err, err)
+		rr.mu.Unlock()
 		for i := range o.sources {
 			o.diff.TakeAll(i) // the diff must not keep growing while the read ends
 		}
@@ -67,8 +67,8 @@ func (x *replicatedRead) sendRepairs(o *mergedPart) {
 		return
 	}
 
-	r := &readRepair{c: x.c, x: x, epoch: x.r.State.Epoch, level: x.r.Consistency, blockFor: o.g.quorum,
-		trace: x.r.Trace}
+	r := &readRepair{c: rr.c, x: rr, epoch: rr.r.State.Epoch, level: rr.r.Consistency, blockFor: o.g.quorum,
+		trace: rr.r.Trace}
 	for i := range o.sources {
 		if mutations := o.diff.TakeAll(i); len(mutations) > 0 {
 			r.calls = append(r.calls, r.newCall(target(o.g.replicaCalls[o.of[i]].node), mutations))
@@ -83,14 +83,14 @@ func (x *replicatedRead) sendRepairs(o *mergedPart) {
 	r.left = len(calls)
 	r.need = r.acksNeeded(len(o.sources), o.g.command.Table)
 	if r.need > 0 {
-		x.c.stats.BlockingRepairs.Add(1)
+		rr.c.stats.BlockingRepairs.Add(1)
 		// The repair is counted before it is sent, because its acknowledgements may arrive before send returns.
-		x.mu.Lock()
-		x.repairs++
-		x.mu.Unlock()
+		rr.mu.Lock()
+		rr.repairs++
+		rr.mu.Unlock()
 		calls = append(calls, r.watch(o)...)
 	} else {
-		x.c.stats.BackgroundRepairs.Add(1)
+		rr.c.stats.BackgroundRepairs.Add(1)
 		r.x = nil
 	}
 

@@ -146,25 +146,25 @@ func (c *Coordinator) readReplicas(r *Read) {
 
 // planKeys checks that every key has enough live replicas. It reports whether this node can serve all keys without
 // contacting other nodes.
-func (x *replicatedRead) planKeys() (here bool, err error) {
+func (rr *replicatedRead) planKeys() (here bool, err error) {
 	defer assert.Recover(&err)
-	c, keys := x.c, x.r.Command.Keys
-	x.keys = keys
+	c, keys := rr.c, rr.r.Command.Keys
+	rr.keys = keys
 	here = true
-	x.small = x.r.Command.SelectsFewRows()
-	who, remote := &x.contacts, false
+	rr.small = rr.r.Command.SelectsFewRows()
+	who, remote := &rr.contacts, false
 	for i := range keys {
-		replicas := x.p.Replicas(c.opts.Partitioner.Token(keys[i].Bytes))
-		if err := c.chooseContacts(who, x.p, replicas, x.r.Consistency); err != nil {
+		replicas := rr.p.Replicas(c.opts.Partitioner.Token(keys[i].Bytes))
+		if err := c.chooseContacts(who, rr.p, replicas, rr.r.Consistency); err != nil {
 			c.stats.Unavailable.Add(1)
 			return false, err
 		}
 		// The whole command goes to the local store only if every key allows it. Otherwise this node would be asked for
 		// keys that it does not replicate, or would stand in for several replicas.
-		here = here && c.isOnlySelf(who) && !x.wantsSpare(who)
+		here = here && c.isOnlySelf(who) && !rr.wantsSpare(who)
 		remote = remote || !contains(replicas, c.opts.Self)
 	}
-	x.r.Remote = remote
+	rr.r.Remote = remote
 	if remote {
 		c.stats.RemoteReads.Add(1)
 	}
@@ -173,35 +173,35 @@ func (x *replicatedRead) planKeys() (here bool, err error) {
 
 // wantsSpare reports whether the read has a spare replica that it must not give up by reading locally: it has already
 // failed for lack of one, or its table has speculative_retry = ALWAYS.
-func (x *replicatedRead) wantsSpare(who *contacts) bool {
-	return len(who.nodes) > who.blockFor && (x.r.keepSpares || x.r.Command.Table.Options.SpeculativeRetry == "ALWAYS")
+func (rr *replicatedRead) wantsSpare(who *contacts) bool {
+	return len(who.nodes) > who.blockFor && (rr.r.keepSpares || rr.r.Command.Table.Options.SpeculativeRetry == "ALWAYS")
 }
 
 // planRange prepares to split the range into parts. It reports whether this node can serve the whole range without
 // contacting other nodes.
-func (x *replicatedRead) planRange() (here bool, err error) {
+func (rr *replicatedRead) planRange() (here bool, err error) {
 	defer assert.Recover(&err)
-	c, cmd := x.c, x.r.Command
-	if len(x.p.Topology.Tokens()) == 0 {
+	c, cmd := rr.c, rr.r.Command
+	if len(rr.p.Topology.Tokens()) == 0 {
 		c.stats.Unavailable.Add(1)
-		return false, helenus.Unavailable(x.r.Consistency,
-			ring.BlockFor(x.r.Consistency, x.p.Strategy, c.opts.Datacenter), 0)
+		return false, helenus.Unavailable(rr.r.Consistency,
+			ring.BlockFor(rr.r.Consistency, rr.p.Strategy, c.opts.Datacenter), 0)
 	}
-	x.rangeParts.keepSpares = x.r.keepSpares || cmd.Table.Options.SpeculativeRetry == "ALWAYS"
-	x.rangeParts.splitRange(c, x.p, x.r.Consistency, cmd.Start, cmd.End)
-	x.small = false
-	who := &x.contacts
-	if _, _, _, err = x.rangeParts.next(who); err != nil {
+	rr.rangeParts.keepSpares = rr.r.keepSpares || cmd.Table.Options.SpeculativeRetry == "ALWAYS"
+	rr.rangeParts.splitRange(c, rr.p, rr.r.Consistency, cmd.Start, cmd.End)
+	rr.small = false
+	who := &rr.contacts
+	if _, _, _, err = rr.rangeParts.next(who); err != nil {
 		c.stats.Unavailable.Add(1)
 		return false, err
 	}
 	// The contacts are those of the first part only. Unless that part is the whole range, the rest may belong to other
 	// nodes.
-	if x.rangeParts.done && c.isOnlySelf(who) && !x.wantsSpare(who) {
+	if rr.rangeParts.done && c.isOnlySelf(who) && !rr.wantsSpare(who) {
 		return true, nil
 	}
 	// The check above has consumed the first part. Start over, or the read would skip its rows.
-	x.rangeParts.splitRange(c, x.p, x.r.Consistency, cmd.Start, cmd.End)
+	rr.rangeParts.splitRange(c, rr.p, rr.r.Consistency, cmd.Start, cmd.End)
 	return false, nil
 }
 
@@ -223,48 +223,48 @@ func (c *Coordinator) readLocally(r *Read) {
 }
 
 // partsLeft returns how many parts remain.
-func (x *replicatedRead) partsLeft() int {
-	if x.r.from != nil {
-		return 1 - x.partsRead
+func (rr *replicatedRead) partsLeft() int {
+	if rr.r.from != nil {
+		return 1 - rr.partsRead
 	}
-	if x.r.Command.Keys != nil {
-		return len(x.keys)
+	if rr.r.Command.Keys != nil {
+		return len(rr.keys)
 	}
-	return x.rangeParts.partsLeft()
+	return rr.rangeParts.partsLeft()
 }
 
 // run reads the parts, several at a time, and then passes the rows to the owner. It returns as soon as it would have to
 // wait; the last part to complete calls it again.
-func (x *replicatedRead) run() {
-	for !x.hasEnough() {
-		waits, err := x.startBatch(nil)
+func (rr *replicatedRead) run() {
+	for !rr.hasEnough() {
+		waits, err := rr.startBatch(nil)
 		if waits {
 			return
 		}
 		if err == nil {
-			err = x.failure()
+			err = rr.failure()
 		}
 		if err != nil {
-			x.finish(err)
+			rr.finish(err)
 			return
 		}
 	}
-	x.consume()
+	rr.consume()
 }
 
 // hasEnough reports whether the parts so far probably have enough rows.
-func (x *replicatedRead) hasEnough() bool {
-	if x.partsLeft() == 0 {
+func (rr *replicatedRead) hasEnough() bool {
+	if rr.partsLeft() == 0 {
 		return true
 	}
-	if x.partsRead == 0 {
+	if rr.partsRead == 0 {
 		return false
 	}
-	wanted, bytes := x.r.Command.Limits.Rows, 0
-	for _, g := range x.partReads {
+	wanted, bytes := rr.r.Command.Limits.Rows, 0
+	for _, g := range rr.partReads {
 		bytes += g.bytes()
 	}
-	return (wanted > 0 && x.rows >= wanted) || bytes >= cmp.Or(x.c.opts.RetainBytes, retainBytes)
+	return (wanted > 0 && rr.rows >= wanted) || bytes >= cmp.Or(rr.c.opts.RetainBytes, retainBytes)
 }
 
 // failure returns the first error of the parts that have completed since the previous call. If there is none, it adds
@@ -272,64 +272,64 @@ func (x *replicatedRead) hasEnough() bool {
 // the parts after it, and the next batch starts at its range. The same applies to a part in which replicas have lost
 // different partitions. That part is split between the lost partitions, because each partition may still have enough
 // replicas.
-func (x *replicatedRead) failure() error {
-	for _, g := range x.partReads[x.partsCounted:] {
-		x.noteSlow(g)
+func (rr *replicatedRead) failure() error {
+	for _, g := range rr.partReads[rr.partsCounted:] {
+		rr.noteSlow(g)
 		if errors.Is(g.err, errNoSpare) {
-			x.rewindTo(x.partsCounted)
+			rr.rewindTo(rr.partsCounted)
 			return nil
 		}
 
 		if g.err != nil {
 			cut, ok := g.beforeLastLoss()
 			// startBatch does not check the deadline until a part has succeeded.
-			if !ok || x.r.from != nil || x.r.Canceled() != nil {
+			if !ok || rr.r.from != nil || rr.r.Canceled() != nil {
 				return g.err
 			}
-			x.rewindTo(x.partsCounted)
-			x.rangeParts.cutAt(cut)
+			rr.rewindTo(rr.partsCounted)
+			rr.rangeParts.cutAt(cut)
 			return nil
 		}
 
-		if x.scanLat != nil && x.r.from == nil {
-			x.scanLat.Record(g.took())
+		if rr.scanLat != nil && rr.r.from == nil {
+			rr.scanLat.Record(g.took())
 		}
-		x.rows += g.rows()
+		rr.rows += g.rows()
 		all, withinGrace := g.tombstones()
-		x.tombstones += all
-		x.r.Tombstones = max(x.r.Tombstones, withinGrace)
-		x.countScanned(g)
-		x.partsRead++
-		x.partsCounted++
+		rr.tombstones += all
+		rr.r.Tombstones = max(rr.r.Tombstones, withinGrace)
+		rr.countScanned(g)
+		rr.partsRead++
+		rr.partsCounted++
 	}
 	return nil
 }
 
 // countScanned adds a part that has succeeded to Read.Scanned.
-func (x *replicatedRead) countScanned(g *partRead) {
+func (rr *replicatedRead) countScanned(g *partRead) {
 	tombstones, _ := g.tombstones()
-	x.r.Scanned.Tombstones += tombstones
-	x.r.Scanned.Filtered += g.filtered()
+	rr.r.Scanned.Tombstones += tombstones
+	rr.r.Scanned.Filtered += g.filtered()
 }
 
 // noteSlow remembers the replicas that an ended part has gone around. Later parts keep their spares, so that they have
 // other replicas to ask.
-func (x *replicatedRead) noteSlow(g *partRead) {
-	x.slow = g.appendSlow(x.slow)
-	if len(x.slow) > 0 {
-		x.rangeParts.keepSpares = true
+func (rr *replicatedRead) noteSlow(g *partRead) {
+	rr.slow = g.appendSlow(rr.slow)
+	if len(rr.slow) > 0 {
+		rr.rangeParts.keepSpares = true
 	}
 }
 
 // rewindTo releases the parts of a range read from index i on, which must have ended, and plans their ranges again.
 // The parts after i go too, even if they have succeeded, because rows are returned in the order of the parts.
-func (x *replicatedRead) rewindTo(i int) {
-	x.rangeParts.keepSpares = true
-	x.rangeParts.splitRange(x.c, x.p, x.r.Consistency, x.partReads[i].command.Start, x.r.Command.End)
-	for _, g := range x.partReads[i:] {
+func (rr *replicatedRead) rewindTo(i int) {
+	rr.rangeParts.keepSpares = true
+	rr.rangeParts.splitRange(rr.c, rr.p, rr.r.Consistency, rr.partReads[i].command.Start, rr.r.Command.End)
+	for _, g := range rr.partReads[i:] {
 		g.free()
 	}
-	x.partReads = x.partReads[:i]
+	rr.partReads = rr.partReads[:i]
 }
 
 // startBatch requests the next batch of parts, and reports whether the batch will complete asynchronously.
@@ -337,81 +337,81 @@ func (x *replicatedRead) rewindTo(i int) {
 // If the caller passes a channel, the result is always true, and the last part to complete signals that channel. If the
 // channel is nil, the last part continues the read itself. The exception is when all parts complete before startBatch
 // returns: the result is then false, and the caller continues the read.
-func (x *replicatedRead) startBatch(signal chan struct{}) (waits bool, err error) {
-	if x.partsRead > 0 {
-		if err := x.r.Canceled(); err != nil {
+func (rr *replicatedRead) startBatch(signal chan struct{}) (waits bool, err error) {
+	if rr.partsRead > 0 {
+		if err := rr.r.Canceled(); err != nil {
 			return false, err
 		}
 	}
-	n := x.batchSize()
-	from := len(x.partReads)
+	n := rr.batchSize()
+	from := len(rr.partReads)
 	for range n {
-		g, ok, err := x.newPart(n)
+		g, ok, err := rr.newPart(n)
 		if err != nil {
-			x.c.stats.Unavailable.Add(1)
-			x.discardFrom(from)
+			rr.c.stats.Unavailable.Add(1)
+			rr.discardFrom(from)
 			return false, err
 		}
 		if !ok {
 			break
 		}
-		x.partReads = append(x.partReads, g)
+		rr.partReads = append(rr.partReads, g)
 	}
-	started := x.partReads[from:]
-	x.mu.Lock()
-	x.pending, x.waits = len(started)+1, signal
-	x.mu.Unlock()
+	started := rr.partReads[from:]
+	rr.mu.Lock()
+	rr.pending, rr.waits = len(started)+1, signal
+	rr.mu.Unlock()
 	for _, g := range started {
-		x.startPartRead(g)
+		rr.startPartRead(g)
 	}
-	return !x.arrived() || signal != nil, nil
+	return !rr.arrived() || signal != nil, nil
 }
 
 // batchSize returns how many parts to request next. It is lower for a table that has recently returned large rows, so
 // that not every page has to find out by errBatchTooLarge. Each batch halves the remembered size, so an occasional
 // large row slows down only a few batches.
-func (x *replicatedRead) batchSize() int {
-	if x.r.oneByOne {
+func (rr *replicatedRead) batchSize() int {
+	if rr.r.oneByOne {
 		return 1
 	}
-	n := concurrency(x.rows, x.partsRead, x.r.Command.Limits.Rows, x.partsLeft())
-	if x.r.Command.Keys != nil {
-		n = min(concurrencyMax, len(x.keys))
+	n := concurrency(rr.rows, rr.partsRead, rr.r.Command.Limits.Rows, rr.partsLeft())
+	if rr.r.Command.Keys != nil {
+		n = min(concurrencyMax, len(rr.keys))
 	}
-	if size := x.lat.rowBytes.Load(); size > largeResponseBytes/concurrencyMax {
-		x.lat.rowBytes.CompareAndSwap(size, size/2)
+	if size := rr.lat.rowBytes.Load(); size > largeResponseBytes/concurrencyMax {
+		rr.lat.rowBytes.CompareAndSwap(size, size/2)
 		n = min(n, max(1, int(largeResponseBytes/size)))
 	}
 	return n
 }
 
 // discardFrom releases parts that were not asked for yet.
-func (x *replicatedRead) discardFrom(from int) {
-	for _, g := range x.partReads[from:] {
+func (rr *replicatedRead) discardFrom(from int) {
+	for _, g := range rr.partReads[from:] {
 		g.discard()
 	}
-	x.partReads = x.partReads[:from]
+	rr.partReads = rr.partReads[:from]
 }
 
-func (x *replicatedRead) startPartRead(g *partRead) {
+func (rr *replicatedRead) startPartRead(g *partRead) {
 	defer func() {
 		if caught := assert.Caught(recover()); caught != nil {
 			g.fail(caught)
 		}
 	}()
 
-	g.contacts.preferOthersTo(x.slow)
+	g.contacts.preferOthersTo(rr.slow)
 	g.quorum = g.contacts.blockFor
-	if x.r.asksAll {
+	if rr.r.asksAll {
 		g.contacts.blockFor = len(g.contacts.nodes)
 	}
 
-	timeouts := x.c.timeouts()
+	timeouts := rr.c.timeouts()
 	if g.command.Keys != nil {
-		g.start(timeouts.Read, x.lat.Wait(time.Now(), timeouts.Read))
+		g.start(timeouts.Read, rr.lat.Wait(time.Now(), timeouts.Read))
 		return
 	}
-	wait := x.scanLat.Wait(time.Now(), timeouts.Range)
+	wait := rr.scanLat.Wait(time.Now(), timeouts.Range)
 	if wait > 0 {
 		wait = max(wait, scanSpeculationMin)
 	}
@@ -420,48 +420,48 @@ func (x *replicatedRead) startPartRead(g *partRead) {
 
 // newPart prepares the next part in a batch of n parts. ok is false if no part is left. The parts of a batch share one
 // size limit, so that a single read cannot use up the memory for responses.
-func (x *replicatedRead) newPart(n int) (g *partRead, ok bool, err error) {
+func (rr *replicatedRead) newPart(n int) (g *partRead, ok bool, err error) {
 	defer assert.Recover(&err)
-	g = x.c.newPartRead()
-	g.command = *x.r.Command
+	g = rr.c.newPartRead()
+	g.command = *rr.r.Command
 
-	if from := x.r.from; from != nil {
+	if from := rr.r.from; from != nil {
 		g.verb = replica.VerbReadLarge
 		g.bytesMax = smallResponseBytes
 		g.command.MultiReplica = len(from) > 1
 		g.contacts.nodes, g.contacts.blockFor = append(g.contacts.nodes[:0], from...), len(from)
-		g.prepare(x, true)
+		g.prepare(rr, true)
 		return g, true, nil
 	}
 
-	if x.r.Command.TestedLate() {
-		g.command = x.r.Command.WithoutPredicates()
+	if rr.r.Command.TestedLate() {
+		g.command = rr.r.Command.WithoutPredicates()
 	}
 	g.verb, g.bytesMax = replica.VerbReadLarge, min(max(smallResponseBytes, 2*largeResponseBytes/n), largeResponseBytes)
-	if x.small {
+	if rr.small {
 		g.verb, g.bytesMax = replica.VerbRead, smallResponseBytes
 	}
 
-	if x.r.Command.Keys == nil {
-		g.command.Start, g.command.End, ok, err = x.rangeParts.next(&g.contacts)
-	} else if len(x.keys) > 0 {
+	if rr.r.Command.Keys == nil {
+		g.command.Start, g.command.End, ok, err = rr.rangeParts.next(&g.contacts)
+	} else if len(rr.keys) > 0 {
 		// The paging position applies to the first key of a command, and each part has a command of its own. Left set
 		// for a later key, it would skip rows of that partition too.
-		if !x.r.Command.Continues(x.keys[0]) {
+		if !rr.r.Command.Continues(rr.keys[0]) {
 			g.command.After, g.command.AfterValues = nil, nil
 		}
-		g.key[0], ok = x.keys[0], true
+		g.key[0], ok = rr.keys[0], true
 		g.command.Keys = g.key[:]
-		x.keys = x.keys[1:]
-		if len(x.r.Command.Keys) == 1 { // planKeys has already chosen the contacts
-			g.contacts.nodes, g.contacts.blockFor = append(g.contacts.nodes[:0], x.contacts.nodes...),
-				x.contacts.blockFor
+		rr.keys = rr.keys[1:]
+		if len(rr.r.Command.Keys) == 1 { // planKeys has already chosen the contacts
+			g.contacts.nodes, g.contacts.blockFor = append(g.contacts.nodes[:0], rr.contacts.nodes...),
+				rr.contacts.blockFor
 			g.command.MultiReplica = g.contacts.blockFor > 1
-			g.prepare(x, false)
+			g.prepare(rr, false)
 			return g, true, nil
 		}
-		err = x.c.chooseContacts(&g.contacts, x.p, x.p.Replicas(x.c.opts.Partitioner.Token(g.key[0].Bytes)),
-			x.r.Consistency)
+		err = rr.c.chooseContacts(&g.contacts, rr.p, rr.p.Replicas(rr.c.opts.Partitioner.Token(g.key[0].Bytes)),
+			rr.r.Consistency)
 	}
 	if err != nil || !ok {
 		g.discard()
@@ -473,18 +473,18 @@ func (x *replicatedRead) newPart(n int) (g *partRead, ok bool, err error) {
 	g.command.MultiReplica = g.contacts.blockFor > 1
 	// A range is read without digests. Its further partitions are fetched from each source separately (see
 	// replicaRows.fetchMore), so after matching digests they would come from a single replica.
-	g.prepare(x, g.command.Keys == nil)
-	g.lostSpares = g.command.Keys == nil && x.rangeParts.lostSpares
+	g.prepare(rr, g.command.Keys == nil)
+	g.lostSpares = g.command.Keys == nil && rr.rangeParts.lostSpares
 	return g, true, nil
 }
 
 // arrived decrements the count of pending parts, and reports whether it has reached zero. startBatch counts as one more
 // part, so that the batch cannot complete while its parts are still being started.
-func (x *replicatedRead) arrived() bool {
-	x.mu.Lock()
-	x.pending--
-	last, signal := x.pending == 0, x.waits
-	x.mu.Unlock()
+func (rr *replicatedRead) arrived() bool {
+	rr.mu.Lock()
+	rr.pending--
+	last, signal := rr.pending == 0, rr.waits
+	rr.mu.Unlock()
 	if last && signal != nil {
 		signal <- struct{}{}
 	}
@@ -493,56 +493,56 @@ func (x *replicatedRead) arrived() bool {
 
 // partEnded is called by a part when it has completed. The last part of a batch continues the read, unless a goroutine
 // is waiting to do so.
-func (x *replicatedRead) partEnded(*partRead) {
-	x.mu.Lock()
-	hasWaiter := x.waits != nil
-	x.mu.Unlock()
-	if x.arrived() && !hasWaiter {
-		x.proceed()
+func (rr *replicatedRead) partEnded(*partRead) {
+	rr.mu.Lock()
+	hasWaiter := rr.waits != nil
+	rr.mu.Unlock()
+	if rr.arrived() && !hasWaiter {
+		rr.proceed()
 	}
 }
 
 // proceed continues after the last of several parts has ended.
-func (x *replicatedRead) proceed() {
-	if err := x.failure(); err != nil {
-		x.finish(err)
+func (rr *replicatedRead) proceed() {
+	if err := rr.failure(); err != nil {
+		rr.finish(err)
 		return
 	}
-	x.run()
+	rr.run()
 }
 
 // consume passes the rows to the owner. The caller is a connection's reader goroutine, which must not be held up. So
 // consume starts a new goroutine if there are many rows or if it must wait for further responses.
-func (x *replicatedRead) consume() {
-	if x.r.Command.Keys != nil && len(x.partReads) == 1 && x.lat != nil && x.r.from == nil {
-		x.lat.Record(x.partReads[0].took())
+func (rr *replicatedRead) consume() {
+	if rr.r.Command.Keys != nil && len(rr.partReads) == 1 && rr.lat != nil && rr.r.from == nil {
+		rr.lat.Record(rr.partReads[0].took())
 	}
-	if x.isLong() && x.stream() {
+	if rr.isLong() && rr.stream() {
 		return
 	}
-	err := x.deliverRows(false)
+	err := rr.deliverRows(false)
 	if errors.Is(err, errMoreNeeded) {
-		if x.stream() {
+		if rr.stream() {
 			return
 		}
 		err = helenus.Errorf(helenus.CodeOverloaded, "More than %d long reads are in progress; try again later",
 			streamsMax)
 	}
-	x.finish(err)
+	rr.finish(err)
 }
 
 // isLong reports whether the responses so far are too large to process on the caller's goroutine.
-func (x *replicatedRead) isLong() bool {
-	work := x.rows + x.tombstones
-	for _, g := range x.partReads {
+func (rr *replicatedRead) isLong() bool {
+	work := rr.rows + rr.tombstones
+	for _, g := range rr.partReads {
 		work += row.Work(g.bytes())
 	}
-	return work > cmp.Or(x.c.opts.InlineRows, row.InlineRows) || x.r.Command.IsCostly()
+	return work > cmp.Or(rr.c.opts.InlineRows, row.InlineRows) || rr.r.Command.IsCostly()
 }
 
 // stream passes the rows to the owner on a new goroutine. It returns false if too many such goroutines are running.
-func (x *replicatedRead) stream() bool {
-	c := x.c
+func (rr *replicatedRead) stream() bool {
+	c := rr.c
 	if c.streams.Add(1) > streamsMax {
 		c.streams.Add(-1)
 		return false
@@ -550,29 +550,29 @@ func (x *replicatedRead) stream() bool {
 	c.background.Go(func() {
 		defer c.streams.Add(-1)
 		defer c.opts.Panics.Contain("coord")
-		x.task = c.opts.Scheduler.NewTask()
-		err := x.deliverRows(true)
-		x.task.End()
-		x.finish(err)
+		rr.task = c.opts.Scheduler.NewTask()
+		err := rr.deliverRows(true)
+		rr.task.End()
+		rr.finish(err)
 	})
 	return true
 }
 
 // pace is called for each row and each partition of a response.
-func (x *replicatedRead) pace() {
-	if x.work++; x.work > row.InlineRows {
-		x.work -= row.YieldRows
-		x.task.Yield()
+func (rr *replicatedRead) pace() {
+	if rr.work++; rr.work > row.InlineRows {
+		rr.work -= row.YieldRows
+		rr.task.Yield()
 	}
 }
 
 // deliverRows passes the merged partitions to the owner.
-func (x *replicatedRead) deliverRows(mayWait bool) error {
-	x.reader.begin(x, mayWait)
-	err := x.r.passPartitions(&x.reader)
+func (rr *replicatedRead) deliverRows(mayWait bool) error {
+	rr.reader.begin(rr, mayWait)
+	err := rr.r.passPartitions(&rr.reader)
 	// The owner may stop in the middle of a part. The repairs of that part must start here, because finish waits only
 	// for repairs that have already started.
-	closeErr := x.reader.end(!errors.Is(err, errMoreNeeded))
+	closeErr := rr.reader.end(!errors.Is(err, errMoreNeeded))
 	if err == nil {
 		err = closeErr
 	}
@@ -580,74 +580,74 @@ func (x *replicatedRead) deliverRows(mayWait bool) error {
 }
 
 // finish completes the read once its blocking repairs have been acknowledged.
-func (x *replicatedRead) finish(err error) {
-	x.mu.Lock()
-	x.ended = true
+func (rr *replicatedRead) finish(err error) {
+	rr.mu.Lock()
+	rr.ended = true
 	if err != nil {
-		x.err = err
+		rr.err = err
 	}
-	x.notifyOwnerAndUnlock()
+	rr.notifyOwnerAndUnlock()
 }
 
 // repaired is called when enough replicas have acknowledged a read repair, or when that has become impossible.
-func (x *replicatedRead) repaired(err error) {
-	x.mu.Lock()
-	x.repairs--
-	if x.err == nil {
-		x.err = err
+func (rr *replicatedRead) repaired(err error) {
+	rr.mu.Lock()
+	rr.repairs--
+	if rr.err == nil {
+		rr.err = err
 	}
-	x.acked.Signal()
-	x.notifyOwnerAndUnlock()
+	rr.acked.Signal()
+	rr.notifyOwnerAndUnlock()
 }
 
 // repairsMax limits the outstanding repairs of one streaming read.
 const repairsMax = 16
 
 // awaitRepairs makes a long read wait while replicas apply its repairs.
-func (x *replicatedRead) awaitRepairs() {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	for x.repairs > repairsMax && x.err == nil {
-		x.task.Pause()
-		x.acked.Wait()
+func (rr *replicatedRead) awaitRepairs() {
+	rr.mu.Lock()
+	defer rr.mu.Unlock()
+	for rr.repairs > repairsMax && rr.err == nil {
+		rr.task.Pause()
+		rr.acked.Wait()
 	}
 }
 
 // repairError returns the error of a read repair that has failed, after which awaitRepairs no longer waits.
-func (x *replicatedRead) repairError() error {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	return x.err
+func (rr *replicatedRead) repairError() error {
+	rr.mu.Lock()
+	defer rr.mu.Unlock()
+	return rr.err
 }
 
 // notifyOwnerAndUnlock calls ReadDone, once, if everything has ended. It unlocks mu.
-func (x *replicatedRead) notifyOwnerAndUnlock() {
+func (rr *replicatedRead) notifyOwnerAndUnlock() {
 	// A successful read waits for its blocking repairs. Otherwise the client could see a value that too few replicas
 	// have, and its next read at the same consistency level could return an older one.
-	if !x.ended || x.ownerNotified || (x.err == nil && x.repairs > 0) {
-		x.mu.Unlock()
+	if !rr.ended || rr.ownerNotified || (rr.err == nil && rr.repairs > 0) {
+		rr.mu.Unlock()
 		return
 	}
-	x.ownerNotified = true
-	err := x.err
-	x.mu.Unlock()
-	for _, g := range x.partReads {
+	rr.ownerNotified = true
+	err := rr.err
+	rr.mu.Unlock()
+	for _, g := range rr.partReads {
 		if g != nil {
 			g.free()
 		}
 	}
-	x.partReads = nil
-	x.c.readDone(x.r, err)
+	rr.partReads = nil
+	rr.c.readDone(rr.r, err)
 }
 
 // recycleUnsent returns a read to the pool that was only planned, so that local reads allocate nothing. Once a read has
 // sent requests, other goroutines refer to it, and it is left to the garbage collector.
-func (x *replicatedRead) recycleUnsent() {
-	x.r = nil
-	x.p = nil
-	x.keys = nil
-	x.rangeParts.c = nil
-	x.rangeParts.p = nil
-	x.rangeParts.tokens = nil
-	x.c.unsentReads.Put(x)
+func (rr *replicatedRead) recycleUnsent() {
+	rr.r = nil
+	rr.p = nil
+	rr.keys = nil
+	rr.rangeParts.c = nil
+	rr.rangeParts.p = nil
+	rr.rangeParts.tokens = nil
+	rr.c.unsentReads.Put(rr)
 }

@@ -154,33 +154,33 @@ func (c *Coordinator) writeToAll(w *Write) {
 }
 
 // planCopies finds the replicas of every partition and what each of them gets.
-func (op *replicatedWrite) planCopies() error {
-	c, w := op.c, op.w
-	op.firstTally[0].requirements = op.firstRequirement[:0]
-	op.copies, op.tallies = op.firstCopies[:0], op.firstTally[:]
+func (r *replicatedWrite) planCopies() error {
+	c, w := r.c, r.w
+	r.firstTally[0].requirements = r.firstRequirement[:0]
+	r.copies, r.tallies = r.firstCopies[:0], r.firstTally[:]
 	if len(w.Targets) != 1 {
-		op.tallies = make([]tally, len(w.Targets))
+		r.tallies = make([]tally, len(w.Targets))
 	}
 	for i := range w.Targets {
 		t := &w.Targets[i]
-		tally := &op.tallies[i]
-		tally.reset(op.levelAmong(t.replicas), t.placement.Strategy, c.opts.Datacenter)
+		tally := &r.tallies[i]
+		tally.reset(r.levelAmong(t.replicas), t.placement.Strategy, c.opts.Datacenter)
 		for _, n := range t.replicas {
-			op.addReplica(n, int32(i), firstSet)
+			r.addReplica(n, int32(i), firstSet)
 		}
 		if t.second == nil {
 			continue
 		}
-		tally.addRequirements(op.levelAmong(t.second), t.placement.OtherRing().Strategy, c.opts.Datacenter, secondSet)
+		tally.addRequirements(r.levelAmong(t.second), t.placement.OtherRing().Strategy, c.opts.Datacenter, secondSet)
 		for _, n := range t.second {
-			op.addReplica(n, int32(i), secondSet)
+			r.addReplica(n, int32(i), secondSet)
 		}
 	}
-	op.expectResponses()
-	if !op.isReplicaOfAll() && w.origin != fromTracing {
+	r.expectResponses()
+	if !r.isReplicaOfAll() && w.origin != fromTracing {
 		c.stats.RemoteWrites.Add(1)
 	}
-	return op.splitUpdates()
+	return r.splitUpdates()
 }
 
 // levelAmong returns the consistency level that the write must reach in a set of replicas.
@@ -188,23 +188,23 @@ func (op *replicatedWrite) planCopies() error {
 // A replayed batch leaves the batchlog once it has reached that level. If hints are refused, ANY would leave a partition
 // on one replica, whose loss would make the batch partial. With fewer than three replicas that is accepted, because one
 // dead node would otherwise hold back the batchlog.
-func (op *replicatedWrite) levelAmong(replicas []*ring.Node) helenus.Consistency {
-	if op.late.Millis != 0 && len(replicas) > 2 {
+func (r *replicatedWrite) levelAmong(replicas []*ring.Node) helenus.Consistency {
+	if r.late.Millis != 0 && len(replicas) > 2 {
 		return helenus.Two
 	}
-	return op.level
+	return r.level
 }
 
 // isReplicaOfAll reports whether this node is a replica of all partitions.
-func (op *replicatedWrite) isReplicaOfAll() bool {
-	x := op.ownCopy()
-	return x != nil && len(x.parts) == len(op.tallies)
+func (r *replicatedWrite) isReplicaOfAll() bool {
+	x := r.ownCopy()
+	return x != nil && len(x.parts) == len(r.tallies)
 }
 
 // ownCopy returns this node's copy, or nil if it is no replica.
-func (op *replicatedWrite) ownCopy() *replicaCopy {
-	for i := range op.copies {
-		if x := &op.copies[i]; x.node.HostID == op.c.opts.Self {
+func (r *replicatedWrite) ownCopy() *replicaCopy {
+	for i := range r.copies {
+		if x := &r.copies[i]; x.node.HostID == r.c.opts.Self {
 			return x
 		}
 	}
@@ -223,17 +223,17 @@ func indexOf(nodes []*ring.Node, id helenus.HostID) int {
 // addReplica records that node n replicates one of the write's partitions, and creates the node's replicaCopy if
 // needed. The argument part is the partition's index, and set is the replica set in which the node's acknowledgement
 // counts.
-func (op *replicatedWrite) addReplica(n *ring.Node, part int32, set writeSets) {
+func (r *replicatedWrite) addReplica(n *ring.Node, part int32, set writeSets) {
 	var x *replicaCopy
-	for i := range op.copies {
-		if op.copies[i].node.HostID == n.HostID {
-			x = &op.copies[i]
+	for i := range r.copies {
+		if r.copies[i].node.HostID == n.HostID {
+			x = &r.copies[i]
 			break
 		}
 	}
 	if x == nil {
-		op.copies = append(op.copies, replicaCopy{op: op, node: n, alive: op.c.alive(n)})
-		x = &op.copies[len(op.copies)-1]
+		r.copies = append(r.copies, replicaCopy{op: r, node: n, alive: r.c.alive(n)})
+		x = &r.copies[len(r.copies)-1]
 		x.parts = x.firstPart[:0]
 	}
 	if last := len(x.parts) - 1; last >= 0 && x.parts[last].number == part {
@@ -246,49 +246,49 @@ func (op *replicatedWrite) addReplica(n *ring.Node, part int32, set writeSets) {
 // expectResponses registers with each tally the replicas that can respond. Dead replicas are marked as failed here,
 // before other goroutines can see the write, so that they are not counted again at the deadline. At ANY, even a dead
 // replica is expected, because its hint counts as a response.
-func (op *replicatedWrite) expectResponses() {
-	op.unsettled = len(op.copies)
-	for i := range op.copies {
-		x := &op.copies[i]
-		if !x.alive && op.level != helenus.Any {
+func (r *replicatedWrite) expectResponses() {
+	r.unsettled = len(r.copies)
+	for i := range r.copies {
+		x := &r.copies[i]
+		if !x.alive && r.level != helenus.Any {
 			x.settled = true
 			x.failed = true
 			x.reason = replica.ReasonNodeDown
-			op.unsettled--
+			r.unsettled--
 			continue
 		}
 		for _, p := range x.parts {
-			op.tallies[p.number].expect(x.node.Datacenter, p.sets)
+			r.tallies[p.number].expect(x.node.Datacenter, p.sets)
 		}
 	}
 }
 
 // splitUpdates sets the payload of each copy. A node that replicates all of the partitions gets the mutation unchanged.
-func (op *replicatedWrite) splitUpdates() error {
-	if len(op.mutation) == 0 {
+func (r *replicatedWrite) splitUpdates() error {
+	if len(r.mutation) == 0 {
 		return helenus.Errorf(helenus.CodeServer, "coord: mutation is empty")
 	}
 
 	var updates [][]byte
-	for i := range op.copies {
-		x := &op.copies[i]
-		if len(x.parts) == len(op.tallies) {
-			x.payload = op.mutation
+	for i := range r.copies {
+		x := &r.copies[i]
+		if len(x.parts) == len(r.tallies) {
+			x.payload = r.mutation
 			continue
 		}
 
 		if len(updates) == 0 {
-			m := row.ReadMutation(op.mutation)
+			m := row.ReadMutation(r.mutation)
 			for update, ok := m.Next(); ok; update, ok = m.Next() {
 				updates = append(updates, update)
 			}
-			if m.Err() != nil || len(updates) != len(op.tallies) {
+			if m.Err() != nil || len(updates) != len(r.tallies) {
 				return helenus.Errorf(helenus.CodeServer, "coord: mutation has %d updates for %d partitions: %v",
-					len(updates), len(op.tallies), m.Err())
+					len(updates), len(r.tallies), m.Err())
 			}
 		}
 
-		if x.payload = op.payloadOfEqualCopy(i); x.payload == nil {
+		if x.payload = r.payloadOfEqualCopy(i); x.payload == nil {
 			mine := make([][]byte, 0, len(x.parts))
 			for _, part := range x.parts {
 				mine = append(mine, updates[part.number])
@@ -300,10 +300,10 @@ func (op *replicatedWrite) splitUpdates() error {
 }
 
 // payloadOfEqualCopy returns the payload of an earlier copy that has the same partitions as copy i.
-func (op *replicatedWrite) payloadOfEqualCopy(i int) []byte {
+func (r *replicatedWrite) payloadOfEqualCopy(i int) []byte {
 	for j := range i {
-		if equalParts(op.copies[j].parts, op.copies[i].parts) {
-			return op.copies[j].payload
+		if equalParts(r.copies[j].parts, r.copies[i].parts) {
+			return r.copies[j].payload
 		}
 	}
 	return nil
@@ -322,115 +322,115 @@ func equalParts(a, b []copiedPartition) bool {
 }
 
 // hintDead stores hints for replicas that are down.
-func (op *replicatedWrite) hintDead() {
-	for i := range op.copies {
-		x := &op.copies[i]
+func (r *replicatedWrite) hintDead() {
+	for i := range r.copies {
+		x := &r.copies[i]
 		switch {
 		case x.alive:
-		case op.level == helenus.Any:
-			op.settleCopy(x, errNodeDown)
+		case r.level == helenus.Any:
+			r.settleCopy(x, errNodeDown)
 		default:
-			op.hintCopy(x)
+			r.hintCopy(x)
 		}
 	}
 }
 
-func (op *replicatedWrite) hintCopy(x *replicaCopy) {
-	if h := op.c.opts.Hints; h != nil && op.origin.isHinted() {
-		if h.Store(x.node.HostID, op.state, x.payload, op.startTime()) && op.trace != nil {
-			op.trace.Event("Stored a hint for " + x.node.Endpoint.Addr().String())
+func (r *replicatedWrite) hintCopy(x *replicaCopy) {
+	if h := r.c.opts.Hints; h != nil && r.origin.isHinted() {
+		if h.Store(x.node.HostID, r.state, x.payload, r.startTime()) && r.trace != nil {
+			r.trace.Event("Stored a hint for " + x.node.Endpoint.Addr().String())
 		}
 	}
 }
 
 // startTime returns when the write began.
-func (op *replicatedWrite) startTime() meta.WriteStart {
-	if op.late.Millis != 0 {
-		return op.late
+func (r *replicatedWrite) startTime() meta.WriteStart {
+	if r.late.Millis != 0 {
+		return r.late
 	}
-	age := op.c.deadlines.now() - op.began
-	return op.state.WriteStartAt(op.c.opts.Clock.Now().Add(-age).UnixMilli())
+	age := r.c.deadlines.now() - r.began
+	return r.state.WriteStartAt(r.c.opts.Clock.Now().Add(-age).UnixMilli())
 }
 
 // hintForAny stores a hint for a write at ANY, where a durable hint counts as an acknowledgement.
-func (op *replicatedWrite) hintForAny(x *replicaCopy, err error) {
-	h := op.c.opts.Hints
-	if h == nil || !op.origin.isHinted() {
-		op.countAndComplete(x, err)
+func (r *replicatedWrite) hintForAny(x *replicaCopy, err error) {
+	h := r.c.opts.Hints
+	if h == nil || !r.origin.isHinted() {
+		r.countAndComplete(x, err)
 		return
 	}
 	var stored error // the outcome once the hint is durable
-	if op.ofStatement && (op.c.isStale(err) || op.hasRetired(x)) {
+	if r.ofStatement && (r.c.isStale(err) || r.hasRetired(x)) {
 		stored = errStale // the client may have sent the write after a TRUNCATE, and the hint would be dropped
-	} else if op.ofStatement && replica.ReasonOf(err) == replica.ReasonSchema {
+	} else if r.ofStatement && replica.ReasonOf(err) == replica.ReasonSchema {
 		stored = err // the write is too large for the replica
 	}
-	h.StoreSynced(x.node.HostID, op.state, x.payload, op.startTime(), func(kept bool) {
+	h.StoreSynced(x.node.HostID, r.state, x.payload, r.startTime(), func(kept bool) {
 		if kept {
 			err = stored
 		}
-		op.countAndComplete(x, err)
+		r.countAndComplete(x, err)
 	})
 }
 
 // hasRetired reports whether this node has learned that a table of the copy is retired.
-func (op *replicatedWrite) hasRetired(x *replicaCopy) bool {
-	states := op.c.opts.States
+func (r *replicatedWrite) hasRetired(x *replicaCopy) bool {
+	states := r.c.opts.States
 	return states != nil && hasRetired(states.State(), x.payload)
 }
 
 // sendCopies sends the copies. Responses may come before it returns.
-func (op *replicatedWrite) sendCopies(timeout time.Duration) {
+func (r *replicatedWrite) sendCopies(timeout time.Duration) {
 	own := -1
-	for i := range op.copies {
-		x := &op.copies[i]
+	for i := range r.copies {
+		x := &r.copies[i]
 		switch {
-		case x.node.HostID == op.c.opts.Self:
+		case x.node.HostID == r.c.opts.Self:
 			own = i
 		case x.alive && !x.forwarded:
-			op.sendCopy(x, timeout)
+			r.sendCopy(x, timeout)
 		}
 	}
 	if own < 0 {
 		return
 	}
-	if op.storedHere {
-		op.settleCopy(&op.copies[own], nil)
+	if r.storedHere {
+		r.settleCopy(&r.copies[own], nil)
 		return
 	}
-	op.mu.Lock()
-	op.writingOwnCopy = true
-	op.mu.Unlock()
-	op.ownCopyWrite = ownCopyWrite{op: op, index: own, local: replica.LocalWrite{Owner: &op.ownCopyWrite,
-		Epoch: op.state.Epoch, Mutation: op.copies[own].payload, Began: op.late, Stamp: op.stamp,
-		Plain: op.plain, Priority: op.priority, SkipDropped: true, Deadline: op.c.deadlines.began.Add(op.end)}}
-	op.c.opts.Replica.Write(&op.ownCopyWrite.local)
+	r.mu.Lock()
+	r.writingOwnCopy = true
+	r.mu.Unlock()
+	r.ownCopyWrite = ownCopyWrite{op: r, index: own, local: replica.LocalWrite{Owner: &r.ownCopyWrite,
+		Epoch: r.state.Epoch, Mutation: r.copies[own].payload, Began: r.late, Stamp: r.stamp,
+		Plain: r.plain, Priority: r.priority, SkipDropped: true, Deadline: r.c.deadlines.began.Add(r.end)}}
+	r.c.opts.Replica.Write(&r.ownCopyWrite.local)
 }
 
 // sendCopy sends one copy directly.
-func (op *replicatedWrite) sendCopy(x *replicaCopy, timeout time.Duration) {
-	x.message.Epoch, x.message.Bytes = op.state.Epoch, x.payload
-	x.message.Began = op.late
-	x.message.Stamp = op.stamp
-	x.message.Plain = op.plain
-	x.message.Priority = op.priority
+func (r *replicatedWrite) sendCopy(x *replicaCopy, timeout time.Duration) {
+	x.message.Epoch, x.message.Bytes = r.state.Epoch, x.payload
+	x.message.Began = r.late
+	x.message.Stamp = r.stamp
+	x.message.Plain = r.plain
+	x.message.Priority = r.priority
 	x.call = wire.Call{Verb: replica.VerbMutation, Request: &x.message, Timeout: timeout + replica.CallSlack, Owner: x}
-	op.c.opts.Wire.Call(target(x.node), &x.call)
+	r.c.opts.Wire.Call(target(x.node), &x.call)
 }
 
 // CallDone implements wire.CallOwner.
-func (x *replicaCopy) CallDone(call *wire.Call) {
-	op, err := x.op, call.Err
+func (c *replicaCopy) CallDone(call *wire.Call) {
+	op, err := c.op, call.Err
 	if op.trace != nil {
 		op.mu.Lock()
-		x.served = call.Served
+		c.served = call.Served
 		op.mu.Unlock()
 	}
-	op.settleCopy(x, err)
-	if err != nil && wire.KindOf(err) != wire.Failed && len(x.message.Forward) > 0 {
+	op.settleCopy(c, err)
+	if err != nil && wire.KindOf(err) != wire.Failed && len(c.message.Forward) > 0 {
 		// The forwarder may not have received the request, so send its copies directly. A forwarder that did receive
 		// the request has passed it on, even if its own write failed.
-		op.sendForwardedDirectly(x)
+		op.sendForwardedDirectly(c)
 	}
 }
 
@@ -447,133 +447,133 @@ func (o *ownCopyWrite) WriteDone(*replica.LocalWrite) {
 
 // settleCopy records the outcome of a copy, unless it already has one, and stores a hint if it failed. If that decides
 // the write, it notifies the owner.
-func (op *replicatedWrite) settleCopy(x *replicaCopy, err error) {
-	op.mu.Lock()
+func (r *replicatedWrite) settleCopy(x *replicaCopy, err error) {
+	r.mu.Lock()
 	known, served := x.settled, x.served
 	x.settled = true
-	op.mu.Unlock()
-	if op.trace != nil && x.alive && !known {
-		op.trace.Responded(x.node.Endpoint, served, err, writeSteps(len(x.payload))...)
+	r.mu.Unlock()
+	if r.trace != nil && x.alive && !known {
+		r.trace.Responded(x.node.Endpoint, served, err, writeSteps(len(x.payload))...)
 	}
 	switch {
 	case known:
 		return
 	case err == nil:
-	case op.level == helenus.Any && replica.MustBeLaterBy(replica.ReasonOf(err)) == 0:
+	case r.level == helenus.Any && replica.MustBeLaterBy(replica.ReasonOf(err)) == 0:
 		// At ANY a hint counts as an acknowledgement. The exception is a write that was rejected for its timestamp: its
 		// hint would lose to a conditional write, so the write must be resent with a later timestamp instead.
-		op.hintForAny(x, err)
+		r.hintForAny(x, err)
 		return
 	default:
-		op.hintCopy(x)
+		r.hintCopy(x)
 	}
-	op.countAndComplete(x, err)
+	r.countAndComplete(x, err)
 }
 
 // countAndComplete counts the outcome of a copy, and notifies the owner if that decides the write.
-func (op *replicatedWrite) countAndComplete(x *replicaCopy, err error) {
-	op.countCopy(x, err).finishOrRetry(op.c)
-	op.endIfSettled()
+func (r *replicatedWrite) countAndComplete(x *replicaCopy, err error) {
+	r.countCopy(x, err).finishOrRetry(r.c)
+	r.endIfSettled()
 }
 
-func (op *replicatedWrite) countCopy(x *replicaCopy, err error) *Write {
-	op.mu.Lock()
-	defer op.mu.Unlock()
-	op.unsettled--
+func (r *replicatedWrite) countCopy(x *replicaCopy, err error) *Write {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.unsettled--
 	x.failed = err != nil
 	if x.failed {
 		x.reason, x.overloaded = replica.ReasonOf(err), wire.KindOf(err) == wire.Overloaded
-		op.c.noteStale(x.reason, x.node, op.state)
-		if op.w != nil {
-			op.w.laterBy = max(op.w.laterBy, replica.MustBeLaterBy(x.reason))
+		r.c.noteStale(x.reason, x.node, r.state)
+		if r.w != nil {
+			r.w.laterBy = max(r.w.laterBy, replica.MustBeLaterBy(x.reason))
 		}
 	}
 	for _, part := range x.parts {
-		t := &op.tallies[part.number]
+		t := &r.tallies[part.number]
 		if err == nil {
 			t.noteAck(x.node.Datacenter, part.sets)
 		} else {
 			t.noteFailure(x.node.Datacenter, part.sets)
 		}
 	}
-	return op.outcomeLocked()
+	return r.outcomeLocked()
 }
 
-func (op *replicatedWrite) outcome() *Write {
-	op.mu.Lock()
-	defer op.mu.Unlock()
-	return op.outcomeLocked()
+func (r *replicatedWrite) outcome() *Write {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.outcomeLocked()
 }
 
 // outcomeLocked returns the write, with Err set, if its outcome is now decided, and otherwise nil. It returns the
 // write at most once.
-func (op *replicatedWrite) outcomeLocked() *Write {
-	w := op.w
+func (r *replicatedWrite) outcomeLocked() *Write {
+	w := r.w
 	if w == nil {
 		return nil
 	}
 
-	for i := range op.tallies {
-		if !op.tallies[i].isOutOfReach() {
+	for i := range r.tallies {
+		if !r.tallies[i].isOutOfReach() {
 			continue
 		}
-		err := op.failureLocked(i)
+		err := r.failureLocked(i)
 		// A refused connection is known before any replica has acknowledged. A timeout at that moment would report no
 		// acknowledgements, from which drivers conclude that no replica has the write.
-		if isWriteTimeout(err) && op.tallies[i].expectsResponses() {
+		if isWriteTimeout(err) && r.tallies[i].expectsResponses() {
 			continue
 		}
 		w.Err = err
-		op.w = nil
+		r.w = nil
 		return w
 	}
 
-	for i := range op.tallies {
-		if !op.tallies[i].isReached() {
+	for i := range r.tallies {
+		if !r.tallies[i].isReached() {
 			return nil
 		}
 	}
-	if op.waitsForOwnCopy {
-		if x := op.ownCopy(); x != nil && !x.settled {
+	if r.waitsForOwnCopy {
+		if x := r.ownCopy(); x != nil && !x.settled {
 			return nil
 		}
 	}
 
 	w.Err = nil
-	op.w = nil
-	op.reached = true
+	r.w = nil
+	r.reached = true
 	return w
 }
 
 // failureLocked returns the client's error for a partition that cannot reach its consistency level. The error is a
 // timeout if any replica timed out, or if no replica reported a failure. As in Cassandra, an unreachable replica does
 // not count as a failure: clients expect a timeout for a write that other replicas or a hint may still apply.
-func (op *replicatedWrite) failureLocked(part int) error {
+func (r *replicatedWrite) failureLocked(part int) error {
 	var failures []helenus.Failure
 	late, overloaded := false, false
-	for i := range op.copies {
-		x := &op.copies[i]
+	for i := range r.copies {
+		x := &r.copies[i]
 		if x.failed && x.reason == replica.ReasonStale {
 			return errStale
 		}
 		if !x.failed || !containsPart(x.parts, int32(part)) ||
-			(op.level.IsLocal() && x.node.Datacenter != op.c.opts.Datacenter) {
+			(r.level.IsLocal() && x.node.Datacenter != r.c.opts.Datacenter) {
 			continue
 		}
 		late, overloaded = late || x.reason == replica.ReasonTimeout, overloaded || x.overloaded
-		if x.alive || op.level == helenus.Any {
+		if x.alive || r.level == helenus.Any {
 			failures = append(failures, helenus.Failure{From: x.node.Endpoint, Reason: x.reason})
 		}
 	}
 
-	if op.w.laterBy > 0 {
+	if r.w.laterBy > 0 {
 		return errNotLater
 	}
-	t := &op.tallies[part]
+	t := &r.tallies[part]
 	if late || !replica.AnyReported(failures) {
-		return replica.WriteTimeout(op.level, op.w.Type, t.ackCount(), t.blockFor)
+		return replica.WriteTimeout(r.level, r.w.Type, t.ackCount(), t.blockFor)
 	}
-	err := writeFailure(op.level, op.w.Type, t.ackCount(), t.blockFor, failures)
+	err := writeFailure(r.level, r.w.Type, t.ackCount(), t.blockFor, failures)
 	if overloaded {
 		// The protocol has no failure reason for this. The error cannot be Overloaded either, which drivers take to
 		// mean that nothing was written: other replicas, or a hint, may still apply the write.
@@ -593,27 +593,27 @@ func containsPart(parts []copiedPartition, part int32) bool {
 }
 
 // expired ends a write at its deadline. Replicas that did not respond have failed.
-func (op *replicatedWrite) expired() {
-	for i := range op.copies {
-		op.settleCopy(&op.copies[i], errNoResponse)
+func (r *replicatedWrite) expired() {
+	for i := range r.copies {
+		r.settleCopy(&r.copies[i], errNoResponse)
 	}
 	// No client waits for a replay. If it failed now, its repetition would store the same hints again.
-	if op.level == helenus.Any && op.late.Millis == 0 {
-		op.endAtAny()
+	if r.level == helenus.Any && r.late.Millis == 0 {
+		r.endAtAny()
 	}
 }
 
 // endAtAny fails a write at ANY with a timeout, if its owner is still waiting at the deadline because no hint has
 // become durable.
-func (op *replicatedWrite) endAtAny() {
-	op.mu.Lock()
-	answer := op.w
+func (r *replicatedWrite) endAtAny() {
+	r.mu.Lock()
+	answer := r.w
 	if answer != nil {
-		answer.Err = replica.WriteTimeout(op.level, answer.Type, 0, 1)
-		op.w = nil
+		answer.Err = replica.WriteTimeout(r.level, answer.Type, 0, 1)
+		r.w = nil
 	}
-	op.mu.Unlock()
-	answer.finishOrRetry(op.c)
+	r.mu.Unlock()
+	answer.finishOrRetry(r.c)
 }
 
 // finishOrRetry notifies the owner, or resends the write if that can help. w may be nil.
@@ -637,17 +637,17 @@ func (w *Write) finish(c *Coordinator) {
 
 // endIfSettled ends the write if the outcome of every copy has been counted: it needs no deadline and no Acks any more.
 // It may be called any number of times.
-func (op *replicatedWrite) endIfSettled() {
-	op.mu.Lock()
-	ends, reached := op.unsettled == 0 && !op.writingOwnCopy && !op.ended, op.reached
-	op.ended = op.ended || ends
-	op.mu.Unlock()
+func (r *replicatedWrite) endIfSettled() {
+	r.mu.Lock()
+	ends, reached := r.unsettled == 0 && !r.writingOwnCopy && !r.ended, r.reached
+	r.ended = r.ended || ends
+	r.mu.Unlock()
 	if !ends {
 		return
 	}
-	op.c.deadlines.remove(op)
-	op.c.forwardedWrites.remove(op)
-	if op.settled != nil {
-		op.settled(reached)
+	r.c.deadlines.remove(r)
+	r.c.forwardedWrites.remove(r)
+	if r.settled != nil {
+		r.settled(reached)
 	}
 }

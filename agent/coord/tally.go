@@ -58,8 +58,8 @@ func (t *tally) addRequirements(cl helenus.Consistency, s ring.Strategy, local h
 	}
 }
 
-func (s *requirement) counts(dc helenus.Datacenter, sets writeSets) bool {
-	return s.set&sets != 0 && (s.all || s.dc == dc)
+func (r *requirement) counts(dc helenus.Datacenter, sets writeSets) bool {
+	return r.set&sets != 0 && (r.all || r.dc == dc)
 }
 
 // expect notes that a replica is asked. sets are the sets that it belongs to.
@@ -83,11 +83,11 @@ func (t *tally) noteAck(dc helenus.Datacenter, sets writeSets) {
 
 // responded counts a response. It asserts that the response was expected, because a duplicate could satisfy the
 // consistency level with too few replicas.
-func (s *requirement) responded() {
-	if s.open == 0 {
-		assert.That(false, "coord: unexpected response from datacenter %q", s.dc)
+func (r *requirement) responded() {
+	if r.open == 0 {
+		assert.That(false, "coord: unexpected response from datacenter %q", r.dc)
 	}
-	s.open--
+	r.open--
 }
 
 // noteFailure notes that a replica has failed or did not respond.

@@ -31,20 +31,20 @@ func (c *Coordinator) WriteTrace(mutation []byte, done func(error)) {
 }
 
 // traceCopies records what becomes of each copy of a write. The write must not be shared with other goroutines yet.
-func (op *replicatedWrite) traceCopies() {
-	op.trace.Event("Determining replicas for mutation")
-	for i := range op.copies {
-		x := &op.copies[i]
+func (r *replicatedWrite) traceCopies() {
+	r.trace.Event("Determining replicas for mutation")
+	for i := range r.copies {
+		x := &r.copies[i]
 		x.served = 0
 		switch {
 		case !x.alive:
-			op.trace.Event("Replica " + x.node.Endpoint.Addr().String() + " is down")
+			r.trace.Event("Replica " + x.node.Endpoint.Addr().String() + " is down")
 		case x.forwarded:
-			op.trace.Sent("Sending mutation through another replica of its datacenter to", x.node.Endpoint)
-		case x.node.HostID == op.c.opts.Self:
-			op.trace.Sent("Applying mutation locally at", x.node.Endpoint)
+			r.trace.Sent("Sending mutation through another replica of its datacenter to", x.node.Endpoint)
+		case x.node.HostID == r.c.opts.Self:
+			r.trace.Sent("Applying mutation locally at", x.node.Endpoint)
 		default:
-			op.trace.Sent("Sending mutation to", x.node.Endpoint)
+			r.trace.Sent("Sending mutation to", x.node.Endpoint)
 		}
 	}
 }
@@ -55,12 +55,12 @@ func writeSteps(sizeBytes int) []string {
 }
 
 // traceResponse records what a replica did for a read.
-func (s *replicaCall) traceResponse(call *wire.Call) {
+func (c *replicaCall) traceResponse(call *wire.Call) {
 	var steps []string
 	if m, ok := call.Response.(*replica.ReadResponse); ok {
 		steps = []string{m.Sources, ReadStep(m.Rows, m.Tombstones)}
 	}
-	s.trace.Responded(s.node.Endpoint, call.Served, call.Err, steps...)
+	c.trace.Responded(c.node.Endpoint, call.Served, call.Err, steps...)
 }
 
 // ReadStep returns the event of a trace that says how much a replica has scanned. Tools look for Cassandra's text.

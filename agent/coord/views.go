@@ -46,13 +46,13 @@ func (c *Coordinator) UpdateViews(u *replica.ViewUpdate) {
 	t.sendNext()
 }
 
-func (t *viewUpdate) sendNext() {
-	c := t.c
-	b := t.left[0]
-	s := t.c.opts.States.State()
-	t.left = t.left[1:]
+func (u *viewUpdate) sendNext() {
+	c := u.c
+	b := u.left[0]
+	s := u.c.opts.States.State()
+	u.left = u.left[1:]
 	if b.RelayTo != nil {
-		c.batchlog.Relay(b, t.sent)
+		c.batchlog.Relay(b, u.sent)
 		return
 	}
 	settled := func(reached bool) {
@@ -60,52 +60,52 @@ func (t *viewUpdate) sendNext() {
 			c.batchlog.RemoveLocal(b.ID)
 		}
 	}
-	updates, err := t.updatesOf(s, b)
+	updates, err := u.updatesOf(s, b)
 	var targets []Target
 	if err == nil {
 		updates, targets, err = targetsOf(s, updates)
 	}
 	if len(updates) == 0 {
 		settled(err == nil)
-		t.sent(nil)
+		u.sent(nil)
 		return
 	}
 	c.startWrite(&Write{Mutation: row.AppendMutation(nil, updates...), State: s, Targets: targets,
-		Consistency: helenus.LocalQuorum, Type: helenus.WriteUnloggedBatch, Done: t, settled: settled,
-		origin: fromBaseTable, priority: t.priority, began: c.deadlines.now()})
+		Consistency: helenus.LocalQuorum, Type: helenus.WriteUnloggedBatch, Done: u, settled: settled,
+		origin: fromBaseTable, priority: u.priority, began: c.deadlines.now()})
 }
 
 // updatesOf returns the updates of a batch. Only one of those that are not in memory is loaded at a time.
-func (t *viewUpdate) updatesOf(s *meta.State, b replica.ViewBatch) ([][]byte, error) {
+func (u *viewUpdate) updatesOf(s *meta.State, b replica.ViewBatch) ([][]byte, error) {
 	if b.Mutation != nil {
 		return row.Updates(b.Mutation)
 	}
-	t.c.loadedViewBatch.Lock()
-	t.loaded = true
-	return t.c.batchlog.Load(s, b.ID)
+	u.c.loadedViewBatch.Lock()
+	u.loaded = true
+	return u.c.batchlog.Load(s, b.ID)
 }
 
-func (t *viewUpdate) finish() { t.once.Do(t.done) }
+func (u *viewUpdate) finish() { u.once.Do(u.done) }
 
 // WriteDone implements WriteOwner.
-func (t *viewUpdate) WriteDone(w *Write) { t.sent(w.Err) }
+func (u *viewUpdate) WriteDone(w *Write) { u.sent(w.Err) }
 
 // sent continues with the next batch. After a failure the remaining ones stay in system.batches, and the batchlog
 // replay sends them later.
-func (t *viewUpdate) sent(err error) {
-	if t.loaded {
-		t.loaded = false
-		t.c.loadedViewBatch.Unlock()
+func (u *viewUpdate) sent(err error) {
+	if u.loaded {
+		u.loaded = false
+		u.c.loadedViewBatch.Unlock()
 	}
-	if len(t.left) == 0 || err != nil {
-		t.c.stats.Latencies.ViewWrites.Record(int64(t.c.deadlines.now() - t.began))
-		t.timer.Stop()
-		t.finish()
+	if len(u.left) == 0 || err != nil {
+		u.c.stats.Latencies.ViewWrites.Record(int64(u.c.deadlines.now() - u.began))
+		u.timer.Stop()
+		u.finish()
 		return
 	}
 	go func() { // WriteDone must not start a write
-		defer t.c.opts.Panics.Contain("coord")
-		t.sendNext()
+		defer u.c.opts.Panics.Contain("coord")
+		u.sendNext()
 	}()
 }
 

@@ -92,13 +92,13 @@ func parseRecoverFlags(args []string) (*recoverFlags, error) {
 }
 
 // command returns the command line that selects the same node.
-func (x *recoverFlags) command() string {
+func (f *recoverFlags) command() string {
 	command := "helenus-agent recover"
-	if x.file != "" {
-		command += " --config " + quoteIfNeeded(x.file)
+	if f.file != "" {
+		command += " --config " + quoteIfNeeded(f.file)
 	}
-	for _, name := range slices.Sorted(maps.Keys(x.set)) {
-		command += " --set " + quoteIfNeeded(name+"="+x.set[name])
+	for _, name := range slices.Sorted(maps.Keys(f.set)) {
+		command += " --set " + quoteIfNeeded(name+"="+f.set[name])
 	}
 	return command
 }

@@ -54,20 +54,20 @@ func printRing(ctx context.Context, out io.Writer, args []string) error {
 	return err
 }
 
-func (q *ringRequest) parse(args []string) error {
+func (r *ringRequest) parse(args []string) error {
 	f := flag.NewFlagSet("helenus-agent ring", flag.ContinueOnError)
-	f.Func("to", "The restore point, as a `time` in RFC 3339 (default latest)", q.setTime)
+	f.Func("to", "The restore point, as a `time` in RFC 3339 (default latest)", r.setTime)
 	keyFiles := []string{}
 	f.Func("key", "Read the private key of an encrypted backup from this `file` (repeatable)", func(name string) error {
 		keyFiles = append(keyFiles, name)
 		return nil
 	})
 	f.Func("datacenters", "Require only the datacenters with these `names` to be backed up", func(names string) error {
-		q.Query.Datacenters = strings.Split(names, ",")
+		r.Query.Datacenters = strings.Split(names, ",")
 		return nil
 	})
-	f.IntVar(&q.History, "history", 0, "Read the history with this `number`, if the backup has several")
-	f.BoolVar(&q.Ansible, "ansible", false, "Print the hosts of an Ansible inventory instead of flags")
+	f.IntVar(&r.History, "history", 0, "Read the history with this `number`, if the backup has several")
+	f.BoolVar(&r.Ansible, "ansible", false, "Print the hosts of an Ansible inventory instead of flags")
 	f.Usage = func() {
 		fmt.Fprint(f.Output(), ringUsage)
 		f.PrintDefaults()
@@ -86,15 +86,15 @@ func (q *ringRequest) parse(args []string) error {
 		if err != nil { // without the name, in case that is the key itself
 			return fmt.Errorf("--key needs a readable file: %w", errors.Unwrap(err))
 		}
-		q.Keys += string(text) + "\n"
+		r.Keys += string(text) + "\n"
 	}
-	q.url, err = bucket.ParseURL(values[0])
+	r.url, err = bucket.ParseURL(values[0])
 	return err
 }
 
-func (q *ringRequest) setTime(text string) error {
+func (r *ringRequest) setTime(text string) error {
 	if text == "latest" {
-		q.Query.Time = 0
+		r.Query.Time = 0
 		return nil
 	}
 
@@ -102,6 +102,6 @@ func (q *ringRequest) setTime(text string) error {
 	if err != nil || t.Unix() <= 0 {
 		return errors.New("expected latest, or a time such as 2026-03-01T14:30:00Z")
 	}
-	q.Query.Time = t.Unix()
+	r.Query.Time = t.Unix()
 	return nil
 }

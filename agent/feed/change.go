@@ -150,10 +150,10 @@ type splitter struct {
 	second int64
 }
 
-func (x *splitter) addReport(from helenus.HostID, updates []byte) error {
+func (sp *splitter) addReport(from helenus.HostID, updates []byte) error {
 	r := field.Read(updates)
-	for x.from = from; r.OK() && r.Len() > 0; {
-		x.second = r.Vint()
+	for sp.from = from; r.OK() && r.Len() > 0; {
+		sp.second = r.Vint()
 		update := r.Block()
 		id, _, err := row.PeekUpdate(update)
 		if err != nil {
@@ -161,29 +161,29 @@ func (x *splitter) addReport(from helenus.HostID, updates []byte) error {
 		}
 		// If the table is gone, the change of its fingerprint causes a scan. An update cannot be decoded if its table
 		// was created again with the same ID and other columns.
-		if t := x.tables[id]; t != nil && x.addUpdate(t, update) != nil {
-			x.scans = []scanRequest{{Reason: reasonTable}}
+		if t := sp.tables[id]; t != nil && sp.addUpdate(t, update) != nil {
+			sp.scans = []scanRequest{{Reason: reasonTable}}
 		}
 	}
 	return r.Done("feed: decode report")
 }
 
-func (x *splitter) addUpdate(t *schema.Table, update []byte) error {
-	u := &x.update
-	if err := u.Reset(update, t, x.state.Partitioner); err != nil {
+func (sp *splitter) addUpdate(t *schema.Table, update []byte) error {
+	u := &sp.update
+	if err := u.Reset(update, t, sp.state.Partitioner); err != nil {
 		return err
 	}
 
 	if d := u.Deletion(); !d.IsLive() {
 		if len(t.Clustering) > 0 {
-			x.add(deletedRow(d, false), &span{})
+			sp.add(deletedRow(d, false), &span{})
 		}
 		if static := len(t.Statics) > 0; static || len(t.Clustering) == 0 {
-			x.add(deletedRow(d, static), nil)
+			sp.add(deletedRow(d, static), nil)
 		}
 	}
 	if r := u.StaticRow(); r != nil {
-		x.addRow(r)
+		sp.addRow(r)
 	}
 
 	var last row.Marker
@@ -193,13 +193,13 @@ func (x *splitter) addUpdate(t *schema.Table, update []byte) error {
 			return err
 		}
 		if item.Row != nil {
-			x.addRow(item.Row)
+			sp.addRow(item.Row)
 			continue
 		}
 		start := last
-		x.arena.Marker(&last, item.Marker)
+		sp.arena.Marker(&last, item.Marker)
 		if !last.Before.IsLive() {
-			x.add(deletedRow(last.Before, false), &span{start, last})
+			sp.add(deletedRow(last.Before, false), &span{start, last})
 		}
 	}
 }
@@ -212,12 +212,12 @@ func deletedRow(d row.Deletion, static bool) *row.Row {
 const writesPerRowMax = 16
 
 // addRow adds a change for each write in a row. A repair merges several writes, whose IDs are known only one by one.
-func (x *splitter) addRow(r *row.Row) {
-	r = x.withoutPublishedCounters(r)
+func (sp *splitter) addRow(r *row.Row) {
+	r = sp.withoutPublishedCounters(r)
 	var buffer [writesPerRowMax + 1]int64
 	times := writeTimes(buffer[:0], r)
 	if len(times) == 1 || len(times) > writesPerRowMax {
-		x.add(r, nil)
+		sp.add(r, nil)
 		return
 	}
 	slices.Sort(times)
@@ -232,15 +232,15 @@ func (x *splitter) addRow(r *row.Row) {
 		part.Cells = slices.DeleteFunc(slices.Clone(r.Cells), func(c row.Cell) bool { return c.Timestamp != at })
 		part.Complex = slices.DeleteFunc(slices.Clone(r.Complex),
 			func(d row.ComplexDeletion) bool { return writeTimeOf(d, times) != at })
-		x.add(&part, nil)
+		sp.add(&part, nil)
 	}
 }
 
 // withoutPublishedCounters returns a row without the merged counters that an event has had. The feed's own read repair
 // writes those if it overtakes an increment, and they cannot be split into the writes that they came from.
-func (x *splitter) withoutPublishedCounters(r *row.Row) *row.Row {
+func (sp *splitter) withoutPublishedCounters(r *row.Row) *row.Row {
 	isPublished := func(c row.Cell) bool {
-		return c.IsMergedCounter() && x.isPublished(x.hasher.hashCell(x.update.Table(), x.update.Key(), r, c))
+		return c.IsMergedCounter() && sp.isPublished(sp.hasher.hashCell(sp.update.Table(), sp.update.Key(), r, c))
 	}
 	if !slices.ContainsFunc(r.Cells, isPublished) {
 		return r
@@ -278,9 +278,9 @@ func writeTimeOf(d row.ComplexDeletion, times []int64) int64 {
 }
 
 // isPublished reports whether a change of the current update is a copy of one that has had its event.
-func (x *splitter) isPublished(id changeID) bool {
-	since, ok := x.published.find(id)
-	return ok && since >= purgedBefore(x.state, x.update.Table(), x.update.Key(), x.second)
+func (sp *splitter) isPublished(id changeID) bool {
+	since, ok := sp.published.find(id)
+	return ok && since >= purgedBefore(sp.state, sp.update.Table(), sp.update.Key(), sp.second)
 }
 
 // purgedBefore returns the Unix second before which a partition's tombstones may have been purged when a write arrived.
@@ -289,45 +289,45 @@ func purgedBefore(s *meta.State, t *schema.Table, key row.Key, arrival int64) in
 }
 
 // add adds a change of the current update, unless it is a copy.
-func (x *splitter) add(r *row.Row, s *span) {
-	id := x.hasher.hash(x.update.Table(), x.update.Key(), r, s)
-	if c := x.byID[id]; c != nil || x.isPublished(id) {
-		x.copies++
-		if c != nil && !slices.Contains(c.reporters, x.from) {
-			c.reporters = append(c.reporters, x.from)
+func (sp *splitter) add(r *row.Row, s *span) {
+	id := sp.hasher.hash(sp.update.Table(), sp.update.Key(), r, s)
+	if c := sp.byID[id]; c != nil || sp.isPublished(id) {
+		sp.copies++
+		if c != nil && !slices.Contains(c.reporters, sp.from) {
+			c.reporters = append(c.reporters, sp.from)
 		}
 		return
 	}
-	c := &change{id: id, table: x.update.Table(), key: x.update.Key(), second: x.second, span: s,
-		reporters: append(make([]helenus.HostID, 0, 3), x.from)}
-	x.arena.Row(&c.written, r)
-	x.size += changeBytes + len(x.hasher.hashed)
-	if x.byID == nil {
-		x.byID = map[changeID]*change{}
+	c := &change{id: id, table: sp.update.Table(), key: sp.update.Key(), second: sp.second, span: s,
+		reporters: append(make([]helenus.HostID, 0, 3), sp.from)}
+	sp.arena.Row(&c.written, r)
+	sp.size += changeBytes + len(sp.hasher.hashed)
+	if sp.byID == nil {
+		sp.byID = map[changeID]*change{}
 	}
-	x.changes, x.byID[id] = append(x.changes, c), c
+	sp.changes, sp.byID[id] = append(sp.changes, c), c
 }
 
 // hasher computes the IDs of changes.
 type hasher struct{ hashed []byte }
 
 // hashCell returns the ID of a change that writes only one cell of a row.
-func (x *hasher) hashCell(t *schema.Table, key row.Key, r *row.Row, c row.Cell) changeID {
-	return x.hash(t, key, &row.Row{Static: r.Static, Clustering: r.Clustering, Liveness: row.NoLiveness(),
+func (h *hasher) hashCell(t *schema.Table, key row.Key, r *row.Row, c row.Cell) changeID {
+	return h.hash(t, key, &row.Row{Static: r.Static, Clustering: r.Clustering, Liveness: row.NoLiveness(),
 		Deletion: row.Live(), Cells: []row.Cell{c}}, nil)
 }
 
 // hash encodes the content again, because the bytes of an update depend on what else is in it.
-func (x *hasher) hash(t *schema.Table, key row.Key, r *row.Row, s *span) changeID {
+func (h *hasher) hash(t *schema.Table, key row.Key, r *row.Row, s *span) changeID {
 	e := row.Encoding{Table: t}
-	b := field.AppendBlock(append(x.hashed[:0], t.ID[:]...), key.Bytes)
+	b := field.AppendBlock(append(h.hashed[:0], t.ID[:]...), key.Bytes)
 	if s == nil {
 		b = e.AppendRow(append(b, 'r'), r)
 	} else {
 		b = field.AppendBlock(field.AppendBlock(append(b, 's'), s.start.Bound.Order), s.end.Bound.Order)
 		b = types.AppendVInt(types.AppendVInt(b, r.Deletion.Timestamp), r.Deletion.LocalTime)
 	}
-	x.hashed = b
+	h.hashed = b
 	sum := sha256.Sum256(b)
 	return changeID(sum[:])
 }

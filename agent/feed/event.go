@@ -147,32 +147,32 @@ type encoder struct {
 	text, change []byte
 }
 
-func (x *encoder) layoutsOf(t *schema.Table) *tableLayouts {
+func (en *encoder) layoutsOf(t *schema.Table) *tableLayouts {
 	name := [2]string{t.Keyspace, t.Name}
-	if s := x.layouts[name]; s == nil || s.rows.table != t {
-		if x.layouts == nil {
-			x.layouts = map[[2]string]*tableLayouts{}
+	if s := en.layouts[name]; s == nil || s.rows.table != t {
+		if en.layouts == nil {
+			en.layouts = map[[2]string]*tableLayouts{}
 		}
-		x.layouts[name] = newTableLayouts(t, x.slots, x.withSchema)
+		en.layouts[name] = newTableLayouts(t, en.slots, en.withSchema)
 	}
-	return x.layouts[name]
+	return en.layouts[name]
 }
 
 // nextVersion returns the term and a counter as 12 hexadecimal digits each, so that versions sort as text (rule 8).
-func (x *encoder) nextVersion() string {
-	x.count++
+func (en *encoder) nextVersion() string {
+	en.count++
 	var b [14]byte
-	binary.BigEndian.PutUint64(b[6:], x.count)
-	binary.BigEndian.PutUint64(b[:], x.term)
+	binary.BigEndian.PutUint64(b[6:], en.count)
+	binary.BigEndian.PutUint64(b[:], en.term)
 	return hex.EncodeToString(b[2:])
 }
 
 // encode encodes an event with the next version.
-func (x *encoder) encode(e event, now time.Time) sink.Event {
-	version := x.nextVersion()
+func (en *encoder) encode(e event, now time.Time) sink.Event {
+	version := en.nextVersion()
 	if c := e.control; c != nil {
-		c.Source.Feed = x.feed
-		c.Source.Lane = x.lane.Lane
+		c.Source.Feed = en.feed
+		c.Source.Lane = en.lane.Lane
 		c.Source.Version = version
 		c.Millis = now.UnixMilli()
 		if e.noChange {
@@ -191,7 +191,7 @@ func (x *encoder) encode(e event, now time.Time) sink.Event {
 	}
 
 	m := e.image
-	x.text = x.appendEnvelope(x.text[:0], e, version, now)
+	en.text = en.appendEnvelope(en.text[:0], e, version, now)
 	out := sink.Event{
 		Topic:   m.layout.topic,
 		Version: version,
@@ -199,17 +199,17 @@ func (x *encoder) encode(e event, now time.Time) sink.Event {
 		RowKey:  m.key,
 		Deletes: m.after == nil,
 		Key:     withSchema(m.layout.keySchema, m.key),
-		Value:   withSchema(m.layout.valueSchema, x.text),
+		Value:   withSchema(m.layout.valueSchema, en.text),
 	}
 
-	if cap(x.text) > batchBytes {
-		x.text, x.change = nil, nil
+	if cap(en.text) > batchBytes {
+		en.text, en.change = nil, nil
 	}
 	return out
 }
 
 // appendEnvelope appends the event of a row in Debezium's format.
-func (x *encoder) appendEnvelope(b []byte, e event, version string, now time.Time) []byte {
+func (en *encoder) appendEnvelope(b []byte, e event, version string, now time.Time) []byte {
 	m, after := e.image, e.image.after
 	if e.keyOnly {
 		after = m.key
@@ -222,33 +222,33 @@ func (x *encoder) appendEnvelope(b []byte, e event, version string, now time.Tim
 	default:
 		b = append(append(b, `{"op":"u","before":null,"after":`...), after...)
 	}
-	if !x.withSchema {
+	if !en.withSchema {
 		b = append(append(b, `,"key":`...), m.key...)
 	}
 	b = append(b, `,"change":`...)
 	switch {
 	case e.change != nil && !e.noChange:
-		x.change = appendChange(x.change[:0], m.layout.table, &e.change.written)
-		b = appendQuoted(b, x.change)
-	case x.uniform:
+		en.change = appendChange(en.change[:0], m.layout.table, &e.change.written)
+		b = appendQuoted(b, en.change)
+	case en.uniform:
 		b = append(b, `""`...)
 	default:
 		b = append(b, "null"...)
 	}
-	b = x.appendSource(append(b, `,"source":`...), e, version)
+	b = en.appendSource(append(b, `,"source":`...), e, version)
 	return append(strconv.AppendInt(append(b, `,"ts_ms":`...), now.UnixMilli(), 10), '}')
 }
 
-func (x *encoder) appendSource(b []byte, e event, version string) []byte {
+func (en *encoder) appendSource(b []byte, e event, version string) []byte {
 	s := e.image.layout
-	b = types.AppendJSONString(append(b, `{"feed":`...), x.feed)
+	b = types.AppendJSONString(append(b, `{"feed":`...), en.feed)
 	b = types.AppendJSONString(append(b, `,"keyspace":`...), s.table.Keyspace)
 	b = types.AppendJSONString(append(b, `,"table":`...), s.table.Name)
 	if s.part != "" {
 		b = types.AppendJSONString(append(b, `,"part":`...), s.part)
 	}
 
-	b = strconv.AppendInt(append(b, `,"lane":`...), int64(x.lane.Lane), 10)
+	b = strconv.AppendInt(append(b, `,"lane":`...), int64(en.lane.Lane), 10)
 	b = strconv.AppendInt(append(b, `,"slot":`...), int64(e.image.slot), 10)
 	if at := e.image.position; at != nil {
 		b = append(append(append(b, `,"position":"`...), at...), '"')
@@ -258,16 +258,16 @@ func (x *encoder) appendSource(b []byte, e event, version string) []byte {
 	if c := e.change; c != nil {
 		b = hex.AppendEncode(append(b, `,"id":"`...), c.id[:])
 		b = strconv.AppendInt(append(b, `","ts_ms":`...), c.second*1000, 10)
-	} else if x.uniform {
+	} else if en.uniform {
 		b = append(b, `,"id":"","ts_ms":0`...)
 	}
 
-	if e.keyOnly || x.uniform {
+	if e.keyOnly || en.uniform {
 		b = strconv.AppendBool(append(b, `,"oversize":`...), e.keyOnly)
 	}
 	if !e.keyOnly && e.image.expires != nil {
 		b = appendQuoted(append(b, `,"expires":`...), e.image.expires)
-	} else if x.uniform {
+	} else if en.uniform {
 		b = append(b, `,"expires":""`...)
 	}
 	return append(b, '}')

@@ -27,22 +27,22 @@ type eventLayout struct {
 	keySchema, valueSchema []byte
 }
 
-// forKey returns the layout for the row with a primary key: s, unless appendKey sends a boolean of that key as a
+// forKey returns the layout for the row with a primary key: l, unless appendKey sends a boolean of that key as a
 // string.
-func (s *eventLayout) forKey(parts [][]byte, values []*schema.Column) *eventLayout {
-	if s.keySchema == nil {
-		return s
+func (l *eventLayout) forKey(parts [][]byte, values []*schema.Column) *eventLayout {
+	if l.keySchema == nil {
+		return l
 	}
 	for i, v := range parts {
-		if c := s.keys[i]; c.Type.Kind == types.Boolean && c.Kind != schema.Clustering && isAmbiguous(c, v) {
-			other := *s
-			other.keys = slices.Clone(s.keys)
+		if c := l.keys[i]; c.Type.Kind == types.Boolean && c.Kind != schema.Clustering && isAmbiguous(c, v) {
+			other := *l
+			other.keys = slices.Clone(l.keys)
 			other.keys[i] = &schema.Column{Name: c.Name, Kind: c.Kind, Type: types.Native(types.Text)}
 			other.keySchema, other.valueSchema = connectSchemas(&other, values)
-			s = &other
+			l = &other
 		}
 	}
-	return s
+	return l
 }
 
 // tableLayouts has the layouts of a table's rows, and of its static rows.
@@ -85,9 +85,9 @@ type image struct {
 const envelopeBytes = 320
 
 // size estimates the size of an event without its change.
-func (m *image) size() int {
-	schemas := len(m.layout.keySchema) + len(m.layout.valueSchema)
-	return envelopeBytes + len(m.position) + len(m.key) + len(m.after) + len(m.expires) + schemas
+func (im *image) size() int {
+	schemas := len(im.layout.keySchema) + len(im.layout.valueSchema)
+	return envelopeBytes + len(im.position) + len(im.key) + len(im.after) + len(im.expires) + schemas
 }
 
 // imageBuilder builds row images, and reuses its buffers between rows.
@@ -101,48 +101,48 @@ type imageBuilder struct {
 }
 
 // image returns the parts of a row that are live at the Unix time now, in seconds.
-func (x *imageBuilder) image(all *tableLayouts, key []byte, r *row.Row, now int64) image {
+func (ib *imageBuilder) image(all *tableLayouts, key []byte, r *row.Row, now int64) image {
 	t := all.rows.table
 	m := image{layout: &all.static, slot: all.slots.slotOf(key)}
-	x.parts = types.SplitKey(x.parts[:0], key, len(t.PartitionKey))
+	ib.parts = types.SplitKey(ib.parts[:0], key, len(t.PartitionKey))
 	if !r.Static {
-		m.layout, x.parts = &all.rows, appendClustering(x.parts, t, len(t.Clustering), r.Clustering)
+		m.layout, ib.parts = &all.rows, appendClustering(ib.parts, t, len(t.Clustering), r.Clustering)
 	}
 	if !r.Static && len(t.Clustering) > 0 {
 		m.position = positionOf(key, r.Clustering.Order)
 	}
 
-	x.text = appendKey(x.text[:0], m.layout.keys, x.parts)
+	ib.text = appendKey(ib.text[:0], m.layout.keys, ib.parts)
 	columns := row.ColumnsOf(t, r.Static)
-	m.layout = m.layout.forKey(x.parts, columns)
-	m.key = bytes.Clone(x.text)
+	m.layout = m.layout.forKey(ib.parts, columns)
+	m.key = bytes.Clone(ib.text)
 
-	x.live = x.live[:0]
+	ib.live = ib.live[:0]
 	m.oldest = math.MaxInt64
 	if r.Liveness.IsLive(now) {
 		m.oldest = r.Liveness.Timestamp
 	}
 	for i := range r.Cells {
 		if r.Cells[i].IsLive(now) {
-			x.live = append(x.live, r.Cells[i])
+			ib.live = append(ib.live, r.Cells[i])
 			m.oldest = min(m.oldest, r.Cells[i].Timestamp)
 		}
 	}
 
-	if len(x.live) == 0 && !r.Liveness.IsLive(now) {
+	if len(ib.live) == 0 && !r.Liveness.IsLive(now) {
 		return m
 	}
-	if x.keysOnly || expansion(columns, x.live, x.expansionMax) > x.expansionMax {
+	if ib.keysOnly || expansion(columns, ib.live, ib.expansionMax) > ib.expansionMax {
 		m.after, m.unread = m.key, true
 		return m
 	}
 
-	b := x.text[:len(x.text)-1]
-	eachColumn(columns, x.live, func(c *schema.Column, cells []row.Cell) {
+	b := ib.text[:len(ib.text)-1]
+	eachColumn(columns, ib.live, func(c *schema.Column, cells []row.Cell) {
 		b = appendValue(appendName(b, c.Name), c.Type, valueOf(c, cells))
 	})
-	x.text = append(b, '}')
-	m.after, m.expires = bytes.Clone(x.text), expiryOf(columns, x.live, r.Liveness, now)
+	ib.text = append(b, '}')
+	m.after, m.expires = bytes.Clone(ib.text), expiryOf(columns, ib.live, r.Liveness, now)
 	return m
 }
 

@@ -142,9 +142,9 @@ func (l *leader) candidates(s *meta.State, d *feed) (out []*candidate) {
 
 // assignLanes gives each lane a publisher, balances the number of lanes per publisher, and reports whether it changed
 // any lane (rule 4).
-func (d *feed) assignLanes(candidates []*candidate) (changed bool) {
-	owners := make([]*candidate, len(d.lanes))
-	for i, l := range d.lanes {
+func (f *feed) assignLanes(candidates []*candidate) (changed bool) {
+	owners := make([]*candidate, len(f.lanes))
+	for i, l := range f.lanes {
 		if owners[i] = find(candidates, func(c *candidate) bool { return c.host == l.Publisher }); owners[i] != nil {
 			owners[i].lanes++
 		}
@@ -153,7 +153,7 @@ func (d *feed) assignLanes(candidates []*candidate) (changed bool) {
 	for i, owner := range owners {
 		var best *candidate
 		for j := range candidates {
-			c := candidates[(uint64(j)+uint64(d.ID))%uint64(len(candidates))] // feeds prefer different nodes
+			c := candidates[(uint64(j)+uint64(f.ID))%uint64(len(candidates))] // feeds prefer different nodes
 			fits := c.adopts
 			if owner != nil {
 				fits = c.settled && c.lanes+1 < owner.lanes
@@ -170,20 +170,20 @@ func (d *feed) assignLanes(candidates []*candidate) (changed bool) {
 			owner.lanes--
 		}
 		best.lanes, changed = best.lanes+1, true
-		d.lanes[i].assign(best.host)
+		f.lanes[i].assign(best.host)
 	}
 	return changed
 }
 
 // resolvedTime returns the second before which all writes at LOCAL_QUORUM have been published, or 0 if the responses
 // prove none (rule 14).
-func (d *feed) resolvedTime(s *meta.State, responses polled) int64 {
-	if d.scanLanes() > 0 || !d.hasRecorded(s) {
+func (f *feed) resolvedTime(s *meta.State, responses polled) int64 {
+	if f.scanLanes() > 0 || !f.hasRecorded(s) {
 		return 0
 	}
 	var seconds []int64
 	for _, r := range responses {
-		if n, ok := r.Feeds[d.ID]; ok {
+		if n, ok := r.Feeds[f.ID]; ok {
 			// s may lack a request for a scan, or the node may have received unpublished rows in a movement.
 			if r.Epoch > s.Epoch || n.Cursor.Epoch < s.WritersEpoch {
 				return 0
@@ -191,8 +191,8 @@ func (d *feed) resolvedTime(s *meta.State, responses polled) int64 {
 			seconds = append(seconds, n.Cursor.Second)
 		}
 	}
-	responded := func(h helenus.HostID) bool { _, ok := responses[h].Feeds[d.ID]; return ok }
-	if len(seconds) == 0 || !d.hasMajorities(s, responded) {
+	responded := func(h helenus.HostID) bool { _, ok := responses[h].Feeds[f.ID]; return ok }
+	if len(seconds) == 0 || !f.hasMajorities(s, responded) {
 		return 0
 	}
 	return slices.Min(seconds)
@@ -214,8 +214,8 @@ func (d *definition) hasMajorities(s *meta.State, counts func(helenus.HostID) bo
 	return true
 }
 
-func (d *feed) scanLanes() (n int) {
-	for _, l := range d.lanes {
+func (f *feed) scanLanes() (n int) {
+	for _, l := range f.lanes {
 		if l.Due != 0 {
 			n++
 		}

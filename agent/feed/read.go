@@ -436,10 +436,10 @@ type coverage struct {
 	undeleted bool // a row has data that the deletion covers
 }
 
-func (v *coverage) add(m *row.Marker, deleted *span, d row.Deletion) {
-	if !v.open && bytes.Compare(m.Bound.Order, v.reached) > 0 {
+func (c *coverage) add(m *row.Marker, deleted *span, d row.Deletion) {
+	if !c.open && bytes.Compare(m.Bound.Order, c.reached) > 0 {
 		return
 	}
-	v.reached, v.open = bytes.Clone(m.Bound.Order), m.After.Covers(d.Timestamp)
-	v.complete = v.complete || bytes.Compare(v.reached, deleted.end.Bound.Order) >= 0
+	c.reached, c.open = bytes.Clone(m.Bound.Order), m.After.Covers(d.Timestamp)
+	c.complete = c.complete || bytes.Compare(c.reached, deleted.end.Bound.Order) >= 0
 }

@@ -272,12 +272,12 @@ func (d *definition) sinkOptions(lane int) sink.Options {
 	}
 }
 
-func (d *feed) laneID(i int) laneID { return laneID{d.ID, i, d.lanes[i].Term} }
+func (f *feed) laneID(i int) laneID { return laneID{f.ID, i, f.lanes[i].Term} }
 
 // endTerms makes the publishers start again, with the current definition.
-func (d *feed) endTerms() {
-	for i := range d.lanes {
-		d.lanes[i].assign(d.lanes[i].Publisher)
+func (f *feed) endTerms() {
+	for i := range f.lanes {
+		f.lanes[i].assign(f.lanes[i].Publisher)
 	}
 }
 
@@ -350,21 +350,21 @@ const (
 )
 
 // requestScan marks the affected lanes, and reports whether there are any. A tail never scans.
-func (d *feed) requestScan(p token.Partitioner, q scanRequest) (marked bool) {
+func (f *feed) requestScan(p token.Partitioner, q scanRequest) (marked bool) {
 	var tables tableSet
-	for i, name := range d.Tables {
+	for i, name := range f.Tables {
 		if q.Table == "" || q.Table == name {
 			tables |= 1 << i
 		}
 	}
-	if tables == 0 || d.isTail() {
+	if tables == 0 || f.isTail() {
 		return false
 	}
-	for i, r := range laneRanges(p, d.Lanes) {
+	for i, r := range laneRanges(p, f.Lanes) {
 		if q.Ranges == nil || slices.ContainsFunc(q.Ranges, r.Intersects) {
-			d.lanes[i].Due |= tables
-			d.lanes[i].Requests++
-			d.scanReason, marked = q.Reason, true
+			f.lanes[i].Due |= tables
+			f.lanes[i].Requests++
+			f.scanReason, marked = q.Reason, true
 		}
 	}
 	return marked
@@ -387,8 +387,8 @@ func (f *Feeds) requestScans(ctx context.Context, id feedID, requests ...scanReq
 }
 
 // hasRecorded reports whether the record has the feed's tables as they are in s.
-func (d *feed) hasRecorded(s *meta.State) bool {
-	return slices.Equal(d.fingerprints, d.fingerprintsIn(s))
+func (f *feed) hasRecorded(s *meta.State) bool {
+	return slices.Equal(f.fingerprints, f.fingerprintsIn(s))
 }
 
 // recordTables requests a scan of each table of d that has changed, and reports whether there are any (rule 10).
@@ -412,9 +412,9 @@ func (r *record) recordTables(s *meta.State, d *feed, now time.Time) (changed bo
 
 // awaitsFence reports whether scans must wait for a lane (rule 12). A lane without a scan never fences. That happens
 // only if the changed table has left the feed.
-func (d *feed) awaitsFence() bool {
-	for i, l := range d.lanes {
-		if d.unfenced&(1<<i) != 0 && l.Due != 0 {
+func (f *feed) awaitsFence() bool {
+	for i, l := range f.lanes {
+		if f.unfenced&(1<<i) != 0 && l.Due != 0 {
 			return true
 		}
 	}

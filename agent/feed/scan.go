@@ -134,17 +134,17 @@ func (l *lane) beginScan(s *meta.State, state *laneState) {
 
 // isOutdatedEarly reports whether a request has come so soon that beginning again is cheaper than a second scan. After
 // an outage, for example, each node reports its own gap.
-func (x *scan) isOutdatedEarly(state *laneState) bool {
-	return x.Requests != state.Requests && !hasLasted(x.began, scanRest)
+func (s *scan) isOutdatedEarly(state *laneState) bool {
+	return s.Requests != state.Requests && !hasLasted(s.began, scanRest)
 }
 
-func (x *scan) table(d *definition) string { return d.Tables[bits.TrailingZeros64(uint64(x.Tables))] }
+func (s *scan) table(d *definition) string { return d.Tables[bits.TrailingZeros64(uint64(s.Tables))] }
 
 // percent returns how far the scan has come in a lane's tokens. Each of the tables that are due counts the same.
-func (x *scan) percent(p token.Partitioner, lane token.Range, due tableSet) int64 {
+func (s *scan) percent(p token.Partitioner, lane token.Range, due tableSet) int64 {
 	total := bits.OnesCount64(uint64(due))
-	done := float64(total - bits.OnesCount64(uint64(x.Tables)))
-	if at, err := p.Parse(x.Token); err == nil && x.Token != "" {
+	done := float64(total - bits.OnesCount64(uint64(s.Tables)))
+	if at, err := p.Parse(s.Token); err == nil && s.Token != "" {
 		done += min(1, p.Share(lane.Left, at)/p.Share(lane.Left, lane.Right))
 	}
 	return int64(100 * done / float64(total))

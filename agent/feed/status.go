@@ -73,33 +73,33 @@ func (f *Feeds) describe(v *view, d *feed, responses polled) report.Feed {
 }
 
 // describeScan returns the tables that are due for a scan, and the progress. A lane that is not due counts as done.
-func (d *feed) describeScan(responses polled) (tables []string, percent int) {
-	for i, name := range d.Tables {
-		if slices.ContainsFunc(d.lanes, func(l laneState) bool { return l.Due&(1<<i) != 0 }) {
+func (f *feed) describeScan(responses polled) (tables []string, percent int) {
+	for i, name := range f.Tables {
+		if slices.ContainsFunc(f.lanes, func(l laneState) bool { return l.Due&(1<<i) != 0 }) {
 			tables = append(tables, name)
 		}
 	}
 	if tables == nil {
 		return nil, 0
 	}
-	sum := 100 * (len(d.lanes) - d.scanLanes())
+	sum := 100 * (len(f.lanes) - f.scanLanes())
 	for _, r := range responses {
-		sum += r.Feeds[d.ID].Scanned
+		sum += r.Feeds[f.ID].Scanned
 	}
-	return tables, min(sum/len(d.lanes), 99) // a lane may have ended its scan since it responded
+	return tables, min(sum/len(f.lanes), 99) // a lane may have ended its scan since it responded
 }
 
 // describeNodes returns the nodes of the feed's datacenter, and the most telling of their problems.
-func (d *feed) describeNodes(s *meta.State, responses polled) (nodes []report.FeedNode, problem string) {
+func (f *feed) describeNodes(s *meta.State, responses polled) (nodes []report.FeedNode, problem string) {
 	byAddress := func(a, b *meta.Node) int { return a.Broadcast.Compare(b.Broadcast) }
 	for _, n := range slices.SortedFunc(slices.Values(s.Nodes), byAddress) {
-		if !d.runsIn(n.Datacenter) {
+		if !f.runsIn(n.Datacenter) {
 			continue
 		}
-		status, ok := responses[n.HostID].Feeds[d.ID]
+		status, ok := responses[n.HostID].Feeds[f.ID]
 		shown, host := status.Shown, n.HostID.String()
 		shown.Address, shown.Down = n.Broadcast.Addr().String(), !ok
-		for _, l := range d.lanes {
+		for _, l := range f.lanes {
 			if l.Publisher == host {
 				shown.Lanes++
 			}

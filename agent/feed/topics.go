@@ -116,14 +116,14 @@ type claim struct {
 }
 
 // claim assigns topics to a feed, unless another existing feed owns one of them.
-func (all *topicOwners) claim(v *view, self sink.Producers, topics []sink.Topic) (claim, error) {
+func (owners *topicOwners) claim(v *view, self sink.Producers, topics []sink.Topic) (claim, error) {
 	c := claim{partitions: map[string]int{}}
 	if (topicOwner{Producers: self}).isDropped(v) {
 		return c, errNoFeed(self.Feed)
 	}
 
 	for _, t := range topics {
-		owner := all.ownerOf(t.Cluster, t.Name)
+		owner := owners.ownerOf(t.Cluster, t.Name)
 		kept, known := owner.Topics[t.Name]
 		isNew := !known || !kept.is(t)
 		if isNew {
@@ -145,7 +145,7 @@ func (all *topicOwners) claim(v *view, self sink.Producers, topics []sink.Topic)
 		}
 
 		delete(owner.Topics, t.Name)
-		all.topicsOf(self, t.Cluster)[t.Name], c.changed = kept, true
+		owners.topicsOf(self, t.Cluster)[t.Name], c.changed = kept, true
 	}
 	return c, nil
 }
@@ -156,32 +156,32 @@ func (o topicOwner) isDropped(v *view) bool {
 }
 
 // ownerOf returns the owner of a topic, or the zero value.
-func (all *topicOwners) ownerOf(cluster, name string) topicOwner {
-	return find(*all, func(o topicOwner) bool { return o.Cluster == cluster && o.Topics[name].Partitions > 0 })
+func (owners *topicOwners) ownerOf(cluster, name string) topicOwner {
+	return find(*owners, func(o topicOwner) bool { return o.Cluster == cluster && o.Topics[name].Partitions > 0 })
 }
 
 // topicsOf returns the Topics of an owner, which it adds if necessary.
-func (all *topicOwners) topicsOf(p sink.Producers, cluster string) map[string]ownedTopic {
-	o := find(*all, func(o topicOwner) bool { return o.Producers == p && o.Cluster == cluster })
+func (owners *topicOwners) topicsOf(p sink.Producers, cluster string) map[string]ownedTopic {
+	o := find(*owners, func(o topicOwner) bool { return o.Producers == p && o.Cluster == cluster })
 	if o.Topics == nil {
 		o = topicOwner{p, cluster, map[string]ownedTopic{}}
-		*all = append(*all, o)
+		*owners = append(*owners, o)
 	}
 	return o.Topics
 }
 
 // trim removes the owners without topics, and then the oldest dropped feeds until the rest fits.
-func (all *topicOwners) trim(v *view) error {
-	*all = slices.DeleteFunc(*all, func(o topicOwner) bool { return len(o.Topics) == 0 })
+func (owners *topicOwners) trim(v *view) error {
+	*owners = slices.DeleteFunc(*owners, func(o topicOwner) bool { return len(o.Topics) == 0 })
 	for {
-		if text, err := json.Marshal(all); err != nil || len(text) <= topicOwnersBytesMax {
+		if text, err := json.Marshal(owners); err != nil || len(text) <= topicOwnersBytesMax {
 			return err
 		}
-		i := slices.IndexFunc(*all, func(o topicOwner) bool { return o.isDropped(v) })
+		i := slices.IndexFunc(*owners, func(o topicOwner) bool { return o.isDropped(v) })
 		if i < 0 {
 			return errors.New("the feeds have too many Kafka topics; drop a feed, or use shorter topic prefixes")
 		}
-		*all = slices.Delete(*all, i, i+1)
+		*owners = slices.Delete(*owners, i, i+1)
 	}
 }
 

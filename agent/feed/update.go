@@ -91,19 +91,19 @@ func (f *Feeds) updated(d definition, q report.FeedUpdate) definition {
 }
 
 // redefine replaces the definition, and carries over the progress of the tables that stay.
-func (d *feed) redefine(s *meta.State, next definition) {
-	before := *d
-	d.definition, d.fingerprints = next, next.fingerprintsIn(s)
+func (f *feed) redefine(s *meta.State, next definition) {
+	before := *f
+	f.definition, f.fingerprints = next, next.fingerprintsIn(s)
 
-	for i := range d.lanes {
-		l := &d.lanes[i]
+	for i := range f.lanes {
+		l := &f.lanes[i]
 		// Discard the checkpoint, because it refers to tables by index. And if the sink has changed, the scan_end would
 		// cover rows that only the former sink has.
-		if !slices.Equal(before.Tables, d.Tables) || before.URL != d.URL {
+		if !slices.Equal(before.Tables, f.Tables) || before.URL != f.URL {
 			l.Scan = nil
 		}
 		var due tableSet
-		for now, name := range d.Tables {
+		for now, name := range f.Tables {
 			if was := slices.Index(before.Tables, name); was >= 0 && l.Due&(1<<was) != 0 {
 				due |= 1 << now
 			}
@@ -111,18 +111,18 @@ func (d *feed) redefine(s *meta.State, next definition) {
 		l.Due = due
 	}
 
-	for now, name := range d.Tables {
+	for now, name := range f.Tables {
 		if was := slices.Index(before.Tables, name); was >= 0 {
-			d.fingerprints[now] = before.fingerprints[was] // or a change that is not recorded yet would get no scan
-		} else if !d.NoInitialScan {
-			d.requestScan(s.Partitioner, scanRequest{Table: name, Reason: reasonAdded})
+			f.fingerprints[now] = before.fingerprints[was] // or a change that is not recorded yet would get no scan
+		} else if !f.NoInitialScan {
+			f.requestScan(s.Partitioner, scanRequest{Table: name, Reason: reasonAdded})
 		}
 	}
 
 	// A record's key includes the schema, so later tombstones do not remove the existing records from a compacted
 	// topic. Without a scan_end, a new consumer would keep their rows.
-	staysInKafka := sink.KindOf(before.URL) == sink.Kafka && sink.KindOf(d.URL) == sink.Kafka
-	if staysInKafka && before.NoSchema != d.NoSchema {
-		d.requestScan(s.Partitioner, scanRequest{Reason: reasonKeys})
+	staysInKafka := sink.KindOf(before.URL) == sink.Kafka && sink.KindOf(f.URL) == sink.Kafka
+	if staysInKafka && before.NoSchema != f.NoSchema {
+		f.requestScan(s.Partitioner, scanRequest{Reason: reasonKeys})
 	}
 }

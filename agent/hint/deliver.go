@@ -473,10 +473,10 @@ type grantReceiver struct {
 }
 
 // CallDone implements wire.CallOwner.
-func (a *grantReceiver) CallDone(c *wire.Call) {
-	a.d.err = c.Err
+func (r *grantReceiver) CallDone(c *wire.Call) {
+	r.d.err = c.Err
 	if c.Err == nil {
-		*a.answer = *c.Response.(*grant)
+		*r.answer = *c.Response.(*grant)
 	}
-	a.d.ended <- struct{}{}
+	r.d.ended <- struct{}{}
 }

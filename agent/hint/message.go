@@ -28,23 +28,29 @@ type batch struct {
 }
 
 // AppendTo implements wire.Message.
-func (m *batch) AppendTo(dst []byte) []byte {
-	dst = types.AppendUnsignedVInt(dst, uint64(m.Epoch))
-	dst = binary.BigEndian.AppendUint32(dst, m.Need)
-	dst = binary.BigEndian.AppendUint32(dst, m.Want)
-	dst = types.AppendUnsignedVInt(dst, uint64(len(m.Hints)))
-	for i, h := range m.Hints {
-		dst = types.AppendUnsignedVInt(dst, uint64(m.Began[i].Millis))
-		dst = types.AppendUnsignedVInt(dst, uint64(m.Began[i].Epoch))
+func (ba *batch) AppendTo(dst []byte) []byte {
+	dst = types.AppendUnsignedVInt(dst, uint64(ba.Epoch))
+	dst = binary.BigEndian.AppendUint32(dst, ba.Need)
+	dst = binary.BigEndian.AppendUint32(dst, ba.Want)
+	dst = types.AppendUnsignedVInt(dst, uint64(len(ba.Hints)))
+	for i, h := range ba.Hints {
+		dst = types.AppendUnsignedVInt(dst, uint64(ba.Began[i].Millis))
+		dst = types.AppendUnsignedVInt(dst, uint64(ba.Began[i].Epoch))
 		dst = field.AppendBlock(dst, h)
 	}
 	return dst
 }
 
 // Decode implements wire.Message.
-func (m *batch) Decode(b []byte) error {
+func (ba *batch) Decode(b []byte) error {
 	r := field.Read(b)
-	*m = batch{Epoch: meta.Epoch(r.Uvint()), Need: r.Uint32(), Want: r.Uint32(), Hints: m.Hints[:0], Began: m.Began[:0]}
+	*ba = batch{
+		Epoch: meta.Epoch(r.Uvint()),
+		Need:  r.Uint32(),
+		Want:  r.Uint32(),
+		Hints: ba.Hints[:0],
+		Began: ba.Began[:0],
+	}
 	for n := r.UvintUpTo(batchHintsMax); n > 0 && r.OK(); n-- {
 		began := meta.WriteStart{Millis: r.Uvint63(), Epoch: meta.Epoch(r.Uvint())}
 		hint := r.Block()
@@ -53,13 +59,13 @@ func (m *batch) Decode(b []byte) error {
 		} else if began.Millis == 0 {
 			r.Failf("missing start time")
 		}
-		m.Began, m.Hints = append(m.Began, began), append(m.Hints, hint)
+		ba.Began, ba.Hints = append(ba.Began, began), append(ba.Hints, hint)
 	}
 	return r.Done("hint: decode batch")
 }
 
-func (m *batch) size() (n int) {
-	for _, h := range m.Hints {
+func (ba *batch) size() (n int) {
+	for _, h := range ba.Hints {
 		n += len(h)
 	}
 	return n

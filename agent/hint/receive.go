@@ -147,19 +147,19 @@ func (h *Hints) apply(q *wire.Request, m *batch, size int) {
 //
 // Any error makes the sender keep the hint. If a table of the hint was dropped, the sender removes that table's update
 // once it has the metadata, and sends the rest again.
-func (a *receivedBatch) WriteDone(*replica.LocalWrite) {
-	if a.left.Add(-1) > 0 {
+func (b *receivedBatch) WriteDone(*replica.LocalWrite) {
+	if b.left.Add(-1) > 0 {
 		return
 	}
 	var response grant
-	for i := range a.writes {
-		err := a.writes[i].Err
+	for i := range b.writes {
+		err := b.writes[i].Err
 		if err == nil {
 			continue
 		}
 		if replica.ReasonOf(err) == replica.ReasonStale {
-			a.h.release(a.size)
-			a.q.Fail(fmt.Errorf("apply hints: %w", err))
+			b.h.release(b.size)
+			b.q.Fail(fmt.Errorf("apply hints: %w", err))
 			return
 		}
 		if len(response.Rejected) == 0 {
@@ -167,7 +167,7 @@ func (a *receivedBatch) WriteDone(*replica.LocalWrite) {
 		}
 		response.Rejected = append(response.Rejected, uint16(i))
 	}
-	a.h.replyGrant(a.q, &response, a.size)
+	b.h.replyGrant(b.q, &response, b.size)
 }
 
 func (h *Hints) release(bytes int) {

@@ -81,11 +81,11 @@ type heldHints struct {
 }
 
 // mayBeIn reports whether some of the hints may be for the ranges of a repair.
-func (x heldHints) mayBeIn(s *meta.State, r *meta.Repair) bool {
+func (h heldHints) mayBeIn(s *meta.State, r *meta.Repair) bool {
 	// A change of a repair's replicas cancels it. So a hint for its ranges that was not stray at some time since it
 	// began is not stray now. Without this exception, each movement would lower all running repairs.
-	mayBeStray := x.mayBeStray && x.addressedIn < r.Began
-	return mayBeStray || s.Node(x.host) == nil || s.IsReplicaIn(r, x.host)
+	mayBeStray := h.mayBeStray && h.addressedIn < r.Began
+	return mayBeStray || s.Node(h.host) == nil || s.IsReplicaIn(r, h.host)
 }
 
 // earliestHints describes each node's hints for some tables. A hint that stays rejected therefore holds back only the

@@ -26,9 +26,9 @@ type Tables struct {
 }
 
 // Each calls work for each table that is not retired, and returns the failures of those that still are not.
-func (l Tables) Each(ctx context.Context, tables []*schema.Table, work func(*schema.Table) error) error {
+func (ta Tables) Each(ctx context.Context, tables []*schema.Table, work func(*schema.Table) error) error {
 	var g errgroup.Group
-	g.SetLimit(max(1, l.AtOnce))
+	g.SetLimit(max(1, ta.AtOnce))
 	var stopped atomic.Bool
 	errs := make([]error, len(tables))
 	for i, t := range tables {
@@ -36,8 +36,8 @@ func (l Tables) Each(ctx context.Context, tables []*schema.Table, work func(*sch
 			if stopped.Load() {
 				return nil
 			}
-			errs[i] = l.One(ctx, t.ID, func() error { return work(t) })
-			if errs[i] != nil && (!l.KeepGoing || ctx.Err() != nil) {
+			errs[i] = ta.One(ctx, t.ID, func() error { return work(t) })
+			if errs[i] != nil && (!ta.KeepGoing || ctx.Err() != nil) {
 				stopped.Store(true)
 			}
 			return nil
@@ -52,12 +52,12 @@ func (l Tables) Each(ctx context.Context, tables []*schema.Table, work func(*sch
 }
 
 // One is Each for a single table.
-func (l Tables) One(ctx context.Context, id schema.TableID, work func() error) error {
-	if l.Metadata.State().Retired(id) {
+func (ta Tables) One(ctx context.Context, id schema.TableID, work func() error) error {
+	if ta.Metadata.State().Retired(id) {
 		return nil
 	}
 	err := work()
-	if err != nil && l.AreRetired(ctx, id) {
+	if err != nil && ta.AreRetired(ctx, id) {
 		return nil
 	}
 	return err
@@ -68,15 +68,15 @@ const catchUpTimeout = 2 * time.Second
 
 // AreRetired reports whether all of some tables are retired, after work on them has failed. It catches up with the
 // metadata, because the store and other nodes can act on a TRUNCATE before this node has published it.
-func (l Tables) AreRetired(ctx context.Context, ids ...schema.TableID) bool {
+func (ta Tables) AreRetired(ctx context.Context, ids ...schema.TableID) bool {
 	areRetired := func() bool {
-		s := l.Metadata.State()
+		s := ta.Metadata.State()
 		return !slices.ContainsFunc(ids, func(id schema.TableID) bool { return !s.Retired(id) })
 	}
 	if !areRetired() && ctx.Err() == nil {
 		ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 		defer cancel()
-		_, _ = meta.CatchUp(ctx, l.Metadata) // if it fails, the caller reports the failure of the work
+		_, _ = meta.CatchUp(ctx, ta.Metadata) // if it fails, the caller reports the failure of the work
 	}
 	return areRetired()
 }

@@ -59,10 +59,10 @@ type load struct {
 
 // localLoad returns a load of this node's own files. A repeated command gets the same name, so it ends the load that a
 // failure has left unfinished.
-func (a *Loader) localLoad(t *schema.Table, bringBackDeleted bool) *load {
-	s := a.opts.Members.State()
-	where := a.opts.Members.Self().String()
-	if n := s.Node(a.opts.Members.Self()); n != nil {
+func (loader *Loader) localLoad(t *schema.Table, bringBackDeleted bool) *load {
+	s := loader.opts.Members.State()
+	where := loader.opts.Members.Self().String()
+	if n := s.Node(loader.opts.Members.Self()); n != nil {
 		where = n.Broadcast.String()
 	}
 	spec := loadSpec{
@@ -95,16 +95,16 @@ func tableVersion(s *meta.State, t *schema.Table) string {
 //
 // It returns an error while the table's data is moving. A new replica may already have finished streaming and would
 // miss the rows, which the old one would later clean up.
-func (a *Loader) loadTarget(ctx context.Context, spec loadSpec, planned meta.Epoch) (l loadTarget, err error) {
-	if err := a.opts.Replica.Confirm(ctx, max(planned, a.opts.Members.State().Epoch)); err != nil {
+func (loader *Loader) loadTarget(ctx context.Context, spec loadSpec, planned meta.Epoch) (l loadTarget, err error) {
+	if err := loader.opts.Replica.Confirm(ctx, max(planned, loader.opts.Members.State().Epoch)); err != nil {
 		return l, err
 	}
 	// The store purges by the applied State. That of Members may already have a load that the store does not know of.
-	l = loadTarget{loadSpec: spec, state: a.opts.Metadata.State()}
-	if l.state.Node(a.opts.Members.Self()) == nil {
-		return l, a.opts.Members.ErrNotMember()
+	l = loadTarget{loadSpec: spec, state: loader.opts.Metadata.State()}
+	if l.state.Node(loader.opts.Members.Self()) == nil {
+		return l, loader.opts.Members.ErrNotMember()
 	}
-	if l.def, err = a.loadTable(spec.keyspace, spec.table, spec.staged); err != nil {
+	if l.def, err = loader.loadTable(spec.keyspace, spec.table, spec.staged); err != nil {
 		return l, err
 	}
 	l.placement = l.state.Placement(spec.keyspace)
@@ -132,8 +132,8 @@ func isNodeLocal(p *ring.Placement) bool {
 }
 
 // checkData returns an error if SSTables of some age must not be added to a table now.
-func (a *Loader) checkData(l loadTarget, age transfer.Age) error {
-	s := a.opts.Members.State()
+func (loader *Loader) checkData(l loadTarget, age transfer.Age) error {
+	s := loader.opts.Members.State()
 	t := s.Schema.Table(l.def.ID)
 	// A client would otherwise report success although its earlier uploads are gone.
 	if t == nil || tableVersion(s, t) != l.version {
@@ -143,14 +143,14 @@ func (a *Loader) checkData(l loadTarget, age transfer.Age) error {
 	if l.bringBackDeleted {
 		return nil
 	}
-	if err := age.Check(s.PurgePolicy(t).Importable(a.opts.Clock.Now().Unix())); err != nil {
+	if err := age.Check(s.PurgePolicy(t).Importable(loader.opts.Clock.Now().Unix())); err != nil {
 		return report.Errorf(report.Invalid, "%v", err)
 	}
 	return nil
 }
 
 // replicas returns the nodes that replicate a table, each with its ranges. It fails if one of them is down.
-func (a *Loader) replicas(l loadTarget) (nodes []*meta.Node, ranges [][]token.Range, err error) {
+func (loader *Loader) replicas(l loadTarget) (nodes []*meta.Node, ranges [][]token.Range, err error) {
 	hasNoReplica := func(r ring.RangeReplicas) bool { return len(r.Replicas) == 0 }
 	if isNodeLocal(l.placement) || slices.ContainsFunc(l.placement.Ranges(), hasNoReplica) {
 		return nil, nil, report.Errorf(report.Invalid, "cannot load into table %s, because its keyspace has no "+
@@ -158,7 +158,7 @@ func (a *Loader) replicas(l loadTarget) (nodes []*meta.Node, ranges [][]token.Ra
 	}
 	for _, n := range l.state.Nodes {
 		if owned := movement.Owned(l.placement, n.HostID); len(owned) > 0 {
-			if !a.opts.Members.Alive(n.HostID) {
+			if !loader.opts.Members.Alive(n.HostID) {
 				return nil, nil, errReplicaDown(n)
 			}
 			nodes, ranges = append(nodes, n), append(ranges, owned)
@@ -173,52 +173,52 @@ func errReplicaDown(n *meta.Node) error {
 }
 
 // planLoad makes the checks that need no data, so that a client learns of a problem before it reads any SSTable.
-func (a *Loader) planLoad(ctx context.Context, r report.LoadPlanRequest) (report.LoadPlan, error) {
-	l, err := a.loadTarget(ctx, loadSpec{keyspace: r.Keyspace, table: r.Table, staged: r.Staged}, 0)
+func (loader *Loader) planLoad(ctx context.Context, r report.LoadPlanRequest) (report.LoadPlan, error) {
+	l, err := loader.loadTarget(ctx, loadSpec{keyspace: r.Keyspace, table: r.Table, staged: r.Staged}, 0)
 	if err != nil {
 		return report.LoadPlan{}, err
 	}
-	_, _, err = a.replicas(l)
+	_, _, err = loader.replicas(l)
 	policy := l.state.PurgePolicy(l.def)
 	plan := report.LoadPlan{Partitioner: l.state.Partitioner.Name(), Version: tableVersion(l.state, l.def),
 		Schema: codec.Append(nil, l.def), Recorded: policy.RecordsLoads()}
-	plan.ImportableFrom, plan.ImportableUntil = policy.Importable(a.opts.Clock.Now().Unix())
+	plan.ImportableFrom, plan.ImportableUntil = policy.Importable(loader.opts.Clock.Now().Unix())
 	return plan, err
 }
 
 // load receives an upload, and returns when it is durable on all its replicas. After an error, some may have it.
-func (a *Loader) load(ctx context.Context, r report.LoadRequest) (_ report.Empty, err error) {
+func (loader *Loader) load(ctx context.Context, r report.LoadRequest) (_ report.Empty, err error) {
 	if r.Body == nil || r.Bytes <= 0 {
 		return report.Empty{}, report.Errorf(report.Invalid, "load needs a body and its size, and cannot be forwarded")
 	}
-	if !a.uploads.TryAcquire(1) {
+	if !loader.uploads.TryAcquire(1) {
 		return report.Empty{}, report.Errorf(report.Overloaded, "this node is already receiving %d uploads: lower "+
 			"--parallel, or use another node", uploadsMax)
 	}
-	defer a.uploads.Release(1)
-	t, err := a.loadTable(r.Keyspace, r.Table, r.Staged)
+	defer loader.uploads.Release(1)
+	t, err := loader.loadTable(r.Keyspace, r.Table, r.Staged)
 	if err != nil {
 		return report.Empty{}, err
 	}
-	in, err := a.opts.Store.NewIncoming(t.ID, nil)
+	in, err := loader.opts.Store.NewIncoming(t.ID, nil)
 	if err != nil {
 		return report.Empty{}, err
 	}
 	spec := loadSpec{keyspace: r.Keyspace, table: r.Table, staged: r.Staged, version: r.Version,
 		bringBackDeleted: r.BringBackDeleted}
 	x := &load{loadSpec: spec, name: uploadName(r.Load), announced: r.MinTimestamp}
-	if err = a.receive(in, r); err == nil {
-		err = a.add(ctx, x, in.Staging(), func() error { return a.opts.Store.Ingest(ctx, in) })
+	if err = loader.receive(in, r); err == nil {
+		err = loader.add(ctx, x, in.Staging(), func() error { return loader.opts.Store.Ingest(ctx, in) })
 	}
 	if x.began && r.Load == "" { // the client will not end it
-		err = errors.Join(err, a.endLoad(ctx, t, x.name))
+		err = errors.Join(err, loader.endLoad(ctx, t, x.name))
 	}
 	return report.Empty{}, errors.Join(err, in.Discard())
 }
 
 // receive stages the body of an upload.
-func (a *Loader) receive(in *store.Incoming, r report.LoadRequest) error {
-	if err := a.opts.Store.CheckSpaceFor(min(r.Bytes, 1<<60)); err != nil {
+func (loader *Loader) receive(in *store.Incoming, r report.LoadRequest) error {
+	if err := loader.opts.Store.CheckSpaceFor(min(r.Bytes, 1<<60)); err != nil {
 		return report.Errorf(report.Conflict, "the node cannot hold the upload: %v", err)
 	}
 	f, err := in.File(nil)
@@ -253,11 +253,16 @@ type route struct {
 }
 
 // route checks staged SSTables and chooses their replicas, as of the current metadata.
-func (a *Loader) route(ctx context.Context, x *load, staged *transfer.Staging, age transfer.Age) (to route, err error) {
-	if to.loadTarget, err = a.loadTarget(ctx, x.loadSpec, 0); err != nil {
+func (loader *Loader) route(
+	ctx context.Context,
+	x *load,
+	staged *transfer.Staging,
+	age transfer.Age,
+) (to route, err error) {
+	if to.loadTarget, err = loader.loadTarget(ctx, x.loadSpec, 0); err != nil {
 		return to, err
 	}
-	if err := a.checkData(to.loadTarget, age); err != nil {
+	if err := loader.checkData(to.loadTarget, age); err != nil {
 		return to, err
 	}
 	if x.keepsOwned {
@@ -266,25 +271,25 @@ func (a *Loader) route(ctx context.Context, x *load, staged *transfer.Staging, a
 		}
 		// The SSTables stay or go together. If those with the rows were sent and one with their tombstones stayed, the
 		// other replicas would show deleted rows.
-		owned, err := staged.Within(movement.Owned(to.placement, a.opts.Members.Self()))
+		owned, err := staged.Within(movement.Owned(to.placement, loader.opts.Members.Self()))
 		if owned || err != nil {
 			return to, err
 		}
 	}
-	to.nodes, to.ranges, err = a.replicas(to.loadTarget)
+	to.nodes, to.ranges, err = loader.replicas(to.loadTarget)
 	return to, err
 }
 
 // add adds staged SSTables to their table. ingest adds all of them to this node's store. After an error, some replicas
 // may have them.
-func (a *Loader) add(ctx context.Context, x *load, staged *transfer.Staging, ingest func() error) error {
+func (loader *Loader) add(ctx context.Context, x *load, staged *transfer.Staging, ingest func() error) error {
 	age, err := staged.Age()
 	if err != nil {
 		return err
 	}
 
 	// The first upload is checked and recorded for the whole load, so that no later one is too old.
-	s := a.opts.Metadata.State()
+	s := loader.opts.Metadata.State()
 	if t := s.Schema.Find(x.keyspace, x.table); t != nil && x.announced != 0 {
 		if _, isRunning := s.PurgePolicy(t).RunningLoad(x.name); !isRunning {
 			age.MinTimestamp = min(age.MinTimestamp, x.announced)
@@ -292,52 +297,52 @@ func (a *Loader) add(ctx context.Context, x *load, staged *transfer.Staging, ing
 	}
 
 	// The checks come first, so that a load that is refused does not hold back purging.
-	to, err := a.route(ctx, x, staged, age)
+	to, err := loader.route(ctx, x, staged, age)
 	if err != nil {
 		return err
 	}
-	if err := a.beginLoad(ctx, x, to.def, age); err != nil {
+	if err := loader.beginLoad(ctx, x, to.def, age); err != nil {
 		return err
 	}
 
 	// Each replica waits for the epoch of the route before it adds anything, so that epoch must include the load.
-	if to.state != a.opts.Metadata.State() {
-		if to, err = a.route(ctx, x, staged, age); err != nil {
+	if to.state != loader.opts.Metadata.State() {
+		if to, err = loader.route(ctx, x, staged, age); err != nil {
 			return err
 		}
 	}
 
 	keep := to.nodes == nil
 	if !keep {
-		if keep, err = a.distribute(ctx, to, staged); err != nil {
+		if keep, err = loader.distribute(ctx, to, staged); err != nil {
 			return err
 		}
 	}
 	if keep {
-		if err := a.ingestLoaded(to.loadTarget, age, ingest); err != nil {
+		if err := loader.ingestLoaded(to.loadTarget, age, ingest); err != nil {
 			return err
 		}
 	}
 
 	// Another command may have ended the load meanwhile. Its grace period must begin after the SSTables were added, or a
 	// repair that has missed them could lift its cap.
-	return a.beginLoad(ctx, x, to.def, age)
+	return loader.beginLoad(ctx, x, to.def, age)
 }
 
 // beginLoad records a load in the metadata, unless that was done recently and for data that is as old. This node has
 // applied it on return.
-func (a *Loader) beginLoad(ctx context.Context, x *load, t *schema.Table, age transfer.Age) error {
-	policy := a.opts.Metadata.State().PurgePolicyOf(t.ID)
+func (loader *Loader) beginLoad(ctx context.Context, x *load, t *schema.Table, age transfer.Age) error {
+	policy := loader.opts.Metadata.State().PurgePolicyOf(t.ID)
 	if !policy.RecordsLoads() {
 		return nil
 	}
-	begin := meta.BeginLoad{Table: t.ID, Name: x.name, Now: a.opts.Clock.Now().Unix()}
+	begin := meta.BeginLoad{Table: t.ID, Name: x.name, Now: loader.opts.Clock.Now().Unix()}
 	if _, until := policy.Importable(begin.Now); age.IsKnown(until) {
 		begin.Oldest = max(0, age.Oldest())
 	}
 	known, isRunning := policy.RunningLoad(x.name)
 	if !isRunning || !known.Covers(begin.Oldest) || begin.Now-known.Active >= activeSeconds {
-		if _, err := a.opts.Metadata.Commit(ctx, begin); err != nil {
+		if _, err := loader.opts.Metadata.Commit(ctx, begin); err != nil {
 			return report.Errorf(report.Conflict, "cannot record the load into table %s: %v", t.QualifiedName(), err)
 		}
 	}
@@ -346,12 +351,12 @@ func (a *Loader) beginLoad(ctx context.Context, x *load, t *schema.Table, age tr
 }
 
 // endLoad ends the load with a name, or all loads of the table if that is empty.
-func (a *Loader) endLoad(ctx context.Context, t *schema.Table, name string) error {
-	if p := a.opts.Members.State().PurgePolicy(t); !p.RecordsLoads() && len(p.RunningLoads()) == 0 {
+func (loader *Loader) endLoad(ctx context.Context, t *schema.Table, name string) error {
+	if p := loader.opts.Members.State().PurgePolicy(t); !p.RecordsLoads() && len(p.RunningLoads()) == 0 {
 		return nil
 	}
-	end := meta.EndLoad{Table: t.ID, Name: name, Now: a.opts.Clock.Now().Unix()}
-	if _, err := a.opts.Metadata.Commit(ctx, end); err != nil {
+	end := meta.EndLoad{Table: t.ID, Name: name, Now: loader.opts.Clock.Now().Unix()}
+	if _, err := loader.opts.Metadata.Commit(ctx, end); err != nil {
 		return report.Errorf(report.Conflict, "cannot record the end of the load into table %s, which holds back "+
 			"purging until you run %s: %v", t.QualifiedName(), EndCommand(t), err)
 	}
@@ -362,32 +367,32 @@ func (a *Loader) endLoad(ctx context.Context, t *schema.Table, name string) erro
 func EndCommand(t *schema.Table) string { return "ctl endload " + t.Keyspace + " " + t.Name }
 
 // endLoads serves the end of ctl load, and ctl endload.
-func (a *Loader) endLoads(ctx context.Context, r report.LoadEndRequest) (report.Empty, error) {
-	t, err := a.opts.Tables.Table(r.Keyspace, r.Table)
+func (loader *Loader) endLoads(ctx context.Context, r report.LoadEndRequest) (report.Empty, error) {
+	t, err := loader.opts.Tables.Table(r.Keyspace, r.Table)
 	if err != nil {
 		return report.Empty{}, err
 	}
 	if r.Load == "" {
-		return report.Empty{}, a.endLoad(ctx, t, "")
+		return report.Empty{}, loader.endLoad(ctx, t, "")
 	}
-	return report.Empty{}, a.endLoad(ctx, t, uploadName(r.Load))
+	return report.Empty{}, loader.endLoad(ctx, t, uploadName(r.Load))
 }
 
 // Controllers returns the controllers that decide when tables purge after a load.
-func (a *Loader) Controllers() []job.Controller {
+func (loader *Loader) Controllers() []job.Controller {
 	isIdle := func(s *meta.State) bool { return s.NextResumption() == meta.Never }
 	return []job.Controller{
-		{Kind: "resume purging", OnLeader: a.resumePurging, Interval: resumeInterval, Idle: isIdle},
+		{Kind: "resume purging", OnLeader: loader.resumePurging, Interval: resumeInterval, Idle: isIdle},
 	}
 }
 
 // resumePurging records that the grace period after a load has passed.
-func (a *Loader) resumePurging(ctx context.Context, s *meta.State) error {
-	now := a.opts.Clock.Now().Unix()
+func (loader *Loader) resumePurging(ctx context.Context, s *meta.State) error {
+	now := loader.opts.Clock.Now().Unix()
 	if now < s.NextResumption() {
 		return nil
 	}
-	_, err := a.opts.Metadata.Commit(ctx, meta.ResumePurging{Now: now})
+	_, err := loader.opts.Metadata.Commit(ctx, meta.ResumePurging{Now: now})
 	return err
 }
 
@@ -403,12 +408,12 @@ func Abandoned(s *meta.State, t *schema.Table, now time.Time) (names []string) {
 
 // distribute has each replica fetch and add its share of staged SSTables. If this node replicates everything, it does
 // not stream a copy to itself. keep then tells the caller to ingest the staged SSTables.
-func (a *Loader) distribute(ctx context.Context, to route, staged *transfer.Staging) (keep bool, err error) {
+func (loader *Loader) distribute(ctx context.Context, to route, staged *transfer.Staging) (keep bool, err error) {
 	exports, err := staged.Split(ctx, to.ranges)
 	if err != nil {
 		return false, err
 	}
-	self := a.opts.Members.Self()
+	self := loader.opts.Members.Self()
 	request := report.LoadFetchRequest{Keyspace: to.keyspace, Table: to.table, Version: to.version, Staged: to.staged,
 		BringBackDeleted: to.bringBackDeleted, Epoch: uint64(to.planned), From: self.String()}
 	group, fetching := errgroup.WithContext(ctx)
@@ -420,24 +425,29 @@ func (a *Loader) distribute(ctx context.Context, to route, staged *transfer.Stag
 			exports[i].Close()
 			continue
 		}
-		group.Go(func() error { return a.send(fetching, n, to.state.Node(self), exports[i], request) })
+		group.Go(func() error { return loader.send(fetching, n, to.state.Node(self), exports[i], request) })
 	}
 	return keep, group.Wait()
 }
 
 // send has a replica fetch an export, and then closes the export. It fails if the replica goes down.
-func (a *Loader) send(ctx context.Context, to, self *meta.Node, x *transfer.Export, r report.LoadFetchRequest) error {
+func (loader *Loader) send(
+	ctx context.Context,
+	to, self *meta.Node,
+	x *transfer.Export,
+	r report.LoadFetchRequest,
+) error {
 	// The client limits the rate of a load. The limit on all of this node's streaming is meant for its own share of a
 	// movement, and would be divided among the replicas of the whole cluster.
 	var throttle func(context.Context, int64) error
 	if to.Datacenter != self.Datacenter {
-		throttle = a.opts.Settings.InterDC.Wait
+		throttle = loader.opts.Settings.InterDC.Wait
 	}
 
-	session, withdraw := a.opts.Stream.Offer(to.HostID, x, stream.Load, throttle)
+	session, withdraw := loader.opts.Stream.Offer(to.HostID, x, stream.Load, throttle)
 	defer withdraw()
 
-	node, err := a.opts.Members.Node(to.HostID.String())
+	node, err := loader.opts.Members.Node(to.HostID.String())
 	if err != nil {
 		return err
 	}
@@ -445,7 +455,7 @@ func (a *Loader) send(ctx context.Context, to, self *meta.Node, x *transfer.Expo
 	asking, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
-		for pause.For(asking, liveCheckInterval) && a.opts.Members.Alive(to.HostID) {
+		for pause.For(asking, liveCheckInterval) && loader.opts.Members.Alive(to.HostID) {
 		}
 		cancel()
 	}()
@@ -454,7 +464,7 @@ func (a *Loader) send(ctx context.Context, to, self *meta.Node, x *transfer.Expo
 	switch _, err := operation.LoadFetch.Ask(asking, node, r); {
 	case err == nil:
 		return nil
-	case !a.opts.Members.Alive(to.HostID):
+	case !loader.opts.Members.Alive(to.HostID):
 		return errReplicaDown(to)
 	default:
 		return report.Errorf(report.Conflict, "replica %s: %v", to.Broadcast.Addr(), err)
@@ -462,18 +472,18 @@ func (a *Loader) send(ctx context.Context, to, self *meta.Node, x *transfer.Expo
 }
 
 // fetchLoad streams this replica's share of an upload from the node that has staged it.
-func (a *Loader) fetchLoad(ctx context.Context, r report.LoadFetchRequest) (report.Empty, error) {
+func (loader *Loader) fetchLoad(ctx context.Context, r report.LoadFetchRequest) (report.Empty, error) {
 	spec := loadSpec{keyspace: r.Keyspace, table: r.Table, staged: r.Staged, version: r.Version,
 		bringBackDeleted: r.BringBackDeleted}
-	l, err := a.loadTarget(ctx, spec, meta.Epoch(r.Epoch))
+	l, err := loader.loadTarget(ctx, spec, meta.Epoch(r.Epoch))
 	if err != nil {
 		return report.Empty{}, err
 	}
-	from, owned := meta.FindNode(l.state, r.From), movement.Owned(l.placement, a.opts.Members.Self())
+	from, owned := meta.FindNode(l.state, r.From), movement.Owned(l.placement, loader.opts.Members.Self())
 	if from == nil || len(owned) == 0 || r.Session == 0 {
 		return report.Empty{}, errReplicasChanged()
 	}
-	return report.Empty{}, a.opts.Stream.Fetch(ctx, stream.Copy{
+	return report.Empty{}, loader.opts.Stream.Fetch(ctx, stream.Copy{
 		From: wire.Target{ID: from.HostID, Addr: from.Broadcast}, Session: r.Session, Table: l.def, Ranges: owned,
 		Operation: stream.Load, FailIfFull: true,
 		Ingest: func(in *store.Incoming) error {
@@ -484,25 +494,25 @@ func (a *Loader) fetchLoad(ctx context.Context, r report.LoadFetchRequest) (repo
 			if err != nil {
 				return err
 			}
-			return a.ingestLoaded(l, age, func() error { return a.opts.Store.Ingest(ctx, in) })
+			return loader.ingestLoaded(l, age, func() error { return loader.opts.Store.Ingest(ctx, in) })
 		},
 	}, nil, nil)
 }
 
 // ingestLoaded adds staged SSTables to this node's table by calling ingest. The store rejects them if the table is
 // truncated after the check here. It fails if the replicas have changed since they were chosen.
-func (a *Loader) ingestLoaded(l loadTarget, age transfer.Age, ingest func() error) error {
-	if err := a.checkData(l, age); err != nil {
+func (loader *Loader) ingestLoaded(l loadTarget, age transfer.Age, ingest func() error) error {
+	if err := loader.checkData(l, age); err != nil {
 		return err
 	}
-	err := a.opts.Replica.AsWrite(l.planned, l.def, func() error {
+	err := loader.opts.Replica.AsWrite(l.planned, l.def, func() error {
 		// The table may have got a view meanwhile. If it gets one after this check, the build waits for AsWrite.
-		t, err := a.loadTable(l.keyspace, l.table, l.staged)
+		t, err := loader.loadTable(l.keyspace, l.table, l.staged)
 		if err != nil {
 			return err
 		}
 		// Without the cap, a compaction could purge these tombstones at once.
-		if !a.opts.Metadata.State().PurgePolicy(t).Protects(age.Oldest(), a.opts.Clock.Now().Unix()) {
+		if !loader.opts.Metadata.State().PurgePolicy(t).Protects(age.Oldest(), loader.opts.Clock.Now().Unix()) {
 			return report.Errorf(report.Conflict, "the load into table %s is not recorded, or was ended: run the "+
 				"command again", t.QualifiedName())
 		}

@@ -61,14 +61,14 @@ func New(opts Options) *Loader {
 }
 
 // Handlers returns the operations of this package.
-func (a *Loader) Handlers() operation.Handlers {
+func (loader *Loader) Handlers() operation.Handlers {
 	return operation.Handlers{
-		job.Handle(a.opts.Jobs, operation.Import, a.importFiles),
-		operation.Refresh.By(a.refresh),
-		operation.LoadPlan.By(a.planLoad),
-		operation.Load.By(a.load),
-		operation.LoadFetch.By(a.fetchLoad),
-		operation.LoadEnd.By(a.endLoads),
-		operation.LoadStage.By(a.stage),
+		job.Handle(loader.opts.Jobs, operation.Import, loader.importFiles),
+		operation.Refresh.By(loader.refresh),
+		operation.LoadPlan.By(loader.planLoad),
+		operation.Load.By(loader.load),
+		operation.LoadFetch.By(loader.fetchLoad),
+		operation.LoadEnd.By(loader.endLoads),
+		operation.LoadStage.By(loader.stage),
 	}
 }

@@ -16,8 +16,8 @@ import (
 // This file serves ctl import and ctl refresh, which load SSTables from this node's own disk.
 
 // importFiles imports SSTables from directories on this machine.
-func (a *Loader) importFiles(ctx context.Context, r report.ImportRequest, p *job.Progress) error {
-	t, err := a.importTable(r.Keyspace, r.Table)
+func (loader *Loader) importFiles(ctx context.Context, r report.ImportRequest, p *job.Progress) error {
+	t, err := loader.importTable(r.Keyspace, r.Table)
 	if err != nil {
 		return err
 	}
@@ -31,33 +31,39 @@ func (a *Loader) importFiles(ctx context.Context, r report.ImportRequest, p *job
 	}
 	o := transfer.ImportOptions{KeepLevel: r.KeepLevel, Copy: r.Copy, NoVerify: r.NoVerify, Rows: r.Rows,
 		Progress: p.Add}
-	p.Begin(a.opts.Store.ImportBytes(r.Directories), "bytes")
-	return a.loadLocalFiles(ctx, t, a.localLoad(t, r.BringBackDeleted), o, func(o transfer.ImportOptions) error {
-		err := a.opts.Store.Import(ctx, t.ID, r.Directories, o)
-		if failed, ok := errors.AsType[*helenus.Error](err); ok {
-			return report.Errorf(report.Invalid, "%s", failed.Message)
-		}
-		return err
-	})
+	p.Begin(loader.opts.Store.ImportBytes(r.Directories), "bytes")
+	return loader.loadLocalFiles(
+		ctx,
+		t,
+		loader.localLoad(t, r.BringBackDeleted),
+		o,
+		func(o transfer.ImportOptions) error {
+			err := loader.opts.Store.Import(ctx, t.ID, r.Directories, o)
+			if failed, ok := errors.AsType[*helenus.Error](err); ok {
+				return report.Errorf(report.Invalid, "%s", failed.Message)
+			}
+			return err
+		},
+	)
 }
 
 // loadLocalFiles runs an import or a refresh as a load. stage must call the store with the options that it is given.
-func (a *Loader) loadLocalFiles(
+func (loader *Loader) loadLocalFiles(
 	ctx context.Context, t *schema.Table, x *load, o transfer.ImportOptions,
 	stage func(transfer.ImportOptions) error,
 ) error {
 	// Fail before reading any SSTable, if possible.
-	if _, err := a.loadTarget(ctx, x.loadSpec, 0); err != nil {
+	if _, err := loader.loadTarget(ctx, x.loadSpec, 0); err != nil {
 		return err
 	}
-	o.Admit = func(staged *transfer.Staging, ingest func() error) error { return a.add(ctx, x, staged, ingest) }
+	o.Admit = func(staged *transfer.Staging, ingest func() error) error { return loader.add(ctx, x, staged, ingest) }
 	err := stage(o)
-	_, isRunning := a.opts.Members.State().PurgePolicy(t).RunningLoad(x.name)
+	_, isRunning := loader.opts.Members.State().PurgePolicy(t).RunningLoad(x.name)
 	switch {
 	case !isRunning && !x.began:
 		return err // nothing was added
 	case err == nil:
-		return a.endLoad(ctx, t, x.name)
+		return loader.endLoad(ctx, t, x.name)
 	}
 	// The load stays unfinished, because the rest may have rows that the imported tombstones delete.
 	return fmt.Errorf("%w. The load holds back purging until an import or refresh succeeds on this node, or "+
@@ -65,28 +71,33 @@ func (a *Loader) loadLocalFiles(
 }
 
 // refresh serves ctl refresh.
-func (a *Loader) refresh(ctx context.Context, r report.RefreshRequest) (report.Empty, error) {
-	t, err := a.opts.Tables.Table(r.Keyspace, r.Table)
+func (loader *Loader) refresh(ctx context.Context, r report.RefreshRequest) (report.Empty, error) {
+	t, err := loader.opts.Tables.Table(r.Keyspace, r.Table)
 	if err != nil {
 		return report.Empty{}, err
 	}
-	if err := a.refreshing.LockContext(ctx); err != nil {
+	if err := loader.refreshing.LockContext(ctx); err != nil {
 		return report.Empty{}, err
 	}
-	defer a.refreshing.Unlock()
-	return report.Empty{}, a.loadLocalFiles(ctx, t, a.localLoad(t, r.BringBackDeleted), transfer.ImportOptions{},
-		func(o transfer.ImportOptions) error { return a.opts.Store.Refresh(ctx, t.ID, o) })
+	defer loader.refreshing.Unlock()
+	return report.Empty{}, loader.loadLocalFiles(
+		ctx,
+		t,
+		loader.localLoad(t, r.BringBackDeleted),
+		transfer.ImportOptions{},
+		func(o transfer.ImportOptions) error { return loader.opts.Store.Refresh(ctx, t.ID, o) },
+	)
 }
 
 // importTable returns the table to import into. It must have no views, unless ctl migrate is loading it, which
 // creates them again afterwards.
-func (a *Loader) importTable(keyspace, table string) (*schema.Table, error) {
-	t, err := a.opts.Tables.Table(keyspace, table)
+func (loader *Loader) importTable(keyspace, table string) (*schema.Table, error) {
+	t, err := loader.opts.Tables.Table(keyspace, table)
 	if err != nil {
 		return nil, err
 	}
 	loading := t.Options.GCMode() == schema.GCLoading
-	if views := a.opts.Members.State().Schema.ViewsOf(t); len(views) > 0 && !loading {
+	if views := loader.opts.Members.State().Schema.ViewsOf(t); len(views) > 0 && !loading {
 		return nil, report.Errorf(report.Invalid,
 			"table %s has the materialized view %s, which an import would not update: drop "+
 				"its views, import the SSTables, and create the views again",

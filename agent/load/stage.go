@@ -16,12 +16,12 @@ import (
 const stageJob = "migrate"
 
 // loadTable returns the table to load into: the live one, or its staged copy.
-func (a *Loader) loadTable(keyspace, table string, staged bool) (*schema.Table, error) {
-	live, err := a.importTable(keyspace, table)
+func (loader *Loader) loadTable(keyspace, table string, staged bool) (*schema.Table, error) {
+	live, err := loader.importTable(keyspace, table)
 	if err != nil || !staged {
 		return live, err
 	}
-	if t := stagedCopy(a.opts.Members.State(), live); t != nil {
+	if t := stagedCopy(loader.opts.Members.State(), live); t != nil {
 		return t, nil
 	}
 	return nil, errNotStaged(live)
@@ -50,13 +50,13 @@ func stagedCopy(s *meta.State, live *schema.Table) *schema.Table {
 	return t
 }
 
-func (a *Loader) stage(ctx context.Context, r report.LoadStageRequest) (report.Empty, error) {
-	if err := a.opts.Replica.Confirm(ctx, a.opts.Members.State().Epoch); err != nil {
+func (loader *Loader) stage(ctx context.Context, r report.LoadStageRequest) (report.Empty, error) {
+	if err := loader.opts.Replica.Confirm(ctx, loader.opts.Members.State().Epoch); err != nil {
 		return report.Empty{}, err
 	}
-	changes, err := a.stageChanges(a.opts.Members.State(), r)
+	changes, err := loader.stageChanges(loader.opts.Members.State(), r)
 	for i := 0; i < len(changes) && err == nil; i++ {
-		if _, err = a.opts.Metadata.Commit(ctx, changes[i]); err != nil {
+		if _, err = loader.opts.Metadata.Commit(ctx, changes[i]); err != nil {
 			err = report.Errorf(report.Conflict, "cannot %s the staged tables: %v", r.Action, err)
 		}
 	}
@@ -65,7 +65,7 @@ func (a *Loader) stage(ctx context.Context, r report.LoadStageRequest) (report.E
 	}
 	// Every action waits, because a run of ctl that finds its copies published does not publish them again. Nor
 	// does it name them, but it needs all nodes up anyway.
-	if err := a.opts.Metadata.AwaitReplaced(ctx, func(string) bool { return true }); err != nil {
+	if err := loader.opts.Metadata.AwaitReplaced(ctx, func(string) bool { return true }); err != nil {
 		return report.Empty{}, report.Errorf(report.Conflict, "%v. Keep the writers of that table paused, and run the "+
 			"command again", err)
 	}
@@ -73,7 +73,7 @@ func (a *Loader) stage(ctx context.Context, r report.LoadStageRequest) (report.E
 }
 
 // stageChanges returns the metadata changes that carry out a request.
-func (a *Loader) stageChanges(s *meta.State, r report.LoadStageRequest) (out []meta.Change, err error) {
+func (loader *Loader) stageChanges(s *meta.State, r report.LoadStageRequest) (out []meta.Change, err error) {
 	job := meta.SetJob{Job: meta.Job{Kind: stageJob}}
 	if old := s.Job(stageJob); old != nil {
 		job.Was = old.Changed
@@ -88,7 +88,7 @@ func (a *Loader) stageChanges(s *meta.State, r report.LoadStageRequest) (out []m
 
 	live, copies := make([]*schema.Table, len(r.Tables)), make([]*schema.Table, len(r.Tables))
 	for i, name := range r.Tables {
-		if live[i], err = a.importTable(name.Keyspace, name.Table); err != nil {
+		if live[i], err = loader.importTable(name.Keyspace, name.Table); err != nil {
 			return nil, err
 		}
 		if copies[i] = stagedCopy(s, live[i]); copies[i] == nil && r.Action != report.StageCreate {
@@ -96,12 +96,12 @@ func (a *Loader) stageChanges(s *meta.State, r report.LoadStageRequest) (out []m
 		}
 	}
 
-	now := a.opts.Now().UnixMilli()
+	now := loader.opts.Now().UnixMilli()
 	switch r.Action {
 	case report.StageCreate:
 		if staged != len(live) || slices.Contains(copies, nil) {
 			keyspaces := withIDs(s, live, func(int) (id schema.TableID) {
-				a.opts.Rand(id[:])
+				loader.opts.Rand(id[:])
 				return id
 			})
 			out = append(out, meta.Stage{Job: job, Keyspaces: keyspaces, Planned: s.Epoch})

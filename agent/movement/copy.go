@@ -415,20 +415,20 @@ type roundStatus struct {
 	failure error
 }
 
-func (n *roundStatus) failed(err error) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if err != nil && n.failure == nil {
-		n.failure = err
-		n.report(err)
+func (s *roundStatus) failed(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err != nil && s.failure == nil {
+		s.failure = err
+		s.report(err)
 	}
 }
 
-func (n *roundStatus) received() {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.failure == nil {
-		n.report(nil)
+func (s *roundStatus) received() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.failure == nil {
+		s.report(nil)
 	}
 }
 

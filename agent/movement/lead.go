@@ -217,4 +217,4 @@ type confirmation struct {
 }
 
 // CallDone implements wire.CallOwner.
-func (w *confirmation) CallDone(c *wire.Call) { w.done(c.Err) }
+func (co *confirmation) CallDone(c *wire.Call) { co.done(c.Err) }

@@ -80,8 +80,8 @@ type refetch struct {
 }
 
 // run does the work. stable is canceled when the replicas change.
-func (x *refetch) run(ctx, stable context.Context, ranges []token.Range) error {
-	m := x.m
+func (re *refetch) run(ctx, stable context.Context, ranges []token.Range) error {
+	m := re.m
 	// A rebuild of this node must not be running. It could add a row after the old data has been set apart, whose
 	// tombstone is among the old data and has been purged on the sources.
 	if err := m.copying.LockContext(stable); err != nil {
@@ -89,17 +89,17 @@ func (x *refetch) run(ctx, stable context.Context, ranges []token.Range) error {
 	}
 	defer m.copying.Unlock()
 	m.opts.Members.AwaitPeers(stable)
-	if ranges = token.Intersection(ranges, m.opts.Store.Loss(x.table.ID).Missing); len(ranges) == 0 {
+	if ranges = token.Intersection(ranges, m.opts.Store.Loss(re.table.ID).Missing); len(ranges) == 0 {
 		return nil // another refetch has had the lock
 	}
-	x.prepare(stable)
-	unowned := token.Subtract(ranges, Owned(x.s.Placement(x.table.Keyspace), m.opts.Self))
-	slice, bytes, err := x.chooseSlice(stable, ranges, unowned)
+	re.prepare(stable)
+	unowned := token.Subtract(ranges, Owned(re.s.Placement(re.table.Keyspace), m.opts.Self))
+	slice, bytes, err := re.chooseSlice(stable, ranges, unowned)
 	if err != nil {
 		return err
 	}
-	x.began = true
-	old, err := m.opts.Store.BeginRefetch(stable, x.table.ID, slice)
+	re.began = true
+	old, err := m.opts.Store.BeginRefetch(stable, re.table.ID, slice)
 	if err != nil {
 		return err
 	}
@@ -108,16 +108,16 @@ func (x *refetch) run(ctx, stable context.Context, ranges []token.Range) error {
 		return nil // the SSTables are readable again
 	}
 
-	if err := m.opts.Store.CheckSpaceFor(bytes + old.RewriteBytes() - x.params.creditBytes); err != nil {
+	if err := m.opts.Store.CheckSpaceFor(bytes + old.RewriteBytes() - re.params.creditBytes); err != nil {
 		return err
 	}
-	if err := x.announce(stable, old.Ranges); err != nil {
+	if err := re.announce(stable, old.Ranges); err != nil {
 		return err
 	}
 	m.progress.begin()
 	defer m.progress.end()
-	err = m.copyAll(stable, x.params, x.pieces(old.Ranges))
-	copied := x.params.cursor.copied[x.table.ID]
+	err = m.copyAll(stable, re.params, re.pieces(old.Ranges))
+	copied := re.params.cursor.copied[re.table.ID]
 	if err != nil && (len(copied) == 0 || stable.Err() != nil) {
 		return err
 	}
@@ -127,40 +127,40 @@ func (x *refetch) run(ctx, stable context.Context, ranges []token.Range) error {
 }
 
 // prepare sets fetches and params. ctx ends the ingestions.
-func (x *refetch) prepare(ctx context.Context) {
-	m := x.m
-	x.fetches, _ = ring.FetchesToRefetch(x.s.Placement(x.table.Keyspace), m.opts.Self)
-	x.params = copyParams{epoch: x.s.Epoch, operation: stream.Rebuild, damaged: map[origin]damage{},
+func (re *refetch) prepare(ctx context.Context) {
+	m := re.m
+	re.fetches, _ = ring.FetchesToRefetch(re.s.Placement(re.table.Keyspace), m.opts.Self)
+	re.params = copyParams{epoch: re.s.Epoch, operation: stream.Rebuild, damaged: map[origin]damage{},
 		unflushed: map[origin]bool{}, cursor: &cursor{copied: tableRanges{}}, report: func(error) {},
 		skipViews: true, failIfFull: true, creditBytes: m.opts.Store.RefetchCredit(),
 		ingest: func(in *store.Incoming) error { return m.opts.Store.Ingest(ctx, in) }}
 }
 
 // plan asks the other replicas of some ranges for their losses, and chooses sources wherever enough are intact.
-func (x *refetch) plan(ctx context.Context, ranges []token.Range) *attempt {
-	pieces := x.pieces(ranges)
+func (re *refetch) plan(ctx context.Context, ranges []token.Range) *attempt {
+	pieces := re.pieces(ranges)
 	for _, p := range pieces {
 		for _, n := range candidatesOf(p.copy) {
-			x.params.damaged[origin{x.table.ID, n.HostID}] = damage{}
+			re.params.damaged[origin{re.table.ID, n.HostID}] = damage{}
 		}
 	}
-	x.m.locateDamage(ctx, x.s, x.params.damaged)
-	return x.m.plan(x.params, pieces)
+	re.m.locateDamage(ctx, re.s, re.params.damaged)
+	return re.m.plan(re.params, pieces)
 }
 
-func (x *refetch) pieces(ranges []token.Range) (pieces []piece) {
-	fetches := within(x.fetches, ranges)
+func (re *refetch) pieces(ranges []token.Range) (pieces []piece) {
+	fetches := within(re.fetches, ranges)
 	for i := range fetches {
-		pieces = append(pieces, piece{x.table, &fetches[i]})
+		pieces = append(pieces, piece{re.table, &fetches[i]})
 	}
 	return pieces
 }
 
 // announce commits the refetch. That must follow BeginRefetch. A write that is among the old data could otherwise reach
 // the other replica of its quorum after that has streamed, and be left on that replica alone.
-func (x *refetch) announce(ctx context.Context, slice []token.Range) error {
-	c := meta.Refetch{Host: x.m.opts.Self, Table: x.table.ID}
-	for _, f := range x.fetches { // a slice can have thousands of small ranges
+func (re *refetch) announce(ctx context.Context, slice []token.Range) error {
+	c := meta.Refetch{Host: re.m.opts.Self, Table: re.table.ID}
+	for _, f := range re.fetches { // a slice can have thousands of small ranges
 		if slices.ContainsFunc(slice, f.Range.Intersects) {
 			c.Ranges = append(c.Ranges, f.Range)
 		}
@@ -168,18 +168,18 @@ func (x *refetch) announce(ctx context.Context, slice []token.Range) error {
 	if len(c.Ranges) == 0 {
 		// This node is no replica, so it only removes data. That must not include writes to a range that it has just
 		// gained.
-		if x.m.opts.Metadata.State().WritersEpoch != x.s.WritersEpoch {
+		if re.m.opts.Metadata.State().WritersEpoch != re.s.WritersEpoch {
 			return meta.ErrRefetchWhileMoving
 		}
 		return nil
 	}
 	c.Ranges = token.Normalize(c.Ranges)
-	announced, err := x.m.opts.Metadata.Commit(ctx, x.s.Planned(c))
+	announced, err := re.m.opts.Metadata.Commit(ctx, re.s.Planned(c))
 	if err != nil {
 		return err
 	}
-	x.params.epoch = announced.Epoch
-	x.params.planned = announced.Epoch
+	re.params.epoch = announced.Epoch
+	re.params.planned = announced.Epoch
 	return nil
 }
 
@@ -195,12 +195,12 @@ var errNoOtherReplica = errors.New("some of the ranges have no other replica")
 // chooseSlice returns as many of the leading ranges with enough intact sources as fit, and their approximate size.
 // Nothing is fetched in the unowned ranges, but a slice includes the ones that lie between its ranges, so that it can
 // drop whole SSTables.
-func (x *refetch) chooseSlice(
+func (re *refetch) chooseSlice(
 	ctx context.Context, ranges, unowned []token.Range,
 ) (slice []token.Range, bytes int64, err error) {
-	m := x.m
-	a := x.plan(ctx, ranges)
-	available, err := x.measure(ctx, a.parts)
+	m := re.m
+	a := re.plan(ctx, ranges)
+	available, err := re.measure(ctx, a.parts)
 	switch {
 	case err != nil:
 		return nil, 0, err
@@ -210,15 +210,15 @@ func (x *refetch) chooseSlice(
 		return unowned, 0, nil
 	}
 
-	if err := m.opts.Store.CheckSpaceFor(-x.params.creditBytes); err != nil {
+	if err := m.opts.Store.CheckSpaceFor(-re.params.creditBytes); err != nil {
 		return nil, 0, err
 	}
 	free, reserve, err := m.opts.Store.Space()
 	if err != nil {
 		return nil, 0, err
 	}
-	limit := min((free-reserve+x.params.creditBytes)/sliceShare, sliceBytesMax)
-	if available, err = x.divideFirst(ctx, available, limit); err != nil {
+	limit := min((free-reserve+re.params.creditBytes)/sliceShare, sliceBytesMax)
+	if available, err = re.divideFirst(ctx, available, limit); err != nil {
 		return nil, 0, err
 	}
 
@@ -237,18 +237,18 @@ func (x *refetch) chooseSlice(
 }
 
 // measure returns the ranges of some parts with their sizes, in token order.
-func (x *refetch) measure(ctx context.Context, parts []*part) (all []sizedRange, err error) {
+func (re *refetch) measure(ctx context.Context, parts []*part) (all []sizedRange, err error) {
 	var sources []*ring.Node
 	bySource := map[*ring.Node][]token.Range{}
 	for _, p := range parts {
-		n := nearest(p.sources, x.fetches[0].To)[0]
+		n := nearest(p.sources, re.fetches[0].To)[0]
 		if bySource[n] == nil {
 			sources = append(sources, n)
 		}
 		bySource[n] = append(bySource[n], p.ranges...)
 	}
 	for _, n := range sources {
-		sized, err := x.sizesOn(ctx, n, bySource[n])
+		sized, err := re.sizesOn(ctx, n, bySource[n])
 		if err != nil {
 			return nil, err
 		}
@@ -258,8 +258,8 @@ func (x *refetch) measure(ctx context.Context, parts []*part) (all []sizedRange,
 	return all, nil
 }
 
-func (x *refetch) sizesOn(ctx context.Context, source *ring.Node, ranges []token.Range) ([]sizedRange, error) {
-	sizes, err := x.m.copier.SourceSizes(ctx, targetOf(source), x.s.Epoch, x.table.ID, ranges)
+func (re *refetch) sizesOn(ctx context.Context, source *ring.Node, ranges []token.Range) ([]sizedRange, error) {
+	sizes, err := re.m.copier.SourceSizes(ctx, targetOf(source), re.s.Epoch, re.table.ID, ranges)
 	if err != nil {
 		return nil, err
 	}
@@ -271,14 +271,14 @@ func (x *refetch) sizesOn(ctx context.Context, source *ring.Node, ranges []token
 }
 
 // divideFirst divides the first of some ranges until it fits a limit, or until that no longer helps.
-func (x *refetch) divideFirst(ctx context.Context, all []sizedRange, limit int64) ([]sizedRange, error) {
+func (re *refetch) divideFirst(ctx context.Context, all []sizedRange, limit int64) ([]sizedRange, error) {
 	for all[0].bytes > limit {
 		grid := repairhash.Grid{Range: all[0].Range, Leaves: sliceLeaves}
 		var ranges []token.Range
 		for i := range grid.Used() {
 			ranges = append(ranges, grid.Of(i, i+1))
 		}
-		leaves, err := x.sizesOn(ctx, all[0].source, ranges)
+		leaves, err := re.sizesOn(ctx, all[0].source, ranges)
 		if err != nil {
 			return nil, err
 		}

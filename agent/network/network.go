@@ -189,16 +189,16 @@ func newIdleListener() *idleListener {
 }
 
 // Accept implements net.Listener.
-func (d *idleListener) Accept() (net.Conn, error) {
-	<-d.closed
+func (l *idleListener) Accept() (net.Conn, error) {
+	<-l.closed
 	return nil, net.ErrClosed
 }
 
 // Close implements net.Listener.
-func (d *idleListener) Close() error {
-	d.once.Do(func() { close(d.closed) })
+func (l *idleListener) Close() error {
+	l.once.Do(func() { close(l.closed) })
 	return nil
 }
 
 // Addr implements net.Listener.
-func (d *idleListener) Addr() net.Addr { return net.TCPAddrFromAddrPort(netip.AddrPort{}) }
+func (l *idleListener) Addr() net.Addr { return net.TCPAddrFromAddrPort(netip.AddrPort{}) }

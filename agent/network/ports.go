@@ -23,8 +23,8 @@ type Ports struct {
 	Packets          net.PacketConn // for memberlist; nil if it is not used
 }
 
-func (d *Ports) close() {
-	for _, ln := range []net.Listener{d.Peers, d.Operators, d.Loopback, d.Socket, d.Metrics} {
+func (p *Ports) close() {
+	for _, ln := range []net.Listener{p.Peers, p.Operators, p.Loopback, p.Socket, p.Metrics} {
 		if ln != nil {
 			_ = ln.Close() // never served
 		}

@@ -138,61 +138,61 @@ func (a *Acceptor) prepare(q *wire.Request) {
 	}, s.abandon)
 }
 
-func (s *prepareOp) decode() (err error) {
+func (po *prepareOp) decode() (err error) {
 	defer assert.Recover(&err)
-	state, by := s.a.opts.States.State(), s.a.opts.Partitioner
+	state, by := po.a.opts.States.State(), po.a.opts.Partitioner
 	find := func(id schema.TableID) *schema.Table { return state.Schema.Table(id) }
-	if s.command, err = s.reader.Read(s.m.Command, find, by); err != nil {
+	if po.command, err = po.reader.Read(po.m.Command, find, by); err != nil {
 		return err
 	}
-	if len(s.command.Keys) != 1 {
+	if len(po.command.Keys) != 1 {
 		return errors.New("paxos: a prepare request must read exactly one partition")
 	}
-	if len(s.m.Written) > 0 {
-		if s.written, err = s.readerW.Read(s.m.Written, find, by); err != nil {
+	if len(po.m.Written) > 0 {
+		if po.written, err = po.readerW.Read(po.m.Written, find, by); err != nil {
 			return err
 		}
 	}
-	s.q.ReplyBytesMax = replica.ReplyBytesMax(s.command.RowBytesMax)
-	s.ledger = s.a.opts.Ledger.command(s.command.Table.ID, s.command.Keys[0].Bytes, by)
+	po.q.ReplyBytesMax = replica.ReplyBytesMax(po.command.RowBytesMax)
+	po.ledger = po.a.opts.Ledger.command(po.command.Table.ID, po.command.Keys[0].Bytes, by)
 	return nil
 }
 
 // promise promises the requested ballot, unless a later one was promised.
-func (s *prepareOp) promise() {
-	if s.q.Expired() {
-		s.abandon()
+func (po *prepareOp) promise() {
+	if po.q.Expired() {
+		po.abandon()
 		return
 	}
 
-	if earlier, ok := s.at.promise(s.m.Ballot); !ok {
-		s.refuse(earlier)
+	if earlier, ok := po.at.promise(po.m.Ballot); !ok {
+		po.refuse(earlier)
 		return
 	}
-	if s.m.mayWrite() {
-		s.at.noteWriter(s.m.Ballot)
+	if po.m.mayWrite() {
+		po.at.noteWriter(po.m.Ballot)
 	}
 
 	// Advance the clock, so that plain writes that follow get a later timestamp than this round and are not rejected.
-	s.a.opts.Clock.Pass(s.m.Ballot.Micros())
+	po.a.opts.Clock.Pass(po.m.Ballot.Micros())
 
 	// The bound on disk must cover the ballot before the response is sent. Otherwise this node could forget the promise
 	// in a restart and accept an earlier ballot, and two conflicting rounds would be decided.
-	if s.a.opts.Clock.Promise(s.m.Ballot.Micros()) && !s.mayBecomeSoleReplica() {
-		s.readAndRespond()
+	if po.a.opts.Clock.Promise(po.m.Ballot.Micros()) && !po.mayBecomeSoleReplica() {
+		po.readAndRespond()
 		return
 	}
 
 	// A promise normally stays in memory. This one is written to system.paxos, either because the clock could not
 	// persist its bound on ballots, or because the partition may soon have a single replica.
-	promise := s.a.opts.Ledger.promise(s.command.Table.ID, s.command.Keys[0].Bytes, s.m.Ballot)
-	s.a.persist(replica.LocalWrite{Epoch: s.m.Epoch, Mutation: promise, Priority: store.ServesRead},
+	promise := po.a.opts.Ledger.promise(po.command.Table.ID, po.command.Keys[0].Bytes, po.m.Ballot)
+	po.a.persist(replica.LocalWrite{Epoch: po.m.Epoch, Mutation: promise, Priority: store.ServesRead},
 		func(err error) {
 			if err != nil {
-				s.end(err)
+				po.end(err)
 				return
 			}
-			go s.readAndRespond() // the caller is a write completion, which must not block
+			go po.readAndRespond() // the caller is a write completion, which must not block
 		})
 }
 
@@ -202,24 +202,24 @@ func (s *prepareOp) promise() {
 // A sole replica normally applies updates without recording its rounds. It records them only if system.paxos shows that
 // other replicas once took part, and the stored promise provides that evidence. Without the records, an old round that
 // only another node accepted would look like the newest round when the partition later moves to that node.
-func (s *prepareOp) mayBecomeSoleReplica() bool {
-	p := s.a.opts.States.State().Placement(s.command.Table.Keyspace)
+func (po *prepareOp) mayBecomeSoleReplica() bool {
+	p := po.a.opts.States.State().Placement(po.command.Table.Keyspace)
 	if p == nil || p.OtherRing() == nil {
 		return false
 	}
-	at := s.a.opts.Partitioner.Token(s.command.Keys[0].Bytes)
+	at := po.a.opts.Partitioner.Token(po.command.Keys[0].Bytes)
 	return min(len(p.Replicas(at)), len(p.SecondWriteSet(at))) == 1
 }
 
-func (s *prepareOp) refuse(earlier Ballot) {
-	s.leave()
-	s.reply = PrepareResponse{Refused: true, Ballot: earlier}
-	s.q.Reply(&s.reply)
+func (po *prepareOp) refuse(earlier Ballot) {
+	po.leave()
+	po.reply = PrepareResponse{Refused: true, Ballot: earlier}
+	po.q.Reply(&po.reply)
 }
 
 // readAndRespond reads the partition's newest round and its rows, and sends the response.
-func (s *prepareOp) readAndRespond() {
-	s.a.opts.Replica.ReadSeveral(s.m.Epoch, s.command.Table.ID, s.command.Keys[0].Bytes, s.read, s.end)
+func (po *prepareOp) readAndRespond() {
+	po.a.opts.Replica.ReadSeveral(po.m.Epoch, po.command.Table.ID, po.command.Keys[0].Bytes, po.read, po.end)
 }
 
 // readsMax limits how often read starts over because a round was applied concurrently.
@@ -228,46 +228,46 @@ const readsMax = 16
 // read reads the partition's row in system.paxos and its data as one consistent snapshot. Commits do not take the
 // partition lock, so one can be applied between the two reads. read therefore reads system.paxos again after the data,
 // and starts over if that row has changed.
-func (s *prepareOp) read(mode store.ReadMode) error {
-	o := &s.a.opts
-	if err := s.a.checkMayVote(s.command.Table.ID, s.command.Keys[0].Bytes, s.m.Unanimous); err != nil {
+func (po *prepareOp) read(mode store.ReadMode) error {
+	o := &po.a.opts
+	if err := po.a.checkMayVote(po.command.Table.ID, po.command.Keys[0].Bytes, po.m.Unanimous); err != nil {
 		return err
 	}
-	if err := o.Ledger.read(o.Store, s.ledger, mode, &s.before); err != nil {
+	if err := o.Ledger.read(o.Store, po.ledger, mode, &po.before); err != nil {
 		return err
 	}
 
 	for range readsMax {
 		// The promises in memory do not show a later round that has arrived only as a commit. Without this check, the
 		// coordinator would build its round on rows that come from a later one.
-		if s.refused() {
+		if po.refused() {
 			return nil
 		}
 
-		if err := s.readRows(mode); err != nil {
+		if err := po.readRows(mode); err != nil {
 			return err
 		}
 		// This reads the table too. After the second read of the record, it could show the deletions of a later round.
-		if err := s.markDeletedCells(mode); err != nil {
+		if err := po.markDeletedCells(mode); err != nil {
 			return err
 		}
 
-		if err := o.Ledger.read(o.Store, s.ledger, mode, &s.after); err != nil {
+		if err := o.Ledger.read(o.Store, po.ledger, mode, &po.after); err != nil {
 			return err
 		}
-		same := s.before.accepted == s.after.accepted && s.before.decided == s.after.decided &&
-			s.before.applied == s.after.applied
+		same := po.before.accepted == po.after.accepted && po.before.decided == po.after.decided &&
+			po.before.applied == po.after.applied
 		if !same {
-			s.before, s.after = s.after, s.before
+			po.before, po.after = po.after, po.before
 		}
 
-		if !s.memory.Cover(len(s.answer.Data) + len(s.before.update)) {
+		if !po.memory.Cover(len(po.answer.Data) + len(po.before.update)) {
 			return budget.ErrNoMemory
 		}
 		if same {
-			s.after = record{}
+			po.after = record{}
 			// A check before the read would miss a change that is applied during it.
-			return s.checkDrops()
+			return po.checkDrops()
 		}
 	}
 	return helenus.Errorf(helenus.CodeOverloaded,
@@ -277,91 +277,91 @@ func (s *prepareOp) read(mode store.ReadMode) error {
 // checkDrops rejects a request whose coordinator may have missed the DROP of a column. It would take that column for
 // null, so a condition could hold that was false before the DROP and is invalid after it. The metadata does not record
 // the epoch of a DROP, so any later change of the schema counts.
-func (s *prepareOp) checkDrops() error {
+func (po *prepareOp) checkDrops() error {
 	// The store hides a column before the DROP is published.
-	applying := s.a.opts.States.Applying()
-	state := s.a.opts.States.State()
-	if t := applying.Schema.Table(s.command.Table.ID); t != nil && applying.Epoch > state.Epoch {
-		if err := row.CheckColumnsKept(s.command.Table, t); err != nil {
+	applying := po.a.opts.States.Applying()
+	state := po.a.opts.States.State()
+	if t := applying.Schema.Table(po.command.Table.ID); t != nil && applying.Epoch > state.Epoch {
+		if err := row.CheckColumnsKept(po.command.Table, t); err != nil {
 			return replica.Failed(replica.ReasonStale, "%s", err.Error())
 		}
 	}
-	if s.m.Epoch >= state.SchemaEpoch {
+	if po.m.Epoch >= state.SchemaEpoch {
 		return nil
 	}
-	if t := state.Schema.Table(s.command.Table.ID); t == nil || len(t.Dropped) == 0 {
+	if t := state.Schema.Table(po.command.Table.ID); t == nil || len(t.Dropped) == 0 {
 		return nil
 	}
 	return replica.Failed(replica.ReasonStale,
-		"the schema has changed in epoch %d, and the request was planned in epoch %d", state.SchemaEpoch, s.m.Epoch)
+		"the schema has changed in epoch %d, and the request was planned in epoch %d", state.SchemaEpoch, po.m.Epoch)
 }
 
 // refused reports whether the requested ballot must be refused, because an equal or later round has been accepted or
 // applied, or a later one has been promised in system.paxos. It also sets the reply's ballot.
-func (s *prepareOp) refused() bool {
-	if s.at == nil {
+func (po *prepareOp) refused() bool {
+	if po.at == nil {
 		return false
 	}
-	latest := s.a.latest(s.command.Table.ID, s.command.Keys[0].Bytes, &s.before)
+	latest := po.a.latest(po.command.Table.ID, po.command.Keys[0].Bytes, &po.before)
 	// A stored promise counts, because after a restart it may be the only record of that promise. The exception is the
 	// requested ballot, which this request may just have stored itself.
-	if s.before.promised.After(latest) && s.before.promised != s.m.Ballot {
-		latest = s.before.promised
+	if po.before.promised.After(latest) && po.before.promised != po.m.Ballot {
+		latest = po.before.promised
 	}
-	s.reply.Refused = !s.m.Ballot.After(latest)
-	s.reply.Ballot = latest
-	return s.reply.Refused
+	po.reply.Refused = !po.m.Ballot.After(latest)
+	po.reply.Ballot = latest
+	return po.reply.Refused
 }
 
-func (s *prepareOp) readRows(mode store.ReadMode) error {
-	s.reply.Newest = row.NoTimestamp
-	s.reply.Future = nil
-	s.future = false
+func (po *prepareOp) readRows(mode store.ReadMode) error {
+	po.reply.Newest = row.NoTimestamp
+	po.reply.Future = nil
+	po.future = false
 	// The rows that the statement writes without testing them count too. Otherwise its update could get a lower
 	// timestamp than a cell that it replaces, and would be reported as applied but have no effect.
-	if s.written != nil {
-		if err := s.readTrackingNewest(s.written, mode, (*row.Newest).Drain); err != nil {
+	if po.written != nil {
+		if err := po.readTrackingNewest(po.written, mode, (*row.Newest).Drain); err != nil {
 			return err
 		}
 	}
 
-	c := s.command
-	policy := s.a.opts.States.State().PurgePolicy(c.Table)
-	err := s.readTrackingNewest(c, mode, func(seen *row.Newest) error {
-		return s.answer.Write(seen, c, row.ResponseOptions{
+	c := po.command
+	policy := po.a.opts.States.State().PurgePolicy(c.Table)
+	err := po.readTrackingNewest(c, mode, func(seen *row.Newest) error {
+		return po.answer.Write(seen, c, row.ResponseOptions{
 			Data:            true,
-			MessageBytesMax: s.a.opts.Replica.MessageBytesMax(s.q),
-			BytesMax:        s.m.BytesMax,
+			MessageBytesMax: po.a.opts.Replica.MessageBytesMax(po.q),
+			BytesMax:        po.m.BytesMax,
 			EndsAtMarkers:   true,
 			GCBefore:        policy.Horizon(c.Now),
 			PastGraceBefore: policy.PastGraceBefore(c.Now),
-			TombstonesMax:   s.a.opts.Replica.TombstonesMax(),
+			TombstonesMax:   po.a.opts.Replica.TombstonesMax(),
 		})
 	})
 
 	if errors.Is(err, budget.ErrNoMemory) {
 		return err
 	}
-	s.a.opts.Store.NoteScan(c, s.answer.Rows, s.answer.TombstoneCount, err)
-	if err == nil && s.future {
-		s.reply.Future, err = s.readFuture(mode)
+	po.a.opts.Store.NoteScan(c, po.answer.Rows, po.answer.TombstoneCount, err)
+	if err == nil && po.future {
+		po.reply.Future, err = po.readFuture(mode)
 	}
 	return err
 }
 
-// readTrackingNewest runs a command and passes its rows to consume. It raises s.reply.Newest to the latest timestamp in
-// those rows, and sets s.future if any timestamp is beyond the horizon.
-func (s *prepareOp) readTrackingNewest(c *row.Command, mode store.ReadMode, consume func(*row.Newest) error) error {
-	c.Memory = &s.memory
-	c.AllTimestamps = s.m.Horizon != 0 // the statement may write columns that it does not select
-	ps, err := s.a.opts.Store.Read(c, mode)
+// readTrackingNewest runs a command and passes its rows to consume. It raises po.reply.Newest to the latest timestamp in
+// those rows, and sets po.future if any timestamp is beyond the horizon.
+func (po *prepareOp) readTrackingNewest(c *row.Command, mode store.ReadMode, consume func(*row.Newest) error) error {
+	c.Memory = &po.memory
+	c.AllTimestamps = po.m.Horizon != 0 // the statement may write columns that it does not select
+	ps, err := po.a.opts.Store.Read(c, mode)
 	if err != nil {
 		return err
 	}
-	seen := row.WatchNewest(ps, s.horizon())
+	seen := row.WatchNewest(ps, po.horizon())
 	err = consume(seen)
-	s.reply.Newest, s.future = max(s.reply.Newest, seen.Timestamp), s.future || seen.Future
-	closeErr := s.a.opts.Store.Finish(ps, err)
+	po.reply.Newest, po.future = max(po.reply.Newest, seen.Timestamp), po.future || seen.Future
+	closeErr := po.a.opts.Store.Finish(ps, err)
 	if err == nil {
 		err = closeErr
 	}
@@ -369,62 +369,62 @@ func (s *prepareOp) readTrackingNewest(c *row.Command, mode store.ReadMode, cons
 }
 
 // end unlocks the partition and responds, or reads again if the read only lacked memory.
-func (s *prepareOp) end(err error) {
+func (po *prepareOp) end(err error) {
 	if errors.Is(err, budget.ErrNoMemory) {
 		// The partition stays locked. That cannot deadlock, because no request has memory before it has its lock.
 		// The data that was read is dropped, because no reservation covers it during the wait.
-		s.answer = row.Response{}
-		s.before = record{}
-		s.after = record{}
-		s.a.opts.Replica.AwaitMemory(s.q, &s.memory, s.readAndRespond, s.abandon)
+		po.answer = row.Response{}
+		po.before = record{}
+		po.after = record{}
+		po.a.opts.Replica.AwaitMemory(po.q, &po.memory, po.readAndRespond, po.abandon)
 		return
 	}
 
-	s.q.Memory = s.memory.End()
+	po.q.Memory = po.memory.End()
 	if err != nil {
-		s.leave()
-		s.a.opts.Panics.Note(err, "paxos")
-		fail(s.q, err)
+		po.leave()
+		po.a.opts.Panics.Note(err, "paxos")
+		fail(po.q, err)
 		return
 	}
-	if s.reply.Refused {
-		s.refuse(s.reply.Ballot)
+	if po.reply.Refused {
+		po.refuse(po.reply.Ballot)
 		return
 	}
 
-	s.leave()
-	r := &s.before
-	id := s.command.Table.ID
-	key := s.command.Keys[0].Bytes
-	void := s.a.isVoid(id, r)
-	s.reply = PrepareResponse{
+	po.leave()
+	r := &po.before
+	id := po.command.Table.ID
+	key := po.command.Keys[0].Bytes
+	void := po.a.isVoid(id, r)
+	po.reply = PrepareResponse{
 		Ballot:     r.ballot(),
 		Open:       r.open() && !void,
-		Newest:     s.newestWith(r.written),
-		Future:     s.reply.Future,
-		More:       s.answer.More,
-		Tombstones: s.answer.WithinGrace(),
-		Data:       s.answer.Data,
+		Newest:     po.newestWith(r.written),
+		Future:     po.reply.Future,
+		More:       po.answer.More,
+		Tombstones: po.answer.WithinGrace(),
+		Data:       po.answer.Data,
 	}
 
 	// The stored update belongs to the accepted round. If a later round was committed here without its proposal, the
 	// coordinator would mistake this update for that round's, and could propose it in place of the real one.
 	if r.ballot() == r.accepted && !void {
-		s.reply.Past = r.past
-		s.reply.Update = r.update
-		s.reply.Newest = s.newestWith(r.newest)
+		po.reply.Past = r.past
+		po.reply.Update = r.update
+		po.reply.Newest = po.newestWith(r.newest)
 	}
 
-	s.a.applyRepairs(&s.reply, id, key, r)
-	s.reply.MayBeCopy = s.reply.Open && s.a.mayBeCopy(r)
-	s.reply.Reopened = s.reply.Open && r.reopened >= r.ballot().Micros()
+	po.a.applyRepairs(&po.reply, id, key, r)
+	po.reply.MayBeCopy = po.reply.Open && po.a.mayBeCopy(r)
+	po.reply.Reopened = po.reply.Open && r.reopened >= r.ballot().Micros()
 	// After a restart, a stored promise may be the only record of a promise to a writer, or it may have overwritten
 	// that record.
-	if promised := max(s.writer, r.promised.Micros()); promised > s.reply.Ballot.Micros() {
-		s.reply.WriterPromise = promised
+	if promised := max(po.writer, r.promised.Micros()); promised > po.reply.Ballot.Micros() {
+		po.reply.WriterPromise = promised
 	}
 
-	s.q.Reply(&s.reply)
+	po.q.Reply(&po.reply)
 }
 
 // mayBeCopy reports whether a movement may have copied a round that is not known to be decided. Copies can give a round
@@ -436,15 +436,15 @@ func (a *Acceptor) mayBeCopy(r *record) bool {
 }
 
 // abandon ends a request whose coordinator no longer waits for it.
-func (s *prepareOp) abandon() {
-	s.leave()
-	s.q.Memory = s.memory.End()
-	s.q.Drop()
+func (po *prepareOp) abandon() {
+	po.leave()
+	po.q.Memory = po.memory.End()
+	po.q.Drop()
 }
 
-func (s *prepareOp) leave() {
-	if s.at != nil {
-		s.a.promises.leave(s.at)
+func (po *prepareOp) leave() {
+	if po.at != nil {
+		po.a.promises.leave(po.at)
 	}
 }
 
@@ -466,7 +466,7 @@ type persistOp struct {
 }
 
 // WriteDone implements replica.WriteOwner.
-func (k *persistOp) WriteDone(w *replica.LocalWrite) { k.done(w.Err) }
+func (o *persistOp) WriteDone(w *replica.LocalWrite) { o.done(w.Err) }
 
 // persist applies a write durably on this node.
 func (a *Acceptor) persist(write replica.LocalWrite, done func(err error)) {
@@ -508,24 +508,24 @@ func (a *Acceptor) propose(q *wire.Request) {
 	}, q.Drop)
 }
 
-func (s *proposeOp) read(mode store.ReadMode) error {
-	o := &s.a.opts
-	if err := s.a.checkMayVote(s.m.Table, s.m.Key, s.m.Unanimous); err != nil {
+func (p *proposeOp) read(mode store.ReadMode) error {
+	o := &p.a.opts
+	if err := p.a.checkMayVote(p.m.Table, p.m.Key, p.m.Unanimous); err != nil {
 		return err
 	}
-	return o.Ledger.read(o.Store, o.Ledger.command(s.m.Table, s.m.Key, o.Partitioner), mode, &s.before)
+	return o.Ledger.read(o.Store, o.Ledger.command(p.m.Table, p.m.Key, o.Partitioner), mode, &p.before)
 }
 
 // accept persists the round, unless a later one was accepted or applied.
-func (s *proposeOp) accept(err error) {
+func (p *proposeOp) accept(err error) {
 	if err != nil {
-		s.end(err)
+		p.end(err)
 		return
 	}
 	// The round is synced before the vote is sent. Otherwise a restart could erase it from its majority, and a later
 	// read would miss an acknowledged write.
-	write := replica.LocalWrite{Epoch: s.m.Epoch, Mutation: s.mutation(), Priority: s.m.Priority, Check: s.checkBallot}
-	s.a.persist(write, s.end)
+	write := replica.LocalWrite{Epoch: p.m.Epoch, Mutation: p.mutation(), Priority: p.m.Priority, Check: p.checkBallot}
+	p.a.persist(write, p.end)
 }
 
 // supersededError refuses a proposal whose ballot is not after later.
@@ -535,21 +535,21 @@ func (e *supersededError) Error() string { return "the ballot has been supersede
 
 // checkBallot decides whether the round may be stored. It runs inside the barrier of that write. Outside of it, a
 // repair could begin after the check and look for unfinished rounds before the write, and would miss this one.
-func (s *proposeOp) checkBallot() error {
+func (p *proposeOp) checkBallot() error {
 	// The ballot must be later than the repair times as well as the stored round. A repair has to finish every round
 	// before its time, so one that is accepted afterwards could resurrect a row whose tombstone has been purged.
-	if latest := s.a.latest(s.m.Table, s.m.Key, &s.before); !s.m.Ballot.After(latest) {
+	if latest := p.a.latest(p.m.Table, p.m.Key, &p.before); !p.m.Ballot.After(latest) {
 		return &supersededError{latest}
 	}
-	if s.before.promised.After(s.m.Ballot) {
-		return &supersededError{s.before.promised}
+	if p.before.promised.After(p.m.Ballot) {
+		return &supersededError{p.before.promised}
 	}
-	if err := s.m.checkRepairs(s.a.opts.States.State()); err != nil {
+	if err := p.m.checkRepairs(p.a.opts.States.State()); err != nil {
 		return err
 	}
 	// The timestamp is noted before the vote is sent. Otherwise a plain write that follows the acknowledged LWT could
 	// be accepted with a lower timestamp, and would lose to it.
-	s.a.note(s.m)
+	p.a.note(p.m)
 	return nil
 }
 
@@ -577,37 +577,37 @@ func (a *Acceptor) note(m *Proposal) {
 // mutation returns the mutation that accepts the proposal. With several replicas, it records the accepted round in
 // system.paxos. A sole replica applies the update at once, and records the round only if the partition already has a
 // row in system.paxos; see mayBecomeSoleReplica.
-func (s *proposeOp) mutation() []byte {
-	l := s.a.opts.Ledger
+func (p *proposeOp) mutation() []byte {
+	l := p.a.opts.Ledger
 	switch {
-	case !s.m.Alone:
-		return l.accept(s.m)
-	case s.before.ballot() == Ballot{} && s.before.promised == Ballot{}:
-		return row.AppendMutation(nil, s.m.Update)
+	case !p.m.Alone:
+		return l.accept(p.m)
+	case p.before.ballot() == Ballot{} && p.before.promised == Ballot{}:
+		return row.AppendMutation(nil, p.m.Update)
 	}
-	return l.acceptAndCommit(s.m)
+	return l.acceptAndCommit(p.m)
 }
 
-func (s *proposeOp) refuse(later Ballot) {
-	s.a.promises.leave(s.at)
-	s.reply = Vote{Ballot: later}
-	s.q.Reply(&s.reply)
+func (p *proposeOp) refuse(later Ballot) {
+	p.a.promises.leave(p.at)
+	p.reply = Vote{Ballot: later}
+	p.q.Reply(&p.reply)
 }
 
-func (s *proposeOp) end(err error) {
+func (p *proposeOp) end(err error) {
 	if superseded, ok := errors.AsType[*supersededError](err); ok {
-		s.refuse(superseded.later)
+		p.refuse(superseded.later)
 		return
 	}
 	if err == nil {
-		s.at.noteAccepted(s.m.Ballot)
+		p.at.noteAccepted(p.m.Ballot)
 	}
-	s.a.promises.leave(s.at)
+	p.a.promises.leave(p.at)
 	if err != nil {
-		s.a.opts.Panics.Note(err, "paxos")
-		fail(s.q, err)
+		p.a.opts.Panics.Note(err, "paxos")
+		fail(p.q, err)
 		return
 	}
-	s.reply = Vote{Accepted: true}
-	s.q.Reply(&s.reply)
+	p.reply = Vote{Accepted: true}
+	p.q.Reply(&p.reply)
 }

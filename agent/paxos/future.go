@@ -13,46 +13,46 @@ import (
 const futureBytesMax = 8 << 20
 
 // horizon returns the greatest timestamp that does not count as in the future.
-func (s *prepareOp) horizon() int64 {
-	if s.m.Horizon == 0 {
+func (po *prepareOp) horizon() int64 {
+	if po.m.Horizon == 0 {
 		return math.MaxInt64
 	}
-	return s.m.Horizon
+	return po.m.Horizon
 }
 
 // newestWith returns the greater of the response's Newest field and the given timestamp, which is that of the last
 // Paxos round. It ignores the given timestamp if it is beyond the horizon, which can happen after a clock correction.
-func (s *prepareOp) newestWith(timestamp int64) int64 {
-	if timestamp > s.horizon() {
-		return s.reply.Newest
+func (po *prepareOp) newestWith(timestamp int64) int64 {
+	if timestamp > po.horizon() {
+		return po.reply.Newest
 	}
-	return max(s.reply.Newest, timestamp)
+	return max(po.reply.Newest, timestamp)
 }
 
 // readFuture reads the rows a second time and returns the parts whose timestamps are beyond the horizon, for
 // PrepareResponse.Future. It is called only if the first read saw such a timestamp.
-func (s *prepareOp) readFuture(mode store.ReadMode) ([]byte, error) {
-	read := *s.command
+func (po *prepareOp) readFuture(mode store.ReadMode) ([]byte, error) {
+	read := *po.command
 	// A command with a row limit only tests whether some row exists, so its rows are not needed here. The rows that the
-	// statement changes are selected by s.written.
+	// statement changes are selected by po.written.
 	if read.Limits.Rows > 0 {
 		read.Limits, read.Filter.Slices = row.Limits{}, nil
 	}
 
 	var updates [][]byte
-	for _, c := range []*row.Command{&read, s.written} {
+	for _, c := range []*row.Command{&read, po.written} {
 		if c == nil {
 			continue
 		}
 		all := *c
 		all.SampleSize = 0 // a sample could lack some of the future cells
 		all.Filter.Statics, all.Filter.Regulars = row.NoColumns(c.Table)
-		err := s.readTrackingNewest(&all, mode, func(ps *row.Newest) error {
+		err := po.readTrackingNewest(&all, mode, func(ps *row.Newest) error {
 			p, err := ps.Next()
 			if p == nil || err != nil {
 				return err
 			}
-			update, err := row.AppendUpdate(nil, c.Table, &boundedFuture{Partition: row.FutureParts(p, s.m.Horizon)})
+			update, err := row.AppendUpdate(nil, c.Table, &boundedFuture{Partition: row.FutureParts(p, po.m.Horizon)})
 			updates = append(updates, update)
 			return err
 		})

@@ -77,34 +77,34 @@ func readTables(c *field.Reader) (tables []schema.TableID) {
 	return tables
 }
 
-// wanted returns the tables of m as a set.
-func (m *Range) wanted() map[schema.TableID]bool {
-	set := make(map[schema.TableID]bool, len(m.Tables))
-	for _, id := range m.Tables {
+// wanted returns the tables of r as a set.
+func (r *Range) wanted() map[schema.TableID]bool {
+	set := make(map[schema.TableID]bool, len(r.Tables))
+	for _, id := range r.Tables {
 		set[id] = true
 	}
 	return set
 }
 
 // AppendTo implements wire.Message.
-func (m *Range) AppendTo(dst []byte) []byte {
-	dst = appendTables(types.AppendUnsignedVInt(dst, uint64(m.Epoch)), m.Tables)
-	for _, t := range [...]*token.Token{&m.Left, &m.Right} {
+func (r *Range) AppendTo(dst []byte) []byte {
+	dst = appendTables(types.AppendUnsignedVInt(dst, uint64(r.Epoch)), r.Tables)
+	for _, t := range [...]*token.Token{&r.Left, &r.Right} {
 		dst = field.AppendBlock(types.AppendUnsignedVInt(dst, t.Prefix), []byte(t.Tail))
 	}
-	return m.After.appendTo(dst)
+	return r.After.appendTo(dst)
 }
 
 // Decode implements wire.Message.
-func (m *Range) Decode(b []byte) error {
+func (r *Range) Decode(b []byte) error {
 	c := field.Read(b)
-	*m = Range{Epoch: meta.Epoch(c.Uvint())}
-	m.Tables = readTables(&c)
-	for _, t := range [...]*token.Token{&m.Left, &m.Right} {
+	*r = Range{Epoch: meta.Epoch(c.Uvint())}
+	r.Tables = readTables(&c)
+	for _, t := range [...]*token.Token{&r.Left, &r.Right} {
 		t.Prefix = c.Uvint()
 		t.Tail = string(c.Block())
 	}
-	m.After = readPosition(&c)
+	r.After = readPosition(&c)
 	return c.Done("paxos: decode range")
 }
 
@@ -115,17 +115,17 @@ type Records struct {
 }
 
 // AppendTo implements wire.Message.
-func (m *Records) AppendTo(dst []byte) []byte {
-	return append(m.Last.appendTo(dst), m.Mutation...)
+func (r *Records) AppendTo(dst []byte) []byte {
+	return append(r.Last.appendTo(dst), r.Mutation...)
 }
 
 // Decode implements wire.Message.
-func (m *Records) Decode(b []byte) error {
+func (r *Records) Decode(b []byte) error {
 	c := field.Read(b)
-	m.Last = readPosition(&c)
-	m.Mutation = c.Rest()
-	if c.OK() && len(m.Mutation) > 0 {
-		return row.CheckMutation(m.Mutation)
+	r.Last = readPosition(&c)
+	r.Mutation = c.Rest()
+	if c.OK() && len(r.Mutation) > 0 {
+		return row.CheckMutation(r.Mutation)
 	}
 	return c.Done("paxos: decode records")
 }

@@ -35,45 +35,45 @@ type PrepareRequest struct {
 }
 
 // mayWrite reports whether the sender may propose a new update under the request's ballot.
-func (m *PrepareRequest) mayWrite() bool { return m.Horizon != 0 }
+func (r *PrepareRequest) mayWrite() bool { return r.Horizon != 0 }
 
 // AppendTo implements wire.Message.
-func (m *PrepareRequest) AppendTo(dst []byte) []byte {
+func (r *PrepareRequest) AppendTo(dst []byte) []byte {
 	var flags byte
-	if len(m.Written) > 0 {
+	if len(r.Written) > 0 {
 		flags |= requestWritten
 	}
-	if m.Horizon != 0 {
+	if r.Horizon != 0 {
 		flags |= requestHorizon
 	}
-	if m.Unanimous {
+	if r.Unanimous {
 		flags |= requestUnanimous
 	}
-	dst = types.AppendUnsignedVInt(append(dst, flags), uint64(m.Epoch))
-	dst = types.AppendUnsignedVInt(append(dst, m.Ballot[:]...), uint64(m.BytesMax))
-	if m.Horizon != 0 {
-		dst = types.AppendVInt(dst, m.Horizon)
+	dst = types.AppendUnsignedVInt(append(dst, flags), uint64(r.Epoch))
+	dst = types.AppendUnsignedVInt(append(dst, r.Ballot[:]...), uint64(r.BytesMax))
+	if r.Horizon != 0 {
+		dst = types.AppendVInt(dst, r.Horizon)
 	}
-	if len(m.Written) > 0 {
-		dst = field.AppendBlock(dst, m.Written)
+	if len(r.Written) > 0 {
+		dst = field.AppendBlock(dst, r.Written)
 	}
-	return append(dst, m.Command...)
+	return append(dst, r.Command...)
 }
 
 // Decode implements wire.Message.
-func (m *PrepareRequest) Decode(b []byte) error {
+func (r *PrepareRequest) Decode(b []byte) error {
 	c := field.Read(b)
 	flags := c.Flags(requestWritten | requestHorizon | requestUnanimous)
-	*m = PrepareRequest{Unanimous: flags&requestUnanimous != 0, Epoch: meta.Epoch(c.Uvint())}
-	m.Ballot = c.ID()
-	m.BytesMax = int(c.UvintUpTo(math.MaxInt32))
+	*r = PrepareRequest{Unanimous: flags&requestUnanimous != 0, Epoch: meta.Epoch(c.Uvint())}
+	r.Ballot = c.ID()
+	r.BytesMax = int(c.UvintUpTo(math.MaxInt32))
 	if flags&requestHorizon != 0 {
-		m.Horizon = c.Vint()
+		r.Horizon = c.Vint()
 	}
 	if flags&requestWritten != 0 {
-		m.Written = c.Block()
+		r.Written = c.Block()
 	}
-	m.Command = c.Rest()
+	r.Command = c.Rest()
 	return c.Done("paxos: decode prepare request")
 }
 
@@ -113,58 +113,58 @@ type PrepareResponse struct {
 }
 
 // AppendTo implements wire.Message.
-func (m *PrepareResponse) AppendTo(dst []byte) []byte {
+func (r *PrepareResponse) AppendTo(dst []byte) []byte {
 	var flags byte
 	for _, f := range [...]struct {
 		on   bool
 		flag byte
-	}{{m.Refused, responseRefused}, {m.Open, responseOpen}, {m.More, responseMore},
-		{len(m.Future) > 0, responseFuture}, {m.MayBeCopy, responseCopied}, {m.WriterPromise != 0, responseWriter},
-		{m.Reopened, responseReopened}} {
+	}{{r.Refused, responseRefused}, {r.Open, responseOpen}, {r.More, responseMore},
+		{len(r.Future) > 0, responseFuture}, {r.MayBeCopy, responseCopied}, {r.WriterPromise != 0, responseWriter},
+		{r.Reopened, responseReopened}} {
 		if f.on {
 			flags |= f.flag
 		}
 	}
-	dst = append(append(dst, flags), m.Ballot[:]...)
-	if m.Refused {
+	dst = append(append(dst, flags), r.Ballot[:]...)
+	if r.Refused {
 		return dst
 	}
-	dst = types.AppendVInt(dst, m.Newest)
-	if m.WriterPromise != 0 {
-		dst = types.AppendVInt(dst, m.WriterPromise)
+	dst = types.AppendVInt(dst, r.Newest)
+	if r.WriterPromise != 0 {
+		dst = types.AppendVInt(dst, r.WriterPromise)
 	}
-	if len(m.Future) > 0 {
-		dst = field.AppendBlock(dst, m.Future)
+	if len(r.Future) > 0 {
+		dst = field.AppendBlock(dst, r.Future)
 	}
-	dst = types.AppendUnsignedVInt(dst, uint64(m.Tombstones))
-	return append(m.Past.appendTo(field.AppendBlock(dst, m.Update)), m.Data...)
+	dst = types.AppendUnsignedVInt(dst, uint64(r.Tombstones))
+	return append(r.Past.appendTo(field.AppendBlock(dst, r.Update)), r.Data...)
 }
 
 // Decode implements wire.Message.
-func (m *PrepareResponse) Decode(b []byte) error {
+func (r *PrepareResponse) Decode(b []byte) error {
 	c := field.Read(b)
 	flags := c.Flags(responseRefused | responseOpen | responseMore | responseFuture | responseCopied | responseWriter |
 		responseReopened)
-	*m = PrepareResponse{
+	*r = PrepareResponse{
 		Refused:   flags&responseRefused != 0,
 		Open:      flags&responseOpen != 0,
 		More:      flags&responseMore != 0,
 		MayBeCopy: flags&responseCopied != 0,
 		Reopened:  flags&responseReopened != 0,
 	}
-	m.Ballot = c.ID()
-	if !m.Refused {
-		m.Newest = c.Vint()
+	r.Ballot = c.ID()
+	if !r.Refused {
+		r.Newest = c.Vint()
 		if flags&responseWriter != 0 {
-			m.WriterPromise = c.Vint()
+			r.WriterPromise = c.Vint()
 		}
 		if flags&responseFuture != 0 {
-			m.Future = c.Block()
+			r.Future = c.Block()
 		}
-		m.Tombstones = int(c.UvintUpTo(math.MaxInt32))
-		m.Update = c.Block()
-		m.Past = readPast(&c)
-		m.Data = c.Rest()
+		r.Tombstones = int(c.UvintUpTo(math.MaxInt32))
+		r.Update = c.Block()
+		r.Past = readPast(&c)
+		r.Data = c.Rest()
 	}
 	return c.Done("paxos: decode prepare response")
 }
@@ -195,49 +195,49 @@ type Proposal struct {
 }
 
 // AppendTo implements wire.Message.
-func (m *Proposal) AppendTo(dst []byte) []byte {
+func (p *Proposal) AppendTo(dst []byte) []byte {
 	var flags byte
-	if m.Alone {
+	if p.Alone {
 		flags |= proposalAlone
 	}
-	if m.Unanimous {
+	if p.Unanimous {
 		flags |= proposalUnanimous
 	}
-	switch m.Priority {
+	switch p.Priority {
 	case store.ServesRead:
 		flags |= proposalServesRead
 	case store.Deletes:
 		flags |= proposalDeletes
 	}
 
-	dst = types.AppendUnsignedVInt(append(dst, flags), uint64(m.Epoch))
-	dst = append(append(dst, m.Ballot[:]...), m.Table[:]...)
-	dst = types.AppendVInt(m.Past.appendTo(field.AppendBlock(dst, m.Key)), m.Newest)
-	return append(dst, m.Update...)
+	dst = types.AppendUnsignedVInt(append(dst, flags), uint64(p.Epoch))
+	dst = append(append(dst, p.Ballot[:]...), p.Table[:]...)
+	dst = types.AppendVInt(p.Past.appendTo(field.AppendBlock(dst, p.Key)), p.Newest)
+	return append(dst, p.Update...)
 }
 
 // Decode implements wire.Message.
-func (m *Proposal) Decode(b []byte) error {
+func (p *Proposal) Decode(b []byte) error {
 	c := field.Read(b)
 	flags := c.Flags(proposalAlone | proposalUnanimous | proposalServesRead | proposalDeletes)
-	*m = Proposal{Alone: flags&proposalAlone != 0, Unanimous: flags&proposalUnanimous != 0}
+	*p = Proposal{Alone: flags&proposalAlone != 0, Unanimous: flags&proposalUnanimous != 0}
 	switch flags & (proposalServesRead | proposalDeletes) {
 	case proposalServesRead:
-		m.Priority = store.ServesRead
+		p.Priority = store.ServesRead
 	case proposalDeletes:
-		m.Priority = store.Deletes
+		p.Priority = store.Deletes
 	case proposalServesRead | proposalDeletes:
 		c.Failf("invalid combination of flags %#x", flags)
 	}
 
-	m.Epoch = meta.Epoch(c.Uvint())
-	m.Ballot = c.ID()
-	m.Table = c.ID()
-	m.Key = c.Block()
-	m.Past = readPast(&c)
-	m.Newest = c.Vint()
-	m.Update = c.Rest()
-	if c.OK() && (len(m.Key) == 0 || len(m.Update) == 0) {
+	p.Epoch = meta.Epoch(c.Uvint())
+	p.Ballot = c.ID()
+	p.Table = c.ID()
+	p.Key = c.Block()
+	p.Past = readPast(&c)
+	p.Newest = c.Vint()
+	p.Update = c.Rest()
+	if c.OK() && (len(p.Key) == 0 || len(p.Update) == 0) {
 		c.Failf("missing key or update")
 	}
 	return c.Done("paxos: decode proposal")
@@ -250,19 +250,19 @@ type Vote struct {
 }
 
 // AppendTo implements wire.Message.
-func (m *Vote) AppendTo(dst []byte) []byte {
-	if m.Accepted {
+func (v *Vote) AppendTo(dst []byte) []byte {
+	if v.Accepted {
 		return append(dst, 1)
 	}
-	return append(append(dst, 0), m.Ballot[:]...)
+	return append(append(dst, 0), v.Ballot[:]...)
 }
 
 // Decode implements wire.Message.
-func (m *Vote) Decode(b []byte) error {
+func (v *Vote) Decode(b []byte) error {
 	c := field.Read(b)
-	*m = Vote{Accepted: c.Flags(1) != 0}
-	if !m.Accepted {
-		m.Ballot = c.ID()
+	*v = Vote{Accepted: c.Flags(1) != 0}
+	if !v.Accepted {
+		v.Ballot = c.ID()
 	}
 	return c.Done("paxos: decode vote")
 }

@@ -17,9 +17,9 @@ import (
 // A coordinator repeats the update whenever some respondent lacks the round, as a new replica does at first. In a table
 // that purges by age, that would undo a plain delete that every replica had. The rest of the update stays, however old
 // it is, because this replica may be the only one to have applied it.
-func (s *prepareOp) markDeletedCells(mode store.ReadMode) error {
-	o, r := &s.a.opts, &s.before
-	t, key := s.command.Table, s.command.Keys[0]
+func (po *prepareOp) markDeletedCells(mode store.ReadMode) error {
+	o, r := &po.a.opts, &po.before
+	t, key := po.command.Table, po.command.Keys[0]
 	state, now := o.States.State(), o.Clock.Now().Unix()
 	hasUpdate := r.ballot() == r.accepted && len(r.update) > 0 && !row.IsEmptyUpdate(r.update)
 	if r.open() || !hasUpdate || r.hasCurrentUpdate(state, t.ID, key.Bytes, now) {
@@ -27,28 +27,28 @@ func (s *prepareOp) markDeletedCells(mode store.ReadMode) error {
 	}
 	// The table of a new replica, or of one that has lost data, does not show what was deleted. Every majority of the
 	// current replicas has another one that has accepted the round.
-	if !s.a.isVoter(state, t.ID, key.Bytes) {
+	if !po.a.isVoter(state, t.ID, key.Bytes) {
 		r.update = nil
 		return nil
 	}
 	// The response has no update up to the floor. A copy would lose the cells of columns that t does not have.
 	hasAllColumns := row.CheckReceived(r.update, t) == nil && !row.HasDataAfterDrop(r.update, t)
-	if !hasAllColumns || !r.accepted.After(s.a.floor(state, t.ID, key.Bytes)) {
+	if !hasAllColumns || !r.accepted.After(po.a.floor(state, t.ID, key.Bytes)) {
 		return nil
 	}
 	var err error
-	r.update, err = s.withDeletedCells(r.update, mode, now)
+	r.update, err = po.withDeletedCells(r.update, mode, now)
 	return err
 }
 
 // withDeletedCells returns update with dead cells and row markers in place of those that have no live version in the
 // table. Leaving them out would uncover the values that they have replaced, on a replica that has missed the round.
-func (s *prepareOp) withDeletedCells(update []byte, mode store.ReadMode, now int64) ([]byte, error) {
-	stored, err := s.readRowsOf(update, mode)
+func (po *prepareOp) withDeletedCells(update []byte, mode store.ReadMode, now int64) ([]byte, error) {
+	stored, err := po.readRowsOf(update, mode)
 	if err != nil {
 		return nil, err
 	}
-	return replica.EditRows(update, s.command.Table, s.a.opts.Partitioner, func(written *row.Row) {
+	return replica.EditRows(update, po.command.Table, po.a.opts.Partitioner, func(written *row.Row) {
 		have := rowIn(stored, written)
 		if written.Liveness.IsLive(now) && !have.Liveness.IsLive(now) {
 			written.Liveness = row.Liveness{Timestamp: written.Liveness.Timestamp, TTL: row.DeadTTL, LocalTime: now}
@@ -65,9 +65,9 @@ func (s *prepareOp) withDeletedCells(update []byte, mode store.ReadMode, now int
 }
 
 // readRowsOf reads the rows of the table that an update writes.
-func (s *prepareOp) readRowsOf(update []byte, mode store.ReadMode) (_ *row.Buffered, err error) {
-	o, t := &s.a.opts, s.command.Table
-	c := &row.Command{Table: t, Keys: s.command.Keys, Now: s.command.Now, Memory: &s.memory}
+func (po *prepareOp) readRowsOf(update []byte, mode store.ReadMode) (_ *row.Buffered, err error) {
+	o, t := &po.a.opts, po.command.Table
+	c := &row.Command{Table: t, Keys: po.command.Keys, Now: po.command.Now, Memory: &po.memory}
 	var u row.Update
 	if err := u.Reset(update, t, o.Partitioner); err != nil {
 		return nil, err

@@ -114,4 +114,4 @@ func (a *Acceptor) applyToStore(update []byte) error {
 type storeResult chan error
 
 // WriteDone implements store.WriteOwner.
-func (c storeResult) WriteDone(w *store.PendingWrite) { c <- w.Err }
+func (r storeResult) WriteDone(w *store.PendingWrite) { r <- w.Err }

@@ -27,16 +27,16 @@ func MayWrite(s *meta.State, table schema.TableID, key []byte, micros int64) boo
 }
 
 // checkRepairs rejects a proposal that could lose a cell which no repair has seen.
-func (m *Proposal) checkRepairs(s *meta.State) error {
-	if row.IsEmptyUpdate(m.Update) {
+func (p *Proposal) checkRepairs(s *meta.State) error {
+	if row.IsEmptyUpdate(p.Update) {
 		return nil
 	}
-	if !MayWrite(s, m.Table, m.Key, m.Newest) {
+	if !MayWrite(s, p.Table, p.Key, p.Newest) {
 		return replica.Failed(replica.ReasonStale, "the round's timestamp is over an hour before a repair time")
 	}
 	// A running repair must see the data that it makes obsolete. It may have scanned this replica already, and another
 	// round may replace the data at its source before the scan there. The repair's own proposals are unanimous.
-	if !m.Unanimous && replica.HasPendingObsoleteCells(s, m.Table, m.Key, m.Update) {
+	if !p.Unanimous && replica.HasPendingObsoleteCells(s, p.Table, p.Key, p.Update) {
 		return replica.Failed(replica.ReasonRepair, "the round has old data, and a running repair must finish it")
 	}
 	return nil

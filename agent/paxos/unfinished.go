@@ -64,9 +64,9 @@ type ledgerScan struct {
 }
 
 // scan visits the records of a range, and returns what the end of the page has left of it.
-func (w *ledgerScan) scan(r token.Range) (rest []token.Range, err error) {
-	l := w.a.opts.Ledger
-	reader, err := w.a.opts.Store.ReadRanges(l.Table, []token.Range{r}, nil, 0)
+func (ls *ledgerScan) scan(r token.Range) (rest []token.Range, err error) {
+	l := ls.a.opts.Ledger
+	reader, err := ls.a.opts.Store.ReadRanges(l.Table, []token.Range{r}, nil, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -81,17 +81,17 @@ func (w *ledgerScan) scan(r token.Range) (rest []token.Range, err error) {
 		}
 
 		// The next page begins after a token, so it would skip the other keys that have the same one.
-		at := w.a.opts.Partitioner.Token(p.Key().Bytes)
-		if w.isFull && at != last {
+		at := ls.a.opts.Partitioner.Token(p.Key().Bytes)
+		if ls.isFull && at != last {
 			return []token.Range{{Left: last, Right: r.Right}}, nil
 		}
 		last = at
 
-		if _, err := l.eachIn(p, scratch, w.record); err != nil {
+		if _, err := l.eachIn(p, scratch, ls.record); err != nil {
 			return nil, err
 		}
-		w.partitions++
-		w.isFull = w.isFull || w.partitions == w.PartitionsMax
+		ls.partitions++
+		ls.isFull = ls.isFull || ls.partitions == ls.PartitionsMax
 	}
 }
 
@@ -233,12 +233,12 @@ func (r *record) mayPrecedePurge(s *meta.State, table schema.TableID, at token.T
 }
 
 // record visits a partition if its round is unfinished and old.
-func (w *ledgerScan) record(table schema.TableID, key []byte, r *record) (goOn bool, _ error) {
-	if !r.open() || w.a.isVoid(table, r) {
+func (ls *ledgerScan) record(table schema.TableID, key []byte, r *record) (goOn bool, _ error) {
+	if !r.open() || ls.a.isVoid(table, r) {
 		return true, nil
 	}
-	s := w.a.opts.States.State()
-	floor := w.a.floor(s, table, key)
+	s := ls.a.opts.States.State()
+	floor := ls.a.floor(s, table, key)
 	if !r.ballot().After(floor) { // see applyRepairs
 		return true, nil
 	}
@@ -257,8 +257,8 @@ func (w *ledgerScan) record(table schema.TableID, key []byte, r *record) (goOn b
 		}
 	}
 
-	if oldest < w.Before && !w.visit(table, key) {
-		w.isFull = true
+	if oldest < ls.Before && !ls.visit(table, key) {
+		ls.isFull = true
 	}
 	return true, nil
 }

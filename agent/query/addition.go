@@ -43,13 +43,13 @@ func (c *compiler) addToColumn(p *modifyPlan, col *schema.Column, a *parse.Assig
 	return nil
 }
 
-func (o *addToColumn) apply(x *execution, m *modifyRun) error {
-	cs := m.foundCells(o.col)
+func (c *addToColumn) apply(x *execution, m *modifyRun) error {
+	cs := m.foundCells(c.col)
 	if len(cs) == 0 || !cs[0].IsLive(m.now) {
 		return nil
 	}
 	sum := cs[0].Value
-	for _, term := range o.terms {
+	for _, term := range c.terms {
 		v, err := term.value.Eval(&x.Env, nil)
 		switch {
 		case err != nil:
@@ -57,18 +57,18 @@ func (o *addToColumn) apply(x *execution, m *modifyRun) error {
 		case v.Unset:
 			continue
 		case v.Bytes == nil:
-			return helenus.Invalid("Invalid null value to be added to column %s", o.col.Name)
-		case o.col.Type.Kind == types.Text || o.col.Type.Kind == types.ASCII:
+			return helenus.Invalid("Invalid null value to be added to column %s", c.col.Name)
+		case c.col.Type.Kind == types.Text || c.col.Type.Kind == types.ASCII:
 			sum = slices.Concat(sum, v.Bytes)
 			continue
 		}
-		if sum, err = types.Calculate(term.sign, o.col.Type, o.col.Type, sum, v.Bytes); err != nil {
-			return expr.OperationFailed(term.sign, o.col.Type, o.col.Type, err)
+		if sum, err = types.Calculate(term.sign, c.col.Type, c.col.Type, sum, v.Bytes); err != nil {
+			return expr.OperationFailed(term.sign, c.col.Type, c.col.Type, err)
 		}
 	}
-	if err := m.plan.checks.set(&m.x.Meter, o.col, sum, false); err != nil {
+	if err := m.plan.checks.set(&m.x.Meter, c.col, sum, false); err != nil {
 		return err
 	}
-	m.cell(o.col, nil, sum)
+	m.cell(c.col, nil, sum)
 	return nil
 }

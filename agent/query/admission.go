@@ -18,29 +18,29 @@ type PartitionGate interface {
 }
 
 // passGate asks the session's gate, unless the request has passed it already.
-func (x *execution) passGate(t *schema.Table, key []byte) error {
-	gate := x.req.Session.Gate
-	if gate == nil || x.passedGate || meta.IsSystemKeyspace(t.Keyspace) {
+func (ex *execution) passGate(t *schema.Table, key []byte) error {
+	gate := ex.req.Session.Gate
+	if gate == nil || ex.passedGate || meta.IsSystemKeyspace(t.Keyspace) {
 		return nil
 	}
-	x.passedGate = true
+	ex.passedGate = true
 	return gate.AdmitPartition(t, key)
 }
 
 // admitCommand admits a request to the partitions that it is about to read. kind says what it then does with them.
-func (x *execution) admitCommand(kind accessKind, c *row.Command) error {
+func (ex *execution) admitCommand(kind accessKind, c *row.Command) error {
 	if kind == accessRead && c.Keys == nil {
-		return x.checkDeniedRange(c)
+		return ex.checkDeniedRange(c)
 	}
 	for _, k := range c.Keys {
-		if err := x.checkDenied(kind, c.Table, k.Bytes); err != nil {
+		if err := ex.checkDenied(kind, c.Table, k.Bytes); err != nil {
 			return err
 		}
 	}
 	if len(c.Keys) != 1 {
 		return nil
 	}
-	return x.passGate(c.Table, c.Keys[0].Bytes)
+	return ex.passGate(c.Table, c.Keys[0].Bytes)
 }
 
 // admitMutation admits a request to the partitions of the builder's mutation.
@@ -90,35 +90,35 @@ const (
 
 // checkDenied returns an error if the denylist forbids an access to a partition. The error shows the key, which the
 // client has sent itself.
-func (x *execution) checkDenied(kind accessKind, t *schema.Table, key []byte) error {
+func (ex *execution) checkDenied(kind accessKind, t *schema.Table, key []byte) error {
 	if kind != accessRead && isDenylist(t) {
 		return errDenylistStatement // modifyPlan.start has handled the statements that may write to it
 	}
-	if len(x.state.Denylist) == 0 {
+	if len(ex.state.Denylist) == 0 {
 		return nil
 	}
-	s := x.engine.denylist.Load()
+	s := ex.engine.denylist.Load()
 	enforced := s.Writes
 	if kind == accessRead {
 		enforced = s.Reads
 	}
 	if !s.Enabled || !enforced ||
-		!x.state.Denylist.Contains(meta.DeniedPartition{Keyspace: t.Keyspace, Table: t.Name, Key: key}) {
+		!ex.state.Denylist.Contains(meta.DeniedPartition{Keyspace: t.Keyspace, Table: t.Name, Key: key}) {
 		return nil
 	}
-	x.engine.denied.Add(1)
+	ex.engine.denied.Add(1)
 	return helenus.Invalid("Unable to %s denylisted partition [%#x] in %s/%s", kind, key, t.Keyspace, t.Name)
 }
 
 // checkDeniedRange returns an error if the denylist forbids a range read. The error does not show the keys, which the
 // client may have no right to see.
-func (x *execution) checkDeniedRange(c *row.Command) error {
-	if s := x.engine.denylist.Load(); !s.Enabled || !s.RangeReads {
+func (ex *execution) checkDeniedRange(c *row.Command) error {
+	if s := ex.engine.denylist.Load(); !s.Enabled || !s.RangeReads {
 		return nil
 	}
-	p := x.engine.opts.Partitioner
+	p := ex.engine.opts.Partitioner
 	n := 0
-	for _, denied := range x.state.Denylist.Of(c.Table.Keyspace, c.Table.Name) {
+	for _, denied := range ex.state.Denylist.Of(c.Table.Keyspace, c.Table.Name) {
 		k := row.Key{Prefix: p.Prefix(denied.Key), Bytes: denied.Key}
 		if c.Start.AfterStart(k, p) && c.End.BeforeEnd(k, p) {
 			n++
@@ -127,7 +127,7 @@ func (x *execution) checkDeniedRange(c *row.Command) error {
 	if n == 0 {
 		return nil
 	}
-	x.engine.denied.Add(1)
+	ex.engine.denied.Add(1)
 	return helenus.Invalid("Attempted to read a range containing %d denylisted keys in %s/%s.", n, c.Table.Keyspace,
 		c.Table.Name)
 }

@@ -39,9 +39,9 @@ type auditEntry struct {
 }
 
 // beginAudit may wait for space in the audit log's queue, which slows down the client.
-func (x *execution) beginAudit() {
-	a, log := &x.audit, x.engine.opts.Audit
-	a.on, a.keyspace = log.Enabled(), x.keyspace()
+func (ex *execution) beginAudit() {
+	a, log := &ex.audit, ex.engine.opts.Audit
+	a.on, a.keyspace = log.Enabled(), ex.keyspace()
 	a.admitted = !a.on || log.Admit()
 	a.running = false
 	a.change = false
@@ -57,18 +57,18 @@ func (x *execution) beginAudit() {
 }
 
 // auditText notes a statement that the request has compiled.
-func (x *execution) auditText(tree parse.Statement, text string) {
-	if a := &x.audit; a.on {
+func (ex *execution) auditText(tree parse.Statement, text string) {
+	if a := &ex.audit; a.on {
 		a.entries = appendAuditEntries(a.entries, tree, a.keyspace, text)
 	}
 }
 
 // auditPrepared notes a prepared statement that the request uses.
-func (x *execution) auditPrepared(p *Prepared) {
-	if x.audit.on {
-		x.audit.addPrepared(p)
+func (ex *execution) auditPrepared(p *Prepared) {
+	if ex.audit.on {
+		ex.audit.addPrepared(p)
 	}
-	x.noteForQueryLog(p.text, p.keyspace, p.Params)
+	ex.noteForQueryLog(p.text, p.keyspace, p.Params)
 }
 
 func (a *auditTrail) addPrepared(p *Prepared) {
@@ -91,9 +91,9 @@ func (a *auditTrail) addPrepared(p *Prepared) {
 }
 
 // auditBatchFrame notes a BATCH frame, before its statements.
-func (x *execution) auditBatchFrame() {
-	if a := &x.audit; a.on {
-		a.entries = append(a.entries, batchEntry(len(x.req.Batch)))
+func (ex *execution) auditBatchFrame() {
+	if a := &ex.audit; a.on {
+		a.entries = append(a.entries, batchEntry(len(ex.req.Batch)))
 	}
 }
 
@@ -110,16 +110,16 @@ func (c *compiler) dropEntry() *auditEntry {
 
 // checkAllowance returns an error if the session's role has filled its share of the security log that takes e. Without
 // authentication every client controls the cluster, as a superuser does, so there is nobody to protect.
-func (x *execution) checkAllowance(e auditEntry) error {
-	if x.engine.opts.Auth == nil || x.rights().Superuser() {
+func (ex *execution) checkAllowance(e auditEntry) error {
+	if ex.engine.opts.Auth == nil || ex.rights().Superuser() {
 		return nil
 	}
-	x.audit.endReservation() // the request may have been started again
-	release, err := x.engine.opts.Audit.Reserve(e.kind, x.auditUser())
+	ex.audit.endReservation() // the request may have been started again
+	release, err := ex.engine.opts.Audit.Reserve(e.kind, ex.auditUser())
 	if err != nil {
 		return helenus.Errorf(helenus.CodeOverloaded, "Role %v", err)
 	}
-	x.audit.release = release
+	ex.audit.release = release
 	return nil
 }
 
@@ -132,21 +132,21 @@ func (a *auditTrail) endReservation() {
 
 // auditDrop is auditChange for a DROP or a TRUNCATE. If it returns an error, the statement must not run. It does
 // nothing if e is nil.
-func (x *execution) auditDrop(e *auditEntry) error {
+func (ex *execution) auditDrop(e *auditEntry) error {
 	if e == nil {
 		return nil
 	}
-	if err := x.checkAllowance(*e); err != nil {
+	if err := ex.checkAllowance(*e); err != nil {
 		return err
 	}
-	x.auditChange(*e)
+	ex.auditChange(*e)
 	return nil
 }
 
 // auditChange makes the request record a change in a security log, whether or not the optional log is on. The request
 // must then finish on a goroutine that may block.
-func (x *execution) auditChange(e auditEntry) {
-	a := &x.audit
+func (ex *execution) auditChange(e auditEntry) {
+	a := &ex.audit
 	a.entries = append(a.entries[:0], e)
 	a.on = true
 	a.running = true
@@ -154,9 +154,9 @@ func (x *execution) auditChange(e auditEntry) {
 }
 
 // checkAuditable is the last check before a request takes effect. It fails if the request's records would be lost.
-func (x *execution) checkAuditable() error {
-	a := &x.audit
-	if !a.admitted && slices.ContainsFunc(a.entries, x.needsOptionalLog) {
+func (ex *execution) checkAuditable() error {
+	a := &ex.audit
+	if !a.admitted && slices.ContainsFunc(a.entries, ex.needsOptionalLog) {
 		return helenus.Errorf(helenus.CodeOverloaded, "This node cannot write its audit log because the disk is full "+
 			"or slow, and audit_logging_options has block: true. Free disk space, or run ctl disableauditlog")
 	}
@@ -164,29 +164,29 @@ func (x *execution) checkAuditable() error {
 	return nil
 }
 
-func (x *execution) needsOptionalLog(e auditEntry) bool {
-	return x.engine.opts.Audit.Needs(x.auditType(e), x.auditUser(), e.keyspace)
+func (ex *execution) needsOptionalLog(e auditEntry) bool {
+	return ex.engine.opts.Audit.Needs(ex.auditType(e), ex.auditUser(), e.keyspace)
 }
 
-func (x *execution) auditType(e auditEntry) audit.Type {
-	if x.req.Verb == VerbPrepare {
+func (ex *execution) auditType(e auditEntry) audit.Type {
+	if ex.req.Verb == VerbPrepare {
 		return audit.PrepareStatement
 	}
 	return e.kind
 }
 
-func (x *execution) auditUser() string { return cmp.Or(x.req.Session.User, "anonymous") }
+func (ex *execution) auditUser() string { return cmp.Or(ex.req.Session.User, "anonymous") }
 
 // endAudit records a request that has ended with err, which may be nil.
-func (x *execution) endAudit(err *helenus.Error) {
-	a, log := &x.audit, x.engine.opts.Audit
+func (ex *execution) endAudit(err *helenus.Error) {
+	a, log := &ex.audit, ex.engine.opts.Audit
 	defer a.endReservation()
 	unauthorized := err != nil && err.Code == helenus.CodeUnauthorized
 	if log == nil || (!a.on && !unauthorized) {
 		return
 	}
 
-	r := audit.Record{Type: audit.RequestFailure, User: x.auditUser(), Source: x.req.Session.Client}
+	r := audit.Record{Type: audit.RequestFailure, User: ex.auditUser(), Source: ex.req.Session.Client}
 	if err != nil {
 		r.Error = errorKind(err.Code) // the message may quote bound values
 	}
@@ -196,7 +196,7 @@ func (x *execution) endAudit(err *helenus.Error) {
 
 	if unauthorized || !a.running {
 		if unauthorized || a.admitted {
-			e := x.rejectedEntry()
+			e := ex.rejectedEntry()
 			r.Keyspace = e.keyspace
 			r.Scope = e.scope
 			r.Operation = e.operation
@@ -206,12 +206,12 @@ func (x *execution) endAudit(err *helenus.Error) {
 	}
 
 	if len(a.entries) > 1 {
-		x.engine.opts.Rand(a.batch[:])
+		ex.engine.opts.Rand(a.batch[:])
 		r.Batch = a.batch
 	}
 	for _, e := range a.entries {
 		if err == nil || (a.change && mayHaveCommitted(err)) {
-			r.Type = x.auditType(e)
+			r.Type = ex.auditType(e)
 		}
 		r.Keyspace = e.keyspace
 		r.Scope = e.scope
@@ -226,19 +226,21 @@ func (x *execution) endAudit(err *helenus.Error) {
 
 // rejectedEntry describes a request that was not allowed to run. Its text is parsed again, so that requests need not
 // keep their syntax trees. Literals are hidden: a mistyped statement may have a secret anywhere.
-func (x *execution) rejectedEntry() (e auditEntry) {
+func (ex *execution) rejectedEntry() (e auditEntry) {
 	var caught error
 	defer assert.Recover(&caught) // the parser may be what has failed, and the client still needs its response
-	text, keyspace := x.req.Text, x.audit.keyspace
-	switch x.req.Verb {
+	text, keyspace := ex.req.Text, ex.audit.keyspace
+	switch ex.req.Verb {
 	case VerbBatch:
-		return batchEntry(len(x.req.Batch))
+		return batchEntry(len(ex.req.Batch))
 	case VerbCells:
-		return x.req.Cells.auditEntry(text, x.req.Cells.firstTable())
+		return ex.req.Cells.auditEntry(text, ex.req.Cells.firstTable())
 	case VerbExecute:
-		p := x.engine.prepared.get(x.req.ID)
+		p := ex.engine.prepared.get(ex.req.ID)
 		if p == nil {
-			return auditEntry{operation: "prepared statement " + hex.EncodeToString(x.req.ID[:min(16, len(x.req.ID))])}
+			return auditEntry{
+				operation: "prepared statement " + hex.EncodeToString(ex.req.ID[:min(16, len(ex.req.ID))]),
+			}
 		}
 		text, keyspace = p.text, p.keyspace
 	}

@@ -96,45 +96,45 @@ func (k BatchKind) writeType() helenus.WriteType {
 func (e *Engine) BatchSizes(kind BatchKind) metrics.Snapshot { return e.batchSizes[kind].Snapshot() }
 
 // batch runs a BATCH frame.
-func (x *execution) batch() error {
-	m := x.modify(x.req.BatchKind.writeType())
-	x.auditBatchFrame()
-	x.usage.beginBatch(x.req.BatchKind)
-	for i := range x.req.Batch {
-		item := &x.req.Batch[i]
-		plan, err := x.batchItem(item)
+func (ex *execution) batch() error {
+	m := ex.modify(ex.req.BatchKind.writeType())
+	ex.auditBatchFrame()
+	ex.usage.beginBatch(ex.req.BatchKind)
+	for i := range ex.req.Batch {
+		item := &ex.req.Batch[i]
+		plan, err := ex.batchItem(item)
 		if err == nil {
-			err = x.checkMayRun(plan)
+			err = ex.checkMayRun(plan)
 		}
 		if err != nil {
 			return err
 		}
 		m.items = append(m.items, modifyItem{plan, item.Values})
 	}
-	if err := x.checkAuditable(); err != nil {
+	if err := ex.checkAuditable(); err != nil {
 		return err
 	}
-	m.runBatch(x.req.BatchKind)
+	m.runBatch(ex.req.BatchKind)
 	return nil
 }
 
-func (x *execution) batchItem(item *BatchItem) (*modifyPlan, error) {
+func (ex *execution) batchItem(item *BatchItem) (*modifyPlan, error) {
 	var s statement
 	var specs []ColumnSpec
 	if item.ID != nil {
-		p := x.findPrepared(item.ID)
+		p := ex.findPrepared(item.ID)
 		if p == nil {
 			return nil, unprepared(item.ID)
 		}
-		x.auditPrepared(p)
-		x.usage.addPreparedItem(p)
+		ex.auditPrepared(p)
+		ex.usage.addPreparedItem(p)
 		s, specs = p.statement, p.Params
 	} else {
-		c, err := x.compile(item.Text)
+		c, err := ex.compile(item.Text)
 		if err != nil {
 			return nil, err
 		}
-		x.usage.addTextItem(c.stmt, item.Text)
+		ex.usage.addTextItem(c.stmt, item.Text)
 		s, specs = c.stmt, c.Specs
 	}
 

@@ -104,15 +104,15 @@ type cellsRun struct {
 }
 
 // cells serves VerbCells.
-func (x *execution) cells() error {
-	r := &cellsRun{Cells: x.req.Cells, x: x}
-	x.state = r.State
-	x.usage.setCells(x.req.Text, r.Cells)
+func (ex *execution) cells() error {
+	r := &cellsRun{Cells: ex.req.Cells, x: ex}
+	ex.state = r.State
+	ex.usage.setCells(ex.req.Text, r.Cells)
 	if len(r.Updates) == 0 {
 		r.audit(r.firstTable())
 	}
-	c := &compiler{engine: x.engine, state: x.state,
-		Compiler: expr.Compiler{Node: x.engine.node, Env: &x.Env, Schema: x.state.Schema}}
+	c := &compiler{engine: ex.engine, state: ex.state,
+		Compiler: expr.Compiler{Node: ex.engine.node, Env: &ex.Env, Schema: ex.state.Schema}}
 	for _, u := range r.Updates {
 		name := parse.QualifiedName{Keyspace: u.Table.Keyspace, Name: u.Table.Name}
 		p, err := c.modify(verbUpdate, name, parse.Using{})
@@ -122,13 +122,13 @@ func (x *execution) cells() error {
 		if p.counters = hasCounters(u.Table); p.counters && r.Logged {
 			return helenus.Invalid("Cannot include a counter statement in a logged batch")
 		}
-		if err := p.counterLevel(x.req.Params.Consistency); err != nil {
+		if err := p.counterLevel(ex.req.Params.Consistency); err != nil {
 			return err
 		}
 		r.plans = append(r.plans, p)
 		r.audit(u.Table)
 	}
-	return x.run(r)
+	return ex.run(r)
 }
 
 func (r *cellsRun) audit(t *schema.Table) {

@@ -204,8 +204,8 @@ func (s *useStatement) execute(x *execution) {
 
 // checkKeyspaceExists checks the keyspace that a client chooses for its session or for one request. Clients match the
 // text of the error, which is Cassandra's.
-func (x *execution) checkKeyspaceExists(name string) error {
-	if x.state.Schema.Keyspaces[name] == nil {
+func (ex *execution) checkKeyspaceExists(name string) error {
+	if ex.state.Schema.Keyspaces[name] == nil {
 		return helenus.Invalid("Keyspace '%s' does not exist", name)
 	}
 	return nil
@@ -215,9 +215,9 @@ func (x *execution) checkKeyspaceExists(name string) error {
 type functionCalls struct{ used []expr.Used }
 
 // current reports whether the definitions of all called functions are unchanged in state.
-func (p *functionCalls) current(state *meta.State) bool {
-	return !slices.ContainsFunc(p.used, func(u expr.Used) bool { return !u.Current(state.Schema) })
+func (c *functionCalls) current(state *meta.State) bool {
+	return !slices.ContainsFunc(c.used, func(u expr.Used) bool { return !u.Current(state.Schema) })
 }
 
 // costly reports whether the statement calls a user-defined function, which may take a long time.
-func (p *functionCalls) costly() bool { return len(p.used) > 0 }
+func (c *functionCalls) costly() bool { return len(c.used) > 0 }

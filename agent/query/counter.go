@@ -23,9 +23,9 @@ type counterTerm struct {
 	minus bool
 }
 
-func (o *addToCounter) apply(x *execution, m *modifyRun) error {
+func (c *addToCounter) apply(x *execution, m *modifyRun) error {
 	sum, some := int64(0), false
-	for _, t := range o.terms {
+	for _, t := range c.terms {
 		v, err := t.value.Eval(&x.Env, nil)
 		if err != nil {
 			return err
@@ -51,7 +51,7 @@ func (o *addToCounter) apply(x *execution, m *modifyRun) error {
 	if !some {
 		return nil
 	}
-	m.builder.Cell(o.col, row.Cell{
+	m.builder.Cell(c.col, row.Cell{
 		Timestamp: m.timestamp,
 		LocalTime: row.NoDeletionTime,
 		Value:     row.AppendCounterDelta(nil, sum),

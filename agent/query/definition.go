@@ -147,55 +147,55 @@ func (d *definition) execute(x *execution) {
 // failure. Its change must not be committed, although the leader may have the missing object: the planner and the
 // guardrails have skipped whatever depends on that. If the node was behind, the statement is planned again instead.
 // finishWithoutEffect blocks.
-func (x *execution) finishWithoutEffect(change meta.Change, failure error) {
-	if !x.caughtUp {
-		satisfied := x.state.Satisfies(change)
-		catchUp := x.catchUp
+func (ex *execution) finishWithoutEffect(change meta.Change, failure error) {
+	if !ex.caughtUp {
+		satisfied := ex.state.Satisfies(change)
+		catchUp := ex.catchUp
 		if satisfied {
-			catchUp = x.catchUpIfReachable
+			catchUp = ex.catchUpIfReachable
 		}
 		latest, err := catchUp()
 		// Even without a majority, a peer may have delivered a DROP meanwhile.
-		answersLocally := satisfied && meta.NoMajority(err) && x.engine.opts.Metadata.State().Satisfies(change)
+		answersLocally := satisfied && meta.NoMajority(err) && ex.engine.opts.Metadata.State().Satisfies(change)
 		switch {
 		case answersLocally:
-			x.finishFromLocalSchema(failure)
+			ex.finishFromLocalSchema(failure)
 			return
 		case err != nil:
-			x.fail(err)
+			ex.fail(err)
 			return
-		case latest.Epoch != x.state.Epoch:
-			x.caughtUp = true
-			x.engine.execute(x.req)
+		case latest.Epoch != ex.state.Epoch:
+			ex.caughtUp = true
+			ex.engine.execute(ex.req)
 			return
 		}
 	}
-	x.finishUnchanged(failure)
+	ex.finishUnchanged(failure)
 }
 
 // finishUnchanged ends a DDL statement that has changed nothing. failure may be nil.
-func (x *execution) finishUnchanged(failure error) {
+func (ex *execution) finishUnchanged(failure error) {
 	if failure != nil {
-		x.fail(failure)
+		ex.fail(failure)
 		return
 	}
-	noOperation{}.execute(x)
+	noOperation{}.execute(ex)
 }
 
 // finishFromLocalSchema ends a DDL statement that this node's schema satisfies, although the leader's may not. The node
 // serves reads and writes from that schema anyway, and an application that ensures its schema could otherwise not start
 // in a datacenter that has lost the voters.
-func (x *execution) finishFromLocalSchema(failure error) {
-	x.warn("A majority of the metadata voters is unavailable, so this statement was answered from this node's copy " +
+func (ex *execution) finishFromLocalSchema(failure error) {
+	ex.warn("A majority of the metadata voters is unavailable, so this statement was answered from this node's copy " +
 		"of the schema, which already satisfies it. That copy may lack recent changes; see ctl metadata status.")
-	x.finishUnchanged(failure)
+	ex.finishUnchanged(failure)
 }
 
 // catchUp blocks until this node has all committed changes of the metadata.
-func (x *execution) catchUp() (*meta.State, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), x.engine.opts.RequestTimeout())
+func (ex *execution) catchUp() (*meta.State, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), ex.engine.opts.RequestTimeout())
 	defer cancel()
-	return meta.CatchUp(ctx, x.engine.opts.Metadata)
+	return meta.CatchUp(ctx, ex.engine.opts.Metadata)
 }
 
 // catchUpPatience is how long a statement waits for the leader before it checks whether the voters are reachable. With
@@ -204,41 +204,45 @@ const catchUpPatience = time.Second
 
 // catchUpIfReachable is like catchUp, but fails early with a *meta.NoMajorityError even if gossip does not show the
 // outage yet. It keeps waiting for voters that are busy or are electing a leader.
-func (x *execution) catchUpIfReachable() (*meta.State, error) {
+func (ex *execution) catchUpIfReachable() (*meta.State, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), catchUpPatience)
 	defer cancel()
-	latest, err := meta.CatchUp(ctx, x.engine.opts.Metadata)
+	latest, err := meta.CatchUp(ctx, ex.engine.opts.Metadata)
 	if err == nil || meta.NoMajority(err) {
 		return latest, err
 	}
-	if err := x.engine.opts.Metadata.CheckMajority(context.Background()); err != nil {
+	if err := ex.engine.opts.Metadata.CheckMajority(context.Background()); err != nil {
 		return nil, err
 	}
-	return x.catchUp()
+	return ex.catchUp()
 }
 
 // commit blocks until a change is in the metadata, and returns the resulting State.
-func (x *execution) commit(change meta.Change) (*meta.State, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), x.engine.opts.RequestTimeout())
+func (ex *execution) commit(change meta.Change) (*meta.State, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), ex.engine.opts.RequestTimeout())
 	defer cancel()
-	return x.engine.opts.Metadata.Commit(ctx, change)
+	return ex.engine.opts.Metadata.Commit(ctx, change)
 }
 
 // authorized returns c as a change that fails if the check of its permissions is out of date. A superuser is exempt, so
 // that no stream of other changes can keep it from locking a role out.
-func (x *execution) authorized(c meta.Change) meta.Change {
-	if x.engine.opts.Auth == nil || x.rights().Superuser() {
+func (ex *execution) authorized(c meta.Change) meta.Change {
+	if ex.engine.opts.Auth == nil || ex.rights().Superuser() {
 		return c
 	}
-	return x.state.Authorized(c)
+	return ex.state.Authorized(c)
 }
 
 // awaitAccessChange blocks until this node has the change that has caused a refusal with meta.AccessChanged. It fails
 // once the request's time is up.
-func (x *execution) awaitAccessChange() (*meta.State, error) {
-	ctx, cancel := context.WithDeadline(context.Background(), x.deadline.End())
+func (ex *execution) awaitAccessChange() (*meta.State, error) {
+	ctx, cancel := context.WithDeadline(context.Background(), ex.deadline.End())
 	defer cancel()
-	s, err := meta.Await(ctx, x.engine.opts.Metadata, func(s *meta.State) bool { return s.AccessEpoch > x.state.Epoch })
+	s, err := meta.Await(
+		ctx,
+		ex.engine.opts.Metadata,
+		func(s *meta.State) bool { return s.AccessEpoch > ex.state.Epoch },
+	)
 	if err != nil || ctx.Err() != nil {
 		return nil, helenus.Errorf(helenus.CodeOverloaded, "Nothing was changed, because other statements keep "+
 			"changing the schema or the roles, or this node is behind them. Try again, or use another node")
@@ -313,17 +317,17 @@ func (s roleStatement) commit(x *execution, change meta.Change) (*meta.State, er
 	}
 }
 
-func (x *execution) roleSession() *roles.Session {
-	o := &x.engine.opts
+func (ex *execution) roleSession() *roles.Session {
+	o := &ex.engine.opts
 	return &roles.Session{
-		State:   x.state,
+		State:   ex.state,
 		Auth:    o.Auth,
 		Policy:  &o.Policy,
 		Rand:    o.Rand,
-		User:    x.req.Session.User,
-		Client:  x.req.Session.Client.Addr(),
-		Rights:  x.rights(),
-		Require: x.checkPermission,
-		Warn:    x.warn,
+		User:    ex.req.Session.User,
+		Client:  ex.req.Session.Client.Addr(),
+		Rights:  ex.rights(),
+		Require: ex.checkPermission,
+		Warn:    ex.warn,
 	}
 }

@@ -93,8 +93,8 @@ func (p *modifyPlan) denylistChange(x *execution) (c meta.EditDenylist, err erro
 }
 
 // checkDenylistSize refuses a key beyond the limits. Cassandra stores such a key, and then ignores it.
-func (x *execution) checkDenylistSize(c meta.EditDenylist) error {
-	s, all := x.engine.denylist.Load(), x.state.Denylist
+func (ex *execution) checkDenylistSize(c meta.EditDenylist) error {
+	s, all := ex.engine.denylist.Load(), ex.state.Denylist
 	for _, key := range c.Add {
 		switch {
 		case all.Contains(meta.DeniedPartition{Keyspace: c.Keyspace, Table: c.Table, Key: key}):

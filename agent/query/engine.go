@@ -207,87 +207,87 @@ func (e *Engine) Detach(req *Request) (detached, writes bool) {
 	return true, writes
 }
 
-func (x *execution) query() error {
-	x.engine.textRuns.Add(1)
-	c, err := x.compile(x.req.Text)
+func (ex *execution) query() error {
+	ex.engine.textRuns.Add(1)
+	c, err := ex.compile(ex.req.Text)
 	if err != nil {
-		return x.compileError(err)
+		return ex.compileError(err)
 	}
-	x.usage.setText(c.stmt, x.req.Text)
-	if err := x.bind(c.Specs); err != nil {
+	ex.usage.setText(c.stmt, ex.req.Text)
+	if err := ex.bind(c.Specs); err != nil {
 		return err
 	}
-	return x.run(c.stmt)
+	return ex.run(c.stmt)
 }
 
 // checkMayRun returns an error if the session's role may not run a statement.
-func (x *execution) checkMayRun(s statement) error {
-	if err := x.checkLoginAndPermissions(s); err != nil {
+func (ex *execution) checkMayRun(s statement) error {
+	if err := ex.checkLoginAndPermissions(s); err != nil {
 		return err
 	}
-	return x.checkGuardrails(s)
+	return ex.checkGuardrails(s)
 }
 
 // run executes a statement if the session's role may do so.
-func (x *execution) run(s statement) error {
-	if err := x.checkMayRun(s); err != nil {
+func (ex *execution) run(s statement) error {
+	if err := ex.checkMayRun(s); err != nil {
 		return err
 	}
-	if err := x.checkAuditable(); err != nil {
+	if err := ex.checkAuditable(); err != nil {
 		return err
 	}
-	x.stmt = s
-	s.execute(x)
+	ex.stmt = s
+	s.execute(ex)
 	return nil
 }
 
-func (x *execution) executePrepared() error {
-	p := x.findPrepared(x.req.ID)
+func (ex *execution) executePrepared() error {
+	p := ex.findPrepared(ex.req.ID)
 	if p == nil {
-		return unprepared(x.req.ID)
+		return unprepared(ex.req.ID)
 	}
-	x.engine.preparedRuns.Add(1)
-	x.usage.setPrepared(p)
-	x.auditPrepared(p)
-	if err := x.bind(p.Params); err != nil {
+	ex.engine.preparedRuns.Add(1)
+	ex.usage.setPrepared(p)
+	ex.auditPrepared(p)
+	if err := ex.bind(p.Params); err != nil {
 		return err
 	}
-	x.metadataChanged = x.req.Session.Version >= 5 && p.Result != nil && len(x.req.ResultMetadataID) > 0 &&
-		string(x.req.ResultMetadataID) != string(p.Result.ID[:])
+	ex.metadataChanged = ex.req.Session.Version >= 5 && p.Result != nil && len(ex.req.ResultMetadataID) > 0 &&
+		string(ex.req.ResultMetadataID) != string(p.Result.ID[:])
 	if _, defines := p.statement.(*definition); !defines {
-		return x.run(p.statement)
+		return ex.run(p.statement)
 	}
-	if err := x.checkAccess(); err != nil {
+	if err := ex.checkAccess(); err != nil {
 		return err
 	}
 	// The object that DDL changes, and so the permission that it needs, depends on the current schema.
-	c, err := x.engine.compileText(&x.Env, x.state, p.keyspace, p.text)
+	c, err := ex.engine.compileText(&ex.Env, ex.state, p.keyspace, p.text)
 	if err != nil {
-		return x.compileError(err)
+		return ex.compileError(err)
 	}
-	return x.run(c.stmt)
+	return ex.run(c.stmt)
 }
 
 // bind checks the values of the request against the statement's markers. Values that were
 // given by name are put into the order of the markers.
-func (x *execution) bind(specs []ColumnSpec) error {
-	p := &x.req.Params
+func (ex *execution) bind(specs []ColumnSpec) error {
+	p := &ex.req.Params
 	if p.Names != nil {
-		return x.bindNames(specs)
+		return ex.bindNames(specs)
 	}
-	if len(p.Values) != len(specs) && x.req.Verb == VerbExecute {
+	if len(p.Values) != len(specs) && ex.req.Verb == VerbExecute {
 		return helenus.Invalid("there were %d markers(?) in CQL but %d bound variables", len(specs), len(p.Values))
 	}
 	if len(p.Values) != len(specs) {
 		return helenus.Invalid("Invalid amount of bind variables")
 	}
-	x.Values = p.Values
+	ex.Values = p.Values
 	return nil
 }
 
-func (x *execution) bindNames(specs []ColumnSpec) error {
-	p := &x.req.Params
-	x.Values = make([]Value, len(specs))
+func (ex *execution) bindNames(specs []ColumnSpec) error {
+	p := &ex.req.Params
+	ex.Values = make([]Value, len(specs))
 	byName := make(map[string]Value, len(p.Names))
 	for i, name := range slices.Backward(p.Names) { // the first value of a name counts
 		byName[name] = p.Values[i]
@@ -295,19 +295,19 @@ func (x *execution) bindNames(specs []ColumnSpec) error {
 	for i, spec := range specs {
 		v, found := byName[spec.Name]
 		if !found {
-			x.Values[i] = Value{Unset: true}
+			ex.Values[i] = Value{Unset: true}
 			return helenus.Invalid("Invalid amount of bind variables")
 		}
-		x.Values[i] = v
+		ex.Values[i] = v
 	}
 	return nil
 }
 
-func (x *execution) keyspace() string {
-	if x.req.Params.Keyspace != "" {
-		return x.req.Params.Keyspace
+func (ex *execution) keyspace() string {
+	if ex.req.Params.Keyspace != "" {
+		return ex.req.Params.Keyspace
 	}
-	return x.sessionKeyspace
+	return ex.sessionKeyspace
 }
 
 // Features are CQL features that a node's settings switch on.

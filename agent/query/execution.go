@@ -65,31 +65,31 @@ type execution struct {
 	open       atomic.Uint64
 }
 
-func (x *execution) start(e *Engine, req *Request) {
-	x.generation++
-	x.open.Store(x.generation)
-	x.req, x.engine = req, e
-	x.beginAudit() // it may wait, so the metadata and the time are read afterwards
-	x.state = e.opts.Metadata.State()
-	x.Reset(e.node)
-	x.Meter = e.meter(&x.deadline)
-	x.Memory = req.Memory
-	x.stmt = nil
-	x.metadataChanged = false
-	x.passedGate = false
-	x.took = 0
-	x.timestamp, req.reservedMicros = req.reservedMicros, 0
-	x.viewer = ""
-	x.usage.reset()
-	x.trim()
-	x.parts = x.parts[:0]
-	x.bytes = x.bytes[:0]
-	x.keys = x.keys[:0]
+func (ex *execution) start(e *Engine, req *Request) {
+	ex.generation++
+	ex.open.Store(ex.generation)
+	ex.req, ex.engine = req, e
+	ex.beginAudit() // it may wait, so the metadata and the time are read afterwards
+	ex.state = e.opts.Metadata.State()
+	ex.Reset(e.node)
+	ex.Meter = e.meter(&ex.deadline)
+	ex.Memory = req.Memory
+	ex.stmt = nil
+	ex.metadataChanged = false
+	ex.passedGate = false
+	ex.took = 0
+	ex.timestamp, req.reservedMicros = req.reservedMicros, 0
+	ex.viewer = ""
+	ex.usage.reset()
+	ex.trim()
+	ex.parts = ex.parts[:0]
+	ex.bytes = ex.bytes[:0]
+	ex.keys = ex.keys[:0]
 	req.Result = Result{}
-	x.started = e.opts.Now()
-	x.nowSeconds = x.started.Unix()
+	ex.started = e.opts.Now()
+	ex.nowSeconds = ex.started.Unix()
 	if req.Params.HasNow {
-		x.nowSeconds = req.Params.NowSeconds
+		ex.nowSeconds = req.Params.NowSeconds
 	}
 }
 
@@ -98,66 +98,66 @@ func (x *execution) start(e *Engine, req *Request) {
 const keptMax = 64 << 10
 
 // trim drops buffers that have become too large.
-func (x *execution) trim() {
-	if cap(x.bytes) > keptMax || cap(x.parts) > keptMax || cap(x.keys) > keptMax || cap(x.spans) > keptMax {
-		x.bytes = nil
-		x.parts = nil
-		x.keys = nil
-		x.spans = nil
+func (ex *execution) trim() {
+	if cap(ex.bytes) > keptMax || cap(ex.parts) > keptMax || cap(ex.keys) > keptMax || cap(ex.spans) > keptMax {
+		ex.bytes = nil
+		ex.parts = nil
+		ex.keys = nil
+		ex.spans = nil
 	}
-	m := &x.modifyRun
+	m := &ex.modifyRun
 	if max(cap(m.buf), m.builder.InputBytes()) > keptMax || cap(m.items) > keptMax/16 {
 		*m = modifyRun{}
 	}
 	m.lists = m.lists[:0]
-	c := &x.casRun
+	c := &ex.casRun
 	c.plan = nil
 	c.found = row.Buffered{}
 	c.view = expr.Row{}
-	if r := &x.selectRun; cap(r.view.Scratch) > keptMax || cap(r.slices) > keptMax || r.live.Capacity() > keptMax/16 {
+	if r := &ex.selectRun; cap(r.view.Scratch) > keptMax || cap(r.slices) > keptMax || r.live.Capacity() > keptMax/16 {
 		*r = selectRun{}
 	}
 }
 
 // micros returns the timestamp of this request's writes. If the client supplied none, the first call takes one from the
 // node's clock.
-func (x *execution) micros() int64 {
-	if x.timestamp == 0 {
-		if x.req.Params.HasTimestamp {
-			x.timestamp = x.req.Params.Timestamp
+func (ex *execution) micros() int64 {
+	if ex.timestamp == 0 {
+		if ex.req.Params.HasTimestamp {
+			ex.timestamp = ex.req.Params.Timestamp
 		} else {
-			x.timestamp = x.engine.opts.Clock.Micros()
+			ex.timestamp = ex.engine.opts.Clock.Micros()
 		}
 	}
-	return x.timestamp
+	return ex.timestamp
 }
 
-func (x *execution) warn(text string) {
-	x.req.Result.Warnings = append(x.req.Result.Warnings, text)
+func (ex *execution) warn(text string) {
+	ex.req.Result.Warnings = append(ex.req.Result.Warnings, text)
 }
 
 // fail ends the request with an error, or starts it again if it only lacked memory or a table's latest definition.
-func (x *execution) fail(err error) {
+func (ex *execution) fail(err error) {
 	if errors.Is(err, budget.ErrNoMemory) {
-		x.awaitMemory()
+		ex.awaitMemory()
 		return
 	}
 	if row.NeedsLaterDefinition(err) {
-		x.awaitDefinition(err)
+		ex.awaitDefinition(err)
 		return
 	}
-	r := &x.req.Result
+	r := &ex.req.Result
 	r.Kind = ResultError
 	var caught *assert.Panic
 	if errors.As(err, &caught) {
-		x.engine.abandon(x, x.generation, caught)
+		ex.engine.abandon(ex, ex.generation, caught)
 		return
 	}
 	if !errors.As(err, &r.Err) {
 		r.Err = helenus.Errorf(helenus.CodeServer, "%s", err.Error())
-		x.engine.opts.Log.Error("request failed", "error", err)
+		ex.engine.opts.Log.Error("request failed", "error", err)
 	}
-	x.finish()
+	ex.finish()
 }
 
 // catchUpWaitMax is how long a request waits for newer metadata. A node that takes longer is stuck, and the client
@@ -167,43 +167,43 @@ const catchUpWaitMax = 2 * time.Second
 // awaitDefinition starts a request again with newer metadata, which the coordinator has asked for. It is for a request
 // that has read rows which need a later definition, and has therefore not changed anything yet. The coordinator cannot
 // repeat the read by itself, because the statement's plan belongs to the old definition.
-func (x *execution) awaitDefinition(cause error) {
-	e, req := x.engine, x.req
+func (ex *execution) awaitDefinition(cause error) {
+	e, req := ex.engine, ex.req
 	failure := helenus.Errorf(helenus.CodeServer, "%s", cause.Error())
 	if req.Verb == VerbCells { // its caller has chosen the definition
-		x.fail(failure)
+		ex.fail(failure)
 		return
 	}
-	x.runInBackground(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), min(catchUpWaitMax, time.Until(x.deadline.End())))
+	ex.runInBackground(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), min(catchUpWaitMax, time.Until(ex.deadline.End())))
 		defer cancel()
-		if _, err := meta.Await(ctx, e.opts.Metadata, meta.AtLeast(x.state.Epoch+1)); err != nil || ctx.Err() != nil {
-			x.fail(failure)
+		if _, err := meta.Await(ctx, e.opts.Metadata, meta.AtLeast(ex.state.Epoch+1)); err != nil || ctx.Err() != nil {
+			ex.fail(failure)
 			return
 		}
-		req.reservedMicros = x.timestamp // later writes of the session must not overtake this one
+		req.reservedMicros = ex.timestamp // later writes of the session must not overtake this one
 		e.execute(req)
 	})
 }
 
 // finish notifies the owner, unless a panic has already failed the request. The execution must not be used afterwards.
-func (x *execution) finish() {
-	if x.open.CompareAndSwap(x.generation, 0) {
-		x.recordUsage()
-		if err := x.req.Result.Err; x.audit.on || err != nil {
-			x.endAudit(err)
+func (ex *execution) finish() {
+	if ex.open.CompareAndSwap(ex.generation, 0) {
+		ex.recordUsage()
+		if err := ex.req.Result.Err; ex.audit.on || err != nil {
+			ex.endAudit(err)
 		}
-		if x.audit.logsQueries {
-			x.logQueries(x.req.Result.Err)
+		if ex.audit.logsQueries {
+			ex.logQueries(ex.req.Result.Err)
 		}
-		checked.Poison(x.modifyRun.buf)
-		x.req.Owner.RequestDone(x.req)
+		checked.Poison(ex.modifyRun.buf)
+		ex.req.Owner.RequestDone(ex.req)
 	}
 }
 
 // finishWithRows completes the request with rows that do not come from a table.
-func (x *execution) finishWithRows(columns []ColumnSpec, rows [][][]byte) {
-	out := x.req.Out
+func (ex *execution) finishWithRows(columns []ColumnSpec, rows [][][]byte) {
+	out := ex.req.Out
 	out.Begin(newResultMetadata(columns), false, false)
 	for _, r := range rows {
 		for _, cell := range r {
@@ -212,8 +212,8 @@ func (x *execution) finishWithRows(columns []ColumnSpec, rows [][][]byte) {
 		out.EndRow()
 	}
 	out.End(nil)
-	x.req.Result.Kind = ResultRows
-	x.finish()
+	ex.req.Result.Kind = ResultRows
+	ex.finish()
 }
 
 // noOperation is a statement that does nothing.

@@ -171,8 +171,8 @@ type groupFunction struct {
 	slot int
 }
 
-func (e *groupFunction) Eval(x *expr.Env, r *expr.Row) (Value, error) {
-	return e.by.Eval(x, &expr.Row{Values: r.Values[e.slot : e.slot+1]})
+func (f *groupFunction) Eval(x *expr.Env, r *expr.Row) (Value, error) {
+	return f.by.Eval(x, &expr.Row{Values: r.Values[f.slot : f.slot+1]})
 }
 
 // groupRun is the current group of rows.

@@ -93,37 +93,37 @@ var guardrailTexts = [...]struct {
 func (e *Engine) Protect(p Protection) { e.protection.Store(&p) }
 
 // protection returns the guardrails for the session's role.
-func (x *execution) protection() Protection {
-	p := x.engine.protection.Load()
-	if p == nil || x.engine.opts.Auth == nil || x.rights().Superuser() {
+func (ex *execution) protection() Protection {
+	p := ex.engine.protection.Load()
+	if p == nil || ex.engine.opts.Auth == nil || ex.rights().Superuser() {
 		return Protection{}
 	}
 	return *p
 }
 
 // checkGuardrails returns an error if a guardrail forbids a statement.
-func (x *execution) checkGuardrails(s statement) error {
-	if p := x.engine.protection.Load(); p == nil || (p.Flags|p.Discouraged&NoIntersectFiltering == 0 &&
+func (ex *execution) checkGuardrails(s statement) error {
+	if p := ex.engine.protection.Load(); p == nil || (p.Flags|p.Discouraged&NoIntersectFiltering == 0 &&
 		p.Levels == (Levels{})) {
 		return nil // This is the common case: no guardrail is configured, so the role need not be looked up.
 	}
-	p := x.protection()
+	p := ex.protection()
 	touched := guardrailsOf(s)
-	if s, ok := s.(*selectPlan); ok && x.intersects(s) {
+	if s, ok := s.(*selectPlan); ok && ex.intersects(s) {
 		touched |= NoIntersectFiltering
 	}
 	if err := (p.Flags & touched).violation(); err != nil {
 		return err
 	}
 	if text := (p.Discouraged & touched).text("recommended"); text != "" {
-		x.warn(text)
+		ex.warn(text)
 	}
-	return x.guardRequest(&p, s)
+	return ex.guardRequest(&p, s)
 }
 
 // intersects reports whether a SELECT falls under the intersect_filtering_query guardrail: it filters on several
 // mutable columns, indexes do not serve all filters, and it reads from several replicas.
-func (x *execution) intersects(p *selectPlan) bool {
+func (ex *execution) intersects(p *selectPlan) bool {
 	var first *schema.Column
 	several, indexed := false, true
 	for i := range p.where.filters {
@@ -137,32 +137,32 @@ func (x *execution) intersects(p *selectPlan) bool {
 	if !several || (indexed && p.where.useIndexes(&parse.Select{}) == nil) {
 		return false
 	}
-	level, placement := x.req.Params.Consistency, x.state.Placement(p.Table.Keyspace)
+	level, placement := ex.req.Params.Consistency, ex.state.Placement(p.Table.Keyspace)
 	return level != helenus.One && level != helenus.LocalOne && placement != nil && placement.Strategy.Factor() > 1
 }
 
 // guardRequest applies the guardrails on consistency levels to a statement.
-func (x *execution) guardRequest(p *Protection, s statement) error {
-	level := x.req.Params.Consistency
+func (ex *execution) guardRequest(p *Protection, s statement) error {
+	level := ex.req.Params.Consistency
 	switch s := s.(type) {
 	case *selectPlan:
 		if meta.IsSystemKeyspace(s.Table.Keyspace) {
 			return nil
 		}
-		return x.guardLevel("read", level, p.ReadsWarned, p.ReadsRefused)
+		return ex.guardLevel("read", level, p.ReadsWarned, p.ReadsRefused)
 	case *modifyPlan:
 		if s.conditional() {
-			if err := x.guardLevel("write", x.req.Params.SerialConsistency, p.WritesWarned,
+			if err := ex.guardLevel("write", ex.req.Params.SerialConsistency, p.WritesWarned,
 				p.WritesRefused); err != nil {
 				return err
 			}
 		}
-		return x.guardLevel("write", level, p.WritesWarned, p.WritesRefused)
+		return ex.guardLevel("write", level, p.WritesWarned, p.WritesRefused)
 	case *cellsRun:
 		return s.guardLevels(p)
 	case *batchPlan:
 		for _, item := range s.items {
-			if err := x.guardRequest(p, item.plan); err != nil {
+			if err := ex.guardRequest(p, item.plan); err != nil {
 				return err
 			}
 		}
@@ -172,7 +172,7 @@ func (x *execution) guardRequest(p *Protection, s statement) error {
 
 // guardLevel checks a consistency level against two guardrail lists. It returns an error if the level is among the
 // refused levels, and adds a warning if it is among the warned ones.
-func (x *execution) guardLevel(kind string, level helenus.Consistency, warned, refused string) error {
+func (ex *execution) guardLevel(kind string, level helenus.Consistency, warned, refused string) error {
 	name, what := level.String(), kind+" consistency levels"
 	list := func(names string) string { return "[" + strings.ReplaceAll(names, " ", ", ") + "]" }
 	switch {
@@ -180,7 +180,7 @@ func (x *execution) guardLevel(kind string, level helenus.Consistency, warned, r
 		return helenus.Invalid("Guardrail %s_consistency_levels violated: Provided values [%s] are not allowed for "+
 			"%s (disallowed values are: %s)", kind, name, what, list(refused))
 	case slices.Contains(strings.Fields(warned), name):
-		x.warnOnce("Guardrail " + kind + "_consistency_levels violated: Provided values [" + name +
+		ex.warnOnce("Guardrail " + kind + "_consistency_levels violated: Provided values [" + name +
 			"] are not recommended for " + what + " (warned values are: " + list(warned) + ")")
 	}
 	return nil
@@ -188,47 +188,47 @@ func (x *execution) guardLevel(kind string, level helenus.Consistency, warned, r
 
 // most checks n against a guardrail that sets a maximum. It adds a warning if n exceeds threshold[0], and returns an
 // error if n exceeds threshold[1]. See schemaGuard.most for the format strings.
-func (x *execution) most(name string, threshold [2]int, what string, n int, warning, failure string) error {
+func (ex *execution) most(name string, threshold [2]int, what string, n int, warning, failure string) error {
 	g := &schemaGuard{}
 	g.most(name, threshold, what, n, warning, failure)
 	for _, w := range g.warnings {
-		x.warnOnce(w)
+		ex.warnOnce(w)
 	}
 	return g.err
 }
 
 // warnOnce adds a warning unless the response already has it, for example from another statement of the batch.
-func (x *execution) warnOnce(text string) {
-	if !slices.Contains(x.req.Result.Warnings, text) {
-		x.warn(text)
+func (ex *execution) warnOnce(text string) {
+	if !slices.Contains(ex.req.Result.Warnings, text) {
+		ex.warn(text)
 	}
 }
 
 // guardPage checks the page size of a SELECT, unless its LIMIT keeps the result within one page.
-func (x *execution) guardPage(p *selectPlan, rowsMax int) error {
-	size := x.req.Params.PageSize
-	t, onePage := x.engine.protection.Load(), p.group == nil && rowsMax <= size
+func (ex *execution) guardPage(p *selectPlan, rowsMax int) error {
+	size := ex.req.Params.PageSize
+	t, onePage := ex.engine.protection.Load(), p.group == nil && rowsMax <= size
 	if t == nil || !isSet(t.PageSize) || onePage || meta.IsSystemKeyspace(p.Table.Keyspace) {
 		return nil
 	}
-	return x.most("page_size", x.protection().PageSize, p.Table.Name, size,
+	return ex.most("page_size", ex.protection().PageSize, p.Table.Name, size,
 		"Query for table %s with page size %d exceeds warning threshold of %d.",
 		"Aborting query for table %s, page size %d exceeds fail threshold of %d.")
 }
 
 // guardKeys checks how many partitions an IN restriction selects.
-func (x *execution) guardKeys(p *selectPlan, n int) error {
-	if t := x.engine.protection.Load(); t == nil || !isSet(t.KeysInSelect, t.InCombinations) || !p.hasKeyIn {
+func (ex *execution) guardKeys(p *selectPlan, n int) error {
+	if t := ex.engine.protection.Load(); t == nil || !isSet(t.KeysInSelect, t.InCombinations) || !p.hasKeyIn {
 		return nil
 	}
-	if err := x.guardCombinations("partition key", n); err != nil {
+	if err := ex.guardCombinations("partition key", n); err != nil {
 		return err
 	}
-	return x.guardKeyCount(p.Table, n)
+	return ex.guardKeyCount(p.Table, n)
 }
 
-func (x *execution) guardKeyCount(t *schema.Table, n int) error {
-	return x.most("partition_keys_in_select", x.protection().KeysInSelect, t.Name, n,
+func (ex *execution) guardKeyCount(t *schema.Table, n int) error {
+	return ex.most("partition_keys_in_select", ex.protection().KeysInSelect, t.Name, n,
 		"Query with partition keys in IN clause on table %s, with number of partition keys %d exceeds "+
 			"warning threshold of %d.",
 		"Aborting query with partition keys in IN clause on table %s, number of partition keys %d exceeds "+
@@ -236,14 +236,14 @@ func (x *execution) guardKeyCount(t *schema.Table, n int) error {
 }
 
 // guardCombinations checks the size of the cartesian product of the IN restrictions on a key.
-func (x *execution) guardCombinations(key string, n int) error {
+func (ex *execution) guardCombinations(key string, n int) error {
 	if n <= 1 {
 		return nil
 	}
-	if t := x.engine.protection.Load(); t == nil || !isSet(t.InCombinations) {
+	if t := ex.engine.protection.Load(); t == nil || !isSet(t.InCombinations) {
 		return nil
 	}
-	return x.most("in_select_cartesian_product", x.protection().InCombinations, key, n,
+	return ex.most("in_select_cartesian_product", ex.protection().InCombinations, key, n,
 		"The cartesian product of the IN restrictions on %s produces %d values, this exceeds warning "+
 			"threshold of %d.",
 		"Aborting query because the cartesian product of the IN restrictions on %s produces %d values, this "+
@@ -311,9 +311,9 @@ func guardrailsOf(s statement) (g Guardrails) {
 
 // compileError returns the client's error for a statement that cannot be planned. The error does not recommend ALLOW
 // FILTERING if a guardrail forbids filtering.
-func (x *execution) compileError(err error) error {
+func (ex *execution) compileError(err error) error {
 	var coded *helenus.Error
-	if errors.As(err, &coded) && coded.Message == needsFiltering && x.protection().Flags&NoAllowFiltering != 0 {
+	if errors.As(err, &coded) && coded.Message == needsFiltering && ex.protection().Flags&NoAllowFiltering != 0 {
 		return helenus.Invalid("%s", mayNotFilter)
 	}
 	return err

@@ -23,17 +23,17 @@ func (e *Engine) newEnv() *expr.Env {
 
 // awaitMemory starts a request again once its Claim has grown. It is for a request that lacked memory for its
 // expressions, and has therefore not changed anything yet. During a read, the coordinator does this instead.
-func (x *execution) awaitMemory() {
-	e, req := x.engine, x.req
-	req.reservedMicros = x.micros() // later writes of the session must not overtake this one
-	x.runInBackground(func() {
-		ctx, cancel := context.WithDeadline(context.Background(), x.deadline.End())
+func (ex *execution) awaitMemory() {
+	e, req := ex.engine, ex.req
+	req.reservedMicros = ex.micros() // later writes of the session must not overtake this one
+	ex.runInBackground(func() {
+		ctx, cancel := context.WithDeadline(context.Background(), ex.deadline.End())
 		defer cancel()
-		x.Reset(e.node) // nothing pays for the values during the wait
-		x.trim()
+		ex.Reset(e.node) // nothing pays for the values during the wait
+		ex.trim()
 		if req.Memory.Wait(ctx) != nil || ctx.Err() != nil {
 			req.reservedMicros = 0
-			x.fail(helenus.Errorf(helenus.CodeOverloaded, "Timed out waiting for memory for the values of a "+
+			ex.fail(helenus.Errorf(helenus.CodeOverloaded, "Timed out waiting for memory for the values of a "+
 				"statement. Send smaller requests, or raise native_transport_max_request_data_in_flight or "+
 				"memory_limit."))
 			return
@@ -47,12 +47,12 @@ const combinationBytes = 128
 
 // holdCombinations holds the memory for all combinations of a prefix and a tuple. Their values are copied when they are
 // encoded.
-func (x *execution) holdCombinations(prefixes, tuples [][][]byte) error {
+func (ex *execution) holdCombinations(prefixes, tuples [][][]byte) error {
 	count := len(prefixes) * len(tuples)
 	if count <= 1 {
 		return nil
 	}
-	return x.Hold(count*combinationBytes + 2*(len(tuples)*valueBytes(prefixes)+len(prefixes)*valueBytes(tuples)))
+	return ex.Hold(count*combinationBytes + 2*(len(tuples)*valueBytes(prefixes)+len(prefixes)*valueBytes(tuples)))
 }
 
 func valueBytes(tuples [][][]byte) (n int) {

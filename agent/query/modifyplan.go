@@ -188,8 +188,8 @@ func (p *modifyPlan) compactValue() {
 // may prevent the write.
 type valueMissing struct{ column *schema.Column }
 
-func (o valueMissing) apply(*execution, *modifyRun) error {
-	return helenus.Invalid("Column %s is mandatory for this COMPACT STORAGE table", o.column.Name)
+func (m valueMissing) apply(*execution, *modifyRun) error {
+	return helenus.Invalid("Column %s is mandatory for this COMPACT STORAGE table", m.column.Name)
 }
 
 func (c *compiler) planUpdate(s *parse.Update) (statement, error) {

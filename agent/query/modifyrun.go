@@ -120,10 +120,10 @@ func (p *modifyPlan) start(x *execution) {
 }
 
 // modify prepares the modifyRun for another request.
-func (x *execution) modify(kind helenus.WriteType) *modifyRun {
-	m := &x.modifyRun
+func (ex *execution) modify(kind helenus.WriteType) *modifyRun {
+	m := &ex.modifyRun
 	clear(m.items)
-	m.x = x
+	m.x = ex
 	m.items = m.items[:0]
 	m.kind = kind
 	m.batchTimestamp = nil
@@ -454,9 +454,9 @@ const pastNowSecondsMax = 600
 
 // checkPastNow refuses a write whose tombstones and expiring cells would seem to precede a repair that has not seen
 // them. They could be purged before all replicas have them.
-func (x *execution) checkPastNow(t *schema.Table) error {
-	behind := x.started.Unix() - x.nowSeconds
-	if behind <= pastNowSecondsMax || !x.state.NeedsRepair(t.Keyspace) {
+func (ex *execution) checkPastNow(t *schema.Table) error {
+	behind := ex.started.Unix() - ex.nowSeconds
+	if behind <= pastNowSecondsMax || !ex.state.NeedsRepair(t.Keyspace) {
 		return nil
 	}
 	return helenus.Invalid("Cannot write to %s with a now_in_seconds that is %d seconds ago, because deleted data "+

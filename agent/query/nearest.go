@@ -158,10 +158,10 @@ type rankedVector struct {
 }
 
 // Eval implements expr.Expr.
-func (e *rankedVector) Eval(x *expr.Env, r *expr.Row) (Value, error) {
-	v, err := e.value.Eval(x, r)
+func (rv *rankedVector) Eval(x *expr.Env, r *expr.Row) (Value, error) {
+	v, err := rv.value.Eval(x, r)
 	if err == nil && len(v.Bytes) > 0 {
-		err = checkVector(e.by, v.Bytes)
+		err = checkVector(rv.by, v.Bytes)
 	}
 	return v, err
 }

@@ -25,28 +25,28 @@ type setColumn struct {
 	removal bool // set for DELETE, which also covers writes with the same timestamp
 }
 
-func (o *setColumn) apply(x *execution, m *modifyRun) error {
-	v, err := o.value.Eval(&x.Env, nil)
+func (c *setColumn) apply(x *execution, m *modifyRun) error {
+	v, err := c.value.Eval(&x.Env, nil)
 	if err != nil || v.Unset {
 		return err
 	}
 	x.usage.Counts.Nulls += count(v.Bytes == nil && m.plan.verb == verbInsert)
-	if !o.col.IsComplex() {
-		if err := m.plan.checks.set(&m.x.Meter, o.col, v.Bytes, o.removal); err != nil {
+	if !c.col.IsComplex() {
+		if err := m.plan.checks.set(&m.x.Meter, c.col, v.Bytes, c.removal); err != nil {
 			return err
 		}
-		m.cell(o.col, nil, v.Bytes)
+		m.cell(c.col, nil, v.Bytes)
 		return nil
 	}
 	at := m.timestamp
-	if !o.removal {
+	if !c.removal {
 		at--
 	}
-	m.builder.DeleteComplex(o.col, row.Deletion{Timestamp: at, LocalTime: x.nowSeconds})
+	m.builder.DeleteComplex(c.col, row.Deletion{Timestamp: at, LocalTime: x.nowSeconds})
 	if v.Bytes == nil {
 		return nil
 	}
-	return m.addElements(x, o.col, v.Bytes, false)
+	return m.addElements(x, c.col, v.Bytes, false)
 }
 
 // addElements adds to a collection.
@@ -56,12 +56,12 @@ type addElements struct {
 	prepend bool
 }
 
-func (o *addElements) apply(x *execution, m *modifyRun) error {
-	v, err := o.value.Eval(&x.Env, nil)
+func (e *addElements) apply(x *execution, m *modifyRun) error {
+	v, err := e.value.Eval(&x.Env, nil)
 	if err != nil || v.Unset || v.Bytes == nil {
 		return err
 	}
-	return m.addElements(x, o.col, v.Bytes, o.prepend)
+	return m.addElements(x, e.col, v.Bytes, e.prepend)
 }
 
 // addElements writes the elements of a serialized collection as cells.
@@ -136,16 +136,16 @@ type removeElements struct {
 	value expr.Expr
 }
 
-func (o *removeElements) apply(x *execution, m *modifyRun) error {
-	v, err := o.value.Eval(&x.Env, nil)
+func (r *removeElements) apply(x *execution, m *modifyRun) error {
+	v, err := r.value.Eval(&x.Env, nil)
 	if err != nil || v.Unset || v.Bytes == nil {
 		return err
 	}
 	if err := m.reserveCells(x, v.Bytes); err != nil {
 		return err
 	}
-	for _, e := range expr.ElementsOf(types.SetOf(o.col.Type.Elems[0], false), v.Bytes) {
-		m.cell(o.col, e, nil)
+	for _, e := range expr.ElementsOf(types.SetOf(r.col.Type.Elems[0], false), v.Bytes) {
+		m.cell(r.col, e, nil)
 	}
 	return nil
 }
@@ -159,43 +159,43 @@ type setElement struct {
 	removal bool // set for DELETE
 }
 
-func (o *setElement) apply(x *execution, m *modifyRun) error {
-	k, err := o.key.Eval(&x.Env, nil)
+func (e *setElement) apply(x *execution, m *modifyRun) error {
+	k, err := e.key.Eval(&x.Env, nil)
 	if err != nil {
 		return err
 	}
-	v, err := o.value.Eval(&x.Env, nil)
+	v, err := e.value.Eval(&x.Env, nil)
 	if err != nil {
 		return err
 	}
 
 	what := "map key"
 	switch {
-	case o.byIndex:
+	case e.byIndex:
 		what = "value for list index"
-	case o.col.Type.Kind == types.Set:
+	case e.col.Type.Kind == types.Set:
 		what = "set element"
 	}
-	if k.Unset && o.removal && o.col.Type.Kind != types.Map {
+	if k.Unset && e.removal && e.col.Type.Kind != types.Map {
 		return nil
 	}
 	if k.Unset {
 		return helenus.Invalid("Invalid unset %s", what)
 	}
-	if k.Bytes == nil || (o.byIndex && len(k.Bytes) == 0) {
+	if k.Bytes == nil || (e.byIndex && len(k.Bytes) == 0) {
 		return helenus.Invalid("Invalid null %s", what)
 	}
 
-	if v.Unset && !o.byIndex {
+	if v.Unset && !e.byIndex {
 		return nil
 	}
-	if !o.byIndex {
-		m.cell(o.col, k.Bytes, v.Bytes)
+	if !e.byIndex {
+		m.cell(e.col, k.Bytes, v.Bytes)
 		return nil
 	}
 
-	list := m.currentList(o.col)
-	if len(list) == 0 && o.removal {
+	list := m.currentList(e.col)
+	if len(list) == 0 && e.removal {
 		return helenus.Invalid("Attempted to delete an element from a list which is null")
 	}
 	if len(list) == 0 {
@@ -207,7 +207,7 @@ func (o *setElement) apply(x *execution, m *modifyRun) error {
 		return helenus.Invalid("List index %d out of bound, list has size %d", i, len(list))
 	}
 	if !v.Unset {
-		m.cell(o.col, list[i].Path, v.Bytes)
+		m.cell(e.col, list[i].Path, v.Bytes)
 	}
 	return nil
 }
@@ -218,19 +218,19 @@ type discardFromList struct {
 	value expr.Expr
 }
 
-func (o *discardFromList) apply(x *execution, m *modifyRun) error {
-	v, err := o.value.Eval(&x.Env, nil)
+func (l *discardFromList) apply(x *execution, m *modifyRun) error {
+	v, err := l.value.Eval(&x.Env, nil)
 	if err != nil || v.Unset || v.Bytes == nil {
 		return err
 	}
 	if err := x.Reserve(expr.ElementBytes * types.CollectionLen(v.Bytes)); err != nil {
 		return err
 	}
-	unwanted := expr.ElementsOf(o.col.Type, v.Bytes)
+	unwanted := expr.ElementsOf(l.col.Type, v.Bytes)
 	slices.SortFunc(unwanted, bytes.Compare)
-	for _, e := range m.currentList(o.col) {
+	for _, e := range m.currentList(l.col) {
 		if _, found := slices.BinarySearchFunc(unwanted, e.Value, bytes.Compare); found {
-			m.cell(o.col, e.Path, nil)
+			m.cell(l.col, e.Path, nil)
 		}
 	}
 	return nil
@@ -243,12 +243,12 @@ type setField struct {
 	value expr.Expr
 }
 
-func (o *setField) apply(x *execution, m *modifyRun) error {
-	v, err := o.value.Eval(&x.Env, nil)
+func (f *setField) apply(x *execution, m *modifyRun) error {
+	v, err := f.value.Eval(&x.Env, nil)
 	if err != nil || v.Unset {
 		return err
 	}
-	m.cell(o.col, binary.BigEndian.AppendUint16(nil, uint16(o.field)), v.Bytes)
+	m.cell(f.col, binary.BigEndian.AppendUint16(nil, uint16(f.field)), v.Bytes)
 	return nil
 }
 

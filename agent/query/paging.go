@@ -32,28 +32,28 @@ func errPagingState() error {
 }
 
 // hidesKeys reports whether the primary key of a table has a column that the session's role may only see masked.
-func (x *execution) hidesKeys(t *schema.Table) bool {
+func (ex *execution) hidesKeys(t *schema.Table) bool {
 	masked := func(col *schema.Column) bool { return col.Mask != nil }
-	return x.Masked && (slices.ContainsFunc(t.PartitionKey, masked) || slices.ContainsFunc(t.Clustering, masked))
+	return ex.Masked && (slices.ContainsFunc(t.PartitionKey, masked) || slices.ContainsFunc(t.Clustering, masked))
 }
 
 // encodePagingState returns the paging state for the client.
-func (x *execution) encodePagingState(s *pagingState, t *schema.Table) ([]byte, error) {
-	if !x.hidesKeys(t) {
+func (ex *execution) encodePagingState(s *pagingState, t *schema.Table) ([]byte, error) {
+	if !ex.hidesKeys(t) {
 		return s.encode(), nil
 	}
-	return x.engine.opts.Auth.SealPagingState([]byte{pagingSealed}, s.encode(), t.FirstID())
+	return ex.engine.opts.Auth.SealPagingState([]byte{pagingSealed}, s.encode(), t.FirstID())
 }
 
 // decodePagingState decodes the request's paging state, which must not be empty.
-func (x *execution) decodePagingState(s *pagingState, t *schema.Table) (err error) {
-	b := x.req.Params.PagingState
-	switch g := x.engine.opts.Auth; {
+func (ex *execution) decodePagingState(s *pagingState, t *schema.Table) (err error) {
+	b := ex.req.Params.PagingState
+	switch g := ex.engine.opts.Auth; {
 	case b[0] == pagingSealed && g != nil:
 		if b, err = g.OpenPagingState(b[1:], t.FirstID()); err != nil {
 			return err
 		}
-	case x.hidesKeys(t): // a position that the client chose would let it search for a masked value
+	case ex.hidesKeys(t): // a position that the client chose would let it search for a masked value
 		return errPagingState()
 	}
 	return s.decode(b)

@@ -12,7 +12,7 @@ import (
 	"helenus/internal/meta/ddl"
 )
 
-func (x *execution) access() *sessionAccess { return x.engine.access(x.req.Session, x.state) }
+func (ex *execution) access() *sessionAccess { return ex.engine.access(ex.req.Session, ex.state) }
 
 // access returns what a session may do under some metadata. It caches the result in the Session.
 func (e *Engine) access(s *Session, state *meta.State) *sessionAccess {
@@ -29,15 +29,15 @@ func (e *Engine) access(s *Session, state *meta.State) *sessionAccess {
 }
 
 // rights returns the permissions of the session's role.
-func (x *execution) rights() *auth.Rights { return x.access().rights }
+func (ex *execution) rights() *auth.Rights { return ex.access().rights }
 
 // checkAccess returns an error if the session's role may not use this node from its address. It precedes planning,
 // whose errors describe the schema.
-func (x *execution) checkAccess() error {
-	if x.engine.opts.Auth == nil {
+func (ex *execution) checkAccess() error {
+	if ex.engine.opts.Auth == nil {
 		return nil
 	}
-	return x.access().refused
+	return ex.access().refused
 }
 
 // Admits reports whether a session's role may use this node from its address. If not, all its requests fail.
@@ -48,23 +48,23 @@ func (e *Engine) Admits(s *Session, state *meta.State) bool {
 // checkLoginAndPermissions returns an error if the session's role may not run a statement.
 // Every execution checks again, so that a REVOKE also works for open connections and
 // prepared statements.
-func (x *execution) checkLoginAndPermissions(s statement) error {
-	g := x.engine.opts.Auth
+func (ex *execution) checkLoginAndPermissions(s statement) error {
+	g := ex.engine.opts.Auth
 	switch {
 	case g == nil && showsHashes(s):
 		return anonymous()
 	case g == nil:
 		return nil
 	}
-	switch a := x.access(); {
+	switch a := ex.access(); {
 	case a.refused != nil:
 		return a.refused
 	case showsStatements(s) && !a.rights.Superuser():
 		return unauthorized("Only superusers can read system.prepared_statements")
 	case g.Authorizes():
-		return x.checkPermissions(s)
+		return ex.checkPermissions(s)
 	case showsHashes(s) && !a.rights.Superuser():
-		return x.errNoPermission(meta.MaySelect, meta.TableResource("system_auth", "roles"))
+		return ex.errNoPermission(meta.MaySelect, meta.TableResource("system_auth", "roles"))
 	}
 	return nil
 }
@@ -86,24 +86,27 @@ func showsStatements(s statement) bool {
 
 // checkPermissions checks the permissions that a statement needs. Any kind of statement that it does not handle
 // explicitly requires a superuser.
-func (x *execution) checkPermissions(s statement) error {
+func (ex *execution) checkPermissions(s statement) error {
 	switch s := s.(type) {
 	case *selectPlan:
-		err := x.checkTablePermission(meta.MaySelect, x.grantedOn(meta.MaySelect, s.Table))
+		err := ex.checkTablePermission(meta.MaySelect, ex.grantedOn(meta.MaySelect, s.Table))
 		if err == nil {
-			err = x.checkFunctionPermissions(&s.functionCalls)
+			err = ex.checkFunctionPermissions(&s.functionCalls)
 		}
-		x.limitToOwnRows(s.Table)
-		return cmp.Or(err, x.checkMaskedColumns(s.Table, s.testsColumn))
+		ex.limitToOwnRows(s.Table)
+		return cmp.Or(err, ex.checkMaskedColumns(s.Table, s.testsColumn))
 	case *modifyPlan:
-		err := x.checkTablePermission(meta.MayModify, s.table)
+		err := ex.checkTablePermission(meta.MayModify, s.table)
 		if err == nil && s.conditional() { // its result reveals existing values
-			err = cmp.Or(x.checkTablePermission(meta.MaySelect, s.table), x.checkMaskedColumns(s.table, s.testsColumn))
+			err = cmp.Or(
+				ex.checkTablePermission(meta.MaySelect, s.table),
+				ex.checkMaskedColumns(s.table, s.testsColumn),
+			)
 		}
-		return cmp.Or(err, x.checkFunctionPermissions(&s.functionCalls))
+		return cmp.Or(err, ex.checkFunctionPermissions(&s.functionCalls))
 	case *batchPlan:
 		for _, item := range s.items {
-			if err := x.checkPermissions(item.plan); err != nil {
+			if err := ex.checkPermissions(item.plan); err != nil {
 				return err
 			}
 		}
@@ -111,26 +114,26 @@ func (x *execution) checkPermissions(s statement) error {
 	case *cellsRun:
 		return s.checkPermissions()
 	case *truncation:
-		return x.checkTablePermission(meta.MayModify, s.table)
+		return ex.checkTablePermission(meta.MayModify, s.table)
 	case *definition:
-		p, on := s.Permission(x.state)
-		if err := x.state.Guard(p, on); err != nil && s.Function == "" {
+		p, on := s.Permission(ex.state)
+		if err := ex.state.Guard(p, on); err != nil && s.Function == "" {
 			return err
 		}
 		for _, f := range s.Executes {
-			if err := x.checkPermission(meta.MayExecute, f); err != nil {
+			if err := ex.checkPermission(meta.MayExecute, f); err != nil {
 				return err
 			}
 		}
 
-		if s.Missing(x.state) {
+		if s.Missing(ex.state) {
 			return nil // definition.execute checks it if the statement has an effect after all
 		}
-		err := x.checkPermission(p, on)
-		for _, t := range s.MaskedTables(x.state) {
-			err = cmp.Or(err, x.checkPermission(meta.MayAlter, t))
+		err := ex.checkPermission(p, on)
+		for _, t := range s.MaskedTables(ex.state) {
+			err = cmp.Or(err, ex.checkPermission(meta.MayAlter, t))
 		}
-		if err == nil && s.AttachesUserMask && !x.rights().Superuser() {
+		if err == nil && s.AttachesUserMask && !ex.rights().Superuser() {
 			return unauthorized("Only superusers can attach a mask that uses a user-defined function")
 		}
 		return err
@@ -138,7 +141,7 @@ func (x *execution) checkPermissions(s statement) error {
 		return nil
 	}
 
-	if !x.rights().Superuser() {
+	if !ex.rights().Superuser() {
 		return unauthorized("Only superusers can run this statement")
 	}
 	return nil
@@ -152,20 +155,20 @@ func anonymous() error {
 	return unauthorized("You have to be logged in and not anonymous to perform this request")
 }
 
-func (x *execution) checkTablePermission(p meta.Permissions, t *schema.Table) error {
-	if x.rights().MayTable(p, t.Keyspace, t.Name) || (p == meta.MaySelect && isOpen(t)) {
+func (ex *execution) checkTablePermission(p meta.Permissions, t *schema.Table) error {
+	if ex.rights().MayTable(p, t.Keyspace, t.Name) || (p == meta.MaySelect && isOpen(t)) {
 		return nil
 	}
-	return x.checkPermission(p, meta.TableResource(t.Keyspace, t.Name))
+	return ex.checkPermission(p, meta.TableResource(t.Keyspace, t.Name))
 }
 
 // grantedOn returns the table on which permission p must be checked. As in Cassandra, a view inherits the grants of its
 // base table; a grant on the view itself also suffices.
-func (x *execution) grantedOn(p meta.Permissions, t *schema.Table) *schema.Table {
-	if t.View == nil || x.rights().MayTable(p, t.Keyspace, t.Name) {
+func (ex *execution) grantedOn(p meta.Permissions, t *schema.Table) *schema.Table {
+	if t.View == nil || ex.rights().MayTable(p, t.Keyspace, t.Name) {
 		return t
 	}
-	return cmp.Or(x.state.Schema.Table(t.View.Base), t)
+	return cmp.Or(ex.state.Schema.Table(t.View.Base), t)
 }
 
 // isOpen reports whether everybody may read a table. These are the system tables that drivers and cqlsh need, and
@@ -186,40 +189,40 @@ func isOpen(t *schema.Table) bool {
 }
 
 // checkPermission returns an error if the session's role lacks a permission.
-func (x *execution) checkPermission(p meta.Permissions, on meta.Resource) error {
-	if x.rights().May(p, on) {
+func (ex *execution) checkPermission(p meta.Permissions, on meta.Resource) error {
+	if ex.rights().May(p, on) {
 		return nil
 	}
-	return x.errNoPermission(p, on)
+	return ex.errNoPermission(p, on)
 }
 
-func (x *execution) errNoPermission(p meta.Permissions, on meta.Resource) error {
-	return unauthorized("User %s has no %s permission on %s or any of its parents", x.req.Session.User, p, on)
+func (ex *execution) errNoPermission(p meta.Permissions, on meta.Resource) error {
+	return unauthorized("User %s has no %s permission on %s or any of its parents", ex.req.Session.User, p, on)
 }
 
 // owned wraps a CREATE so that the session's role gets all permissions on the new object.
-func (x *execution) owned(c meta.Change) meta.Change {
-	if g := x.engine.opts.Auth; g == nil || !g.Authorizes() {
+func (ex *execution) owned(c meta.Change) meta.Change {
+	if g := ex.engine.opts.Auth; g == nil || !g.Authorizes() {
 		return c
 	}
 	switch c.(type) {
 	case ddl.CreateKeyspace, ddl.CreateTable, meta.CreateRole, ddl.CopyTable, ddl.CreateFunction, ddl.CreateAggregate:
-		return meta.Creation{By: x.req.Session.User, Change: c}
+		return meta.Creation{By: ex.req.Session.User, Change: c}
 	}
 	return c
 }
 
-// checkMaskedColumns sets x.Masked unless the session's role may see the unmasked values of a table. Without UNMASK or
+// checkMaskedColumns sets ex.Masked unless the session's role may see the unmasked values of a table. Without UNMASK or
 // SELECT_MASKED it rejects a statement that tests a masked column, because repeated tests would reveal the value.
-func (x *execution) checkMaskedColumns(t *schema.Table, tests func(*schema.Column) bool) error {
+func (ex *execution) checkMaskedColumns(t *schema.Table, tests func(*schema.Column) bool) error {
 	if !t.HasMasks {
 		return nil
 	}
-	may := func(p meta.Permissions) bool { return x.rights().MayTable(p, t.Keyspace, x.grantedOn(p, t).Name) }
+	may := func(p meta.Permissions) bool { return ex.rights().MayTable(p, t.Keyspace, ex.grantedOn(p, t).Name) }
 	if may(meta.MayUnmask) {
 		return nil
 	}
-	x.Masked = true
+	ex.Masked = true
 	var names []string
 	for _, col := range t.AllColumns() {
 		if col.Mask != nil && tests(col) {
@@ -230,7 +233,7 @@ func (x *execution) checkMaskedColumns(t *schema.Table, tests func(*schema.Colum
 		return nil
 	}
 	return unauthorized("User %s has no UNMASK nor SELECT_MASKED permission on table %s, cannot query masked "+
-		"columns [%s]", x.req.Session.User, t.QualifiedName(), strings.Join(names, ", "))
+		"columns [%s]", ex.req.Session.User, t.QualifiedName(), strings.Join(names, ", "))
 }
 
 // testsColumn reports whether the statement compares a column with values that the client chooses.
@@ -246,7 +249,7 @@ func (p *modifyPlan) testsColumn(col *schema.Column) bool {
 
 // checkFunctionPermissions returns an error if the session's role may not execute one of
 // the functions.
-func (x *execution) checkFunctionPermissions(p *functionCalls) error {
+func (ex *execution) checkFunctionPermissions(p *functionCalls) error {
 	for i := range p.used {
 		if p.used[i].Mask {
 			continue
@@ -257,7 +260,7 @@ func (x *execution) checkFunctionPermissions(p *functionCalls) error {
 		} else if a := p.used[i].Aggregate; a != nil {
 			on = meta.FunctionResource(a.Keyspace, a.Name, a.Args)
 		}
-		if err := x.checkPermission(meta.MayExecute, on); err != nil {
+		if err := ex.checkPermission(meta.MayExecute, on); err != nil {
 			return err
 		}
 	}

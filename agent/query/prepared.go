@@ -155,30 +155,30 @@ func unprepared(id []byte) error {
 
 // prepare serves PREPARE. The id is the MD5 of the keyspace and the text, so that every node computes the same one. A
 // statement that qualifies all its tables has the same id in every keyspace.
-func (x *execution) prepare() error {
-	c, err := x.compile(x.req.Text)
+func (ex *execution) prepare() error {
+	c, err := ex.compile(ex.req.Text)
 	if err != nil {
-		return x.compileError(err)
+		return ex.compileError(err)
 	}
-	if err := x.checkAuditable(); err != nil {
+	if err := ex.checkAuditable(); err != nil {
 		return err
 	}
-	p := x.keepPrepared(c, x.keyspace(), x.req.Text)
-	x.usage.setPrepared(p)
-	x.usage.Counts.Parsed = 1
-	x.req.Result.Kind, x.req.Result.Prepared = ResultPrepared, p
-	x.finish()
+	p := ex.keepPrepared(c, ex.keyspace(), ex.req.Text)
+	ex.usage.setPrepared(p)
+	ex.usage.Counts.Parsed = 1
+	ex.req.Result.Kind, ex.req.Result.Prepared = ResultPrepared, p
+	ex.finish()
 	return nil
 }
 
 // keepPrepared adds a compiled statement to the cache.
-func (x *execution) keepPrepared(c *compiler, keyspace, text string) *Prepared {
+func (ex *execution) keepPrepared(c *compiler, keyspace, text string) *Prepared {
 	p := &Prepared{Params: c.Specs, Result: c.result, statement: c.stmt, text: text, KeyIndexes: c.keyMarkers()}
 	normalized := parse.AppendNormalized(nil, text)
 	kind, table := statementKind(c.stmt)
 	p.normalized, p.identity = string(normalized), identify(normalized, kind, table)
 	p.codeBytes = c.CodeBytes
-	p.schemaEpoch = x.state.SchemaEpoch
+	p.schemaEpoch = ex.state.SchemaEpoch
 	if c.UsedDefaultKeyspace || !namesTables(c.stmt) {
 		p.keyspace = keyspace
 	}
@@ -189,25 +189,25 @@ func (x *execution) keepPrepared(c *compiler, keyspace, text string) *Prepared {
 		p.detachable = !s.dependsOnOrder()
 	}
 	p.ID = md5.Sum([]byte(p.keyspace + p.text))
-	x.engine.prepared.put(p)
+	ex.engine.prepared.put(p)
 	return p
 }
 
 // findPrepared returns a prepared statement for the request's metadata, or nil if the client must prepare it again.
-func (x *execution) findPrepared(id []byte) *Prepared {
-	p := x.engine.prepared.get(id)
-	if p == nil || p.statement.current(x.state) {
+func (ex *execution) findPrepared(id []byte) *Prepared {
+	p := ex.engine.prepared.get(id)
+	if p == nil || p.statement.current(ex.state) {
 		return p
 	}
 	// A TRUNCATE gives a table a new ID, and changes nothing that a client must learn.
-	if p.schemaEpoch == x.state.SchemaEpoch {
-		if c, err := x.engine.compileText(&x.Env, x.state, p.keyspace, p.text); err == nil {
-			return x.keepPrepared(c, p.keyspace, p.text)
+	if p.schemaEpoch == ex.state.SchemaEpoch {
+		if c, err := ex.engine.compileText(&ex.Env, ex.state, p.keyspace, p.text); err == nil {
+			return ex.keepPrepared(c, p.keyspace, p.text)
 		}
 	}
 	// The schema has changed since the statement was prepared. Drop it, so that the client prepares it again and learns
 	// the new result columns.
-	x.engine.prepared.remove(p.ID)
+	ex.engine.prepared.remove(p.ID)
 	return nil
 }
 
@@ -235,26 +235,26 @@ func metadataID(columns []ColumnSpec) (id [16]byte) {
 }
 
 // compile parses and plans a statement of the request.
-func (x *execution) compile(text string) (_ *compiler, err error) {
+func (ex *execution) compile(text string) (_ *compiler, err error) {
 	defer func() {
 		if err != nil {
-			x.usage.setInvalid()
+			ex.usage.setInvalid()
 		}
 	}()
-	if err := x.checkAccess(); err != nil {
+	if err := ex.checkAccess(); err != nil {
 		return nil, err
 	}
 	// Only in protocol v5 does the client choose this keyspace. Thrift passes that of its session, which may have been
 	// dropped since.
-	if keyspace := x.req.Params.Keyspace; keyspace != "" && x.req.Session.Version >= 5 {
-		if err := x.checkKeyspaceExists(keyspace); err != nil {
+	if keyspace := ex.req.Params.Keyspace; keyspace != "" && ex.req.Session.Version >= 5 {
+		if err := ex.checkKeyspaceExists(keyspace); err != nil {
 			return nil, err
 		}
 	}
-	c, err := x.engine.compileText(&x.Env, x.state, x.keyspace(), text)
+	c, err := ex.engine.compileText(&ex.Env, ex.state, ex.keyspace(), text)
 	if err == nil {
-		x.auditText(c.tree, text)
-		x.noteForQueryLog(text, x.keyspace(), c.Specs)
+		ex.auditText(c.tree, text)
+		ex.noteForQueryLog(text, ex.keyspace(), c.Specs)
 	}
 	return c, err
 }

@@ -18,35 +18,35 @@ type loggedStatement struct {
 }
 
 // noteForQueryLog notes the next statement of the request.
-func (x *execution) noteForQueryLog(text, keyspace string, markers []ColumnSpec) {
-	if a := &x.audit; a.logsQueries {
+func (ex *execution) noteForQueryLog(text, keyspace string, markers []ColumnSpec) {
+	if a := &ex.audit; a.logsQueries {
 		a.statements = append(a.statements, loggedStatement{text, keyspace, markers})
 	}
 }
 
 // logQueries adds a request that has ended with err, which may be nil, to the full query log. Requests that were not
 // allowed to run are left out, because a mistyped statement may contain a secret anywhere.
-func (x *execution) logQueries(err *helenus.Error) {
-	a, req := &x.audit, x.req
+func (ex *execution) logQueries(err *helenus.Error) {
+	a, req := &ex.audit, ex.req
 	defer func() { a.statements = nil }()
 	if !a.running || req.Verb == VerbPrepare {
 		return
 	}
 
-	q := audit.Query{Started: x.started, Took: x.engine.opts.Now().Sub(x.started), User: x.auditUser(),
+	q := audit.Query{Started: ex.started, Took: ex.engine.opts.Now().Sub(ex.started), User: ex.auditUser(),
 		Source: req.Session.Client, Protocol: req.Session.Version, Consistency: req.Params.Consistency,
-		Serial: req.Params.SerialConsistency, Timestamp: x.timestamp, PageSize: req.Params.PageSize}
+		Serial: req.Params.SerialConsistency, Timestamp: ex.timestamp, PageSize: req.Params.PageSize}
 	if err != nil {
 		q.Error = errorKind(err.Code)
 	}
 	if req.Verb == VerbBatch {
-		x.engine.opts.Rand(q.Batch[:])
+		ex.engine.opts.Rand(q.Batch[:])
 		q.BatchKind = [...]string{"LOGGED", "UNLOGGED", "COUNTER"}[req.BatchKind]
 	}
 
-	_, aboutRoles := x.stmt.(roleStatement)
+	_, aboutRoles := ex.stmt.(roleStatement)
 	for i, s := range a.statements {
-		values := x.Values
+		values := ex.Values
 		if req.Verb == VerbBatch {
 			values = req.Batch[i].Values
 		}
@@ -55,7 +55,7 @@ func (x *execution) logQueries(err *helenus.Error) {
 			q.Text, values = parse.HideValues(s.text), nil
 		}
 		q.Values, q.Truncated = appendLiterals(q.Values[:0], values, s.markers)
-		x.engine.opts.Audit.LogQuery(&q)
+		ex.engine.opts.Audit.LogQuery(&q)
 	}
 }
 

@@ -39,10 +39,10 @@ func internalError(caught *assert.Panic) *helenus.Error {
 }
 
 // runInBackground continues with the request on a new goroutine.
-func (x *execution) runInBackground(f func()) {
-	e, generation := x.engine, x.generation
+func (ex *execution) runInBackground(f func()) {
+	e, generation := ex.engine, ex.generation
 	go func() {
-		defer e.rescue(x, generation)
+		defer e.rescue(ex, generation)
 		f()
 	}()
 }

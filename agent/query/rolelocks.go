@@ -20,9 +20,9 @@ type roleLock struct {
 }
 
 // run calls f while it holds the role's lock. It returns an error if ctx is done before it gets the lock.
-func (t *roleLocks) run(ctx context.Context, role string, f func()) error {
-	entry := t.join(role)
-	defer t.leave(role)
+func (l *roleLocks) run(ctx context.Context, role string, f func()) error {
+	entry := l.join(role)
+	defer l.leave(role)
 	if err := entry.lock.LockContext(ctx); err != nil {
 		return err
 	}
@@ -31,27 +31,27 @@ func (t *roleLocks) run(ctx context.Context, role string, f func()) error {
 	return nil
 }
 
-func (t *roleLocks) join(role string) *roleLock {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.byRole == nil {
-		t.byRole = make(map[string]*roleLock)
+func (l *roleLocks) join(role string) *roleLock {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.byRole == nil {
+		l.byRole = make(map[string]*roleLock)
 	}
-	entry := t.byRole[role]
+	entry := l.byRole[role]
 	if entry == nil {
 		entry = new(roleLock)
-		t.byRole[role] = entry
+		l.byRole[role] = entry
 	}
 	entry.users++
 	return entry
 }
 
-func (t *roleLocks) leave(role string) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	entry := t.byRole[role]
+func (l *roleLocks) leave(role string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	entry := l.byRole[role]
 	entry.users--
 	if entry.users == 0 {
-		delete(t.byRole, role)
+		delete(l.byRole, role)
 	}
 }

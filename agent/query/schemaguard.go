@@ -65,9 +65,9 @@ type schemaGuard struct {
 }
 
 // guardSchema checks the State next, which a change would produce.
-func (x *execution) guardSchema(change meta.Change, next *meta.State, show *SchemaChange) ([]string, error) {
-	g := &schemaGuard{Protection: x.protection(), change: change}
-	before, after := x.state.Schema.Keyspaces[show.Keyspace], next.Schema.Keyspaces[show.Keyspace]
+func (ex *execution) guardSchema(change meta.Change, next *meta.State, show *SchemaChange) ([]string, error) {
+	g := &schemaGuard{Protection: ex.protection(), change: change}
+	before, after := ex.state.Schema.Keyspaces[show.Keyspace], next.Schema.Keyspaces[show.Keyspace]
 	if after == nil {
 		return nil, nil
 	}

@@ -570,28 +570,28 @@ const reasonReadSize = 4
 
 // checkPageSize applies the coordinator_read_size thresholds to a complete page, with Cassandra's messages. System
 // tables are exempt, because drivers cannot connect without reading them.
-func (x *execution) checkPageSize(t *schema.Table, sizeBytes int) error {
-	l := &x.engine.opts.Limits
+func (ex *execution) checkPageSize(t *schema.Table, sizeBytes int) error {
+	l := &ex.engine.opts.Limits
 	exceeds := func(limit int) bool {
 		return limit > 0 && sizeBytes > limit && !meta.IsSystemKeyspace(t.Keyspace)
 	}
 	text := func(kind string, limit int) string {
 		return fmt.Sprintf("Read on table %s has exceeded the size %s threshold of %d bytes with %s",
-			t.QualifiedName(), kind, limit, shortenedName(x.engine.textOf(x.req)))
+			t.QualifiedName(), kind, limit, shortenedName(ex.engine.textOf(ex.req)))
 	}
 	switch {
 	case exceeds(l.PageFailBytes):
-		return &helenus.Error{Code: helenus.CodeReadFailure, Consistency: x.req.Params.Consistency, Required: 1,
+		return &helenus.Error{Code: helenus.CodeReadFailure, Consistency: ex.req.Params.Consistency, Required: 1,
 			Message: text("failure", l.PageFailBytes), Failures: []helenus.Failure{{Reason: reasonReadSize}}}
 	case exceeds(l.PageWarnBytes):
-		x.warn(text("warning", l.PageWarnBytes))
+		ex.warn(text("warning", l.PageWarnBytes))
 	}
 	return nil
 }
 
 // checkResultSize limits the size of an unpaged result.
-func (x *execution) checkResultSize(sizeBytes int) error {
-	if max := x.engine.opts.Limits.UnpagedBytesMax; sizeBytes > max {
+func (ex *execution) checkResultSize(sizeBytes int) error {
+	if max := ex.engine.opts.Limits.UnpagedBytesMax; sizeBytes > max {
 		return helenus.Invalid("The result is larger than the limit of %d bytes for an unpaged query; set a page "+
 			"size or a LIMIT", max)
 	}
@@ -704,11 +704,11 @@ func (r *selectRun) finish(x *execution, err error) {
 	x.finish()
 }
 
-func (x *execution) warnOfTombstones(scan *row.Scan) {
-	if dead := max(scan.WithinGrace(), x.read.Tombstones); dead > 0 {
-		if warn, _ := x.engine.opts.Tombstones(); dead > warn {
-			x.warn(fmt.Sprintf("Read %d live rows and %d tombstone cells for query %s (see tombstone_warn_threshold)",
-				scan.Rows, dead, shortenedName(x.engine.textOf(x.req))))
+func (ex *execution) warnOfTombstones(scan *row.Scan) {
+	if dead := max(scan.WithinGrace(), ex.read.Tombstones); dead > 0 {
+		if warn, _ := ex.engine.opts.Tombstones(); dead > warn {
+			ex.warn(fmt.Sprintf("Read %d live rows and %d tombstone cells for query %s (see tombstone_warn_threshold)",
+				scan.Rows, dead, shortenedName(ex.engine.textOf(ex.req))))
 		}
 	}
 }

@@ -65,19 +65,19 @@ func (ch *choice) elements(x *execution, col *schema.Column) ([][]byte, error) {
 
 // list evaluates the list in IN ? and splits it. Only a list that is bound to a marker may
 // contain nulls.
-func (x *execution) list(e expr.Expr, elem *types.Type) (v Value, out [][]byte, err error) {
+func (ex *execution) list(e expr.Expr, elem *types.Type) (v Value, out [][]byte, err error) {
 	m, isMarker := e.(*expr.MarkerExpr)
-	if !isMarker || !hasNull(x.Values[m.Index].Bytes) {
-		if v, err = e.Eval(&x.Env, nil); err != nil || v.Bytes == nil {
+	if !isMarker || !hasNull(ex.Values[m.Index].Bytes) {
+		if v, err = e.Eval(&ex.Env, nil); err != nil || v.Bytes == nil {
 			return v, nil, err
 		}
-		if err := x.HoldElements(v.Bytes); err != nil {
+		if err := ex.HoldElements(v.Bytes); err != nil {
 			return v, nil, err
 		}
 		return v, expr.ElementsOf(types.ListOf(elem, false), v.Bytes), nil
 	}
-	v = x.Values[m.Index]
-	if err := x.HoldElements(v.Bytes); err != nil {
+	v = ex.Values[m.Index]
+	if err := ex.HoldElements(v.Bytes); err != nil {
 		return v, nil, err
 	}
 	out = expr.ElementsOf(types.ListOf(elem, false), v.Bytes)
@@ -85,7 +85,7 @@ func (x *execution) list(e expr.Expr, elem *types.Type) (v Value, out [][]byte, 
 		if err := elem.Validate(b); err != nil {
 			return v, nil, helenus.Invalid("%s", err.Error())
 		}
-		if out[i], err = x.Sorted(elem, b); err != nil {
+		if out[i], err = ex.Sorted(elem, b); err != nil {
 			return v, nil, err
 		}
 	}
@@ -103,33 +103,33 @@ func hasNull(list []byte) bool {
 
 // orOneComponent returns dst if it is not nil. Otherwise it returns an empty slice with capacity for one value, taken
 // from the execution's buffer to avoid an allocation.
-func (x *execution) orOneComponent(dst [][]byte) [][]byte {
+func (ex *execution) orOneComponent(dst [][]byte) [][]byte {
 	if dst != nil {
 		return dst
 	}
-	return x.components(1)
+	return ex.components(1)
 }
 
 // components returns an empty slice with capacity for n components. Slices that were returned earlier stay valid.
-func (x *execution) components(n int) [][]byte {
-	if cap(x.parts)-len(x.parts) < n {
-		x.parts = make([][]byte, 0, max(2*cap(x.parts), n, 16))
+func (ex *execution) components(n int) [][]byte {
+	if cap(ex.parts)-len(ex.parts) < n {
+		ex.parts = make([][]byte, 0, max(2*cap(ex.parts), n, 16))
 	}
-	at := len(x.parts)
-	x.parts = x.parts[:at+n]
-	return x.parts[at : at : at+n]
+	at := len(ex.parts)
+	ex.parts = ex.parts[:at+n]
+	return ex.parts[at : at : at+n]
 }
 
 // appendCombinations extends each key prefix in rows by each of the candidates for the next columns. For example, the
 // prefixes (1), (2) and the candidates (a), (b) yield (1, a), (1, b), (2, a), (2, b).
 //
 // A single list is limited only by memory.
-func (x *execution) appendCombinations(rows, candidates [][][]byte) ([][][]byte, error) {
+func (ex *execution) appendCombinations(rows, candidates [][][]byte) ([][][]byte, error) {
 	multiplies := len(rows) > 1 && len(candidates) > 1
-	if max := x.engine.opts.Limits.InCombinationsMax; multiplies && len(rows)*len(candidates) > max {
+	if max := ex.engine.opts.Limits.InCombinationsMax; multiplies && len(rows)*len(candidates) > max {
 		return nil, errCombinations(max)
 	}
-	if err := x.holdCombinations(rows, candidates); err != nil {
+	if err := ex.holdCombinations(rows, candidates); err != nil {
 		return nil, err
 	}
 	if len(candidates) == 1 {
@@ -207,11 +207,11 @@ func (w *where) anyKeys(x *execution) ([]row.Key, error) {
 
 // asStoredInView returns sorted values for a partition key column of t in the form that matview.Feed writes, if t is a
 // view. Another spelling gives another token, as when a driver omits the last fields of a user-defined type.
-func (x *execution) asStoredInView(t *schema.Table, col *schema.Column, values [][]byte) [][]byte {
+func (ex *execution) asStoredInView(t *schema.Table, col *schema.Column, values [][]byte) [][]byte {
 	if t.View == nil || !col.Type.HasSpellings() {
 		return values
 	}
-	base := x.state.Schema.Table(t.View.Base)
+	base := ex.state.Schema.Table(t.View.Base)
 	if base == nil {
 		return values
 	}
@@ -227,7 +227,7 @@ func keyTooLong(bytes, max int) error {
 }
 
 // checkKeys checks the sizes of partition keys. columns is the number of partition key columns.
-func (x *execution) checkKeys(keys []row.Key, columns int) error {
+func (ex *execution) checkKeys(keys []row.Key, columns int) error {
 	for i := range keys {
 		n := len(keys[i].Bytes)
 		if columns > 1 {
@@ -236,7 +236,7 @@ func (x *execution) checkKeys(keys []row.Key, columns int) error {
 		if len(keys[i].Bytes) == 0 {
 			return helenus.Invalid("Key may not be empty")
 		}
-		if max := x.engine.opts.Limits.KeyBytesMax; n > max {
+		if max := ex.engine.opts.Limits.KeyBytesMax; n > max {
 			return keyTooLong(n, max)
 		}
 		if stored := len(keys[i].Bytes); stored > row.KeySizeMax {

@@ -14,19 +14,19 @@ import (
 
 // limitToOwnRows restricts a read of system_traces or system_views.statements to the rows of the session's role. Traces
 // contain statements with their literals. A role that was granted SELECT on the table sees all rows.
-func (x *execution) limitToOwnRows(t *schema.Table) {
+func (ex *execution) limitToOwnRows(t *schema.Table) {
 	hasOwners := t.Keyspace == tracing.Keyspace || isStatementsView(t)
-	if hasOwners && !x.rights().MayTable(meta.MaySelect, t.Keyspace, t.Name) {
-		x.viewer = x.req.Session.RoleID()
+	if hasOwners && !ex.rights().MayTable(meta.MaySelect, t.Keyspace, t.Name) {
+		ex.viewer = ex.req.Session.RoleID()
 	}
 }
 
-// hidesPartition reports whether a partition belongs to another role than x.viewer, which must be set.
-func (x *execution) hidesPartition(t *schema.Table, key []byte) bool {
+// hidesPartition reports whether a partition belongs to another role than ex.viewer, which must be set.
+func (ex *execution) hidesPartition(t *schema.Table, key []byte) bool {
 	if isStatementsView(t) {
-		return string(key) != x.req.Session.User
+		return string(key) != ex.req.Session.User
 	}
-	return !tracing.OwnedBy(key, x.viewer)
+	return !tracing.OwnedBy(key, ex.viewer)
 }
 
 // limitToOwnPartitions keeps the command of a read away from the rows of other roles; see limitToOwnRows. No filter may
@@ -75,17 +75,17 @@ func (o *ownPartitions) Next() (row.Partition, error) {
 
 // readTrace returns the trace in which a read records its steps. A read that is limited to the role's own traces has
 // none: replicas count the rows of all roles, so the counts would describe other roles' traces.
-func (x *execution) readTrace() *tracing.Trace {
-	if x.viewer != "" {
+func (ex *execution) readTrace() *tracing.Trace {
+	if ex.viewer != "" {
 		return nil
 	}
-	return x.req.Trace
+	return ex.req.Trace
 }
 
 // readLevel returns the consistency level for a SELECT. cqlsh and drivers fetch a trace at the level of the traced
 // statement, which need not make sense for a read.
-func (x *execution) readLevel(t *schema.Table) helenus.Consistency {
-	level := x.req.Params.Consistency
+func (ex *execution) readLevel(t *schema.Table) helenus.Consistency {
+	level := ex.req.Params.Consistency
 	if (level == helenus.Any || level.IsSerial()) && t.Keyspace == tracing.Keyspace {
 		return helenus.One
 	}

@@ -151,13 +151,13 @@ type tupleColumn struct {
 }
 
 // Eval implements expr.Expr.
-func (e *tupleColumn) Eval(x *expr.Env, _ *expr.Row) (Value, error) {
-	tuples, err := e.relation.evaluate(x, e.table)
+func (c *tupleColumn) Eval(x *expr.Env, _ *expr.Row) (Value, error) {
+	tuples, err := c.relation.evaluate(x, c.table)
 	values := make([][]byte, len(tuples))
 	for i, tuple := range tuples {
-		values[i] = tuple[e.at]
+		values[i] = tuple[c.at]
 	}
-	return Value{Bytes: types.EncodeCollection(types.ListOf(e.relation.types[e.at], false), values)}, err
+	return Value{Bytes: types.EncodeCollection(types.ListOf(c.relation.types[c.at], false), values)}, err
 }
 
 func (c *compiler) tupleValues(out *tupleRelation, r *parse.Relation, whole ColumnSpec, t *schema.Table) error {

@@ -169,13 +169,13 @@ func (u *usage) isNewItem(item identity) bool {
 }
 
 // countRead counts a finished read, also if it has failed.
-func (x *execution) countRead(read *Read, scan *row.Scan) {
-	c := &x.usage.Counts
+func (ex *execution) countRead(read *Read, scan *row.Scan) {
+	c := &ex.usage.Counts
 	c.Filtered = int64(scan.Filtered + read.Scanned.Filtered)
 	c.Scanned = int64(scan.Matched) + c.Filtered
 	c.Tombstones = int64(max(scan.Tombstones, read.Tombstones, read.Scanned.Tombstones))
 	if exceedsTombstoneLimit(read.Err) { // a replica that fails sends no counts
-		_, limit := x.engine.opts.Tombstones()
+		_, limit := ex.engine.opts.Tombstones()
 		c.Tombstones = max(c.Tombstones, int64(limit))
 	}
 	c.Partitions = int64(scan.Partitions)
@@ -233,19 +233,19 @@ func count(happened bool) int64 { return int64(boolIndex(happened)) }
 
 // recordUsage adds the request to the statistics. It must run before the owner is notified, and must not panic, because
 // the client is still waiting for its response.
-func (x *execution) recordUsage() {
-	registry, u := x.engine.opts.Statements, &x.usage
-	result := &x.req.Result
+func (ex *execution) recordUsage() {
+	registry, u := ex.engine.opts.Statements, &ex.usage
+	result := &ex.req.Result
 	// The driver prepares the statement and repeats the request, so the application sees neither a call nor an error.
 	isRepeated := result.Err != nil && result.Err.Code == helenus.CodeUnprepared
 	if registry == nil || u.kind == "" || isRepeated {
 		return
 	}
-	defer x.engine.opts.Panics.Contain("statement statistics")
+	defer ex.engine.opts.Panics.Contain("statement statistics")
 
 	role := new(stats.Role)
-	if x.engine.opts.Auth != nil {
-		role = &x.access().role
+	if ex.engine.opts.Auth != nil {
+		role = &ex.access().role
 	}
 	entry := registry.Find(u.id, role)
 	if entry == nil {
@@ -258,11 +258,11 @@ func (x *execution) recordUsage() {
 	}
 
 	// Using the coordinator's measurement avoids reading the clock, but that measurement leaves out parsing.
-	u.Took = x.took
+	u.Took = ex.took
 	if u.Took == 0 || u.Counts.Parsed > 0 {
-		u.Took = x.engine.opts.Now().Sub(x.started)
+		u.Took = ex.engine.opts.Now().Sub(ex.started)
 	}
-	u.Client = x.req.Session.Client
+	u.Client = ex.req.Session.Client
 	u.Counts.Errors = count(result.Kind == ResultError)
 	entry.Record(&u.Call)
 }

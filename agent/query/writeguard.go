@@ -31,20 +31,20 @@ const diskWarningSeconds = 30 * 60
 
 // guardDisks rejects a write if any of its replicas, even one that is down or joining, exceeds its disk usage failure
 // threshold. Each replica has its own thresholds.
-func (x *execution) guardDisks(m *modifyRun) error {
-	o := &x.engine.opts
+func (ex *execution) guardDisks(m *modifyRun) error {
+	o := &ex.engine.opts
 	if o.Auth == nil || o.FullDisks == nil {
 		return nil
 	}
 	disks := o.FullDisks()
-	if len(disks) == 0 || x.rights().Superuser() {
+	if len(disks) == 0 || ex.rights().Superuser() {
 		return nil
 	}
 
 	stuffed := false
 	for i := range m.builder.Len() {
 		t, key := m.builder.Partition(i)
-		placement, tok := x.state.Placement(t.Keyspace), o.Partitioner.Token(key)
+		placement, tok := ex.state.Placement(t.Keyspace), o.Partitioner.Token(key)
 		if placement == nil {
 			continue
 		}
@@ -58,19 +58,19 @@ func (x *execution) guardDisks(m *modifyRun) error {
 		}
 	}
 
-	now, last := x.started.Unix(), x.engine.diskWarned.Load()
-	if stuffed && now-last >= diskWarningSeconds && x.engine.diskWarned.CompareAndSwap(last, now) {
-		x.warn("Guardrail replica_disk_usage violated: Replica disk usage exceeds warning threshold")
+	now, last := ex.started.Unix(), ex.engine.diskWarned.Load()
+	if stuffed && now-last >= diskWarningSeconds && ex.engine.diskWarned.CompareAndSwap(last, now) {
+		ex.warn("Guardrail replica_disk_usage violated: Replica disk usage exceeds warning threshold")
 	}
 	return nil
 }
 
 // guardWrite checks the sizes of the values and collections in a write.
-func (x *execution) guardWrite(m *modifyRun) error {
-	if p := x.engine.protection.Load(); p == nil || !p.ofWrites() {
+func (ex *execution) guardWrite(m *modifyRun) error {
+	if p := ex.engine.protection.Load(); p == nil || !p.ofWrites() {
 		return nil
 	}
-	p := x.protection()
+	p := ex.protection()
 	updates, err := row.Updates(m.buf)
 	if err != nil || !p.ofWrites() {
 		return err
@@ -79,19 +79,19 @@ func (x *execution) guardWrite(m *modifyRun) error {
 	var u row.Update
 	for i, b := range updates {
 		t, key := m.builder.Partition(i)
-		if err := u.Reset(b, t, x.engine.opts.Partitioner); err != nil {
+		if err := u.Reset(b, t, ex.engine.opts.Partitioner); err != nil {
 			return err
 		}
 
 		if len(t.Indexes) > 0 {
 			for j, v := range types.SplitKey(nil, key, len(t.PartitionKey)) {
-				if err := x.guardTerms(&p, t, t.PartitionKey[j], &row.Cell{Value: v}); err != nil {
+				if err := ex.guardTerms(&p, t, t.PartitionKey[j], &row.Cell{Value: v}); err != nil {
 					return err
 				}
 			}
 		}
 
-		if err := x.guardRow(&p, t, u.StaticRow()); err != nil {
+		if err := ex.guardRow(&p, t, u.StaticRow()); err != nil {
 			return err
 		}
 		for {
@@ -102,7 +102,7 @@ func (x *execution) guardWrite(m *modifyRun) error {
 			if next == nil {
 				break
 			}
-			if err := x.guardRow(&p, t, next.Row); err != nil {
+			if err := ex.guardRow(&p, t, next.Row); err != nil {
 				return err
 			}
 		}
@@ -110,7 +110,7 @@ func (x *execution) guardWrite(m *modifyRun) error {
 	return nil
 }
 
-func (x *execution) guardRow(p *Protection, t *schema.Table, r *row.Row) error {
+func (ex *execution) guardRow(p *Protection, t *schema.Table, r *row.Row) error {
 	if r == nil {
 		return nil
 	}
@@ -122,7 +122,7 @@ func (x *execution) guardRow(p *Protection, t *schema.Table, r *row.Row) error {
 		values := row.ReadValues(t.ClusteringTypes(), len(t.Clustering), r.Clustering.Values)
 		for _, col := range t.Clustering {
 			v, _ := values.Next()
-			if err := x.guardTerms(p, t, col, &row.Cell{Value: v}); err != nil {
+			if err := ex.guardTerms(p, t, col, &row.Cell{Value: v}); err != nil {
 				return err
 			}
 		}
@@ -138,11 +138,11 @@ func (x *execution) guardRow(p *Protection, t *schema.Table, r *row.Row) error {
 			c := &r.Cells[to]
 			if c.Flags&row.Tombstone == 0 {
 				items, size = items+1, size+cellBytes+len(c.Path)+len(c.Value)
-				if err := x.guardTerms(p, t, col, c); err != nil {
+				if err := ex.guardTerms(p, t, col, c); err != nil {
 					return err
 				}
 			}
-			if err := x.guardSize("column_value_size", p.ValueBytes, name, max(len(c.Path), len(c.Value)),
+			if err := ex.guardSize("column_value_size", p.ValueBytes, name, max(len(c.Path), len(c.Value)),
 				"Value of column '%s' has size %d, this exceeds the "); err != nil {
 				return err
 			}
@@ -152,11 +152,11 @@ func (x *execution) guardRow(p *Protection, t *schema.Table, r *row.Row) error {
 			items = types.CollectionLen(r.Cells[from].Value)
 		}
 		if items > 0 && col.Type.IsCollection() {
-			if err := x.guardSize("items_per_collection", p.CollectionItems, name, items,
+			if err := ex.guardSize("items_per_collection", p.CollectionItems, name, items,
 				"Detected collection %s with %d items, this exceeds the "); err != nil {
 				return err
 			}
-			if err := x.guardSize("collection_size", p.CollectionBytes, name, size,
+			if err := ex.guardSize("collection_size", p.CollectionBytes, name, size,
 				"Detected collection %s of size %d, this exceeds the "); err != nil {
 				return err
 			}
@@ -170,7 +170,7 @@ func (x *execution) guardRow(p *Protection, t *schema.Table, r *row.Row) error {
 const entryBytes = 6
 
 // guardTerms checks the size of the terms that a cell contributes to the storage-attached indexes on its column.
-func (x *execution) guardTerms(p *Protection, t *schema.Table, col *schema.Column, c *row.Cell) error {
+func (ex *execution) guardTerms(p *Protection, t *schema.Table, col *schema.Column, c *row.Cell) error {
 	for i := range t.Indexes {
 		index := &t.Indexes[i]
 		if index.Column != col.Name || !index.IsAttached() {
@@ -198,7 +198,7 @@ func (x *execution) guardTerms(p *Protection, t *schema.Table, col *schema.Colum
 			size = len(c.Path)
 		}
 
-		if err := x.guardSize(name, threshold, col.Name, size,
+		if err := ex.guardSize(name, threshold, col.Name, size,
 			"Value of column '%s' has size %d, this exceeds the "); err != nil {
 			return err
 		}
@@ -206,21 +206,21 @@ func (x *execution) guardTerms(p *Protection, t *schema.Table, col *schema.Colum
 	return nil
 }
 
-func (x *execution) guardSize(name string, threshold [2]int, column string, n int, text string) error {
+func (ex *execution) guardSize(name string, threshold [2]int, column string, n int, text string) error {
 	if !isSet(threshold) {
 		return nil
 	}
-	return x.most(name, threshold, column, n, text+"warning threshold of %d.", text+"failure threshold of %d.")
+	return ex.most(name, threshold, column, n, text+"warning threshold of %d.", text+"failure threshold of %d.")
 }
 
 // guardTimestamp checks a timestamp from USING TIMESTAMP.
-func (x *execution) guardTimestamp(table string, at int64) error {
-	p := x.engine.protection.Load()
+func (ex *execution) guardTimestamp(table string, at int64) error {
+	p := ex.engine.protection.Load()
 	if p == nil || max(p.MicrosAhead[0], p.MicrosAhead[1], p.MicrosBehind[0], p.MicrosBehind[1]) <= 0 {
 		return nil
 	}
 
-	limits, now := x.protection(), x.started.UnixMicro()
+	limits, now := ex.protection(), ex.started.UnixMicro()
 	for _, g := range []struct {
 		name, where, reason string
 		threshold           [2]int
@@ -246,7 +246,7 @@ func (x *execution) guardTimestamp(table string, at int64) error {
 			if i == 0 {
 				return helenus.Invalid("%s", text)
 			}
-			x.warn(text)
+			ex.warn(text)
 		}
 	}
 	return nil
@@ -275,12 +275,12 @@ func withProperties(change meta.Change, edit func([]ddl.Property) []ddl.Property
 }
 
 // guardProperties applies the table_properties guardrail: it warns about, drops or rejects table options.
-func (x *execution) guardProperties(change meta.Change) (meta.Change, error) {
-	if p := x.engine.protection.Load(); p == nil || p.Properties == (Properties{}) {
+func (ex *execution) guardProperties(change meta.Change) (meta.Change, error) {
+	if p := ex.engine.protection.Load(); p == nil || p.Properties == (Properties{}) {
 		return change, nil
 	}
 
-	p := x.protection().Properties
+	p := ex.protection().Properties
 	among := func(list string) (out []string) {
 		withProperties(change, func(given []ddl.Property) []ddl.Property {
 			for _, property := range given {
@@ -303,7 +303,7 @@ func (x *execution) guardProperties(change meta.Change) (meta.Change, error) {
 		return nil, helenus.Invalid("%s", text(names, "allowed", "disallowed", p.Refused))
 	}
 	if names := among(p.Ignored); names != nil {
-		x.warn(fmt.Sprintf("Guardrail table_properties violated: Ignoring provided values [%s] as they are not "+
+		ex.warn(fmt.Sprintf("Guardrail table_properties violated: Ignoring provided values [%s] as they are not "+
 			"supported for Table Properties (ignored values are: [%s])",
 			strings.Join(names, ", "), strings.Join(strings.Fields(p.Ignored), ", ")))
 		change = withProperties(change, func(given []ddl.Property) []ddl.Property {
@@ -312,7 +312,7 @@ func (x *execution) guardProperties(change meta.Change) (meta.Change, error) {
 		})
 	}
 	if names := among(p.Warned); names != nil {
-		x.warn(text(names, "recommended", "warned", p.Warned))
+		ex.warn(text(names, "recommended", "warned", p.Warned))
 	}
 	return change, nil
 }

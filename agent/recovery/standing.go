@@ -32,16 +32,16 @@ type TableRanges struct {
 }
 
 // AppendTo implements wire.Message.
-func (m *standingRequest) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+func (r *standingRequest) AppendTo(dst []byte) []byte { return codec.Append(dst, r) }
 
 // Decode implements wire.Message.
-func (m *standingRequest) Decode(b []byte) error { return codec.Decode(b, m) }
+func (r *standingRequest) Decode(b []byte) error { return codec.Decode(b, r) }
 
 // AppendTo implements wire.Message.
-func (m *Standing) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+func (s *Standing) AppendTo(dst []byte) []byte { return codec.Append(dst, s) }
 
 // Decode implements wire.Message.
-func (m *Standing) Decode(b []byte) error { return codec.Decode(b, m) }
+func (s *Standing) Decode(b []byte) error { return codec.Decode(b, s) }
 
 // StandingVerb returns the verb of AskStanding, without a handler. It uses the only lane that is open to a process
 // which does not serve.

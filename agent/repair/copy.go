@@ -53,14 +53,14 @@ type copyRequest struct {
 }
 
 // AppendTo implements wire.Message.
-func (m *copyRequest) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+func (r *copyRequest) AppendTo(dst []byte) []byte { return codec.Append(dst, r) }
 
 // Decode implements wire.Message.
-func (m *copyRequest) Decode(b []byte) error {
-	if err := codec.Decode(b, m); err != nil {
+func (r *copyRequest) Decode(b []byte) error {
+	if err := codec.Decode(b, r); err != nil {
 		return err
 	}
-	if slices.ContainsFunc(m.Ranges, token.Range.TrulyWraps) {
+	if slices.ContainsFunc(r.Ranges, token.Range.TrulyWraps) {
 		return errors.New("repair: copy request has a range that wraps around the ring")
 	}
 	return nil
@@ -73,10 +73,10 @@ type copyState struct {
 }
 
 // AppendTo implements wire.Message.
-func (m *copyState) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+func (s *copyState) AppendTo(dst []byte) []byte { return codec.Append(dst, s) }
 
 // Decode implements wire.Message.
-func (m *copyState) Decode(b []byte) error { return codec.Decode(b, m) }
+func (s *copyState) Decode(b []byte) error { return codec.Decode(b, s) }
 
 // holdings are the size estimates of one table: for each replica, one for each of some ranges.
 type holdings []sizeResponse
@@ -107,12 +107,12 @@ func (h holdings) lacking(replica, source int, ranges []token.Range) (out []toke
 // replica qualifies only if both its size estimates for those ranges and its hashed bytes in the next segment are
 // small. The estimates alone are not enough, because the source's SSTables may be full of expired or deleted data. It
 // reports whether streaming was attempted, in which case the caller must compare the segment again.
-func (x *session) streamToEmptyReplicas(
+func (se *session) streamToEmptyReplicas(
 	ctx context.Context, w *tableWork, responses []hashResponse,
 ) (done bool, err error) {
 	// Streaming would change the replicas, which a preview or a comparison of sources must not do. An unregistered
 	// session may not stream either, because a stream does not end with the session's epoch.
-	if x.s.Preview || x.about.comparesSources() || x.s.Unregistered {
+	if se.s.Preview || se.about.comparesSources() || se.s.Unregistered {
 		return false, nil
 	}
 
@@ -127,7 +127,7 @@ func (x *session) streamToEmptyReplicas(
 	for i := range w.left {
 		ahead = w.left[i].appendRanges(ahead)
 	}
-	_, held, err := x.sizes(ctx, table, ahead)
+	_, held, err := se.sizes(ctx, table, ahead)
 	if err != nil {
 		return false, err
 	}
@@ -137,10 +137,10 @@ func (x *session) streamToEmptyReplicas(
 	var empty []int
 	var lacking [][]token.Range
 	for i := range held {
-		if responses[i].Bytes >= responses[fullest].Bytes/copySizeRatio || !x.receives(i) {
+		if responses[i].Bytes >= responses[fullest].Bytes/copySizeRatio || !se.receives(i) {
 			continue
 		}
-		if ranges, bytes := held.lacking(i, fullest, ahead); bytes >= int64(x.r.opts.CopyBytes) {
+		if ranges, bytes := held.lacking(i, fullest, ahead); bytes >= int64(se.r.opts.CopyBytes) {
 			empty, lacking = append(empty, i), append(lacking, token.Normalize(ranges))
 		}
 	}
@@ -150,14 +150,14 @@ func (x *session) streamToEmptyReplicas(
 
 	w.streamed = true
 	err = inParallel(len(empty), func(i int) error {
-		to := x.to[empty[i]]
-		x.trace("%s is nearly empty and streams the SSTables of %s", to.Addr.Addr(), x.to[fullest].Addr.Addr())
-		err := x.copy(ctx, to, &copyRequest{about: x.of(table), From: x.to[fullest].ID, Ranges: lacking[i]})
+		to := se.to[empty[i]]
+		se.trace("%s is nearly empty and streams the SSTables of %s", to.Addr.Addr(), se.to[fullest].Addr.Addr())
+		err := se.copy(ctx, to, &copyRequest{about: se.of(table), From: se.to[fullest].ID, Ranges: lacking[i]})
 		// A failed copy can be ignored only because the caller compares the segment again, and sends whatever is still
 		// missing as rows.
 		if err != nil && ctx.Err() == nil {
-			x.r.opts.Log.Warn("SSTable streaming failed, falling back to row-level repair", "node", to,
-				"from", x.to[fullest], "error", err)
+			se.r.opts.Log.Warn("SSTable streaming failed, falling back to row-level repair", "node", to,
+				"from", se.to[fullest], "error", err)
 			return nil
 		}
 		return ctx.Err()
@@ -165,12 +165,12 @@ func (x *session) streamToEmptyReplicas(
 	return err == nil, err
 }
 
-func (x *session) copy(ctx context.Context, to wire.Target, q *copyRequest) error {
-	return x.r.askToCopy(ctx, to, q, func(doneBytes, totalBytes int64) {
-		x.mu.Lock()
-		x.result.CopiedBytes += doneBytes
-		x.mu.Unlock()
-		x.progress(doneBytes, totalBytes)
+func (se *session) copy(ctx context.Context, to wire.Target, q *copyRequest) error {
+	return se.r.askToCopy(ctx, to, q, func(doneBytes, totalBytes int64) {
+		se.mu.Lock()
+		se.result.CopiedBytes += doneBytes
+		se.mu.Unlock()
+		se.progress(doneBytes, totalBytes)
 	})
 }
 

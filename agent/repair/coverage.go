@@ -23,32 +23,32 @@ type replicaOfTable struct {
 	table schema.TableID
 }
 
-func (x *session) noteFinished(ranges []token.Range) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	x.covered.finished = append(x.covered.finished, ranges...)
+func (se *session) noteFinished(ranges []token.Range) {
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	se.covered.finished = append(se.covered.finished, ranges...)
 }
 
-func (x *session) noteHashed(host helenus.HostID, table schema.TableID, s *segment) {
+func (se *session) noteHashed(host helenus.HostID, table schema.TableID, s *segment) {
 	if s.depth > 0 {
 		return // it is a part of a segment that has been noted
 	}
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if x.covered.hashed == nil {
-		x.covered.hashed = map[replicaOfTable][]token.Range{}
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	if se.covered.hashed == nil {
+		se.covered.hashed = map[replicaOfTable][]token.Range{}
 	}
 	key := replicaOfTable{host, table}
-	x.covered.hashed[key] = s.appendRanges(x.covered.hashed[key])
+	se.covered.hashed[key] = s.appendRanges(se.covered.hashed[key])
 }
 
-func (x *session) noteRepaired(table schema.TableID, s *segment) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if x.covered.repaired == nil {
-		x.covered.repaired = map[schema.TableID][]token.Range{}
+func (se *session) noteRepaired(table schema.TableID, s *segment) {
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	if se.covered.repaired == nil {
+		se.covered.repaired = map[schema.TableID][]token.Range{}
 	}
-	x.covered.repaired[table] = s.appendRanges(x.covered.repaired[table])
+	se.covered.repaired[table] = s.appendRanges(se.covered.repaired[table])
 }
 
 func (s *segment) appendRanges(dst []token.Range) []token.Range {
@@ -60,27 +60,27 @@ func (s *segment) appendRanges(dst []token.Range) []token.Range {
 
 // checkCoverage verifies that the session has done all that its success would record. The repair time would otherwise
 // let the replicas purge tombstones that one of them lacks. See docs/design/safety.md.
-func (x *session) checkCoverage() error {
-	state := x.r.opts.Metadata.State()
+func (se *session) checkCoverage() error {
+	state := se.r.opts.Metadata.State()
 	// A repair that is still in the State has had the same replicas since it began. One that is not records nothing.
-	recorded := state.Repair(x.about.ID)
+	recorded := state.Repair(se.about.ID)
 	if recorded == nil || !recorded.AllReplicas {
 		return nil
 	}
-	x.mu.Lock()
-	defer x.mu.Unlock()
+	se.mu.Lock()
+	defer se.mu.Unlock()
 	for _, id := range recorded.Tables {
 		t := state.Schema.Table(id)
-		if violation := x.checkTableLocked(state, t, recorded.Claimed()); violation != nil {
-			return x.r.opts.Refusals.Check(assert.RecordRepair, violation, "table", t.QualifiedName(),
+		if violation := se.checkTableLocked(state, t, recorded.Claimed()); violation != nil {
+			return se.r.opts.Refusals.Check(assert.RecordRepair, violation, "table", t.QualifiedName(),
 				"repair", recorded.ID)
 		}
 	}
 	return nil
 }
 
-func (x *session) checkTableLocked(state *meta.State, t *schema.Table, ranges []token.Range) error {
-	if missing := token.Subtract(ranges, x.covered.finished); len(missing) > 0 {
+func (se *session) checkTableLocked(state *meta.State, t *schema.Table, ranges []token.Range) error {
+	if missing := token.Subtract(ranges, se.covered.finished); len(missing) > 0 {
 		return fmt.Errorf("the Paxos rounds of %d ranges have not been finished", len(missing))
 	}
 
@@ -94,11 +94,11 @@ func (x *session) checkTableLocked(state *meta.State, t *schema.Table, ranges []
 	if len(replicas) == 1 {
 		return nil // there is nothing to compare
 	}
-	if missing := token.Subtract(ranges, x.covered.repaired[t.ID]); len(missing) > 0 {
+	if missing := token.Subtract(ranges, se.covered.repaired[t.ID]); len(missing) > 0 {
 		return fmt.Errorf("%d ranges have not been repaired", len(missing))
 	}
 	for host := range replicas {
-		if missing := token.Subtract(ranges, x.covered.hashed[replicaOfTable{host, t.ID}]); len(missing) > 0 {
+		if missing := token.Subtract(ranges, se.covered.hashed[replicaOfTable{host, t.ID}]); len(missing) > 0 {
 			return fmt.Errorf("replica %s has not been compared in %d ranges", host, len(missing))
 		}
 	}

@@ -34,11 +34,11 @@ func digestOf(done uint64, data []byte) pageDigest {
 }
 
 // splitByDistance divides some replicas into those of this node's datacenter and the others.
-func (x *session) splitByDistance(replicas []int) (near, far []int) {
-	state := x.r.opts.Metadata.State()
-	self := state.Node(x.r.opts.Self)
+func (se *session) splitByDistance(replicas []int) (near, far []int) {
+	state := se.r.opts.Metadata.State()
+	self := state.Node(se.r.opts.Self)
 	for _, i := range replicas {
-		if n := state.Node(x.to[i].ID); n != nil && self != nil && n.Datacenter == self.Datacenter {
+		if n := state.Node(se.to[i].ID); n != nil && self != nil && n.Datacenter == self.Datacenter {
 			near = append(near, i)
 		} else {
 			far = append(far, i)
@@ -47,22 +47,22 @@ func (x *session) splitByDistance(replicas []int) (near, far []int) {
 	return near, far
 }
 
-// readPages returns the responses of some replicas to one request, indexed like x.to. It usually takes one round trip,
+// readPages returns the responses of some replicas to one request, indexed like se.to. It usually takes one round trip,
 // and at most three.
-func (x *session) readPages(ctx context.Context, q *rowsRequest, replicas []int) ([]*page, error) {
-	pages, digests := make([]*page, len(x.to)), make([]pageDigest, len(x.to))
+func (se *session) readPages(ctx context.Context, q *rowsRequest, replicas []int) ([]*page, error) {
+	pages, digests := make([]*page, len(se.to)), make([]pageDigest, len(se.to))
 	// read asks some replicas for their rows, and others for their digests. It then gives the pages that it has to all
 	// replicas with those digests.
 	read := func(forRows, forDigest []int) error {
 		err := inParallel(len(forRows)+len(forDigest), func(k int) (err error) {
 			if k < len(forRows) {
 				i := forRows[k]
-				pages[i], err = x.fetchPage(ctx, i, q)
-				return x.failed(i, err)
+				pages[i], err = se.fetchPage(ctx, i, q)
+				return se.failed(i, err)
 			}
 			i := forDigest[k-len(forRows)]
-			digests[i], err = x.fetchDigest(ctx, i, *q)
-			return x.failed(i, err)
+			digests[i], err = se.fetchDigest(ctx, i, *q)
+			return se.failed(i, err)
 		})
 		if err != nil {
 			return err
@@ -77,7 +77,7 @@ func (x *session) readPages(ctx context.Context, q *rowsRequest, replicas []int)
 	}
 	hasPage := func(i int) bool { return pages[i] != nil }
 
-	near, far := x.splitByDistance(replicas)
+	near, far := se.splitByDistance(replicas)
 	if len(near) == 0 {
 		near, far = far[:1], far[1:]
 	}
@@ -97,10 +97,10 @@ func (x *session) readPages(ctx context.Context, q *rowsRequest, replicas []int)
 	return pages, read(slices.DeleteFunc(far, hasPage), nil)
 }
 
-func (x *session) fetchDigest(ctx context.Context, at int, q rowsRequest) (pageDigest, error) {
+func (se *session) fetchDigest(ctx context.Context, at int, q rowsRequest) (pageDigest, error) {
 	q.DigestOnly = true
 	var a rowsResponse
-	if err := ask(ctx, x.r, x.to[at], verbRows, &q, &a); err != nil {
+	if err := ask(ctx, se.r, se.to[at], verbRows, &q, &a); err != nil {
 		return pageDigest{}, err
 	}
 	if len(a.Data) != sha256.Size {
@@ -113,15 +113,15 @@ func (x *session) fetchDigest(ctx context.Context, at int, q rowsRequest) (pageD
 const responseBytesMax = 1 << 30
 
 // fetchPage requests rows, and joins the pieces of the response.
-func (x *session) fetchPage(ctx context.Context, at int, q *rowsRequest) (*page, error) {
+func (se *session) fetchPage(ctx context.Context, at int, q *rowsRequest) (*page, error) {
 	var a rowsResponse
-	if err := ask(ctx, x.r, x.to[at], verbRows, q, &a); err != nil {
+	if err := ask(ctx, se.r, se.to[at], verbRows, q, &a); err != nil {
 		return nil, err
 	}
 	for next := *q; len(a.ResponseID) > 0; {
 		var piece rowsResponse
 		next.ResponseID, next.Offset = a.ResponseID, uint64(len(a.Data))
-		switch err := ask(ctx, x.r, x.to[at], verbRows, &next, &piece); {
+		switch err := ask(ctx, se.r, se.to[at], verbRows, &next, &piece); {
 		case err != nil:
 			return nil, err
 		case len(piece.Data) == 0:
@@ -136,10 +136,10 @@ func (x *session) fetchPage(ctx context.Context, at int, q *rowsRequest) (*page,
 		return nil, err
 	}
 	p := &page{done: a.Done, rows: rows, partial: partial, digest: digestOf(a.Done, a.Data)}
-	x.r.stats.FetchedBytes.Add(int64(len(rows)))
+	se.r.stats.FetchedBytes.Add(int64(len(rows)))
 
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	x.result.ReadBytes += int64(len(rows))
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	se.result.ReadBytes += int64(len(rows))
 	return p, nil
 }

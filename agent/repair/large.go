@@ -36,51 +36,51 @@ type blockDifference struct {
 
 // repairByBlocks repairs the partitions within d that have blocks, and transfers only the blocks that differ. It returns
 // their keys, which the row-by-row repair may then skip. responses are the segment's hashes.
-func (x *session) repairByBlocks(
+func (se *session) repairByBlocks(
 	ctx context.Context, t *schema.Table, s *segment, d *difference, responses []hashResponse,
 ) (repaired [][]byte, _ error) {
 	if len(t.Clustering) == 0 {
 		return nil, nil
 	}
 
-	large, err := x.compareBlocks(ctx, hashRequest{about: x.of(t.ID), Grids: s.grids}, d.ranges)
+	large, err := se.compareBlocks(ctx, hashRequest{about: se.of(t.ID), Grids: s.grids}, d.ranges)
 	if err != nil {
 		return nil, err
 	}
 	for _, p := range large {
-		if err := x.repairSpans(ctx, t, p.key, p.spans); err != nil {
+		if err := se.repairSpans(ctx, t, p.key, p.spans); err != nil {
 			return nil, err
 		}
 		repaired = append(repaired, p.key)
 	}
 
 	// Smaller partitions are cheaper to read together than to compare one by one. A new replica needs all rows anyway.
-	isMedium := func(a hashResponse) bool { return a.Bytes > a.Partitions*int64(x.r.opts.BlockBytes) }
-	if !slices.ContainsFunc(responses, isMedium) || x.about.comparesSources() {
+	isMedium := func(a hashResponse) bool { return a.Bytes > a.Partitions*int64(se.r.opts.BlockBytes) }
+	if !slices.ContainsFunc(responses, isMedium) || se.about.comparesSources() {
 		return repaired, nil
 	}
 
 	withoutLarge := slices.DeleteFunc(slices.Clone(d.ranges), func(r token.Range) bool {
-		return len(x.keysIn([]token.Range{r}, repaired)) > 0
+		return len(se.keysIn([]token.Range{r}, repaired)) > 0
 	})
-	medium, err := x.repairMediumPartitions(ctx, t, withoutLarge)
+	medium, err := se.repairMediumPartitions(ctx, t, withoutLarge)
 	return append(repaired, medium...), err
 }
 
 // repairMediumPartitions has the replicas hash some ranges in small blocks. It repairs the partitions that then have
 // blocks, and returns their keys.
-func (x *session) repairMediumPartitions(
+func (se *session) repairMediumPartitions(
 	ctx context.Context, t *schema.Table, ranges []token.Range,
 ) (repaired [][]byte, _ error) {
 	if len(ranges) == 0 {
 		return nil, nil
 	}
 
-	q := hashRequest{about: x.of(t.ID), Mode: smallBlocks}
+	q := hashRequest{about: se.of(t.ID), Mode: smallBlocks}
 	for _, r := range ranges {
 		q.Grids = append(q.Grids, repairhash.Grid{Range: r, Leaves: 1})
 	}
-	medium, err := x.compareBlocks(ctx, q, ranges)
+	medium, err := se.compareBlocks(ctx, q, ranges)
 	if err != nil {
 		return nil, err
 	}
@@ -95,16 +95,16 @@ func (x *session) repairMediumPartitions(
 
 		// Reading the equal rows between the spans costs less than a round trip for each.
 		all := row.Span{After: p.spans[0].After, Until: p.spans[len(p.spans)-1].Until}
-		g.Go(func() error { return x.repairSpans(ctx, t, p.key, []row.Span{all}) })
+		g.Go(func() error { return se.repairSpans(ctx, t, p.key, []row.Span{all}) })
 	}
 	return repaired, g.Wait()
 }
 
 // compareBlocks returns the partitions within some ranges of which all replicas report blocks for a request.
-func (x *session) compareBlocks(ctx context.Context, q hashRequest, ranges []token.Range) ([]blockDifference, error) {
-	responses := make([]blocksResponse, len(x.to))
-	err := inParallel(len(x.to), func(i int) error {
-		return x.failed(i, ask(ctx, x.r, x.to[i], verbBlocks, &blocksRequest{q}, &responses[i]))
+func (se *session) compareBlocks(ctx context.Context, q hashRequest, ranges []token.Range) ([]blockDifference, error) {
+	responses := make([]blocksResponse, len(se.to))
+	err := inParallel(len(se.to), func(i int) error {
+		return se.failed(i, ask(ctx, se.r, se.to[i], verbBlocks, &blocksRequest{q}, &responses[i]))
 	})
 	if err != nil {
 		return nil, err
@@ -126,18 +126,18 @@ func (x *session) compareBlocks(ctx context.Context, q hashRequest, ranges []tok
 		// must then be left out, or the row-by-row repair would skip it and nothing would repair it.
 		all := copies[string(p.Key)]
 		isMissing := func(blocks []row.Block) bool { return blocks == nil }
-		if !slices.ContainsFunc(all, isMissing) && x.contains(ranges, p.Key) {
+		if !slices.ContainsFunc(all, isMissing) && se.contains(ranges, p.Key) {
 			out = append(out, blockDifference{p.Key, row.DifferingSpans(all)})
 		}
 	}
 	return out, nil
 }
 
-func (x *session) repairSpans(ctx context.Context, t *schema.Table, key []byte, spans []row.Span) error {
+func (se *session) repairSpans(ctx context.Context, t *schema.Table, key []byte, spans []row.Span) error {
 	var batches []rowsRequest
 	for _, span := range spans {
 		batches = append(batches, rowsRequest{
-			about:       x.of(t.ID),
+			about:       se.of(t.ID),
 			Key:         key,
 			After:       span.After.Order,
 			AfterValues: span.After.Values,
@@ -145,17 +145,17 @@ func (x *session) repairSpans(ctx context.Context, t *schema.Table, key []byte, 
 			UntilValues: span.Until.Values,
 		})
 	}
-	return x.repairBatches(ctx, t, batches)
+	return se.repairBatches(ctx, t, batches)
 }
 
-func (x *session) contains(ranges []token.Range, key []byte) bool {
-	at := x.r.opts.Partitioner.Token(key)
+func (se *session) contains(ranges []token.Range, key []byte) bool {
+	at := se.r.opts.Partitioner.Token(key)
 	return slices.ContainsFunc(ranges, func(r token.Range) bool { return r.Contains(at) })
 }
 
 // keysIn returns those of some partition keys that lie in some ranges.
-func (x *session) keysIn(ranges []token.Range, keys [][]byte) [][]byte {
-	return slices.DeleteFunc(slices.Clone(keys), func(key []byte) bool { return !x.contains(ranges, key) })
+func (se *session) keysIn(ranges []token.Range, keys [][]byte) [][]byte {
+	return slices.DeleteFunc(slices.Clone(keys), func(key []byte) bool { return !se.contains(ranges, key) })
 }
 
 // withoutKeys leaves out the partitions of rowsRequest.Skip. SSTables seek past them.

@@ -26,15 +26,15 @@ type about struct {
 	Table schema.TableID
 }
 
-func (m *about) appendTo(dst []byte) []byte {
-	dst = types.AppendUnsignedVInt(types.AppendUnsignedVInt(dst, uint64(m.Epoch)), uint64(m.Now))
-	return append(append(dst, m.ID[:]...), m.Table[:]...)
+func (a *about) appendTo(dst []byte) []byte {
+	dst = types.AppendUnsignedVInt(types.AppendUnsignedVInt(dst, uint64(a.Epoch)), uint64(a.Now))
+	return append(append(dst, a.ID[:]...), a.Table[:]...)
 }
 
-func (m *about) read(r *field.Reader) {
-	m.Epoch, m.Now = meta.Epoch(r.Uvint()), r.Uvint63()
-	m.ID = r.ID()
-	m.Table = r.ID()
+func (a *about) read(r *field.Reader) {
+	a.Epoch, a.Now = meta.Epoch(r.Uvint()), r.Uvint63()
+	a.ID = r.ID()
+	a.Table = r.ID()
 }
 
 // sizeRequest asks for size estimates of some ranges.
@@ -44,14 +44,14 @@ type sizeRequest struct {
 }
 
 // AppendTo implements wire.Message.
-func (m *sizeRequest) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+func (r *sizeRequest) AppendTo(dst []byte) []byte { return codec.Append(dst, r) }
 
 // Decode implements wire.Message.
-func (m *sizeRequest) Decode(b []byte) error {
-	if err := codec.Decode(b, m); err != nil {
+func (r *sizeRequest) Decode(b []byte) error {
+	if err := codec.Decode(b, r); err != nil {
 		return err
 	}
-	if slices.ContainsFunc(m.Ranges, token.Range.TrulyWraps) {
+	if slices.ContainsFunc(r.Ranges, token.Range.TrulyWraps) {
 		return errors.New("repair: size request has a range that wraps around the ring")
 	}
 	return nil
@@ -64,14 +64,14 @@ type size struct{ Partitions, Bytes int64 }
 type sizeResponse struct{ Sizes []size }
 
 // AppendTo implements wire.Message.
-func (m *sizeResponse) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+func (r *sizeResponse) AppendTo(dst []byte) []byte { return codec.Append(dst, r) }
 
 // Decode implements wire.Message.
-func (m *sizeResponse) Decode(b []byte) error {
-	if err := codec.Decode(b, m); err != nil {
+func (r *sizeResponse) Decode(b []byte) error {
+	if err := codec.Decode(b, r); err != nil {
 		return err
 	}
-	if slices.ContainsFunc(m.Sizes, func(s size) bool { return s.Partitions < 0 || s.Bytes < 0 }) {
+	if slices.ContainsFunc(r.Sizes, func(s size) bool { return s.Partitions < 0 || s.Bytes < 0 }) {
 		return errors.New("repair: size response has a negative size")
 	}
 	return nil
@@ -98,27 +98,27 @@ const (
 func (m hashMode) hasLeaves() bool { return m == rereadLeaves || m == withLeaves }
 
 // AppendTo implements wire.Message.
-func (m *hashRequest) AppendTo(dst []byte) []byte {
-	dst = types.AppendUnsignedVInt(append(m.appendTo(dst), byte(m.Mode)), uint64(len(m.Grids)))
-	for _, g := range m.Grids {
+func (h *hashRequest) AppendTo(dst []byte) []byte {
+	dst = types.AppendUnsignedVInt(append(h.appendTo(dst), byte(h.Mode)), uint64(len(h.Grids)))
+	for _, g := range h.Grids {
 		dst = types.AppendUnsignedVInt(field.AppendRange(dst, g.Range), uint64(g.Leaves))
 	}
 	return dst
 }
 
 // Decode implements wire.Message.
-func (m *hashRequest) Decode(b []byte) error {
+func (h *hashRequest) Decode(b []byte) error {
 	r := field.Read(b)
-	m.read(&r)
+	h.read(&r)
 	return r.Done("repair: hash request")
 }
 
-func (m *hashRequest) read(r *field.Reader) {
-	*m = hashRequest{}
-	m.about.read(r)
+func (h *hashRequest) read(r *field.Reader) {
+	*h = hashRequest{}
+	h.about.read(r)
 	if mode := r.Take(1); mode != nil {
-		if m.Mode = hashMode(mode[0]); m.Mode > smallBlocks {
-			r.Fail(fmt.Errorf("unknown hash mode %d", m.Mode))
+		if h.Mode = hashMode(mode[0]); h.Mode > smallBlocks {
+			r.Fail(fmt.Errorf("unknown hash mode %d", h.Mode))
 		}
 	}
 	leaves := uint64(0)
@@ -131,14 +131,14 @@ func (m *hashRequest) read(r *field.Reader) {
 			return
 		}
 		g.Leaves = int(one)
-		m.Grids = append(m.Grids, g)
+		h.Grids = append(h.Grids, g)
 	}
 }
 
 // nameFrom identifies the segment of a node's request, ignoring its mode. The node is part of the name because all
 // comparisons of sources have the same ID. Another receiver's hashes may lack a Paxos round that this one has fetched.
-func (m *hashRequest) nameFrom(sender helenus.HostID) string {
-	return string((&hashRequest{about: m.about, Grids: m.Grids}).AppendTo(sender[:]))
+func (h *hashRequest) nameFrom(sender helenus.HostID) string {
+	return string((&hashRequest{about: h.about, Grids: h.Grids}).AppendTo(sender[:]))
 }
 
 // hashResponse is the response to a hashRequest.
@@ -149,19 +149,19 @@ type hashResponse struct {
 }
 
 // AppendTo implements wire.Message.
-func (m *hashResponse) AppendTo(dst []byte) []byte {
-	dst = types.AppendUnsignedVInt(binary.BigEndian.AppendUint64(dst, m.Sum), uint64(m.Partitions))
-	return append(types.AppendUnsignedVInt(dst, uint64(m.Bytes)), m.List...)
+func (h *hashResponse) AppendTo(dst []byte) []byte {
+	dst = types.AppendUnsignedVInt(binary.BigEndian.AppendUint64(dst, h.Sum), uint64(h.Partitions))
+	return append(types.AppendUnsignedVInt(dst, uint64(h.Bytes)), h.List...)
 }
 
 // Decode implements wire.Message.
-func (m *hashResponse) Decode(b []byte) error {
+func (h *hashResponse) Decode(b []byte) error {
 	r := field.Read(b)
-	*m = hashResponse{}
-	m.Sum = r.Uint64()
-	m.Partitions, m.Bytes = r.Uvint63(), r.Uvint63()
-	m.List = r.Rest()
-	if len(m.List)%8 != 0 {
+	*h = hashResponse{}
+	h.Sum = r.Uint64()
+	h.Partitions, h.Bytes = r.Uvint63(), r.Uvint63()
+	h.List = r.Rest()
+	if len(h.List)%8 != 0 {
 		return errors.New("repair: hash response ends with a partial hash")
 	}
 	return r.Done("repair: hashes")
@@ -175,20 +175,20 @@ type blocksRequest struct{ hashRequest }
 type blocksResponse struct{ Large []repairhash.LargePartition }
 
 // AppendTo implements wire.Message.
-func (m *blocksResponse) AppendTo(dst []byte) []byte {
-	dst = types.AppendUnsignedVInt(dst, uint64(len(m.Large)))
-	for _, one := range m.Large {
+func (br *blocksResponse) AppendTo(dst []byte) []byte {
+	dst = types.AppendUnsignedVInt(dst, uint64(len(br.Large)))
+	for _, one := range br.Large {
 		dst = one.AppendTo(dst)
 	}
 	return dst
 }
 
 // Decode implements wire.Message.
-func (m *blocksResponse) Decode(b []byte) error {
+func (br *blocksResponse) Decode(b []byte) error {
 	r := field.Read(b)
-	*m = blocksResponse{}
+	*br = blocksResponse{}
 	for n := r.Count(2); n > 0; n-- {
-		m.Large = append(m.Large, repairhash.ReadLargePartition(&r))
+		br.Large = append(br.Large, repairhash.ReadLargePartition(&r))
 	}
 	return r.Done("repair: blocks")
 }
@@ -224,65 +224,65 @@ const (
 )
 
 // AppendTo implements wire.Message.
-func (m *rowsRequest) AppendTo(dst []byte) []byte {
-	dst = field.AppendRanges(m.appendTo(dst), m.Ranges)
-	for _, b := range [...][]byte{m.Behind, m.Key, m.After, m.AfterValues, m.Until, m.UntilValues, m.ResponseID} {
+func (rr *rowsRequest) AppendTo(dst []byte) []byte {
+	dst = field.AppendRanges(rr.appendTo(dst), rr.Ranges)
+	for _, b := range [...][]byte{rr.Behind, rr.Key, rr.After, rr.AfterValues, rr.Until, rr.UntilValues, rr.ResponseID} {
 		dst = field.AppendBlock(dst, b)
 	}
-	dst = types.AppendUnsignedVInt(dst, m.Offset)
+	dst = types.AppendUnsignedVInt(dst, rr.Offset)
 
-	dst = append(dst, m.flags())
-	if m.AfterCell != nil {
-		dst = m.AfterCell.appendTo(dst)
+	dst = append(dst, rr.flags())
+	if rr.AfterCell != nil {
+		dst = rr.AfterCell.appendTo(dst)
 	}
-	if len(m.Skip) > 0 {
-		dst = types.AppendUnsignedVInt(dst, uint64(len(m.Skip)))
-		for _, key := range m.Skip {
+	if len(rr.Skip) > 0 {
+		dst = types.AppendUnsignedVInt(dst, uint64(len(rr.Skip)))
+		for _, key := range rr.Skip {
 			dst = field.AppendBlock(dst, key)
 		}
 	}
 	return dst
 }
 
-func (m *rowsRequest) flags() (flags byte) {
-	if m.AfterCell != nil {
+func (rr *rowsRequest) flags() (flags byte) {
+	if rr.AfterCell != nil {
 		flags |= flagAfterCell
 	}
-	if m.DigestOnly {
+	if rr.DigestOnly {
 		flags |= flagDigestOnly
 	}
-	if len(m.Skip) > 0 {
+	if len(rr.Skip) > 0 {
 		flags |= flagSkip
 	}
 	return flags
 }
 
 // Decode implements wire.Message.
-func (m *rowsRequest) Decode(b []byte) error {
+func (rr *rowsRequest) Decode(b []byte) error {
 	r := field.Read(b)
-	*m = rowsRequest{}
-	m.read(&r)
-	m.Ranges = r.Ranges()
-	for _, to := range [...]*[]byte{&m.Behind, &m.Key, &m.After, &m.AfterValues, &m.Until, &m.UntilValues,
-		&m.ResponseID} {
+	*rr = rowsRequest{}
+	rr.read(&r)
+	rr.Ranges = r.Ranges()
+	for _, to := range [...]*[]byte{&rr.Behind, &rr.Key, &rr.After, &rr.AfterValues, &rr.Until, &rr.UntilValues,
+		&rr.ResponseID} {
 		*to = r.Block()
 	}
-	m.Offset = r.Uvint()
+	rr.Offset = r.Uvint()
 	flags := r.Flags(flagAfterCell | flagDigestOnly | flagSkip)
-	m.DigestOnly = flags&flagDigestOnly != 0
+	rr.DigestOnly = flags&flagDigestOnly != 0
 	if flags&flagAfterCell != 0 {
 		after := readCellPosition(&r)
-		m.AfterCell = &after
-		if len(m.Key) == 0 {
+		rr.AfterCell = &after
+		if len(rr.Key) == 0 {
 			r.Failf("a page of a row needs a key")
 		}
 	}
 	if flags&flagSkip != 0 {
 		for range r.Count(1) {
-			m.Skip = append(m.Skip, r.Block())
+			rr.Skip = append(rr.Skip, r.Block())
 		}
 	}
-	if r.OK() && (len(m.Ranges) == 0) != (len(m.Key) > 0) {
+	if r.OK() && (len(rr.Ranges) == 0) != (len(rr.Key) > 0) {
 		return errors.New("repair: row request needs either ranges or a key")
 	}
 	return r.Done("repair: row request")
@@ -298,16 +298,16 @@ type rowsResponse struct {
 }
 
 // AppendTo implements wire.Message.
-func (m *rowsResponse) AppendTo(dst []byte) []byte {
-	return append(field.AppendBlock(types.AppendUnsignedVInt(dst, m.Done), m.ResponseID), m.Data...)
+func (rr *rowsResponse) AppendTo(dst []byte) []byte {
+	return append(field.AppendBlock(types.AppendUnsignedVInt(dst, rr.Done), rr.ResponseID), rr.Data...)
 }
 
 // Decode implements wire.Message.
-func (m *rowsResponse) Decode(b []byte) error {
+func (rr *rowsResponse) Decode(b []byte) error {
 	r := field.Read(b)
-	m.Done = r.Uvint()
-	m.ResponseID = r.Block()
-	m.Data = r.Rest()
+	rr.Done = r.Uvint()
+	rr.ResponseID = r.Block()
+	rr.Data = r.Rest()
 	return r.Done("repair: rows")
 }
 
@@ -318,17 +318,17 @@ type writeRequest struct {
 }
 
 // AppendTo implements wire.Message.
-func (m *writeRequest) AppendTo(dst []byte) []byte { return append(m.appendTo(dst), m.Mutation...) }
+func (w *writeRequest) AppendTo(dst []byte) []byte { return append(w.appendTo(dst), w.Mutation...) }
 
 // Decode implements wire.Message.
-func (m *writeRequest) Decode(b []byte) error {
+func (w *writeRequest) Decode(b []byte) error {
 	r := field.Read(b)
-	m.read(&r)
-	m.Mutation = r.Rest()
+	w.read(&r)
+	w.Mutation = r.Rest()
 	if err := r.Done("repair: rows to write"); err != nil {
 		return err
 	}
-	return row.CheckMutation(m.Mutation)
+	return row.CheckMutation(w.Mutation)
 }
 
 // roundsRequest asks for the partitions with Paxos proposals, older than Before, that the replica has accepted but not
@@ -341,14 +341,14 @@ type roundsRequest struct {
 }
 
 // AppendTo implements wire.Message.
-func (m *roundsRequest) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+func (r *roundsRequest) AppendTo(dst []byte) []byte { return codec.Append(dst, r) }
 
 // Decode implements wire.Message.
-func (m *roundsRequest) Decode(b []byte) error {
-	if err := codec.Decode(b, m); err != nil {
+func (r *roundsRequest) Decode(b []byte) error {
+	if err := codec.Decode(b, r); err != nil {
 		return err
 	}
-	if slices.ContainsFunc(m.Ranges, token.Range.TrulyWraps) {
+	if slices.ContainsFunc(r.Ranges, token.Range.TrulyWraps) {
 		return errors.New("repair: rounds request has a range that wraps around the ring")
 	}
 	return nil
@@ -367,9 +367,9 @@ type tableKey struct {
 }
 
 // AppendTo implements wire.Message.
-func (m *roundsResponse) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+func (r *roundsResponse) AppendTo(dst []byte) []byte { return codec.Append(dst, r) }
 
 // Decode implements wire.Message.
-func (m *roundsResponse) Decode(b []byte) error { return codec.Decode(b, m) }
+func (r *roundsResponse) Decode(b []byte) error { return codec.Decode(b, r) }
 
 var errStale = replica.Failed(replica.ReasonStale, "the replicas have changed since the repair started")

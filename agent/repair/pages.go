@@ -63,10 +63,10 @@ type partialRow struct {
 type partialRows []partialRow
 
 // appendTo appends the list to the rows of a response.
-func (l partialRows) appendTo(dst []byte) []byte {
+func (pr partialRows) appendTo(dst []byte) []byte {
 	from := len(dst)
-	for i := range l {
-		dst = l[i].last.appendTo(field.AppendBlock(field.AppendBlock(dst, l[i].key), l[i].order))
+	for i := range pr {
+		dst = pr[i].last.appendTo(field.AppendBlock(field.AppendBlock(dst, pr[i].key), pr[i].order))
 	}
 	return binary.BigEndian.AppendUint32(dst, uint32(len(dst)-from))
 }
@@ -86,9 +86,9 @@ func cutPartialRows(data []byte) (rows []byte, l partialRows, err error) {
 }
 
 // lastCell returns the last cell that the response has of r, or nil if it has all.
-func (l partialRows) lastCell(key []byte, r *row.Row) *cellPosition {
-	for i := range l {
-		if p := &l[i]; p.last.Static == r.Static && bytes.Equal(p.key, key) &&
+func (pr partialRows) lastCell(key []byte, r *row.Row) *cellPosition {
+	for i := range pr {
+		if p := &pr[i]; p.last.Static == r.Static && bytes.Equal(p.key, key) &&
 			bytes.Equal(p.order, r.Clustering.Order) {
 			return &p.last
 		}
@@ -114,16 +114,16 @@ type pagedPartition struct {
 }
 
 // Next implements row.Partitions.
-func (g *pager) Next() (row.Partition, error) {
-	p, err := g.Partitions.Next()
+func (pa *pager) Next() (row.Partition, error) {
+	p, err := pa.Partitions.Next()
 	if p == nil || err != nil {
 		return nil, err
 	}
-	g.current = pagedPartition{Partition: p, pager: g}
-	if s := p.StaticRow(); s != nil && (g.filter.AfterCell == nil || len(g.filter.Slices) == 0) {
-		g.current.static, err = g.page(p.Key(), s)
+	pa.current = pagedPartition{Partition: p, pager: pa}
+	if s := p.StaticRow(); s != nil && (pa.filter.AfterCell == nil || len(pa.filter.Slices) == 0) {
+		pa.current.static, err = pa.page(p.Key(), s)
 	}
-	return &g.current, err
+	return &pa.current, err
 }
 
 // StaticRow implements row.Partition.
@@ -140,14 +140,14 @@ func (p *pagedPartition) Next() (*row.Unfiltered, error) {
 }
 
 // page returns r with only the cells of the requested page.
-func (g *pager) page(key row.Key, r *row.Row) (*row.Row, error) {
-	if r.Pieces == nil && g.filter.AfterCell == nil {
+func (pa *pager) page(key row.Key, r *row.Row) (*row.Row, error) {
+	if r.Pieces == nil && pa.filter.AfterCell == nil {
 		return r, nil
 	}
-	out, last, err := r.Page(g.filter.AfterCell, g.pageBytes)
+	out, last, err := r.Page(pa.filter.AfterCell, pa.pageBytes)
 	if last != nil {
-		g.partial = append(g.partial, partialRow{bytes.Clone(key.Bytes), bytes.Clone(r.Clustering.Order),
-			cellPosition{r.Static, row.ColumnsOf(g.table, r.Static)[last.Column].ID, last.PathOrder}})
+		pa.partial = append(pa.partial, partialRow{bytes.Clone(key.Bytes), bytes.Clone(r.Clustering.Order),
+			cellPosition{r.Static, row.ColumnsOf(pa.table, r.Static)[last.Column].ID, last.PathOrder}})
 	}
 	return out, err
 }

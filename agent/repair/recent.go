@@ -24,51 +24,51 @@ const (
 )
 
 // take returns a result, or the zero value if there is none.
-func (k *recent[T]) take(name string) T {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.of[name]
+func (r *recent[T]) take(name string) T {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.of[name]
 }
 
-func (k *recent[T]) put(name string, result T) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if _, known := k.of[name]; !known {
-		k.names = append(k.names, name)
+func (r *recent[T]) put(name string, result T) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if _, known := r.of[name]; !known {
+		r.names = append(r.names, name)
 	}
-	if k.of == nil {
-		k.of = map[string]T{}
+	if r.of == nil {
+		r.of = map[string]T{}
 	}
-	k.of[name] = result
-	if len(k.names) > k.size {
-		delete(k.of, k.names[0])
-		k.names = k.names[1:]
+	r.of[name] = result
+	if len(r.names) > r.size {
+		delete(r.of, r.names[0])
+		r.names = r.names[1:]
 	}
-	if k.timer == nil {
-		k.timer = time.AfterFunc(recentTTL, k.forget)
+	if r.timer == nil {
+		r.timer = time.AfterFunc(recentTTL, r.forget)
 		return
 	}
-	k.timer.Reset(recentTTL)
+	r.timer.Reset(recentTTL)
 }
 
-func (k *recent[T]) drop(name string) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	delete(k.of, name)
-	k.names = slices.DeleteFunc(k.names, func(other string) bool { return other == name })
+func (r *recent[T]) drop(name string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.of, name)
+	r.names = slices.DeleteFunc(r.names, func(other string) bool { return other == name })
 }
 
-func (k *recent[T]) forget() {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.names, k.of = nil, nil
+func (r *recent[T]) forget() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.names, r.of = nil, nil
 }
 
-func (k *recent[T]) end() {
-	k.forget()
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.timer != nil {
-		k.timer.Stop()
+func (r *recent[T]) end() {
+	r.forget()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.timer != nil {
+		r.timer.Stop()
 	}
 }

@@ -23,7 +23,7 @@ const (
 
 // repairBatches repairs batches of rows in order. Each batch is given as the request for its first page, and that page
 // is read while the previous batch is being merged.
-func (x *session) repairBatches(ctx context.Context, t *schema.Table, batches []rowsRequest) error {
+func (se *session) repairBatches(ctx context.Context, t *schema.Table, batches []rowsRequest) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var reader errgroup.Group
 	defer func() {
@@ -35,7 +35,7 @@ func (x *session) repairBatches(ctx context.Context, t *schema.Table, batches []
 	reader.Go(func() error {
 		defer close(opened)
 		for i := range batches {
-			sources, err := x.openSources(ctx, t, &batches[i])
+			sources, err := se.openSources(ctx, t, &batches[i])
 			if err != nil {
 				return err
 			}
@@ -49,7 +49,7 @@ func (x *session) repairBatches(ctx context.Context, t *schema.Table, batches []
 	})
 
 	for sources := range opened {
-		if err := x.reconcile(ctx, t, sources); err != nil {
+		if err := se.reconcile(ctx, t, sources); err != nil {
 			return err
 		}
 	}
@@ -60,17 +60,17 @@ func (x *session) repairBatches(ctx context.Context, t *schema.Table, batches []
 
 // reconcile merges the rows of sources, which has one source for each replica, and sends each replica the data that it
 // lacks.
-func (x *session) reconcile(ctx context.Context, t *schema.Table, sources []row.Partitions) error {
-	return x.r.opts.Scheduler.Do(elastic.Repair, func() error {
-		if x.unmerged {
-			return x.keepEachVersion(ctx, t, sources)
+func (se *session) reconcile(ctx context.Context, t *schema.Table, sources []row.Partitions) error {
+	return se.r.opts.Scheduler.Do(elastic.Repair, func() error {
+		if se.unmerged {
+			return se.keepEachVersion(ctx, t, sources)
 		}
-		return x.sendDifferences(ctx, t, sources)
+		return se.sendDifferences(ctx, t, sources)
 	})
 }
 
-func (x *session) sendDifferences(ctx context.Context, t *schema.Table, sources []row.Partitions) (err error) {
-	out := &sending{x: x, ctx: ctx, table: t, slots: semaphore.NewWeighted(sendingMax)}
+func (se *session) sendDifferences(ctx context.Context, t *schema.Table, sources []row.Partitions) (err error) {
+	out := &sending{x: se, ctx: ctx, table: t, slots: semaphore.NewWeighted(sendingMax)}
 	// The differences are repaired only once every write has been acknowledged. Without this wait, the session could
 	// succeed although a write is still in flight or has failed.
 	defer func() {
@@ -83,13 +83,13 @@ func (x *session) sendDifferences(ctx context.Context, t *schema.Table, sources 
 	filter := row.Filter{Slices: row.AllRows()}
 	// Keep mutations well below the store's size limit. A mutation can exceed our limit by one cell, and
 	// max_mutation_size allows a single cell to take up 4/5 of the store's limit.
-	limit := min(sendBytes, x.r.opts.PageBytes, x.r.opts.Store.MutationBytesMax()/16)
+	limit := min(sendBytes, se.r.opts.PageBytes, se.r.opts.Store.MutationBytesMax()/16)
 	lacks := &out.lacks
 	lacks.SplitBytes, lacks.Sink = limit, out
-	lacks.Refusals = x.r.opts.Refusals
+	lacks.Refusals = se.r.opts.Refusals
 	lacks.Reset(t, &filter, len(sources))
 
-	ps := row.Resolve(x.r.opts.Partitioner.CompareTie, false, lacks, sources...)
+	ps := row.Resolve(se.r.opts.Partitioner.CompareTie, false, lacks, sources...)
 	for {
 		p, err := ps.Next()
 		if err != nil {
@@ -204,23 +204,23 @@ func (s *sending) send(to int, mutation []byte, rows int) error {
 
 // write waits until a mutation that a replica lacks has been stored. If the replica's disk is full, it stores only
 // the deletes, which may be what frees that disk. The session then goes on, but fails at its end.
-func (x *session) write(ctx context.Context, t *schema.Table, to int, mutation []byte) error {
-	if x.about.comparesSources() {
-		return x.keep(mutation)
+func (se *session) write(ctx context.Context, t *schema.Table, to int, mutation []byte) error {
+	if se.about.comparesSources() {
+		return se.keep(mutation)
 	}
 
-	_, err := x.r.call(ctx, x.to[to], verbWrite, &writeRequest{about: x.of(t.ID), Mutation: mutation})
+	_, err := se.r.call(ctx, se.to[to], verbWrite, &writeRequest{about: se.of(t.ID), Mutation: mutation})
 	if replica.ReasonOf(err) != replica.ReasonDiskFull {
-		return x.failed(to, err)
+		return se.failed(to, err)
 	}
-	x.refused.Store(new(x.failed(to, err)))
+	se.refused.Store(new(se.failed(to, err)))
 
-	deletes, err := deletesOf(mutation, t, x.r.opts.Partitioner)
+	deletes, err := deletesOf(mutation, t, se.r.opts.Partitioner)
 	if deletes == nil || err != nil {
 		return err
 	}
-	_, err = x.r.call(ctx, x.to[to], verbWrite, &writeRequest{about: x.of(t.ID), Mutation: deletes})
-	return x.failed(to, err)
+	_, err = se.r.call(ctx, se.to[to], verbWrite, &writeRequest{about: se.of(t.ID), Mutation: deletes})
+	return se.failed(to, err)
 }
 
 // deletesOf returns the row.Deletes of a mutation of one table, or nil if it has none.
@@ -248,7 +248,9 @@ func deletesOf(mutation []byte, t *schema.Table, p token.Partitioner) ([]byte, e
 }
 
 // receives reports whether a replica may receive data in this session.
-func (x *session) receives(to int) bool { return x.s.To == nil || slices.Contains(x.s.To, x.to[to].ID) }
+func (se *session) receives(to int) bool {
+	return se.s.To == nil || slices.Contains(se.s.To, se.to[to].ID)
+}
 
 // source iterates over one replica's partitions in a batch. It fetches the next page when the merge reaches the end of
 // a response.
@@ -272,15 +274,15 @@ type source struct {
 }
 
 // openSources returns a source for each replica, with its first page.
-func (x *session) openSources(ctx context.Context, t *schema.Table, first *rowsRequest) ([]row.Partitions, error) {
-	out := make([]row.Partitions, len(x.to))
+func (se *session) openSources(ctx context.Context, t *schema.Table, first *rowsRequest) ([]row.Partitions, error) {
+	out := make([]row.Partitions, len(se.to))
 	var all []*source
 	for i := range out {
-		if i == 0 && x.unmerged { // see keepEachVersion
+		if i == 0 && se.unmerged { // see keepEachVersion
 			out[i] = row.NoPartitions()
 			continue
 		}
-		s := &source{x: x, ctx: ctx, at: i, request: *first, left: first.Ranges}
+		s := &source{x: se, ctx: ctx, at: i, request: *first, left: first.Ranges}
 		s.request.Ranges = nil
 		out[i] = s
 		all = append(all, s)

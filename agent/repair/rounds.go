@@ -29,45 +29,45 @@ func paxosTable(s *meta.State) *schema.Table { return s.Schema.Find("system", "p
 //
 // A replica serves the session's requests only after its start barrier, so every old round has been stored by then. The
 // result of an earlier scan, or of another session's, would lack that guarantee.
-func (x *session) finishPaxosRounds(ctx context.Context, ranges []token.Range) error {
-	if !x.finishesRounds {
+func (se *session) finishPaxosRounds(ctx context.Context, ranges []token.Range) error {
+	if !se.finishesRounds {
 		return nil
 	}
 
 	// The cutoff must follow the repair time, even if the clock has been set back since. Otherwise a round between
 	// the two would stay open, although the repair time declares it finished.
-	r := x.r
+	r := se.r
 	before := r.opts.Now().Add(-r.opts.LongestRequest()).UnixMicro()
-	if running := r.opts.Metadata.State().Repair(x.about.ID); running != nil {
+	if running := r.opts.Metadata.State().Repair(se.about.ID); running != nil {
 		before = max(before, running.Before*1e6+1)
 	}
 
 	// Every replica is asked, because a round that only one of them has accepted can still be completed.
-	unscanned := slices.Repeat([][]token.Range{ranges}, len(x.to))
+	unscanned := slices.Repeat([][]token.Range{ranges}, len(se.to))
 	for slices.ContainsFunc(unscanned, func(rest []token.Range) bool { return len(rest) > 0 }) {
-		found, err := x.scanPages(ctx, before, unscanned)
+		found, err := se.scanPages(ctx, before, unscanned)
 		if err != nil {
 			return err
 		}
-		if err := x.finishAll(ctx, found); err != nil {
+		if err := se.finishAll(ctx, found); err != nil {
 			return err
 		}
 	}
 
-	x.noteFinished(ranges)
+	se.noteFinished(ranges)
 	return nil
 }
 
 // scanPages returns the unfinished rounds in the next page of each replica. unscanned has the ranges that are left for
 // each replica, and is updated.
-func (x *session) scanPages(ctx context.Context, before int64, unscanned [][]token.Range) ([]tableKey, error) {
-	pages := make([]roundsResponse, len(x.to))
-	err := inParallel(len(x.to), func(i int) error {
+func (se *session) scanPages(ctx context.Context, before int64, unscanned [][]token.Range) ([]tableKey, error) {
+	pages := make([]roundsResponse, len(se.to))
+	err := inParallel(len(se.to), func(i int) error {
 		if len(unscanned[i]) == 0 {
 			return nil
 		}
-		q := &roundsRequest{about: x.about, Before: before, Tables: x.s.Tables, Ranges: unscanned[i]}
-		return x.failed(i, ask(ctx, x.r, x.to[i], verbRounds, q, &pages[i]))
+		q := &roundsRequest{about: se.about, Before: before, Tables: se.s.Tables, Ranges: unscanned[i]}
+		return se.failed(i, ask(ctx, se.r, se.to[i], verbRounds, q, &pages[i]))
 	})
 	if err != nil {
 		return nil, err
@@ -87,10 +87,10 @@ func (x *session) scanPages(ctx context.Context, before int64, unscanned [][]tok
 	return found, nil
 }
 
-func (x *session) finishAll(ctx context.Context, keys []tableKey) error {
+func (se *session) finishAll(ctx context.Context, keys []tableKey) error {
 	for some := range slices.Chunk(keys, finishingMax) {
 		err := inParallel(len(some), func(i int) error {
-			return x.loop().One(ctx, some[i].Table, func() error { return x.finish(ctx, some[i]) })
+			return se.loop().One(ctx, some[i].Table, func() error { return se.finish(ctx, some[i]) })
 		})
 		if err != nil {
 			return err
@@ -99,17 +99,17 @@ func (x *session) finishAll(ctx context.Context, keys []tableKey) error {
 	return nil
 }
 
-func (x *session) finish(ctx context.Context, k tableKey) error {
-	t := x.r.opts.Metadata.State().Schema.Table(k.Table)
+func (se *session) finish(ctx context.Context, k tableKey) error {
+	t := se.r.opts.Metadata.State().Schema.Table(k.Table)
 	if t == nil {
 		return errNoTable
 	}
 	for try := 1; ; try++ {
-		err := x.r.opts.Proposer.Finish(t, []byte(k.Key))
+		err := se.r.opts.Proposer.Finish(t, []byte(k.Key))
 		if err == nil {
-			x.mu.Lock()
-			x.result.Finished++
-			x.mu.Unlock()
+			se.mu.Lock()
+			se.result.Finished++
+			se.mu.Unlock()
 			return nil
 		}
 		// A round that cannot be completed fails the session. Skipping it would record a repair time while the round's

@@ -119,7 +119,7 @@ func (r *Repairs) Verbs() []wire.Verb {
 // anyRequest is a request with the common header.
 type anyRequest interface{ of() *about }
 
-func (m *about) of() *about { return m }
+func (a *about) of() *about { return a }
 
 // responder computes the response to a request.
 type responder func(ctx context.Context, q *wire.Request) (wire.Message, error)
@@ -204,7 +204,7 @@ func (r *Repairs) admit(ctx context.Context, m *about) error {
 }
 
 // isOutdated reports whether the replicas of any token have changed since a request was planned.
-func (m *about) isOutdated(s *meta.State) bool { return m.Epoch < max(s.ReadersEpoch, s.WritersEpoch) }
+func (a *about) isOutdated(s *meta.State) bool { return a.Epoch < max(s.ReadersEpoch, s.WritersEpoch) }
 
 // confirm waits for the writes that started before an epoch.
 func (r *Repairs) confirm(ctx context.Context, e meta.Epoch) error {

@@ -104,30 +104,30 @@ func (r *Repairs) Run(ctx context.Context, s Session) (Result, error) {
 //
 // It then has the replicas flush the tombstones that the repair releases. Doing so after the pause lets one flush cover
 // what all sessions have delivered meanwhile.
-func (x *session) settle(ctx context.Context) error {
-	if !pause.For(ctx, x.r.opts.LongestRequest()) {
+func (se *session) settle(ctx context.Context) error {
+	if !pause.For(ctx, se.r.opts.LongestRequest()) {
 		return ctx.Err()
 	}
 	// A replica serves only servedMax requests at once, so the settling sessions must not all wait for its flush.
-	if err := x.r.finishing.Acquire(ctx, 1); err != nil {
+	if err := se.r.finishing.Acquire(ctx, 1); err != nil {
 		return err
 	}
-	defer x.r.finishing.Release(1)
+	defer se.r.finishing.Release(1)
 	// The request covers all tables of the repair. It names one because every request has that field.
-	q := &hashRequest{about: x.of(x.s.Tables[0])}
-	state := x.r.opts.Metadata.State()
-	if senders := state.ViewSenders(x.s.Tables); senders != nil {
+	q := &hashRequest{about: se.of(se.s.Tables[0])}
+	state := se.r.opts.Metadata.State()
+	if senders := state.ViewSenders(se.s.Tables); senders != nil {
 		// The senders check that the ring has not changed since they were chosen.
 		q.Epoch = state.Epoch
-		return x.askViewSenders(ctx, senders, q) // they include the replicas
+		return se.askViewSenders(ctx, senders, q) // they include the replicas
 	}
-	return inParallel(len(x.to), func(i int) error {
-		return x.failed(i, ask(ctx, x.r, x.to[i], verbHash, q, new(hashResponse)))
+	return inParallel(len(se.to), func(i int) error {
+		return se.failed(i, ask(ctx, se.r, se.to[i], verbHash, q, new(hashResponse)))
 	})
 }
 
 // askViewSenders sends the last request of a session to all members that may hold updates of its views.
-func (x *session) askViewSenders(ctx context.Context, senders []*meta.Node, q *hashRequest) error {
+func (se *session) askViewSenders(ctx context.Context, senders []*meta.Node, q *hashRequest) error {
 	var leaving, staying []wire.Target
 	for _, n := range senders {
 		to := wire.Target{ID: n.HostID, Addr: n.Broadcast}
@@ -137,12 +137,12 @@ func (x *session) askViewSenders(ctx context.Context, senders []*meta.Node, q *h
 			staying = append(staying, to)
 		}
 	}
-	ctx, cancel := WhileAlive(ctx, x.r.opts.Members, slices.Concat(leaving, staying)...)
+	ctx, cancel := WhileAlive(ctx, se.r.opts.Members, slices.Concat(leaving, staying)...)
 	defer cancel()
 	// Leaving nodes come first, because they could otherwise hand an update over to a node that has already responded.
 	for _, group := range [][]wire.Target{leaving, staying} {
 		if err := inParallel(len(group), func(i int) error {
-			if err := ask(ctx, x.r, group[i], verbHash, q, new(hashResponse)); err != nil {
+			if err := ask(ctx, se.r, group[i], verbHash, q, new(hashResponse)); err != nil {
 				return fmt.Errorf("node %s has not confirmed the end of a repair of materialized views, which needs "+
 					"all nodes: repair again when they are up (%w)", group[i].Addr.Addr(), err)
 			}
@@ -156,10 +156,10 @@ func (x *session) askViewSenders(ctx context.Context, senders []*meta.Node, q *h
 
 // settleInBackground starts a goroutine that settles and concludes the session. Until then the repair stays in the
 // metadata, so replicas keep deferring old hints, and a change of the replicas still aborts it.
-func (x *session) settleInBackground(ctx context.Context) error {
-	r := x.r
-	if s := r.opts.Metadata.State(); s.Epoch >= x.about.Epoch && s.Repair(x.about.ID) == nil {
-		return meta.ErrRepairAborted(x.about.ID)
+func (se *session) settleInBackground(ctx context.Context) error {
+	r := se.r
+	if s := r.opts.Metadata.State(); s.Epoch >= se.about.Epoch && s.Repair(se.about.ID) == nil {
+		return meta.ErrRepairAborted(se.about.ID)
 	}
 	if err := r.settling.Acquire(ctx, 1); err != nil {
 		return err
@@ -173,10 +173,10 @@ func (x *session) settleInBackground(ctx context.Context) error {
 	r.wg.Go(func() {
 		defer r.settling.Release(1)
 		defer r.opts.Panics.Contain("repair")
-		ctx, cancel := WhileAlive(r.member, r.opts.Members, x.to...)
+		ctx, cancel := WhileAlive(r.member, r.opts.Members, se.to...)
 		defer cancel()
-		if err := x.conclude(true, x.settle(ctx)); err != nil {
-			r.opts.Log.Warn("data was repaired, but the repair time was not recorded", "repair", x.about.ID,
+		if err := se.conclude(true, se.settle(ctx)); err != nil {
+			r.opts.Log.Warn("data was repaired, but the repair time was not recorded", "repair", se.about.ID,
 				"error", err)
 		}
 	})
@@ -184,22 +184,22 @@ func (x *session) settleInBackground(ctx context.Context) error {
 }
 
 // conclude records the outcome of the session, and returns its final error.
-func (x *session) conclude(complete bool, err error) error {
-	err = x.end(err)
+func (se *session) conclude(complete bool, err error) error {
+	err = se.end(err)
 	// A repair leaves the metadata with the last of its tables, which fails whatever step it is in.
-	if err != nil && x.loop().AreRetired(x.r.member, x.s.Tables...) {
+	if err != nil && se.loop().AreRetired(se.r.member, se.s.Tables...) {
 		err = nil
 	}
-	x.r.noteEnd(x, complete, err)
+	se.r.noteEnd(se, complete, err)
 	if err != nil {
-		x.r.stats.Failed.Inc()
+		se.r.stats.Failed.Inc()
 	} else {
-		x.r.stats.Succeeded.Inc()
+		se.r.stats.Succeeded.Inc()
 	}
 	return err
 }
 
-func (x *session) loop() job.Tables { return job.Tables{Metadata: x.r.opts.Metadata} }
+func (se *session) loop() job.Tables { return job.Tables{Metadata: se.r.opts.Metadata} }
 
 // errOverlap reports that another repair covers a part of the session's tables and ranges, or that the cluster already
 // runs meta.RepairsMax repairs.
@@ -218,19 +218,19 @@ var errTableRetired = errors.New("a table was dropped or truncated")
 //
 // The returned function leave releases the slots, and is nil if they were not acquired. The result complete is true if
 // the session's success will mark the ranges as repaired.
-func (x *session) start(ctx context.Context) (leave func(), complete bool, err error) {
+func (se *session) start(ctx context.Context) (leave func(), complete bool, err error) {
 	for {
-		if leave, err = x.r.enterComparing(ctx, x.s.Slots); err != nil {
+		if leave, err = se.r.enterComparing(ctx, se.s.Slots); err != nil {
 			return nil, false, err
 		}
-		complete, err = x.begin(ctx)
+		complete, err = se.begin(ctx)
 		if !errors.Is(err, errOverlap) && !errors.Is(err, errTableRetired) {
 			return leave, complete, err
 		}
 		leave()
-		x.r.Note(x.about.ID, false)
-		x.to, x.about = nil, about{}
-		if err = x.awaitOverlapping(ctx); err != nil {
+		se.r.Note(se.about.ID, false)
+		se.to, se.about = nil, about{}
+		if err = se.awaitOverlapping(ctx); err != nil {
 			return nil, false, err
 		}
 	}
@@ -238,29 +238,29 @@ func (x *session) start(ctx context.Context) (leave func(), complete bool, err e
 
 // awaitOverlapping waits until no other repair keeps the session from beginning. It fails if the majority of the voters
 // is lost, because no repair can end without it.
-func (x *session) awaitOverlapping(ctx context.Context) error {
-	if x.s.Waiting != nil {
-		defer x.s.Waiting()()
+func (se *session) awaitOverlapping(ctx context.Context) error {
+	if se.s.Waiting != nil {
+		defer se.s.Waiting()()
 	}
 	var logged meta.RepairID
 	mayBegin := func(s *meta.State) bool {
-		other := s.OverlappingRepair(x.s.Tables, x.s.Ranges)
+		other := s.OverlappingRepair(se.s.Tables, se.s.Ranges)
 		if other != nil && other.ID != logged {
 			logged = other.ID
-			x.r.opts.Log.Info("repair is waiting for another repair of the same ranges", "other", other.ID,
+			se.r.opts.Log.Info("repair is waiting for another repair of the same ranges", "other", other.ID,
 				"node", other.Host)
-			x.trace("Waiting for repair %s, which covers some of the same ranges", other.ID)
+			se.trace("Waiting for repair %s, which covers some of the same ranges", other.ID)
 		}
 		return other == nil && len(s.Repairs) < meta.RepairsMax
 	}
 	for {
 		period, cancel := context.WithTimeout(ctx, watchPeriod)
-		_, err := meta.Await(period, x.r.opts.Metadata, mayBegin)
+		_, err := meta.Await(period, se.r.opts.Metadata, mayBegin)
 		cancel()
 		if err == nil || ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if _, err := meta.CatchUp(ctx, x.r.opts.Metadata); err != nil {
+		if _, err := meta.CatchUp(ctx, se.r.opts.Metadata); err != nil {
 			return fmt.Errorf("wait for another repair of the same ranges: %w", err)
 		}
 	}
@@ -320,63 +320,63 @@ func (r *Repairs) list(x *session) (end func()) {
 
 // begin validates the participants and records the repair in the metadata. It reports whether the repair's success will
 // mark the ranges as repaired.
-func (x *session) begin(ctx context.Context) (complete bool, err error) {
-	r := x.r
-	state, err := meta.Await(ctx, r.opts.Metadata, meta.AtLeast(x.s.Announced.Epoch))
+func (se *session) begin(ctx context.Context) (complete bool, err error) {
+	r := se.r
+	state, err := meta.Await(ctx, r.opts.Metadata, meta.AtLeast(se.s.Announced.Epoch))
 	if err != nil {
 		return false, err
 	}
-	x.s.Tables = slices.DeleteFunc(slices.Clone(x.s.Tables), state.Retired)
-	if len(x.s.Tables) == 0 {
+	se.s.Tables = slices.DeleteFunc(slices.Clone(se.s.Tables), state.Retired)
+	if len(se.s.Tables) == 0 {
 		return true, errNoTable // see conclude
 	}
 
-	for _, id := range x.s.Replicas {
+	for _, id := range se.s.Replicas {
 		to, ok := target(state, id)
 		if !ok {
 			return false, helenus.Invalid("node %s is not a member of the cluster", id)
 		}
-		x.to = append(x.to, to)
+		se.to = append(se.to, to)
 	}
-	if err := r.CheckAvailable(state, x.s); err != nil {
+	if err := r.CheckAvailable(state, se.s); err != nil {
 		return false, err
 	}
 
-	x.waves = waves(state, x.s.Replicas, x.s.Parallel)
-	all, err := x.checkParticipants(state)
+	se.waves = waves(state, se.s.Replicas, se.s.Parallel)
+	all, err := se.checkParticipants(state)
 	if err != nil {
 		return false, err
 	}
 	// The only replica of a range has nothing to compare, but needs a repair time; see meta.State.NeedsRepair.
-	if isOnlyReplica := len(x.to) == 1 && all; len(x.to) < 2 && !isOnlyReplica {
-		return false, helenus.Invalid("a repair needs at least two replicas, got %d", len(x.to))
+	if isOnlyReplica := len(se.to) == 1 && all; len(se.to) < 2 && !isOnlyReplica {
+		return false, helenus.Invalid("a repair needs at least two replicas, got %d", len(se.to))
 	}
 
 	// Only a session that brings every replica up to date may record a repair time. A replica that is left out or
 	// receives nothing, or an open Paxos round, could keep a row whose tombstone the others then purge.
-	complete = all && !x.s.Preview && !x.s.SkipRounds && !x.s.OnlyRounds && x.s.To == nil
-	if down := state.DownViewSender(x.s.Tables, r.opts.Members.Alive); complete && down != nil {
+	complete = all && !se.s.Preview && !se.s.SkipRounds && !se.s.OnlyRounds && se.s.To == nil
+	if down := state.DownViewSender(se.s.Tables, r.opts.Members.Alive); complete && down != nil {
 		complete = false
-		x.result.DownViewSender = down.Broadcast.Addr().String()
+		se.result.DownViewSender = down.Broadcast.Addr().String()
 	}
 
 	// All replicas use this one time to decide what has expired and what is purgeable. With their own clocks, they
 	// would hash equal data differently, and send each other tombstones that are being purged.
-	x.about.Epoch, x.about.Now = state.Epoch, r.opts.Now().Unix()
-	if x.s.Preview || x.s.OnlyRounds {
+	se.about.Epoch, se.about.Now = state.Epoch, r.opts.Now().Unix()
+	if se.s.Preview || se.s.OnlyRounds {
 		return false, nil
 	}
-	if x.s.Unregistered {
-		x.about.ID = meta.UnregisteredRepair
+	if se.s.Unregistered {
+		se.about.ID = meta.UnregisteredRepair
 		return false, nil
 	}
 
-	if x.s.Announced.ID != (meta.RepairID{}) {
-		x.about.ID = x.s.Announced.ID
+	if se.s.Announced.ID != (meta.RepairID{}) {
+		se.about.ID = se.s.Announced.ID
 		// The caller records the success of an announced repair as it was announced. If that claims all replicas and
 		// this session covers less, tombstones would be purged that some replica never got.
-		if one := state.Repair(x.about.ID); one == nil || (one.AllReplicas && !complete) {
-			return false, helenus.Invalid("repair %s was cancelled before it started", x.about.ID)
+		if one := state.Repair(se.about.ID); one == nil || (one.AllReplicas && !complete) {
+			return false, helenus.Invalid("repair %s was cancelled before it started", se.about.ID)
 		}
 		return complete, nil
 	}
@@ -389,19 +389,19 @@ func (x *session) begin(ctx context.Context) (complete bool, err error) {
 		}
 	}
 
-	x.about.ID = meta.NewRepairID(r.opts.Now().UnixMicro(), r.opts.Rand)
+	se.about.ID = meta.NewRepairID(r.opts.Now().UnixMicro(), r.opts.Rand)
 	// The repair is marked as running before it is committed. Otherwise the Reaper could take it for an orphan and end
 	// it.
-	r.Note(x.about.ID, true)
+	r.Note(se.about.ID, true)
 
 	// A write that began within the longest request timeout may still be on its way to some replicas. The repair time
 	// must not cover it, because it can arrive after they have been compared.
 	before := r.opts.Now().Add(-r.opts.LongestRequest()).Unix()
 	one := meta.Repair{
-		ID:          x.about.ID,
+		ID:          se.about.ID,
 		Host:        r.opts.Self,
-		Tables:      x.s.Tables,
-		Ranges:      x.s.Ranges,
+		Tables:      se.s.Tables,
+		Ranges:      se.s.Ranges,
 		Before:      before,
 		AllReplicas: complete,
 	}
@@ -426,14 +426,14 @@ func (x *session) begin(ctx context.Context) (complete bool, err error) {
 
 	// A change of the replicas aborts the repair only from now on. A change since the first check would go unnoticed,
 	// and the repair time would be recorded for a new replica that took no part.
-	if all, err = x.checkParticipants(state); err != nil {
+	if all, err = se.checkParticipants(state); err != nil {
 		return false, err
 	}
 	if complete && !all {
 		return false, helenus.Invalid("the replicas changed while the repair started: repair again")
 	}
 
-	x.about.Epoch = state.Epoch
+	se.about.Epoch = state.Epoch
 	return complete, nil
 }
 
@@ -460,13 +460,13 @@ func (r *Repairs) CheckAvailable(state *meta.State, s Session) error {
 }
 
 // isRegistered reports whether the session has had an entry in the metadata.
-func (x *session) isRegistered() bool {
-	return x.about.ID != (meta.RepairID{}) && x.about.ID != meta.UnregisteredRepair
+func (se *session) isRegistered() bool {
+	return se.about.ID != (meta.RepairID{}) && se.about.ID != meta.UnregisteredRepair
 }
 
 // tablesIn returns the session's tables that are not retired in a State.
-func (x *session) tablesIn(state *meta.State) (tables []*schema.Table) {
-	for _, id := range x.s.Tables {
+func (se *session) tablesIn(state *meta.State) (tables []*schema.Table) {
+	for _, id := range se.s.Tables {
 		if t := state.Schema.Table(id); t != nil {
 			tables = append(tables, t)
 		}
@@ -476,25 +476,25 @@ func (x *session) tablesIn(state *meta.State) (tables []*schema.Table) {
 
 // checkParticipants checks that every participant replicates every range. all reports whether every replica
 // participates.
-func (x *session) checkParticipants(state *meta.State) (all bool, err error) {
+func (se *session) checkParticipants(state *meta.State) (all bool, err error) {
 	all = true
 	seen := map[*ring.Placement]bool{}
-	for _, t := range x.tablesIn(state) {
+	for _, t := range se.tablesIn(state) {
 		placement := state.Placement(t.Keyspace)
 		if seen[placement] {
 			continue
 		}
 		seen[placement] = true
-		for _, arc := range Group(placement, x.s.Ranges, nil) {
+		for _, arc := range Group(placement, se.s.Ranges, nil) {
 			for _, n := range arc.Replicas {
-				all = all && slices.Contains(x.s.Replicas, n.HostID)
+				all = all && slices.Contains(se.s.Replicas, n.HostID)
 			}
 			// A node that no longer replicates a range may still have old rows of it. If it took part, the repair would
 			// copy them to the replicas, which may have purged their tombstones.
-			for i, id := range x.s.Replicas {
+			for i, id := range se.s.Replicas {
 				if !slices.ContainsFunc(arc.Replicas, func(n *ring.Node) bool { return n.HostID == id }) {
 					return false, helenus.Invalid("node %s does not replicate all ranges of the repair",
-						x.to[i].Addr.Addr())
+						se.to[i].Addr.Addr())
 				}
 			}
 		}
@@ -506,16 +506,16 @@ func (x *session) checkParticipants(state *meta.State) (all bool, err error) {
 const endTimeout = 20 * time.Second
 
 // end records the result in the metadata, and returns the session's final error.
-func (x *session) end(err error) error {
+func (se *session) end(err error) error {
 	// There is nothing to commit if the caller records the result, or if the repair was never recorded.
-	if x.about.ID == x.s.Announced.ID || !x.isRegistered() {
+	if se.about.ID == se.s.Announced.ID || !se.isRegistered() {
 		return err
 	}
 	// Do not use the session's context: the result must be recorded even if the session was canceled.
-	deciding, cancel := context.WithTimeout(x.r.member, endTimeout)
+	deciding, cancel := context.WithTimeout(se.r.member, endTimeout)
 	defer cancel()
-	_, ended := x.r.opts.Metadata.Commit(deciding, meta.EndRepair{ID: x.about.ID, Success: err == nil})
-	x.r.Note(x.about.ID, false)
+	_, ended := se.r.opts.Metadata.Commit(deciding, meta.EndRepair{ID: se.about.ID, Success: err == nil})
+	se.r.Note(se.about.ID, false)
 	// The commit fails if the repair was aborted meanwhile, for example because its replicas changed. The session must
 	// then fail too, or it would report ranges as repaired for which no time was recorded.
 	if err == nil {
@@ -537,18 +537,18 @@ func (r *Repairs) Note(id meta.RepairID, runs bool) {
 }
 
 // hashSegments returns every replica's sum for each segment. In a full repair the responses also have the leaves.
-func (x *session) hashSegments(ctx context.Context, table schema.TableID, parts []segment) ([][]hashResponse, error) {
+func (se *session) hashSegments(ctx context.Context, table schema.TableID, parts []segment) ([][]hashResponse, error) {
 	responses := make([][]hashResponse, len(parts))
 	for i := range responses {
-		responses[i] = make([]hashResponse, len(x.to))
+		responses[i] = make([]hashResponse, len(se.to))
 	}
 	mode := sumOnly
-	if x.s.Full {
+	if se.s.Full {
 		mode = rereadLeaves
 	}
-	for _, wave := range x.waves {
+	for _, wave := range se.waves {
 		if err := inParallel(len(parts), func(i int) error {
-			return x.askHashes(ctx, wave, table, &parts[i], mode, responses[i])
+			return se.askHashes(ctx, wave, table, &parts[i], mode, responses[i])
 		}); err != nil {
 			return nil, err
 		}
@@ -563,34 +563,34 @@ func named(t *schema.Table, err error) error {
 	return fmt.Errorf("table %s: %w", t.Name, err)
 }
 
-func (x *session) progress(done, total int64) {
-	x.mu.Lock()
-	x.done.DoneBytes += done
-	x.done.TotalBytes += total
-	now := x.done
-	x.mu.Unlock()
-	if x.s.Progress != nil {
-		x.s.Progress(now)
+func (se *session) progress(done, total int64) {
+	se.mu.Lock()
+	se.done.DoneBytes += done
+	se.done.TotalBytes += total
+	now := se.done
+	se.mu.Unlock()
+	if se.s.Progress != nil {
+		se.s.Progress(now)
 	}
 }
 
-func (x *session) of(table schema.TableID) about {
-	a := x.about
+func (se *session) of(table schema.TableID) about {
+	a := se.about
 	a.Table = table
 	return a
 }
 
 // sizes returns the largest estimate of any replica for each range, and the estimates of all replicas.
-func (x *session) sizes(
+func (se *session) sizes(
 	ctx context.Context, table schema.TableID, ranges []token.Range,
 ) (out []size, responses holdings, err error) {
-	out, responses = make([]size, len(ranges)), make(holdings, len(x.to))
-	err = inParallel(len(x.to), func(i int) error {
-		err := ask(ctx, x.r, x.to[i], verbSize, &sizeRequest{about: x.of(table), Ranges: ranges}, &responses[i])
+	out, responses = make([]size, len(ranges)), make(holdings, len(se.to))
+	err = inParallel(len(se.to), func(i int) error {
+		err := ask(ctx, se.r, se.to[i], verbSize, &sizeRequest{about: se.of(table), Ranges: ranges}, &responses[i])
 		if err == nil && len(responses[i].Sizes) != len(out) {
 			err = errors.New("response has the wrong number of sizes")
 		}
-		return x.failed(i, err)
+		return se.failed(i, err)
 	})
 	if err != nil {
 		return nil, nil, err
@@ -604,41 +604,41 @@ func (x *session) sizes(
 }
 
 // failed adds the address of replica i and a remedy to err.
-func (x *session) failed(i int, err error) error {
+func (se *session) failed(i int, err error) error {
 	switch {
 	case err == nil || errors.Is(err, context.Canceled):
 		return err
-	case x.about.comparesSources():
-		return fmt.Errorf("compare with source %s: %w", x.to[i].Addr.Addr(), err)
-	case replica.ReasonOf(err) == replica.ReasonStale && x.s.Unregistered:
-		return fmt.Errorf("%w, on replica %s: repair again", ErrEpochChanged, x.to[i].Addr.Addr())
+	case se.about.comparesSources():
+		return fmt.Errorf("compare with source %s: %w", se.to[i].Addr.Addr(), err)
+	case replica.ReasonOf(err) == replica.ReasonStale && se.s.Unregistered:
+		return fmt.Errorf("%w, on replica %s: repair again", ErrEpochChanged, se.to[i].Addr.Addr())
 	case replica.ReasonOf(err) == replica.ReasonStale:
 		return helenus.Invalid("the replicas changed during the repair, or it was cancelled: repair again (%s)",
 			err.Error())
 	case wire.KindOf(err) == wire.Unreachable || wire.KindOf(err) == wire.Timeout:
-		return fmt.Errorf("replica %s is not responding: repair again when it is back (%w)", x.to[i].Addr.Addr(), err)
+		return fmt.Errorf("replica %s is not responding: repair again when it is back (%w)", se.to[i].Addr.Addr(), err)
 	}
-	return fmt.Errorf("replica %s: %w", x.to[i].Addr.Addr(), err)
+	return fmt.Errorf("replica %s: %w", se.to[i].Addr.Addr(), err)
 }
 
 // segment compares one segment, given the responses of hashSegments, and repairs its differences. It compares the
 // leaves only if the sums differ. Leaves that hold too many partitions are subdivided.
-func (x *session) segment(ctx context.Context, table schema.TableID, s *segment, responses []hashResponse) error {
-	t := x.r.opts.Metadata.State().Schema.Table(table)
+func (se *session) segment(ctx context.Context, table schema.TableID, s *segment, responses []hashResponse) error {
+	t := se.r.opts.Metadata.State().Schema.Table(table)
 	if t == nil {
 		return errNoTable
 	}
 
-	partitions := x.count(responses, s.depth == 0)
+	partitions := se.count(responses, s.depth == 0)
 	if !slices.ContainsFunc(responses, func(a hashResponse) bool { return a.Sum != responses[0].Sum }) {
 		return nil
 	}
 
-	hashes, err := x.leafHashes(ctx, table, s, responses)
+	hashes, err := se.leafHashes(ctx, table, s, responses)
 	if err != nil {
 		return err
 	}
-	if x.about.comparesSources() {
+	if se.about.comparesSources() {
 		ignoreEmptyLeaves(hashes)
 	}
 	found := differingLeaves(s.grids, hashes)
@@ -647,12 +647,12 @@ func (x *session) segment(ctx context.Context, table schema.TableID, s *segment,
 	}
 
 	if partitions <= leafPartitionsMax*int64(s.leaves) || s.depth == depthMax {
-		return x.repairDifference(ctx, t, s, found, responses)
+		return se.repairDifference(ctx, t, s, found, responses)
 	}
 	for _, part := range subdivide(s, found, partitions) {
-		responses, err := x.hashSegments(ctx, table, []segment{part})
+		responses, err := se.hashSegments(ctx, table, []segment{part})
 		if err == nil {
-			err = x.segment(ctx, table, &part, responses[0])
+			err = se.segment(ctx, table, &part, responses[0])
 		}
 		if err != nil {
 			return err
@@ -662,29 +662,29 @@ func (x *session) segment(ctx context.Context, table schema.TableID, s *segment,
 }
 
 // askHashes sends a hash request to some replicas concurrently.
-func (x *session) askHashes(
+func (se *session) askHashes(
 	ctx context.Context, replicas []int, table schema.TableID, s *segment, mode hashMode, responses []hashResponse,
 ) error {
-	q := &hashRequest{about: x.of(table), Grids: s.grids, Mode: mode}
+	q := &hashRequest{about: se.of(table), Grids: s.grids, Mode: mode}
 	return inParallel(len(replicas), func(k int) error {
 		i := replicas[k]
-		err := ask(ctx, x.r, x.to[i], verbHash, q, &responses[i])
+		err := ask(ctx, se.r, se.to[i], verbHash, q, &responses[i])
 		if err == nil && mode.hasLeaves() && len(responses[i].List) != 8*s.leaves {
 			err = errors.New("response has the wrong number of leaf hashes")
 		}
 		if err == nil && mode != withLeaves {
-			x.noteHashed(x.to[i].ID, table, s)
+			se.noteHashed(se.to[i].ID, table, s)
 		}
-		return x.failed(i, err)
+		return se.failed(i, err)
 	})
 }
 
 // leafHashes returns the leaf hashes of each replica, and updates responses. Replicas with equal sums have equal
 // leaves, so it asks only one of them, in this datacenter if possible.
-func (x *session) leafHashes(
+func (se *session) leafHashes(
 	ctx context.Context, table schema.TableID, s *segment, responses []hashResponse,
 ) ([][]byte, error) {
-	nearFirst := slices.Concat(x.splitByDistance(slices.Concat(x.waves...)))
+	nearFirst := slices.Concat(se.splitByDistance(slices.Concat(se.waves...)))
 	for {
 		// Leaves are valid only for the sum that came with them. A replica that had to hash again may have received
 		// writes in the meantime, and its new leaves would hide what the other replicas with its old sum still lack.
@@ -710,41 +710,41 @@ func (x *session) leafHashes(
 		if len(toAsk) == 0 {
 			return hashes, nil
 		}
-		if err := x.askHashes(ctx, toAsk, table, s, withLeaves, responses); err != nil {
+		if err := se.askHashes(ctx, toAsk, table, s, withLeaves, responses); err != nil {
 			return nil, err
 		}
 	}
 }
 
 // repairDifference repairs the ranges of a segment in which the replicas differ, given the responses of hashSegments.
-func (x *session) repairDifference(
+func (se *session) repairDifference(
 	ctx context.Context, t *schema.Table, s *segment, d *difference, responses []hashResponse,
 ) error {
-	repaired, err := x.repairByBlocks(ctx, t, s, d, responses)
+	repaired, err := se.repairByBlocks(ctx, t, s, d, responses)
 	if err != nil {
 		return err
 	}
 
 	var batches []rowsRequest
-	for _, ranges := range d.batches(leavesPerPage(s, responses, x.r.opts.PageBytes)) {
-		batches = append(batches, rowsRequest{about: x.of(t.ID), Ranges: ranges, Skip: x.keysIn(ranges, repaired)})
+	for _, ranges := range d.batches(leavesPerPage(s, responses, se.r.opts.PageBytes)) {
+		batches = append(batches, rowsRequest{about: se.of(t.ID), Ranges: ranges, Skip: se.keysIn(ranges, repaired)})
 	}
-	return x.repairBatches(ctx, t, batches)
+	return se.repairBatches(ctx, t, batches)
 }
 
 // depthMax bounds how many times a segment is subdivided.
 const depthMax = 6
 
 // count adds the responses to the result, and returns the partition count of the fullest replica.
-func (x *session) count(responses []hashResponse, first bool) (partitions int64) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
+func (se *session) count(responses []hashResponse, first bool) (partitions int64) {
+	se.mu.Lock()
+	defer se.mu.Unlock()
 	for i := range responses {
 		partitions = max(partitions, responses[i].Partitions)
-		x.result.HashedBytes += responses[i].Bytes
+		se.result.HashedBytes += responses[i].Bytes
 	}
 	if first {
-		x.result.Partitions += partitions
+		se.result.Partitions += partitions
 	}
 	return partitions
 }

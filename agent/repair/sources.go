@@ -79,7 +79,7 @@ func (r *Repairs) sessionOfSources(
 }
 
 // comparesSources reports whether a request belongs to a comparison of sources.
-func (m *about) comparesSources() bool { return m.ID == sourcesID }
+func (a *about) comparesSources() bool { return a.ID == sourcesID }
 
 // ignoreEmptyLeaves gives the empty leaves of the other sources the hashes of the primary source, hashes[0]. Such a
 // leaf adds nothing, and reading it would transfer the primary source's rows twice.
@@ -96,11 +96,11 @@ func ignoreEmptyLeaves(hashes [][]byte) {
 }
 
 // keepEachVersion passes on all rows of each source but the primary one, as what an empty replica lacks of that source.
-func (x *session) keepEachVersion(ctx context.Context, t *schema.Table, sources []row.Partitions) error {
+func (se *session) keepEachVersion(ctx context.Context, t *schema.Table, sources []row.Partitions) error {
 	for i := 1; i < len(sources); i++ {
 		alone := slices.Repeat([]row.Partitions{row.NoPartitions()}, len(sources))
 		alone[i] = sources[i]
-		if err := x.sendDifferences(ctx, t, alone); err != nil {
+		if err := se.sendDifferences(ctx, t, alone); err != nil {
 			return err
 		}
 	}

@@ -73,11 +73,11 @@ func (r *remainder) addSize(sum size, i int) size {
 }
 
 // tables repairs the session's tables.
-func (x *session) tables(ctx context.Context) error {
+func (se *session) tables(ctx context.Context) error {
 	began := time.Now() // Use the monotonic clock, because the cluster's time may jump.
-	rest := &remainder{ranges: slices.Clone(x.s.Ranges)}
-	err := x.loop().Each(ctx, x.tablesIn(x.r.opts.Metadata.State()), func(t *schema.Table) error {
-		sizes, held, err := x.sizes(ctx, t.ID, rest.ranges)
+	rest := &remainder{ranges: slices.Clone(se.s.Ranges)}
+	err := se.loop().Each(ctx, se.tablesIn(se.r.opts.Metadata.State()), func(t *schema.Table) error {
+		sizes, held, err := se.sizes(ctx, t.ID, rest.ranges)
 		if err == nil {
 			rest.tables = append(rest.tables, &tableWork{table: t, sizes: sizes, held: held.totals()})
 		}
@@ -87,8 +87,8 @@ func (x *session) tables(ctx context.Context) error {
 		return err
 	}
 
-	if ledger := paxosTable(x.r.opts.Metadata.State()); ledger != nil && x.finishesRounds && x.s.Limit > 0 {
-		sizes, _, err := x.sizes(ctx, ledger.ID, rest.ranges)
+	if ledger := paxosTable(se.r.opts.Metadata.State()); ledger != nil && se.finishesRounds && se.s.Limit > 0 {
+		sizes, _, err := se.sizes(ctx, ledger.ID, rest.ranges)
 		if err != nil {
 			return err
 		}
@@ -97,36 +97,36 @@ func (x *session) tables(ctx context.Context) error {
 
 	// The first step is taken whatever the time. A session that stopped without it would be repeated for ever.
 	for {
-		count, err := x.nextStep(ctx, rest)
+		count, err := se.nextStep(ctx, rest)
 		if err != nil {
 			return err
 		}
-		if err := x.step(ctx, rest, count); err != nil || len(rest.ranges) == 0 {
+		if err := se.step(ctx, rest, count); err != nil || len(rest.ranges) == 0 {
 			return err
 		}
-		if time.Since(began) >= x.s.Limit {
-			return x.stop(ctx, rest.ranges)
+		if time.Since(began) >= se.s.Limit {
+			return se.stop(ctx, rest.ranges)
 		}
 	}
 }
 
 // nextStep returns how many of the remaining ranges belong to the next step. It first splits a range that is too large.
-func (x *session) nextStep(ctx context.Context, rest *remainder) (count int, err error) {
-	if x.s.Limit == 0 || len(rest.tables) == 0 || len(rest.ranges) == 0 {
+func (se *session) nextStep(ctx context.Context, rest *remainder) (count int, err error) {
+	if se.s.Limit == 0 || len(rest.tables) == 0 || len(rest.ranges) == 0 {
 		return len(rest.ranges), nil
 	}
 	segmentsMax := int64(stepSegments * min(len(rest.tables), stepTablesMax))
 	wholeSteps := func(s size) int64 {
-		return max(s.Partitions/int64(x.r.opts.SegmentPartitions), s.Bytes/segmentBytes) / segmentsMax
+		return max(s.Partitions/int64(se.r.opts.SegmentPartitions), s.Bytes/segmentBytes) / segmentsMax
 	}
 	for {
 		// The bounds of a repairhash.Grid would not do. With some partitioners they are not valid tokens, and the
 		// bounds of a step reach the metadata, and from there the next session, as text.
-		parts := plan.Halve(x.r.opts.Partitioner, rest.ranges[0], min(wholeSteps(rest.size(1))+1, 1<<halvingsMax))
+		parts := plan.Halve(se.r.opts.Partitioner, rest.ranges[0], min(wholeSteps(rest.size(1))+1, 1<<halvingsMax))
 		if len(parts) == 1 {
 			break
 		}
-		if err := x.splitFirst(ctx, rest, parts); err != nil {
+		if err := se.splitFirst(ctx, rest, parts); err != nil {
 			return 0, err
 		}
 	}
@@ -141,11 +141,11 @@ func (x *session) nextStep(ctx context.Context, rest *remainder) (count int, err
 
 // splitFirst replaces the first remaining range by its parts. It asks for their sizes, because the keys of
 // ByteOrderedPartitioner may all be in one part.
-func (x *session) splitFirst(ctx context.Context, rest *remainder, parts []token.Range) error {
+func (se *session) splitFirst(ctx context.Context, rest *remainder, parts []token.Range) error {
 	for _, w := range rest.sized() {
 		sizes := make([]size, len(parts)) // for a table that has been retired
-		err := x.loop().One(ctx, w.table.ID, func() error {
-			reported, _, err := x.sizes(ctx, w.table.ID, parts)
+		err := se.loop().One(ctx, w.table.ID, func() error {
+			reported, _, err := se.sizes(ctx, w.table.ID, parts)
 			copy(sizes, reported)
 			return err
 		})
@@ -159,20 +159,20 @@ func (x *session) splitFirst(ctx context.Context, rest *remainder, parts []token
 }
 
 // step repairs the first count ranges in all tables, and removes them from rest.
-func (x *session) step(ctx context.Context, rest *remainder, count int) error {
+func (se *session) step(ctx context.Context, rest *remainder, count int) error {
 	// The rounds come first, so that the comparison covers the rows that they write.
-	if err := x.finishPaxosRounds(ctx, rest.ranges[:count]); err != nil {
+	if err := se.finishPaxosRounds(ctx, rest.ranges[:count]); err != nil {
 		return err
 	}
 
 	var bytesLeft int64
 	for _, w := range rest.tables {
-		w.left = segments(rest.ranges[:count], w.sizes[:count], int64(x.r.opts.SegmentPartitions))
+		w.left = segments(rest.ranges[:count], w.sizes[:count], int64(se.r.opts.SegmentPartitions))
 		w.streamed = false
 		for i := range w.left {
 			bytesLeft += w.left[i].bytes
 		}
-		x.traceTable(w.table.ID, w.held, len(w.left))
+		se.traceTable(w.table.ID, w.held, len(w.left))
 	}
 	for _, w := range rest.sized() {
 		w.sizes = w.sizes[count:]
@@ -180,10 +180,10 @@ func (x *session) step(ctx context.Context, rest *remainder, count int) error {
 	rest.ranges = rest.ranges[count:]
 	bytesLeft += rest.size(len(rest.ranges)).Bytes
 	// The estimates change when a range is split. No lock is needed: nothing else changes them between steps.
-	x.progress(0, x.done.DoneBytes+bytesLeft-x.done.TotalBytes)
+	se.progress(0, se.done.DoneBytes+bytesLeft-se.done.TotalBytes)
 	for _, w := range rest.tables {
-		for len(w.left) > 0 && !x.r.opts.Metadata.State().Retired(w.table.ID) {
-			if err := x.loop().One(ctx, w.table.ID, func() error { return x.advance(ctx, w) }); err != nil {
+		for len(w.left) > 0 && !se.r.opts.Metadata.State().Retired(w.table.ID) {
+			if err := se.loop().One(ctx, w.table.ID, func() error { return se.advance(ctx, w) }); err != nil {
 				return named(w.table, err)
 			}
 		}
@@ -193,34 +193,37 @@ func (x *session) step(ctx context.Context, rest *remainder, count int) error {
 
 // stop gives up the unfinished ranges. The session may succeed only once the metadata says so, because its success
 // would otherwise release the tombstones in those ranges too. checkCoverage verifies that.
-func (x *session) stop(ctx context.Context, unfinished []token.Range) error {
-	if _, err := x.r.opts.Metadata.Commit(ctx, meta.ShortenRepair{ID: x.about.ID, Unfinished: unfinished}); err != nil {
+func (se *session) stop(ctx context.Context, unfinished []token.Range) error {
+	if _, err := se.r.opts.Metadata.Commit(
+		ctx,
+		meta.ShortenRepair{ID: se.about.ID, Unfinished: unfinished},
+	); err != nil {
 		return fmt.Errorf("stop at the time limit: %w", err)
 	}
-	x.s.Ranges = token.Subtract(x.s.Ranges, unfinished)
+	se.s.Ranges = token.Subtract(se.s.Ranges, unfinished)
 	return nil
 }
 
 // advance has the replicas hash the next few segments of a table at once, which is most of the work, and then repairs
 // them one after another. It returns early if SSTables were streamed, because the hashes are then out of date.
-func (x *session) advance(ctx context.Context, w *tableWork) error {
+func (se *session) advance(ctx context.Context, w *tableWork) error {
 	id := w.table.ID
-	responses, err := x.hashSegments(ctx, id, w.left[:min(len(w.left), x.r.opts.window())])
+	responses, err := se.hashSegments(ctx, id, w.left[:min(len(w.left), se.r.opts.window())])
 	if err != nil {
 		return err
 	}
 	for _, hashes := range responses {
-		if copied, err := x.streamToEmptyReplicas(ctx, w, hashes); copied || err != nil {
+		if copied, err := se.streamToEmptyReplicas(ctx, w, hashes); copied || err != nil {
 			return err
 		}
 		part := &w.left[0]
-		before := x.result // no lock needed: nothing else runs between segments
-		if err := x.segment(ctx, id, part, hashes); err != nil {
+		before := se.result // no lock needed: nothing else runs between segments
+		if err := se.segment(ctx, id, part, hashes); err != nil {
 			return err
 		}
-		x.noteRepaired(id, part)
-		x.traceSent(before)
-		x.progress(part.bytes, 0)
+		se.noteRepaired(id, part)
+		se.traceSent(before)
+		se.progress(part.bytes, 0)
 		w.left = w.left[1:]
 	}
 	return nil

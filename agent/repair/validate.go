@@ -10,14 +10,14 @@ import (
 // countLostRows counts the rows, partition deletions and range deletions in a mutation that are older than the last
 // repair of their range. No replica should lack such data. If one does, either a disk has lost data or old SSTables
 // were imported. Views are skipped, because each change rewrites a view row with its old timestamps.
-func (x *session) countLostRows(t *schema.Table, mutation []byte) (n int64, err error) {
-	state, p := x.r.opts.Metadata.State(), x.r.opts.Partitioner
-	if !x.s.Preview || t.View != nil || len(state.RepairedTimes(t.ID).Steps) == 0 {
+func (se *session) countLostRows(t *schema.Table, mutation []byte) (n int64, err error) {
+	state, p := se.r.opts.Metadata.State(), se.r.opts.Partitioner
+	if !se.s.Preview || t.View != nil || len(state.RepairedTimes(t.ID).Steps) == 0 {
 		return 0, nil
 	}
 
 	m := row.ReadMutation(mutation)
-	purger := row.Purger{Table: t, Now: x.about.Now}
+	purger := row.Purger{Table: t, Now: se.about.Now}
 	var update row.Update
 	for b, ok := m.Next(); ok; b, ok = m.Next() {
 		if err := update.Reset(b, t, p); err != nil {
@@ -26,7 +26,7 @@ func (x *session) countLostRows(t *schema.Table, mutation []byte) (n int64, err 
 
 		at := p.Token(update.Key().Bytes)
 		// One replica may have purged a tombstone that the others must now keep for longer. That is not a loss.
-		purger.GCBefore.Plus = state.PurgePolicy(t).MissingBefore(at, max(x.about.Now, x.r.opts.Now().Unix()))
+		purger.GCBefore.Plus = state.PurgePolicy(t).MissingBefore(at, max(se.about.Now, se.r.opts.Now().Unix()))
 		u := purger.Reset(&update)
 
 		repairedMicros := state.RepairedAt(t.ID, at) * 1e6

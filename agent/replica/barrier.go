@@ -206,14 +206,14 @@ func (r *Replica) Confirm(ctx context.Context, e meta.Epoch) error {
 type Confirmation struct{ Epoch meta.Epoch }
 
 // AppendTo implements wire.Message.
-func (m *Confirmation) AppendTo(dst []byte) []byte {
-	return types.AppendUnsignedVInt(dst, uint64(m.Epoch))
+func (c *Confirmation) AppendTo(dst []byte) []byte {
+	return types.AppendUnsignedVInt(dst, uint64(c.Epoch))
 }
 
 // Decode implements wire.Message.
-func (m *Confirmation) Decode(b []byte) error {
+func (c *Confirmation) Decode(b []byte) error {
 	r := field.Read(b)
-	m.Epoch = meta.Epoch(r.Uvint())
+	c.Epoch = meta.Epoch(r.Uvint())
 	return r.Done("replica: decode confirmation")
 }
 

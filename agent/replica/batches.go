@@ -83,8 +83,8 @@ func (b *StoredBatches) LowerRepairs(repairs []meta.Repair) []meta.LowerRepair {
 	return changes
 }
 
-func (x batchScope) isIn(r *meta.Repair) bool {
-	return slices.Contains(r.Tables, x.table) && slices.ContainsFunc(r.Ranges, x.tokens.Intersects)
+func (s batchScope) isIn(r *meta.Repair) bool {
+	return slices.Contains(r.Tables, s.table) && slices.ContainsFunc(r.Ranges, s.tokens.Intersects)
 }
 
 func (b *StoredBatches) earliest() (starts map[batchScope]meta.WriteStart, isKnown bool) {
@@ -189,19 +189,19 @@ func (b *StoredBatches) remove(id [16]byte) {
 	}
 }
 
-func (x *batchSet) add(id [16]byte, batch batchSummary, scopesMax int) {
-	x.remove(id)
-	if x.scopeCount+len(batch.scopes) > scopesMax {
-		batch.mergeInto(x.merged)
+func (s *batchSet) add(id [16]byte, batch batchSummary, scopesMax int) {
+	s.remove(id)
+	if s.scopeCount+len(batch.scopes) > scopesMax {
+		batch.mergeInto(s.merged)
 		return
 	}
-	x.byID[id] = batch
-	x.scopeCount += len(batch.scopes)
+	s.byID[id] = batch
+	s.scopeCount += len(batch.scopes)
 }
 
-func (x *batchSet) remove(id [16]byte) {
-	x.scopeCount -= len(x.byID[id].scopes)
-	delete(x.byID, id)
+func (s *batchSet) remove(id [16]byte) {
+	s.scopeCount -= len(s.byID[id].scopes)
+	delete(s.byID, id)
 }
 
 func (b *batchSummary) addScopes(s *meta.State, mutation []byte) {

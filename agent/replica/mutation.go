@@ -267,9 +267,9 @@ type forwarded struct {
 }
 
 // CallDone implements wire.CallOwner.
-func (p *forwarded) CallDone(*wire.Call) {
-	p.mutation.Bytes, p.call.Request = nil, nil
-	p.pool.Put(p)
+func (f *forwarded) CallDone(*wire.Call) {
+	f.mutation.Bytes, f.call.Request = nil, nil
+	f.pool.Put(f)
 }
 
 func (r *Replica) newForwarded(v wire.VerbID, timeout time.Duration) *forwarded {

@@ -30,9 +30,9 @@ type lockWaiter struct {
 	count  *Count // set if the operation is a counter update, which the lock's holder may take over
 }
 
-func (t *partitionLocks) of(k row.Key) *LockQueue { return &t.queues[t.index(k)] }
+func (l *partitionLocks) of(k row.Key) *LockQueue { return &l.queues[l.index(k)] }
 
-func (t *partitionLocks) index(k row.Key) int { return int(k.Prefix >> 32 % lockStripes) }
+func (l *partitionLocks) index(k row.Key) int { return int(k.Prefix >> 32 % lockStripes) }
 
 // LockWaiters returns how many operations are waiting for a partition lock.
 func (r *Replica) LockWaiters() (count int64) {

@@ -49,33 +49,33 @@ type ReadRequest struct {
 func (*ReadRequest) Borrowed() {}
 
 // AppendTo implements wire.Message.
-func (m *ReadRequest) AppendTo(dst []byte) []byte {
-	dst = types.AppendUnsignedVInt(dst, uint64(m.Epoch))
+func (rr *ReadRequest) AppendTo(dst []byte) []byte {
+	dst = types.AppendUnsignedVInt(dst, uint64(rr.Epoch))
 	var flags byte
-	if m.Data {
+	if rr.Data {
 		flags |= readData
 	}
-	if m.Digest {
+	if rr.Digest {
 		flags |= readDigest
 	}
-	if m.Traced {
+	if rr.Traced {
 		flags |= readTraced
 	}
-	if m.AllTombstones {
+	if rr.AllTombstones {
 		flags |= readAllTombstones
 	}
-	dst = types.AppendUnsignedVInt(append(dst, flags), uint64(m.BytesMax))
-	return append(dst, m.Command...)
+	dst = types.AppendUnsignedVInt(append(dst, flags), uint64(rr.BytesMax))
+	return append(dst, rr.Command...)
 }
 
 // Decode implements wire.Message. Command stays encoded, because decoding it needs the schema.
-func (m *ReadRequest) Decode(b []byte) error {
+func (rr *ReadRequest) Decode(b []byte) error {
 	r := field.Read(b)
 	epoch, flags := meta.Epoch(r.Uvint()), r.Flags(readAsked|readTraced|readAllTombstones)
 	if flags&readAsked == 0 {
 		r.Failf("neither data nor a digest is requested")
 	}
-	*m = ReadRequest{
+	*rr = ReadRequest{
 		Epoch:         epoch,
 		Data:          flags&readData != 0,
 		Digest:        flags&readDigest != 0,
@@ -116,55 +116,55 @@ func (*LostError) Error() string {
 func (*ReadResponse) Borrowed() {}
 
 // AppendTo implements wire.Message.
-func (m *ReadResponse) AppendTo(dst []byte) []byte {
-	if m.Lost != nil {
-		return types.AppendUnsignedVInt(append(dst, readLost), m.Lost.From)
+func (rr *ReadResponse) AppendTo(dst []byte) []byte {
+	if rr.Lost != nil {
+		return types.AppendUnsignedVInt(append(dst, readLost), rr.Lost.From)
 	}
 
 	var flags byte
-	if m.HasData {
+	if rr.HasData {
 		flags |= readData
 	}
-	if m.HasDigest {
+	if rr.HasDigest {
 		flags |= readDigest
 	}
-	if m.More {
+	if rr.More {
 		flags |= readMore
 	}
-	if m.Sources != "" {
+	if rr.Sources != "" {
 		flags |= readTraced
 	}
-	if m.Filtered > 0 {
+	if rr.Filtered > 0 {
 		flags |= readFiltered
 	}
-	if m.PastGrace > 0 {
+	if rr.PastGrace > 0 {
 		flags |= readPastGrace
 	}
 	dst = append(dst, flags)
 
-	dst = types.AppendUnsignedVInt(dst, uint64(m.Rows))
-	dst = types.AppendUnsignedVInt(dst, uint64(m.Tombstones))
-	if m.PastGrace > 0 {
-		dst = types.AppendUnsignedVInt(dst, uint64(m.PastGrace))
+	dst = types.AppendUnsignedVInt(dst, uint64(rr.Rows))
+	dst = types.AppendUnsignedVInt(dst, uint64(rr.Tombstones))
+	if rr.PastGrace > 0 {
+		dst = types.AppendUnsignedVInt(dst, uint64(rr.PastGrace))
 	}
-	if m.Filtered > 0 {
-		dst = types.AppendUnsignedVInt(dst, uint64(m.Filtered))
+	if rr.Filtered > 0 {
+		dst = types.AppendUnsignedVInt(dst, uint64(rr.Filtered))
 	}
-	if m.Sources != "" {
-		dst = field.AppendBlock(dst, []byte(m.Sources))
+	if rr.Sources != "" {
+		dst = field.AppendBlock(dst, []byte(rr.Sources))
 	}
-	if m.HasDigest {
-		dst = append(dst, m.Digest[:]...)
+	if rr.HasDigest {
+		dst = append(dst, rr.Digest[:]...)
 	}
-	return append(dst, m.Data...)
+	return append(dst, rr.Data...)
 }
 
 // Decode implements wire.Message.
-func (m *ReadResponse) Decode(b []byte) error {
+func (rr *ReadResponse) Decode(b []byte) error {
 	r := field.Read(b)
 	flags := r.Flags(readAsked | readMore | readTraced | readFiltered | readPastGrace | readLost)
 	if flags == readLost {
-		*m = ReadResponse{Lost: &LostError{From: r.Uvint()}}
+		*rr = ReadResponse{Lost: &LostError{From: r.Uvint()}}
 		return r.Done("replica: decode read response")
 	}
 	if flags&readLost != 0 {
@@ -174,25 +174,25 @@ func (m *ReadResponse) Decode(b []byte) error {
 		r.Failf("it has neither data nor a digest")
 	}
 
-	*m = ReadResponse{HasData: flags&readData != 0, HasDigest: flags&readDigest != 0, More: flags&readMore != 0}
-	m.Rows, m.Tombstones = int(r.UvintUpTo(math.MaxInt32)), int(r.UvintUpTo(math.MaxInt32))
+	*rr = ReadResponse{HasData: flags&readData != 0, HasDigest: flags&readDigest != 0, More: flags&readMore != 0}
+	rr.Rows, rr.Tombstones = int(r.UvintUpTo(math.MaxInt32)), int(r.UvintUpTo(math.MaxInt32))
 	if flags&readPastGrace != 0 {
-		m.PastGrace = int(r.UvintUpTo(uint64(m.Tombstones)))
+		rr.PastGrace = int(r.UvintUpTo(uint64(rr.Tombstones)))
 	}
 	if flags&readFiltered != 0 {
-		m.Filtered = int(r.UvintUpTo(math.MaxInt32))
+		rr.Filtered = int(r.UvintUpTo(math.MaxInt32))
 	}
 	if flags&readTraced != 0 {
-		if m.Sources = string(r.Block()); m.Sources == "" {
+		if rr.Sources = string(r.Block()); rr.Sources == "" {
 			r.Failf("empty sources")
 		}
 	}
 
-	if m.HasDigest {
-		m.Digest = r.ID()
+	if rr.HasDigest {
+		rr.Digest = r.ID()
 	}
-	if m.HasData {
-		m.Data = r.Rest()
+	if rr.HasData {
+		rr.Data = r.Rest()
 	}
 	return r.Done("replica: decode read response")
 }

@@ -224,9 +224,9 @@ const waitLimitDefault = 2 * time.Second
 // waitLimit returns the longest estimated wait with which the read can expect to meet its deadline. That is three
 // quarters of the time that it has left, because the estimate is rough and the read itself takes time. Without a
 // margin, an overload would keep the queue so long that many reads start just before their deadline, and end after it.
-func (p *queuedRead) waitLimit() time.Duration {
-	if p.command != nil {
-		if d, ok := p.command.Cancel.(deadlined); ok {
+func (r *queuedRead) waitLimit() time.Duration {
+	if r.command != nil {
+		if d, ok := r.command.Cancel.(deadlined); ok {
 			return max(d.TimeLeft()*3/4, 0)
 		}
 	}
@@ -302,19 +302,19 @@ func (r *Replica) readWaiting(q *readQueue, p queuedRead, task *elastic.Task) {
 	p.finish(err)
 }
 
-func (p *queuedRead) canceled() error {
-	if p.command == nil || p.command.Cancel == nil {
+func (r *queuedRead) canceled() error {
+	if r.command == nil || r.command.Cancel == nil {
 		return nil
 	}
-	return p.command.Cancel.Canceled()
+	return r.command.Cancel.Canceled()
 }
 
-func (p *queuedRead) finish(err error) {
-	if p.several != nil {
-		p.several.done(err)
+func (r *queuedRead) finish(err error) {
+	if r.several != nil {
+		r.several.done(err)
 		return
 	}
-	p.owner.ReadDone(err)
+	r.owner.ReadDone(err)
 }
 
 // readStore passes the partitions from the store to the owner. If the store or the owner panics, the read fails with

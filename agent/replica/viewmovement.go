@@ -204,27 +204,27 @@ type additions struct {
 }
 
 // begin lists an addition to t until it is passed to end.
-func (l *additions) begin(t *schema.Table, states meta.Source) *addition {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (adds *additions) begin(t *schema.Table, states meta.Source) *addition {
+	adds.mu.Lock()
+	defer adds.mu.Unlock()
 	// The State is read under the mutex, so a write that knows of a later view finds the addition.
 	a := &addition{table: t, views: states.State().Schema.ViewsOf(t), done: make(chan struct{})}
-	l.running = append(l.running, a)
+	adds.running = append(adds.running, a)
 	return a
 }
 
-func (l *additions) end(a *addition) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.running = slices.DeleteFunc(l.running, func(other *addition) bool { return other == a })
+func (adds *additions) end(a *addition) {
+	adds.mu.Lock()
+	defer adds.mu.Unlock()
+	adds.running = slices.DeleteFunc(adds.running, func(other *addition) bool { return other == a })
 	close(a.done)
 }
 
 // before returns an addition that began before one of the views of some updates was created, or nil.
-func (l *additions) before(parts []viewedUpdate) *addition {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, a := range l.running {
+func (adds *additions) before(parts []viewedUpdate) *addition {
+	adds.mu.Lock()
+	defer adds.mu.Unlock()
+	for _, a := range adds.running {
 		for i := range parts {
 			if p := &parts[i]; p.views[0].View.Base == a.table.ID && hasOtherView(p.views, a.views) {
 				return a

@@ -269,7 +269,7 @@ func (r *Replica) IsStaging(batch [16]byte) bool {
 type stagedWrite chan error
 
 // WriteDone implements store.WriteOwner.
-func (c stagedWrite) WriteDone(w *store.PendingWrite) { c <- w.Err }
+func (s stagedWrite) WriteDone(w *store.PendingWrite) { s <- w.Err }
 
 // commit applies the base write and the batches in one mutation. If the batches have been staged, the mutation adds
 // only their versions.

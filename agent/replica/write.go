@@ -79,7 +79,7 @@ type WriteOwner interface {
 type WriteResult chan error
 
 // WriteDone implements WriteOwner.
-func (c WriteResult) WriteDone(w *LocalWrite) { c <- w.Err }
+func (r WriteResult) WriteDone(w *LocalWrite) { r <- w.Err }
 
 // Write starts applying a mutation. w.Owner is notified at the end, possibly before Write returns.
 func (r *Replica) Write(w *LocalWrite) {

@@ -94,15 +94,15 @@ func (s *Server) compileBytes(e proto.Envelope) (n int) {
 }
 
 // take decodes a frame into the call's request.
-func (k *call) take(e proto.Envelope) (err error) {
+func (ca *call) take(e proto.Envelope) (err error) {
 	defer assert.Recover(&err)
-	if err := k.decoded.Decode(e); err != nil {
+	if err := ca.decoded.Decode(e); err != nil {
 		return err
 	}
-	k.fill(e)
-	o := &k.conn.server.opts
+	ca.fill(e)
+	o := &ca.conn.server.opts
 	if asked := e.Flags&proto.FlagTracing != 0; asked || (o.Tracer != nil && o.Tracer.Sampled()) {
-		k.trace(asked)
+		ca.trace(asked)
 	}
 	return nil
 }
@@ -127,11 +127,11 @@ func (c *conn) admit(cost int) bool {
 }
 
 // fill turns the decoded frame into a request.
-func (k *call) fill(e proto.Envelope) {
-	d, r := &k.decoded, &k.request
-	r.Session, r.Owner = &k.conn.session, k
-	k.rows.call = k
-	r.Out, r.Memory = &k.rows, &k.memory
+func (ca *call) fill(e proto.Envelope) {
+	d, r := &ca.decoded, &ca.request
+	r.Session, r.Owner = &ca.conn.session, ca
+	ca.rows.call = ca
+	r.Out, r.Memory = &ca.rows, &ca.memory
 
 	switch e.Op {
 	case proto.OpQuery:
@@ -148,8 +148,8 @@ func (k *call) fill(e proto.Envelope) {
 	r.Text = string(d.Text)
 	r.ID = d.ID
 	r.ResultMetadataID = d.ResultID
-	k.values = k.values[:0]
-	k.params(&d.Params)
+	ca.values = ca.values[:0]
+	ca.params(&d.Params)
 	if e.Op == proto.OpPrepare {
 		r.Params.Keyspace = string(d.Keyspace)
 	}
@@ -157,16 +157,19 @@ func (k *call) fill(e proto.Envelope) {
 	r.Batch = r.Batch[:0]
 	for i := range d.Batch {
 		item := &d.Batch[i]
-		r.Batch = append(r.Batch, query.BatchItem{Text: string(item.Text), ID: item.ID, Values: k.convert(item.Values)})
+		r.Batch = append(
+			r.Batch,
+			query.BatchItem{Text: string(item.Text), ID: item.ID, Values: ca.convert(item.Values)},
+		)
 	}
 }
 
-func (k *call) params(p *proto.Params) {
-	r := &k.request.Params
+func (ca *call) params(p *proto.Params) {
+	r := &ca.request.Params
 	*r = query.Params{
 		Consistency:       p.Consistency,
 		SerialConsistency: p.Serial,
-		Values:            k.convert(p.Values),
+		Values:            ca.convert(p.Values),
 		PageSize:          int(p.PageSize),
 		PagingState:       p.PagingState,
 		Timestamp:         int64(p.Timestamp),
@@ -177,98 +180,98 @@ func (k *call) params(p *proto.Params) {
 		SkipMetadata:      p.Has(proto.ParamSkipMetadata),
 	}
 	if len(p.Names) > 0 {
-		k.names = k.names[:0]
+		ca.names = ca.names[:0]
 		for _, n := range p.Names {
-			k.names = append(k.names, string(n))
+			ca.names = append(ca.names, string(n))
 		}
-		r.Names = k.names
+		r.Names = ca.names
 	}
 }
 
 // convert converts bound values to query.Value without copying their bytes.
-func (k *call) convert(in []proto.Value) []query.Value {
-	at := len(k.values)
+func (ca *call) convert(in []proto.Value) []query.Value {
+	at := len(ca.values)
 	for _, v := range in {
-		k.values = append(k.values, query.Value(v))
+		ca.values = append(ca.values, query.Value(v))
 	}
-	return k.values[at:len(k.values):len(k.values)]
+	return ca.values[at:len(ca.values):len(ca.values)]
 }
 
 // RequestDone implements query.RequestOwner. It encodes the response and queues it on the connection.
-func (k *call) RequestDone(r *query.Request) {
-	if k.traced != nil {
-		k.endTrace(r)
+func (ca *call) RequestDone(r *query.Request) {
+	if ca.traced != nil {
+		ca.endTrace(r)
 		return
 	}
 	if r.Result.Abandoned {
-		k.abandon(r.Result.Err)
+		ca.abandon(r.Result.Err)
 		return
 	}
-	if err := k.encode(r); err != nil {
-		k.failed(err)
+	if err := ca.encode(r); err != nil {
+		ca.failed(err)
 		return
 	}
-	k.send(proto.OpResult)
+	ca.send(proto.OpResult)
 }
 
 // encode encodes the response. If it returns an error, the caller sends that instead.
-func (k *call) encode(r *query.Request) (err error) {
+func (ca *call) encode(r *query.Request) (err error) {
 	defer assert.Recover(&err)
-	k.extras.Warnings = r.Result.Warnings
-	if k.warning != "" {
-		k.extras.Warnings = append([]string{k.warning}, r.Result.Warnings...)
+	ca.extras.Warnings = r.Result.Warnings
+	if ca.warning != "" {
+		ca.extras.Warnings = append([]string{ca.warning}, r.Result.Warnings...)
 	}
 	v := proto.Version(r.Session.Version)
 	switch res := &r.Result; res.Kind {
 	case query.ResultError:
 		return res.Err
 	case query.ResultVoid:
-		k.response = proto.AppendVoid(k.response[:0])
+		ca.response = proto.AppendVoid(ca.response[:0])
 	case query.ResultSetKeyspace:
 		keyspace := res.Keyspace
-		k.conn.keyspace.Store(&keyspace)
-		k.response = proto.AppendSetKeyspace(k.response[:0], keyspace)
+		ca.conn.keyspace.Store(&keyspace)
+		ca.response = proto.AppendSetKeyspace(ca.response[:0], keyspace)
 	case query.ResultPrepared:
-		k.response = appendPrepared(k.response[:0], v, res.Prepared)
+		ca.response = appendPrepared(ca.response[:0], v, res.Prepared)
 	case query.ResultSchemaChange:
 		change := proto.SchemaChange(res.Change)
-		k.response = proto.AppendSchemaChange(k.response[:0], v, &change)
+		ca.response = proto.AppendSchemaChange(ca.response[:0], v, &change)
 	}
 	return nil
 }
 
 // failed sends an error response.
-func (k *call) failed(err error) {
+func (ca *call) failed(err error) {
 	var told *helenus.Error
 	if !errors.As(err, &told) {
 		told = helenus.Errorf(helenus.CodeServer, "%s", err.Error())
 		var caught *assert.Panic
 		if errors.As(err, &caught) {
-			k.conn.server.opts.Panics.Report(caught, "client", k.conn.session.Client, "statement",
-				parse.HidePassword(k.request.Text))
+			ca.conn.server.opts.Panics.Report(caught, "client", ca.conn.session.Client, "statement",
+				parse.HidePassword(ca.request.Text))
 		}
 	}
-	k.conn.server.stats.Errors.Add(1)
-	k.response = proto.AppendError(k.response[:0], k.conn.version, told)
-	k.send(proto.OpError)
+	ca.conn.server.stats.Errors.Add(1)
+	ca.response = proto.AppendError(ca.response[:0], ca.conn.version, told)
+	ca.send(proto.OpError)
 }
 
 // abandon responds to a request that was aborted by a panic. Other goroutines may still write to the call, so its
 // buffers are not used and it is not returned to the pool.
-func (k *call) abandon(err *helenus.Error) {
-	c := k.conn
+func (ca *call) abandon(err *helenus.Error) {
+	c := ca.conn
 	c.server.stats.Errors.Add(1)
-	c.deliver(k, proto.OpError, proto.AppendError(nil, c.version, err), nil)
-	k.memory.Close()
+	c.deliver(ca, proto.OpError, proto.AppendError(nil, c.version, err), nil)
+	ca.memory.Close()
 }
 
 // send queues the response and returns the call to the pool. It never waits for the client, because it may run on a
 // shared goroutine such as the commit log's.
-func (k *call) send(op proto.Opcode) {
-	c, large := k.conn, k.memory.Covers(pooledReadBytes)
-	c.deliver(k, op, k.response, &k.extras)
+func (ca *call) send(op proto.Opcode) {
+	c, large := ca.conn, ca.memory.Covers(pooledReadBytes)
+	c.deliver(ca, op, ca.response, &ca.extras)
 	if !large {
-		k.release(&c.server.calls)
+		ca.release(&c.server.calls)
 	}
 }
 
@@ -289,27 +292,27 @@ func (c *conn) deliver(k *call, op proto.Opcode, answer []byte, x *proto.Extras)
 	}
 }
 
-func (k *call) release(pool *checked.Pool) {
-	if cap(k.body) > bodyMax || cap(k.values) > valuesMax {
+func (ca *call) release(pool *checked.Pool) {
+	if cap(ca.body) > bodyMax || cap(ca.values) > valuesMax {
 		return // do not let one large request pin its buffers in the pool
 	}
-	if cap(k.response) > bodyMax {
-		k.response = nil
+	if cap(ca.response) > bodyMax {
+		ca.response = nil
 	}
-	checked.Poison(k.body)
-	checked.Poison(k.response)
-	clear(k.names)
-	r := &k.request
+	checked.Poison(ca.body)
+	checked.Poison(ca.response)
+	clear(ca.names)
+	r := &ca.request
 	clear(r.Batch)
 	r.Session = nil
 	r.Trace = nil
 	r.Text = ""
 	r.Result = query.Result{}
-	k.conn = nil
-	k.extras = proto.Extras{}
-	k.traced = nil
-	k.warning = ""
-	pool.Put(k)
+	ca.conn = nil
+	ca.extras = proto.Extras{}
+	ca.traced = nil
+	ca.warning = ""
+	pool.Put(ca)
 }
 
 // rowWriter encodes result rows into the call's response buffer.

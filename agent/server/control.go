@@ -83,12 +83,12 @@ func tracedText[T string | []byte](text T) string {
 
 // trace starts a tracing session that ends with the response. If the client asked for tracing, the response carries the
 // session ID.
-func (k *call) trace(asked bool) {
-	if k.conn.server.opts.Tracer == nil {
+func (ca *call) trace(asked bool) {
+	if ca.conn.server.opts.Tracer == nil {
 		return
 	}
 
-	d := &k.decoded
+	d := &ca.decoded
 	request := "Execute CQL3 query"
 	parameters := map[string]string{
 		"consistency_level":        d.Params.Consistency.String(),
@@ -100,7 +100,7 @@ func (k *call) trace(asked bool) {
 	case proto.OpExecute:
 		request = "Execute CQL3 prepared query"
 		parameters["query"] = fmt.Sprintf("prepared statement %x", d.ID)
-		if known := k.conn.server.opts.Statements; known != nil {
+		if known := ca.conn.server.opts.Statements; known != nil {
 			parameters["query"] = cmp.Or(tracedText(known.PreparedText(d.ID)), parameters["query"])
 		}
 	default:
@@ -110,25 +110,25 @@ func (k *call) trace(asked bool) {
 		parameters["page_size"] = strconv.Itoa(int(d.Params.PageSize))
 	}
 
-	s := &k.conn.session
-	t := k.conn.server.opts.Tracer.Begin(tracing.Session{Client: s.Client.Addr(), Owner: s.RoleID(),
+	s := &ca.conn.session
+	t := ca.conn.server.opts.Tracer.Begin(tracing.Session{Client: s.Client.Addr(), Owner: s.RoleID(),
 		Command: d.Op.String(), Request: request, Parameters: parameters})
 	t.Event("Request received") // drivers expect at least one event, even if no replica is contacted
-	k.request.Trace, k.traced = t, t
+	ca.request.Trace, ca.traced = t, t
 	if asked && t != nil {
-		k.extras.Tracing, k.extras.HasTracing = t.ID, true
+		ca.extras.Tracing, ca.extras.HasTracing = t.ID, true
 	}
 }
 
 // endTrace ends the call's trace and sends the response. If the client asked for the trace, the response waits until
 // the trace is stored, because some drivers look for it only once or for a few milliseconds.
-func (k *call) endTrace(r *query.Request) {
-	t := k.traced
-	k.traced = nil
-	if k.extras.HasTracing {
-		t.End(func() { k.RequestDone(r) })
+func (ca *call) endTrace(r *query.Request) {
+	t := ca.traced
+	ca.traced = nil
+	if ca.extras.HasTracing {
+		t.End(func() { ca.RequestDone(r) })
 		return
 	}
 	t.End(func() {})
-	k.RequestDone(r)
+	ca.RequestDone(r)
 }

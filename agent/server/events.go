@@ -111,25 +111,25 @@ func (s *Server) clusterView() clusterView {
 	return p
 }
 
-func (p clusterView) find(id helenus.HostID) (peer, bool) {
-	i, ok := slices.BinarySearchFunc(p.nodes, id,
+func (v clusterView) find(id helenus.HostID) (peer, bool) {
+	i, ok := slices.BinarySearchFunc(v.nodes, id,
 		func(n peer, id helenus.HostID) int { return bytes.Compare(n.HostID[:], id[:]) })
 	if !ok {
 		return peer{}, false
 	}
-	return p.nodes[i], true
+	return v.nodes[i], true
 }
 
-// nodeEvents returns the events that describe the difference between p, the previous snapshot of the cluster, and the
+// nodeEvents returns the events that describe the difference between v, the previous snapshot of the cluster, and the
 // current snapshot. They are in the order that drivers expect: NEW_NODE before UP, and DOWN before REMOVED_NODE.
 // It marks the unannounced nodes in now.
-func (p clusterView) nodeEvents(now clusterView) []proto.Event {
+func (v clusterView) nodeEvents(now clusterView) []proto.Event {
 	var out []proto.Event
 	add := func(kind proto.EventType, change string, n *meta.Node) {
 		out = append(out, proto.Event{Type: kind, Change: change, Node: n.Native})
 	}
 
-	for _, old := range p.nodes {
+	for _, old := range v.nodes {
 		n, stays := now.find(old.HostID)
 		// A node may restart between two snapshots. Its connections are lost, so report DOWN anyway.
 		if old.serving != 0 && !(stays && n.serving == old.serving) {
@@ -141,7 +141,7 @@ func (p clusterView) nodeEvents(now clusterView) []proto.Event {
 	}
 
 	for i, n := range now.nodes {
-		old, known := p.find(n.HostID)
+		old, known := v.find(n.HostID)
 		switch isNew := !known || old.unannounced; {
 		case isNew && n.serving == 0:
 			now.nodes[i].unannounced = true
@@ -156,7 +156,7 @@ func (p clusterView) nodeEvents(now clusterView) []proto.Event {
 	}
 
 	// A driver gets events from only one node, which must therefore report its own move too.
-	if p.self != nil && now.self != nil && !slices.Equal(p.self.Tokens, now.self.Tokens) {
+	if v.self != nil && now.self != nil && !slices.Equal(v.self.Tokens, now.self.Tokens) {
 		add(proto.EventTopology, "MOVED_NODE", now.self)
 	}
 	return out

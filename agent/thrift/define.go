@@ -222,20 +222,20 @@ func (def *CfDef) shape() (*shape, error) {
 }
 
 // nameColumns gives the columns the names that Cassandra does: key, key2, …, column1, column2, … and value.
-func (h *shape) nameColumns(keyAlias string) {
-	for i, c := range h.key {
+func (s *shape) nameColumns(keyAlias string) {
+	for i, c := range s.key {
 		c.Name = cmp.Or(keyAlias, "key")
 		if i > 0 {
 			c.Name = fmt.Sprint("key", i+1)
 		}
-		for slices.ContainsFunc(h.declared, func(d *schema.Column) bool { return d.Name == c.Name }) {
+		for slices.ContainsFunc(s.declared, func(d *schema.Column) bool { return d.Name == c.Name }) {
 			c.Name += "_"
 		}
 	}
-	for i, c := range h.clustering {
+	for i, c := range s.clustering {
 		c.Name = fmt.Sprint("column", i+1)
 	}
-	h.value.Name = "value"
+	s.value.Name = "value"
 }
 
 func columnName(c *schema.Column) string { return types.QuoteName(c.Name) }
@@ -358,19 +358,19 @@ func find(columns []*schema.Column, name string) *schema.Column {
 	return nil
 }
 
-// checkFits returns an error if the stored data of a family could not be read with the shape h.
-func (h *shape) checkFits(f *family) error {
+// checkFits returns an error if the stored data of a family could not be read with the shape s.
+func (s *shape) checkFits(f *family) error {
 	sameType := func(a, b *schema.Column) bool { return a.Type.Equal(b.Type) }
 	sameOrder := func(a, b *schema.Column) bool { return sameType(a, b) && a.Reversed == b.Reversed }
 	switch {
-	case f.super != (h.layout == schema.ThriftSuper), f.composite != (h.layout == schema.ThriftComposite),
-		!slices.EqualFunc(h.clustering, f.Clustering, sameOrder):
+	case f.super != (s.layout == schema.ThriftSuper), f.composite != (s.layout == schema.ThriftComposite),
+		!slices.EqualFunc(s.clustering, f.Clustering, sameOrder):
 		return helenus.Invalid("The column type and the comparators of %s cannot be changed", f.Name)
-	case !slices.EqualFunc(h.key, f.PartitionKey, sameType), !sameType(h.value, f.value):
+	case !slices.EqualFunc(s.key, f.PartitionKey, sameType), !sameType(s.value, f.value):
 		return unsupported("changing the key_validation_class or default_validation_class of %s", f.Name)
 	}
 	for _, old := range f.declaredIn(row.AllRows()) {
-		switch c := find(h.declared, old.Name); {
+		switch c := find(s.declared, old.Name); {
 		case c == nil:
 			return unsupported("removing column %q from column_metadata, which would delete its values; keep it, or "+
 				"use ALTER TABLE DROP", old.name)

@@ -109,68 +109,68 @@ func (b *Builder) due(s *meta.State) (views []*schema.Table) {
 
 // run writes the view rows for the base rows that this node replicates, from the saved position on. A table that is
 // dropped meanwhile is not an error.
-func (x *build) run(ctx context.Context, s *meta.State) error {
-	x.progress.RefuseCancel("the view would miss rows; drop the view instead")
-	if err := x.progress.Cursor(&x.written); err != nil || x.written.Writers != x.epochOf(s) {
-		x.written = position{Writers: x.epochOf(s)}
+func (b *build) run(ctx context.Context, s *meta.State) error {
+	b.progress.RefuseCancel("the view would miss rows; drop the view instead")
+	if err := b.progress.Cursor(&b.written); err != nil || b.written.Writers != b.epochOf(s) {
+		b.written = position{Writers: b.epochOf(s)}
 	}
 	// With periodic sync, a crash could take a row from the table after the build has sent it to another node. Later
 	// writes need no such step: those that change the view are synced.
-	if err := x.opts.Store.SyncWrites(ctx); err != nil {
+	if err := b.opts.Store.SyncWrites(ctx); err != nil {
 		return err
 	}
-	estimate := x.opts.Store.Estimates(x.view.View.Base, []token.Range{token.Whole()})
-	x.progress.Begin(estimate[0].Partitions, "partitions")
-	x.progress.Set(x.written.Partitions)
+	estimate := b.opts.Store.Estimates(b.view.View.Base, []token.Range{token.Whole()})
+	b.progress.Begin(estimate[0].Partitions, "partitions")
+	b.progress.Set(b.written.Partitions)
 
-	err := x.sendPages(ctx, s.Partitioner)
-	for len(x.inFlight) > 0 && err == nil {
-		err = x.awaitOldest()
+	err := b.sendPages(ctx, s.Partitioner)
+	for len(b.inFlight) > 0 && err == nil {
+		err = b.awaitOldest()
 	}
 	// These pages may follow one that has failed, so they must not advance the position.
-	for _, sent := range x.inFlight {
+	for _, sent := range b.inFlight {
 		err = cmp.Or(err, <-sent.done)
 	}
 	switch {
-	case x.opts.Metadata.State().Schema.Table(x.view.ID) == nil:
+	case b.opts.Metadata.State().Schema.Table(b.view.ID) == nil:
 		return nil
-	case x.isOutdated():
+	case b.isOutdated():
 		return errOutdated
 	case err != nil:
-		return errors.Join(err, x.progress.Checkpoint(x.written))
+		return errors.Join(err, b.progress.Checkpoint(b.written))
 	}
-	x.progress.Begin(x.written.Partitions, "partitions")
+	b.progress.Begin(b.written.Partitions, "partitions")
 	return nil
 }
 
-func (x *build) isOutdated() bool {
-	return x.epochOf(x.opts.Metadata.State()) != x.written.Writers
+func (b *build) isOutdated() bool {
+	return b.epochOf(b.opts.Metadata.State()) != b.written.Writers
 }
 
 // epochOf returns the last epoch in which the replicas changed, one of them began to replace rows of the view or its
 // table, or the build was restarted.
-func (x *build) epochOf(s *meta.State) meta.Epoch {
-	refetched := max(s.RefetchEpoch(x.view.ID), s.RefetchEpoch(x.view.View.Base))
-	return max(s.WritersEpoch, refetched, s.ViewBuild(x.view.ID).Restarted)
+func (b *build) epochOf(s *meta.State) meta.Epoch {
+	refetched := max(s.RefetchEpoch(b.view.ID), s.RefetchEpoch(b.view.View.Base))
+	return max(s.WritersEpoch, refetched, s.ViewBuild(b.view.ID).Restarted)
 }
 
 // sendPages reads the rest of the base table, and starts the writes of each page.
-func (x *build) sendPages(ctx context.Context, by token.Partitioner) error {
-	p, read := newPage(x.view), x.written
+func (b *build) sendPages(ctx context.Context, by token.Partitioner) error {
+	p, read := newPage(b.view), b.written
 	if read.Key != nil {
 		key := row.Key{Prefix: by.Prefix(read.Key), Bytes: read.Key}
 		p.next = row.Bound{Key: key, HasKey: true, Inclusive: read.After != nil}
 		p.after = read.After
 	}
 
-	for more := true; more && !x.isOutdated(); more = p.more {
+	for more := true; more && !b.isOutdated(); more = p.more {
 		var mutations [][]byte
-		err := x.opts.Scheduler.Do(elastic.IndexBuild, func() (err error) {
-			mutations, err = x.nextPage(ctx, p)
+		err := b.opts.Scheduler.Do(elastic.IndexBuild, func() (err error) {
+			mutations, err = b.nextPage(ctx, p)
 			return err
 		})
-		if err == nil && len(x.inFlight) == pagesInFlightMax {
-			err = x.awaitOldest()
+		if err == nil && len(b.inFlight) == pagesInFlightMax {
+			err = b.awaitOldest()
 		}
 		if err != nil {
 			return err
@@ -183,61 +183,61 @@ func (x *build) sendPages(ctx context.Context, by token.Partitioner) error {
 		read.Key, read.After = p.next.Key.Bytes, p.after
 
 		sent := sentPage{end: read, done: make(chan error, 1)}
-		x.inFlight = append(x.inFlight, sent)
-		go func() { sent.done <- x.fill(ctx, mutations) }()
+		b.inFlight = append(b.inFlight, sent)
+		go func() { sent.done <- b.fill(ctx, mutations) }()
 	}
 	return nil
 }
 
 // nextPage reads the next page into p, and returns its view rows in few mutations. It writes the large rows itself.
-func (x *build) nextPage(ctx context.Context, p *page) (mutations [][]byte, _ error) {
-	here := func(command *row.Command, c replica.ReadOwner) { x.opts.Replica.ReadStored(p.epoch, command, c) }
-	if err := x.readPage(ctx, p, x.view.View.Base, here); err != nil {
+func (b *build) nextPage(ctx context.Context, p *page) (mutations [][]byte, _ error) {
+	here := func(command *row.Command, c replica.ReadOwner) { b.opts.Replica.ReadStored(p.epoch, command, c) }
+	if err := b.readPage(ctx, p, b.view.View.Base, here); err != nil {
 		return nil, err
 	}
 	var pieces [][]byte
 	for _, update := range p.updates {
-		if x.awaitsCleanup(update) {
+		if b.awaitsCleanup(update) {
 			continue
 		}
-		if _, err := x.derive(&x.feed, x.view.ID, update, p); err != nil {
+		if _, err := b.derive(&b.feed, b.view.ID, update, p); err != nil {
 			return nil, err
 		}
-		more, err := x.feed.Pieces(nil, x.opts.PieceBytes)
+		more, err := b.feed.Pieces(nil, b.opts.PieceBytes)
 		if err != nil {
 			return nil, err
 		}
 		pieces = append(pieces, more...)
-		if err := x.copyLargeRows(ctx, update, p); err != nil {
+		if err := b.copyLargeRows(ctx, update, p); err != nil {
 			return nil, err
 		}
 	}
-	return row.PackMutations(pieces, x.opts.PieceBytes)
+	return row.PackMutations(pieces, b.opts.PieceBytes)
 }
 
 // awaitsCleanup reports whether this node has given up the partition of an update. Its rows may have been changed or
 // deleted since.
-func (x *build) awaitsCleanup(update []byte) bool {
-	s := x.opts.Metadata.State()
-	placement := s.Placement(x.view.Keyspace) // nil if the keyspace was dropped
+func (b *build) awaitsCleanup(update []byte) bool {
+	s := b.opts.Metadata.State()
+	placement := s.Placement(b.view.Keyspace) // nil if the keyspace was dropped
 	_, key, err := row.PeekUpdate(update)
-	return err == nil && placement != nil && !placement.Replicates(x.opts.Self, s.Partitioner.Token(key))
+	return err == nil && placement != nil && !placement.Replicates(b.opts.Self, s.Partitioner.Token(key))
 }
 
 // awaitOldest waits for the oldest page in flight, and advances the position past it. Pages can complete in any order,
 // but the position must not pass one that may still fail.
-func (x *build) awaitOldest() error {
-	oldest := x.inFlight[0]
-	x.inFlight = slices.Delete(x.inFlight, 0, 1)
+func (b *build) awaitOldest() error {
+	oldest := b.inFlight[0]
+	b.inFlight = slices.Delete(b.inFlight, 0, 1)
 	if err := <-oldest.done; err != nil {
 		return err
 	}
-	x.written = oldest.end
-	x.progress.Set(x.written.Partitions)
-	now := x.opts.Now()
-	if now.Sub(x.savedAt).Abs() < checkpointPeriod {
+	b.written = oldest.end
+	b.progress.Set(b.written.Partitions)
+	now := b.opts.Now()
+	if now.Sub(b.savedAt).Abs() < checkpointPeriod {
 		return nil
 	}
-	x.savedAt = now
-	return x.progress.Checkpoint(x.written)
+	b.savedAt = now
+	return b.progress.Checkpoint(b.written)
 }

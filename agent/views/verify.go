@@ -155,39 +155,39 @@ type viewRow struct {
 	fix []byte
 }
 
-func (s *viewRow) hash() uint64 {
+func (v *viewRow) hash() uint64 {
 	h := fnv.New64a()
-	_, _ = h.Write([]byte(s.key + "\x00" + s.values)) // never fails
+	_, _ = h.Write([]byte(v.key + "\x00" + v.values)) // never fails
 	return h.Sum64()
 }
 
 // keyHash returns a hash of the key.
-func (s *viewRow) keyHash() uint64 {
+func (v *viewRow) keyHash() uint64 {
 	h := fnv.New64a()
-	_, _ = h.Write([]byte(s.key)) // never fails
+	_, _ = h.Write([]byte(v.key)) // never fails
 	return h.Sum64()
 }
 
-func (s *viewRow) group() int { return int(s.keyHash() % groups) }
+func (v *viewRow) group() int { return int(v.keyHash() % groups) }
 
 // insertion returns the mutation that writes the row to the view.
-func (s *viewRow) insertion() ([]byte, error) {
-	update, err := row.AppendUpdate(nil, s.view, &oneRow{key: s.at, row: s.row})
+func (v *viewRow) insertion() ([]byte, error) {
+	update, err := row.AppendUpdate(nil, v.view, &oneRow{key: v.at, row: v.row})
 	return row.AppendMutation(nil, update), err
 }
 
 // deletion returns the mutation that removes the row from the view.
-func (s *viewRow) deletion(now int64) ([]byte, error) {
+func (v *viewRow) deletion(now int64) ([]byte, error) {
 	r := row.Row{
-		Clustering: s.row.Clustering,
+		Clustering: v.row.Clustering,
 		Liveness:   row.NoLiveness(),
-		Deletion:   row.Deletion{Timestamp: s.newest, LocalTime: now},
+		Deletion:   row.Deletion{Timestamp: v.newest, LocalTime: now},
 	}
-	if s.view.NeedsMarkers() {
-		r.Liveness, r.Deletion = row.Liveness{Timestamp: s.row.Liveness.Timestamp, TTL: row.DeadTTL, LocalTime: now},
+	if v.view.NeedsMarkers() {
+		r.Liveness, r.Deletion = row.Liveness{Timestamp: v.row.Liveness.Timestamp, TTL: row.DeadTTL, LocalTime: now},
 			row.Live()
 	}
-	update, err := row.AppendUpdate(nil, s.view, &oneRow{key: s.at, row: &r})
+	update, err := row.AppendUpdate(nil, v.view, &oneRow{key: v.at, row: &r})
 	return row.AppendMutation(nil, update), err
 }
 
@@ -198,26 +198,26 @@ type oneRow struct {
 }
 
 // Key implements row.Partition.
-func (p *oneRow) Key() row.Key { return p.key }
+func (r *oneRow) Key() row.Key { return r.key }
 
 // Deletion implements row.Partition.
-func (p *oneRow) Deletion() row.Deletion { return row.Live() }
+func (r *oneRow) Deletion() row.Deletion { return row.Live() }
 
 // StaticRow implements row.Partition.
-func (p *oneRow) StaticRow() *row.Row { return nil }
+func (r *oneRow) StaticRow() *row.Row { return nil }
 
 // Next implements row.Partition.
-func (p *oneRow) Next() (*row.Unfiltered, error) {
-	if p.row == nil {
+func (r *oneRow) Next() (*row.Unfiltered, error) {
+	if r.row == nil {
 		return nil, nil
 	}
-	u := &row.Unfiltered{Row: p.row}
-	p.row = nil
+	u := &row.Unfiltered{Row: r.row}
+	r.row = nil
 	return u, nil
 }
 
 // Close implements row.Partition.
-func (p *oneRow) Close() error { return nil }
+func (r *oneRow) Close() error { return nil }
 
 // difference summarizes how an actual row differs from the expected one.
 type difference struct {

@@ -225,29 +225,29 @@ type limitedRows struct {
 }
 
 // StaticRow implements row.Partition.
-func (s *limitedRows) StaticRow() *row.Row { return nil }
+func (r *limitedRows) StaticRow() *row.Row { return nil }
 
 // Next implements row.Partition.
-func (s *limitedRows) Next() (*row.Unfiltered, error) {
-	for s.left > 0 && s.size < pageBytes {
-		u, err := s.Partition.Next()
+func (r *limitedRows) Next() (*row.Unfiltered, error) {
+	for r.left > 0 && r.size < pageBytes {
+		u, err := r.Partition.Next()
 		if u == nil || err != nil {
 			return nil, err
 		}
 		if u.Row == nil {
 			continue
 		}
-		s.left--
-		s.given++
-		s.size += u.Row.Size()
-		s.last = append(s.last[:0], u.Row.Clustering.Order...)
+		r.left--
+		r.given++
+		r.size += u.Row.Size()
+		r.last = append(r.last[:0], u.Row.Clustering.Order...)
 		if u.Row.Pieces == nil {
 			return u, nil
 		}
-		if err := s.page.addCopy(s.Key(), u.Row); err != nil {
+		if err := r.page.addCopy(r.Key(), u.Row); err != nil {
 			return nil, err
 		}
 	}
-	s.cut = true
+	r.cut = true
 	return nil, nil
 }

@@ -66,13 +66,13 @@ func (p *problem) order(target *search) outcome {
 
 // doesHarm reports whether a node is outside its limits on bytes, or is both beyond the tolerance and busier than the
 // busiest of its circle was before the moves.
-func (q *sequence) doesHarm(busiestBefore []float64) bool {
-	for i, deviation := range q.busiest(q.loads) {
-		if deviation > max(busiestBefore[i], q.tolerance) {
+func (s *sequence) doesHarm(busiestBefore []float64) bool {
+	for i, deviation := range s.busiest(s.loads) {
+		if deviation > max(busiestBefore[i], s.tolerance) {
 			return true
 		}
 	}
-	return slices.ContainsFunc(q.movable, func(v int) bool { return q.byteExcess(v, 0) > 0 })
+	return slices.ContainsFunc(s.movable, func(v int) bool { return s.byteExcess(v, 0) > 0 })
 }
 
 func (s *search) movesToTarget() (out []balance.Action) {
@@ -93,17 +93,17 @@ func (s *search) movesToTarget() (out []balance.Action) {
 
 // score rates a move as the next one; lower is better. Among moves that waste nothing, the one that helps most wins,
 // because a run can be stopped at any time. ok is false if the move is not allowed now.
-func (q *sequence) score(a balance.Action) (score float64, ok bool) {
-	penalty := q.try(a)
-	if q.blocked {
+func (s *sequence) score(a balance.Action) (score float64, ok bool) {
+	penalty := s.try(a)
+	if s.blocked {
 		return 0, false
 	}
 
 	waste := 0.0
-	bytes := q.Bytes
+	bytes := s.Bytes
 	gains := map[int32]float64{}
-	for _, t := range q.transfers {
-		temporary := t.curve.bytesOutside(t.span, q.final[t.curve][t.node])
+	for _, t := range s.transfers {
+		temporary := t.curve.bytesOutside(t.span, s.final[t.curve][t.node])
 		if t.sign < 0 {
 			waste += t.bytes() - temporary
 			continue
@@ -111,48 +111,48 @@ func (q *sequence) score(a balance.Action) (score float64, ok bool) {
 		waste += temporary
 		bytes += t.bytes()
 		gains[t.node] += t.bytes()
-		returns := q.Goal.OneWay && slices.ContainsFunc(q.lost[t.node], t.overlaps)
-		if returns || !q.fits(t.node, q.growth[t.node]+gains[t.node]) {
+		returns := s.Goal.OneWay && slices.ContainsFunc(s.lost[t.node], t.overlaps)
+		if returns || !s.fits(t.node, s.growth[t.node]+gains[t.node]) {
 			return 0, false
 		}
 	}
 
-	for _, c := range q.changes {
-		cleansTwice := gains[c.node] > 0 && q.leftovers.Has(c.node) && q.given[c.node] < q.toGive[c.node]
-		if cleansTwice && q.Goal.Cleanup == balance.CleanupDeferred {
-			waste += q.depths[c.node]
+	for _, c := range s.changes {
+		cleansTwice := gains[c.node] > 0 && s.leftovers.Has(c.node) && s.given[c.node] < s.toGive[c.node]
+		if cleansTwice && s.Goal.Cleanup == balance.CleanupDeferred {
+			waste += s.depths[c.node]
 		}
 	}
 
-	return waste/q.nodeBytes + penalty/1e6, bytes <= q.bytesMax
+	return waste/s.nodeBytes + penalty/1e6, bytes <= s.bytesMax
 }
 
 func (t *transfer) overlaps(u transfer) bool {
 	return t.curve == u.curve && t.from < u.to && u.from < t.to
 }
 
-func (q *sequence) add(a balance.Action) {
-	q.cleaned += q.leftovers.Step(q.replay, a)
-	q.try(a)
-	q.commit(a)
-	q.acts = append(q.acts, a)
-	for _, t := range q.transfers {
-		q.growth[t.node] += float64(t.sign * t.bytes())
+func (s *sequence) add(a balance.Action) {
+	s.cleaned += s.leftovers.Step(s.replay, a)
+	s.try(a)
+	s.commit(a)
+	s.acts = append(s.acts, a)
+	for _, t := range s.transfers {
+		s.growth[t.node] += float64(t.sign * t.bytes())
 		if t.sign > 0 {
-			q.Bytes += t.bytes()
+			s.Bytes += t.bytes()
 		} else {
-			q.lost[t.node] = append(q.lost[t.node], t)
+			s.lost[t.node] = append(s.lost[t.node], t)
 		}
 	}
 }
 
-func (q *sequence) result() outcome {
+func (s *sequence) result() outcome {
 	return outcome{
-		Figures:   q.Figures,
-		acts:      q.acts,
-		loads:     slices.Clone(q.loads),
-		rewritten: q.cleaned + q.leftovers.Pending(),
-		penalty:   q.penalty(),
-		worst:     q.worst(),
+		Figures:   s.Figures,
+		acts:      s.acts,
+		loads:     slices.Clone(s.loads),
+		rewritten: s.cleaned + s.leftovers.Pending(),
+		penalty:   s.penalty(),
+		worst:     s.worst(),
 	}
 }

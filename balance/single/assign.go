@@ -62,10 +62,10 @@ func (p *problem) intervalsOf(at []balance.Position) intervals {
 
 // overlap returns how many bytes are stored both by the node at token i of ring a and by the node at token j of ring b,
 // summed over all placements. This is the data that a node keeps when it moves from the one token to the other.
-func (a *intervals) overlap(i int, b *intervals, j int) (sum float64) {
-	for k, total := range a.total {
-		begin := a.begin[k][i]
-		end := a.end[k][i]
+func (ivs *intervals) overlap(i int, b *intervals, j int) (sum float64) {
+	for k, total := range ivs.total {
+		begin := ivs.begin[k][i]
+		end := ivs.end[k][i]
 		from := b.begin[k][j]
 		to := b.end[k][j]
 		if begin < 0 { // the interval wraps around the start of the ring

@@ -318,50 +318,50 @@ type link struct{ index, slot, before int32 }
 func newChainScratch() any { return new(chainScratch) }
 
 // clear resets the state for a new search in which no rising value exceeds top.
-func (r *chainScratch) clear(top balance.Position) {
-	r.tokens = r.tokens[:0]
-	r.links = r.links[:0]
-	r.tails = r.tails[:0]
-	r.tops = r.tops[:0]
-	clear(r.heads[:])
-	r.coarse = bits.Len64(top.Hi)
-	r.cell = max(0, bits.Len64(r.top(top))-bits.Len(chainCells-1))
+func (s *chainScratch) clear(top balance.Position) {
+	s.tokens = s.tokens[:0]
+	s.links = s.links[:0]
+	s.tails = s.tails[:0]
+	s.tops = s.tops[:0]
+	clear(s.heads[:])
+	s.coarse = bits.Len64(top.Hi)
+	s.cell = max(0, bits.Len64(s.top(top))-bits.Len(chainCells-1))
 }
 
-func (r *chainScratch) top(rising balance.Position) uint64 {
-	if r.coarse == 0 {
+func (s *chainScratch) top(rising balance.Position) uint64 {
+	if s.coarse == 0 {
 		return rising.Lo
 	}
-	return rising.Hi<<(64-r.coarse) | rising.Lo>>r.coarse
+	return rising.Hi<<(64-s.coarse) | rising.Lo>>s.coarse
 }
 
 // add appends t to the longest chain that it can extend. Calls must be in ascending order of t.falling.
-func (r *chainScratch) add(t *chainToken) {
-	top := r.top(t.rising)
-	head := r.heads[top>>r.cell:]
+func (s *chainScratch) add(t *chainToken) {
+	top := s.top(t.rising)
+	head := s.heads[top>>s.cell:]
 	at := head[0]
-	for int(at) < len(r.tops) && r.tops[at] <= top {
+	for int(at) < len(s.tops) && s.tops[at] <= top {
 		at++
 	}
 	head[1] = max(head[1], at)
 	l := link{t.index, t.slot, -1}
 	if at > 0 {
-		l.before = r.tails[at-1]
+		l.before = s.tails[at-1]
 	}
-	if int(at) == len(r.tops) {
-		r.tails, r.tops = append(r.tails, 0), append(r.tops, 0)
+	if int(at) == len(s.tops) {
+		s.tails, s.tops = append(s.tails, 0), append(s.tops, 0)
 	}
-	r.tails[at], r.tops[at] = int32(len(r.links)), top
-	r.links = append(r.links, l)
+	s.tails[at], s.tops[at] = int32(len(s.links)), top
+	s.links = append(s.links, l)
 }
 
 // longest returns the keepers of the longest chain found. The token with index start is prepended as slot 0.
-func (r *chainScratch) longest(start int) []keeper {
-	out := make([]keeper, len(r.tails)+1)
+func (s *chainScratch) longest(start int) []keeper {
+	out := make([]keeper, len(s.tails)+1)
 	out[0] = keeper{start, 0}
-	if k := len(r.tails); k > 0 {
-		for i := r.tails[k-1]; i >= 0; i, k = r.links[i].before, k-1 {
-			out[k] = keeper{int(r.links[i].index), int(r.links[i].slot)}
+	if k := len(s.tails); k > 0 {
+		for i := s.tails[k-1]; i >= 0; i, k = s.links[i].before, k-1 {
+			out[k] = keeper{int(s.links[i].index), int(s.links[i].slot)}
 		}
 	}
 	return out

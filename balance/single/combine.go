@@ -10,20 +10,20 @@ import (
 // of a move may be a token that a node of another circle still holds. The move then waits until that node has moved
 // away. If all remaining moves are waiting, one of them takes the next free token after its target instead. In that
 // case shifted is true, and the goal's slack is raised so that the result still counts as balanced.
-func (w *Planner) interleave(lists [][]balance.Action) (out []balance.Action, shifted bool) {
-	out, far := w.mergeLists(lists, []balance.Action{})
+func (pl *Planner) interleave(lists [][]balance.Action) (out []balance.Action, shifted bool) {
+	out, far := pl.mergeLists(lists, []balance.Action{})
 	if far > 0 { // A shifted target changes ranges by up to far tokens, and rounding adds one more.
-		w.Goal.Slack = max(w.Goal.Slack, far+1)
+		pl.Goal.Slack = max(pl.Goal.Slack, far+1)
 	}
 	return out, far > 0
 }
 
 // mergeLists does the merging for interleave. It appends the actions to out, unless out is nil. It also returns the
 // largest number of tokens by which it had to shift a target.
-func (w *Planner) mergeLists(lists [][]balance.Action, out []balance.Action) (_ []balance.Action, farthest uint64) {
+func (pl *Planner) mergeLists(lists [][]balance.Action, out []balance.Action) (_ []balance.Action, farthest uint64) {
 	taken := make(map[balance.Position]bool)
-	for v := range w.Model.Ring.Nodes {
-		for _, p := range w.Model.Ring.Nodes[v].Tokens {
+	for v := range pl.Model.Ring.Nodes {
+		for _, p := range pl.Model.Ring.Nodes[v].Tokens {
 			taken[p] = true
 		}
 	}
@@ -83,7 +83,7 @@ func (w *Planner) mergeLists(lists [][]balance.Action, out []balance.Action) (_ 
 		p := a.To[0]
 		far := uint64(0)
 		for taken[p] || final[p] {
-			p, far = balance.Advance(p, balance.At(1), w.Model.Size), far+1
+			p, far = balance.Advance(p, balance.At(1), pl.Model.Size), far+1
 			if far > uint64(len(taken)+len(final)) {
 				return out, farthest // no token is free; verification will reject the plan
 			}

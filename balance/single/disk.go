@@ -20,7 +20,7 @@ const othersMax = 16
 // combines the circles' best action lists, then their second best, and so on, and tries each combination both as it is
 // and reordered by orderWithinDisks. It returns the first plan that fits. If none does, it returns err, the error of
 // the best plan.
-func (w *Planner) planWithinDisks(ways []solution, total solution, err error) (*balance.Plan, error) {
+func (pl *Planner) planWithinDisks(ways []solution, total solution, err error) (*balance.Plan, error) {
 	for k := range othersMax {
 		lists, more := make([][]balance.Action, len(ways)), k == 0
 		for i := range ways {
@@ -31,32 +31,32 @@ func (w *Planner) planWithinDisks(ways []solution, total solution, err error) (*
 		if !more {
 			break
 		}
-		slack := w.Goal.Slack
-		acts, shifted := w.interleave(lists)
+		slack := pl.Goal.Slack
+		acts, shifted := pl.interleave(lists)
 		s := total
 		s.proof = balance.ProofHeuristic
-		if plan, failed := w.finish(acts, s); failed == nil && !shifted {
+		if plan, failed := pl.finish(acts, s); failed == nil && !shifted {
 			return plan, nil
 		}
-		if again, ok := w.orderWithinDisks(acts); ok && !shifted {
-			if plan, failed := w.finish(again, s); failed == nil {
+		if again, ok := pl.orderWithinDisks(acts); ok && !shifted {
+			if plan, failed := pl.finish(again, s); failed == nil {
 				return plan, nil
 			}
 		}
-		w.Goal.Slack = slack
+		pl.Goal.Slack = slack
 	}
 	return nil, err
 }
 
 // orderWithinDisks reorders acts so that no disk fills up. At each step, it takes the first remaining action that is
 // possible and fits on all disks. ok is false if it reaches a point where no action does.
-func (w *Planner) orderWithinDisks(acts []balance.Action) (out []balance.Action, ok bool) {
-	budgets := w.Model.DiskBudgets(&w.Goal)
+func (pl *Planner) orderWithinDisks(acts []balance.Action) (out []balance.Action, ok bool) {
+	budgets := pl.Model.DiskBudgets(&pl.Goal)
 	if budgets == nil {
 		return nil, false
 	}
 
-	r := balance.NewReplay(w.Model)
+	r := balance.NewReplay(pl.Model)
 	start := slices.Clone(r.Stored)
 	todo := slices.Clone(acts)
 	for len(todo) > 0 {
@@ -77,7 +77,7 @@ func (w *Planner) orderWithinDisks(acts []balance.Action) (out []balance.Action,
 			}
 
 			for _, v := range r.Touched {
-				if w.Goal.Cleanup == balance.CleanupDeferred {
+				if pl.Goal.Cleanup == balance.CleanupDeferred {
 					r.Uncleaned[v] = r.Uncleaned[v].Add(r.Loss[v])
 				}
 			}

@@ -28,19 +28,19 @@ type proposal struct {
 // brings the ranges closest to their ideal sizes. A move either centers a token between its neighbors, or takes a token
 // from between two small ranges and uses it to split a large one. The moves minimize the sum of the ranges' relative
 // deviations, each raised to the power norm.
-func (w *Planner) Greedy(limit, norm int) (out []balance.Action) {
-	circles := w.planCircles()
+func (pl *Planner) Greedy(limit, norm int) (out []balance.Action) {
+	circles := pl.planCircles()
 	axes := make([]axis, len(circles))
 	ends, next := make([][]arcEnd, len(circles)), make([]proposal, len(circles))
 	for i := range circles {
 		c, a := &circles[i], &axes[i]
-		*a = newAxis(w.Model, c)
+		*a = newAxis(pl.Model, c)
 		weights := 0.0
 		for _, v := range c.Nodes {
-			weights += float64(w.Model.Ring.Nodes[v].Weight.Value())
+			weights += float64(pl.Model.Ring.Nodes[v].Weight.Value())
 		}
 		for _, v := range c.Nodes {
-			n := &w.Model.Ring.Nodes[v]
+			n := &pl.Model.Ring.Nodes[v]
 			ideal := a.size.Float() * float64(n.Weight.Value()) / weights / float64(len(n.Tokens))
 			for _, t := range n.Tokens {
 				ends[i] = append(ends[i], arcEnd{t, a.coordinate(t), v, ideal})
@@ -50,7 +50,7 @@ func (w *Planner) Greedy(limit, norm int) (out []balance.Action) {
 	}
 
 	op := balance.MoveNode
-	if w.Vnodes {
+	if pl.Vnodes {
 		op = balance.MoveToken
 	}
 
@@ -66,7 +66,7 @@ func (w *Planner) Greedy(limit, norm int) (out []balance.Action) {
 		if move.gain <= 0 {
 			break
 		}
-		if w.taken(move.to, out) {
+		if pl.taken(move.to, out) {
 			next[best].gain = 0
 			continue
 		}
@@ -84,10 +84,10 @@ func (w *Planner) Greedy(limit, norm int) (out []balance.Action) {
 	return out
 }
 
-func (w *Planner) taken(p balance.Position, acts []balance.Action) bool {
+func (pl *Planner) taken(p balance.Position, acts []balance.Action) bool {
 	held := false
-	for v := range w.Model.Ring.Nodes {
-		held = held || slices.Contains(w.Model.Ring.Nodes[v].Tokens, p)
+	for v := range pl.Model.Ring.Nodes {
+		held = held || slices.Contains(pl.Model.Ring.Nodes[v].Tokens, p)
 	}
 	for _, a := range acts {
 		if a.From[0] == p {

@@ -45,32 +45,32 @@ func New(t *balance.Task) *Planner {
 }
 
 // Plan finds the moves that balance the ring.
-func (w *Planner) Plan() (*balance.Plan, error) {
-	if w.Settled() {
-		return w.finish(nil, solution{proof: balance.ProofExhaustive})
+func (pl *Planner) Plan() (*balance.Plan, error) {
+	if pl.Settled() {
+		return pl.finish(nil, solution{proof: balance.ProofExhaustive})
 	}
-	return w.singleMoves()
+	return pl.singleMoves()
 }
 
 // finish builds the Plan and records its proof and lower bound.
-func (w *Planner) finish(acts []balance.Action, s solution) (*balance.Plan, error) {
-	p, err := w.Task.Finish(acts, balance.Quality{Proof: s.proof, Bound: s.bound, Known: !s.noBound})
-	if err == nil && s.proof == balance.ProofHeuristic && w.Goal.Tolerance.Rat().Sign() > 0 &&
-		len(w.Model.Ring.Nodes) > sizeHuge {
+func (pl *Planner) finish(acts []balance.Action, s solution) (*balance.Plan, error) {
+	p, err := pl.Task.Finish(acts, balance.Quality{Proof: s.proof, Bound: s.bound, Known: !s.noBound})
+	if err == nil && s.proof == balance.ProofHeuristic && pl.Goal.Tolerance.Rat().Sign() > 0 &&
+		len(pl.Model.Ring.Nodes) > sizeHuge {
 		p.Warnings = append(p.Warnings, "the search was limited on this large ring: a plan with fewer moves may exist")
 	}
 	return p, err
 }
 
 // singleMoves plans each circle separately and merges the results.
-func (w *Planner) singleMoves() (*balance.Plan, error) {
+func (pl *Planner) singleMoves() (*balance.Plan, error) {
 	var ways []solution
 	total := solution{proof: balance.ProofExhaustive}
-	for _, c := range w.planCircles() {
-		p := newProblem(w.Model, &w.Goal, c, w.Leaving)
+	for _, c := range pl.planCircles() {
+		p := newProblem(pl.Model, &pl.Goal, c, pl.Leaving)
 		s := p.solve()
 		if !s.found {
-			return nil, &balance.Impossible{Reason: "no order of moves leads to balance in " + w.circleName(c)}
+			return nil, &balance.Impossible{Reason: "no order of moves leads to balance in " + pl.circleName(c)}
 		}
 		ways = append(ways, s)
 		total.bound += s.bound
@@ -78,11 +78,11 @@ func (w *Planner) singleMoves() (*balance.Plan, error) {
 		total.proof = weaker(total.proof, s.proof)
 	}
 
-	group := w.groups()
-	for v, leaves := range w.Leaving {
+	group := pl.groups()
+	for v, leaves := range pl.Leaving {
 		// If all nodes of a rack leave, the rack is not a circle, so no circle's plan removes them.
 		if leaves && group[v] < 0 {
-			gone := []balance.Action{{Kind: balance.LeaveNode, Node: v, From: w.Model.Ring.Nodes[v].Tokens}}
+			gone := []balance.Action{{Kind: balance.LeaveNode, Node: v, From: pl.Model.Ring.Nodes[v].Tokens}}
 			ways = append(ways, solution{outcome: outcome{found: true}, steps: gone})
 			total.proof, total.noBound = balance.ProofHeuristic, true
 		}
@@ -92,21 +92,21 @@ func (w *Planner) singleMoves() (*balance.Plan, error) {
 	for i := range ways {
 		lists[i] = ways[i].steps
 	}
-	acts, shifted := w.interleave(lists)
+	acts, shifted := pl.interleave(lists)
 	if shifted {
 		total.proof = balance.ProofHeuristic
 	}
 
-	plan, err := w.finish(acts, total)
+	plan, err := pl.finish(acts, total)
 	if isDiskFull(err) && !shifted {
-		return w.planWithinDisks(ways, total, err)
+		return pl.planWithinDisks(ways, total, err)
 	}
 
 	if shifted && err == nil {
 		plan.Warnings = append(plan.Warnings, fmt.Sprintf("targets are held by nodes of other datacenters or racks: "+
-			"nodes move up to %d tokens past them, which counts as balanced", w.Goal.Slack))
+			"nodes move up to %d tokens past them, which counts as balanced", pl.Goal.Slack))
 	}
-	if err == nil && len(ways) > 1 && w.Goal.Racks != balance.RacksIgnore && plan.Summary.RackScore > 0 {
+	if err == nil && len(ways) > 1 && pl.Goal.Racks != balance.RacksIgnore && plan.Summary.RackScore > 0 {
 		// The circles were planned separately, so no search has covered the way their racks alternate with each other.
 		// Only the number of bytes can still be claimed to be optimal.
 		plan.Summary.Proof = weaker(plan.Summary.Proof, balance.ProofBound)
@@ -117,18 +117,18 @@ func (w *Planner) singleMoves() (*balance.Plan, error) {
 // planCircles returns the circles to plan separately. These are the task's circles, with one exception: a circle in
 // ModeReplicated whose racks each store one full copy of the data is split into one circle per rack, because balancing
 // each rack balances the whole.
-func (w *Planner) planCircles() []balance.Circle {
+func (pl *Planner) planCircles() []balance.Circle {
 	var out []balance.Circle
-	for _, c := range w.Circles {
+	for _, c := range pl.Circles {
 		racks := map[int32][]int{}
 		for _, v := range c.Nodes {
-			racks[w.Model.RackOf[v]] = append(racks[w.Model.RackOf[v]], v)
+			racks[pl.Model.RackOf[v]] = append(racks[pl.Model.RackOf[v]], v)
 		}
-		if c.Mode != balance.ModeReplicated || w.Model.ModeOf(c.Domain, len(racks), false) != balance.ModeRack {
+		if c.Mode != balance.ModeReplicated || pl.Model.ModeOf(c.Domain, len(racks), false) != balance.ModeRack {
 			out = append(out, c)
 			continue
 		}
-		for rack := range w.Model.Racks {
+		for rack := range pl.Model.Racks {
 			if nodes := racks[int32(rack)]; len(nodes) > 0 {
 				out = append(out, balance.Circle{
 					Mode:   balance.ModeRack,
@@ -142,13 +142,13 @@ func (w *Planner) planCircles() []balance.Circle {
 	return out
 }
 
-func (w *Planner) circleName(c balance.Circle) string {
+func (pl *Planner) circleName(c balance.Circle) string {
 	name := "the ring"
 	if c.Domain != balance.AllDatacenters {
-		name = "datacenter " + w.Model.DCs[c.Domain]
+		name = "datacenter " + pl.Model.DCs[c.Domain]
 	}
 	if c.Rack >= 0 {
-		name += " rack " + w.Model.Racks[c.Rack]
+		name += " rack " + pl.Model.Racks[c.Rack]
 	}
 	return name
 }
@@ -160,14 +160,14 @@ func weaker(a, b string) string {
 }
 
 // groups returns, for each node, the index of its circle in planCircles, or -1.
-func (w *Planner) groups() []int {
-	out := make([]int, len(w.Model.Ring.Nodes))
+func (pl *Planner) groups() []int {
+	out := make([]int, len(pl.Model.Ring.Nodes))
 	for i := range out {
 		out[i] = -1
 	}
-	for i, c := range w.planCircles() {
+	for i, c := range pl.planCircles() {
 		for v := range out {
-			if w.Model.InDomain(v, c.Domain) && (c.Rack < 0 || w.Model.RackOf[v] == c.Rack) {
+			if pl.Model.InDomain(v, c.Domain) && (c.Rack < 0 || pl.Model.RackOf[v] == c.Rack) {
 				out[v] = i
 			}
 		}

@@ -11,15 +11,15 @@ const roundingTolerance = "0.000000001"
 // allowRounding relaxes a goal of exact balance to roundingTolerance if fewer nodes then have to move. Tokens that were
 // computed with the usual formulas are slightly off their exact positions, and it would be pointless to move nodes to
 // correct that.
-func (w *Planner) allowRounding() {
-	if w.Vnodes || w.Goal.Tolerance.Rat().Sign() > 0 || w.Goal.Slack > 0 {
+func (pl *Planner) allowRounding() {
+	if pl.Vnodes || pl.Goal.Tolerance.Rat().Sign() > 0 || pl.Goal.Slack > 0 {
 		return
 	}
-	exact, rounded := w.Goal, w.Goal
+	exact, rounded := pl.Goal, pl.Goal
 	rounded.Tolerance = roundingTolerance
-	for _, c := range w.planCircles() {
-		if mostKept(w.Model, &rounded, c, w.Leaving) > mostKept(w.Model, &exact, c, w.Leaving) {
-			w.Goal = rounded
+	for _, c := range pl.planCircles() {
+		if mostKept(pl.Model, &rounded, c, pl.Leaving) > mostKept(pl.Model, &exact, c, pl.Leaving) {
+			pl.Goal = rounded
 			return
 		}
 	}

@@ -124,7 +124,7 @@ func (s *small) searchSpace(x *shape, anyToken bool) *searchSpace {
 }
 
 // tooLarge reports whether there are more tokens than a state can encode.
-func (g *searchSpace) tooLarge() bool { return len(g.at) > smallPositionsMax }
+func (ss *searchSpace) tooLarge() bool { return len(ss.at) > smallPositionsMax }
 
 // waitingPositions extends at with the positions just before and just after each of its tokens, as places where a node
 // can wait temporarily. No other positions are needed: the cost of waiting between two tokens is linear in the
@@ -142,14 +142,14 @@ func (s *small) waitingPositions(at []balance.Position) []balance.Position {
 	return at
 }
 
-func (g *searchSpace) find(p balance.Position) int {
-	return sort.Search(len(g.at), func(i int) bool { return !g.at[i].Less(p) })
+func (ss *searchSpace) find(p balance.Position) int {
+	return sort.Search(len(ss.at), func(i int) bool { return !ss.at[i].Less(p) })
 }
 
 // holdings computes which ranges each member stores in a state, following Cassandra's replica placement. It stores the
 // bit set for placement k and member i in out[k*n+i], where n is the number of members.
-func (g *searchSpace) holdings(state *smallState, out []uint64) {
-	s, m := g.s, g.s.p.m
+func (ss *searchSpace) holdings(state *smallState, out []uint64) {
+	s, m := ss.s, ss.s.p.m
 	var at [smallPositionsMax]uint8
 	for i := range s.node {
 		if state[i] > 0 {
@@ -163,7 +163,7 @@ func (g *searchSpace) holdings(state *smallState, out []uint64) {
 		clear(holds)
 		var seq, end [smallMembersMax]uint8
 		count, racks := 0, uint32(0)
-		for i := range g.at {
+		for i := range ss.at {
 			if at[i] > 0 && m.InDomain(s.node[at[i]-1], pl.Domain) {
 				seq[count], end[count] = at[i]-1, uint8(i)
 				racks |= 1 << s.rackIx[seq[count]]
@@ -178,7 +178,7 @@ func (g *searchSpace) holdings(state *smallState, out []uint64) {
 			if i > 0 {
 				arc &^= uint64(2)<<end[i-1] - 1
 			} else {
-				arc |= (uint64(1)<<len(g.at) - 1) &^ (uint64(2)<<end[count-1] - 1)
+				arc |= (uint64(1)<<len(ss.at) - 1) &^ (uint64(2)<<end[count-1] - 1)
 			}
 
 			used := uint32(0)
@@ -204,8 +204,8 @@ func (g *searchSpace) holdings(state *smallState, out []uint64) {
 }
 
 // bytesOf returns the total size of the ranges in the bit set arcs, under the placement with index place.
-func (g *searchSpace) bytesOf(place int, arcs uint64) (sum float64) {
-	w := g.width[place]
+func (ss *searchSpace) bytesOf(place int, arcs uint64) (sum float64) {
+	w := ss.width[place]
 	for ; arcs != 0; arcs &= arcs - 1 {
 		sum += w[bits.TrailingZeros64(arcs)]
 	}
@@ -213,28 +213,28 @@ func (g *searchSpace) bytesOf(place int, arcs uint64) (sum float64) {
 }
 
 // bound returns a lower bound on the bytes needed to reach the shape.
-func (g *searchSpace) bound() float64 {
-	holds := make([]uint64, len(g.width)*len(g.s.node))
-	g.holdings(&g.start, holds)
-	return g.remainingBound(&g.start, holds)
+func (ss *searchSpace) bound() float64 {
+	holds := make([]uint64, len(ss.width)*len(ss.s.node))
+	ss.holdings(&ss.start, holds)
+	return ss.remainingBound(&ss.start, holds)
 }
 
 // remainingBound is the A* heuristic: a lower bound on the bytes that must still be streamed from a state. Every member
 // must at least receive the data of its final slot that it does not have yet. The slots are not yet decided, so the
 // function assumes the assignment within each class that makes this amount smallest.
-func (g *searchSpace) remainingBound(state *smallState, holds []uint64) (sum float64) {
-	for c, slots := range g.slots {
+func (ss *searchSpace) remainingBound(state *smallState, holds []uint64) (sum float64) {
+	for c, slots := range ss.slots {
 		if len(slots) == 0 {
 			continue // the class has no slots
 		}
 		var members, free []int
 		taken := uint64(0)
-		for i := range g.s.node {
+		for i := range ss.s.node {
 			switch {
-			case g.s.class[i] != c:
-			case !g.anyToken && state[i] > 0 && slices.Contains(slots, int(state[i]-1)):
+			case ss.s.class[i] != c:
+			case !ss.anyToken && state[i] > 0 && slices.Contains(slots, int(state[i]-1)):
 				taken |= 1 << (state[i] - 1)
-				sum += g.missingBytes(i, int(state[i]-1), holds)
+				sum += ss.missingBytes(i, int(state[i]-1), holds)
 			default:
 				members = append(members, i)
 			}
@@ -245,7 +245,7 @@ func (g *searchSpace) remainingBound(state *smallState, holds []uint64) (sum flo
 			}
 		}
 		if len(members) > 0 {
-			sum += g.match(members, free, holds)
+			sum += ss.match(members, free, holds)
 		}
 	}
 	return sum
@@ -253,12 +253,12 @@ func (g *searchSpace) remainingBound(state *smallState, holds []uint64) (sum flo
 
 // match assigns the members to the free slots so that the sum of their missingBytes is smallest, and returns that sum.
 // It uses the Hungarian algorithm with shortest augmenting paths (Kuhn, Munkres).
-func (g *searchSpace) match(members, free []int, holds []uint64) (sum float64) {
+func (ss *searchSpace) match(members, free []int, holds []uint64) (sum float64) {
 	const most = smallMembersMax + 1
 	var lacks [most][most]float64
 	for i, member := range members {
 		for j, t := range free {
-			lacks[i+1][j+1] = g.missingBytes(member, t, holds)
+			lacks[i+1][j+1] = ss.missingBytes(member, t, holds)
 		}
 	}
 
@@ -313,46 +313,46 @@ func (g *searchSpace) match(members, free []int, holds []uint64) (sum float64) {
 
 // missingBytes returns how many bytes a member would have to receive to take a slot, given the ranges that it stores
 // according to holds.
-func (g *searchSpace) missingBytes(member, slot int, holds []uint64) (sum float64) {
-	n := len(g.s.node)
-	for k := range g.width {
-		sum += g.bytesOf(k, g.final[slot][k]&^holds[k*n+member])
+func (ss *searchSpace) missingBytes(member, slot int, holds []uint64) (sum float64) {
+	n := len(ss.s.node)
+	for k := range ss.width {
+		sum += ss.bytesOf(k, ss.final[slot][k]&^holds[k*n+member])
 	}
 	return sum
 }
 
 // search uses A* to find the plan that streams least, breaking ties by fewer moves. It prunes plans above limit.
-func (g *searchSpace) search(limit float64) (best outcome) {
-	if g.tooLarge() {
-		g.s.states = g.s.statesMax + 1 // marks the search as incomplete
+func (ss *searchSpace) search(limit float64) (best outcome) {
+	if ss.tooLarge() {
+		ss.s.states = ss.s.statesMax + 1 // marks the search as incomplete
 		return best
 	}
 
-	first := &smallNode{state: g.start, holds: make([]uint64, len(g.width)*len(g.s.node))}
-	g.holdings(&g.start, first.holds)
-	g.held = first.holds
-	first.rest = g.remainingBound(&g.start, first.holds)
+	first := &smallNode{state: ss.start, holds: make([]uint64, len(ss.width)*len(ss.s.node))}
+	ss.holdings(&ss.start, first.holds)
+	ss.held = first.holds
+	first.rest = ss.remainingBound(&ss.start, first.holds)
 	open := smallHeap{first}
-	reached := map[smallKey]*smallNode{g.key(first): first}
+	reached := map[smallKey]*smallNode{ss.key(first): first}
 
-	for len(open) > 0 && g.s.states <= g.s.statesMax {
+	for len(open) > 0 && ss.s.states <= ss.s.statesMax {
 		node := heap.Pop(&open).(*smallNode)
-		if reached[g.key(node)] != node {
+		if reached[ss.key(node)] != node {
 			continue
 		}
-		if g.isFinal(&node.state) {
+		if ss.isFinal(&node.state) {
 			return outcome{
 				Figures: balance.Figures{Bytes: node.bytes, Moves: node.moves},
 				found:   true,
-				acts:    g.acts(node),
+				acts:    ss.acts(node),
 			}
 		}
 
-		g.expand(node, func(next *smallNode) {
+		ss.expand(node, func(next *smallNode) {
 			if next.bytes+next.rest > limit*(1+1e-12) {
 				return
 			}
-			k := g.key(next)
+			k := ss.key(next)
 			if old := reached[k]; old != nil &&
 				(old.bytes < next.bytes || (old.bytes == next.bytes && old.moves <= next.moves)) {
 				return
@@ -365,8 +365,8 @@ func (g *searchSpace) search(limit float64) (best outcome) {
 	return best
 }
 
-func (g *searchSpace) key(n *smallNode) smallKey {
-	if g.s.byMoves && g.anyToken {
+func (ss *searchSpace) key(n *smallNode) smallKey {
+	if ss.s.byMoves && ss.anyToken {
 		return smallKey{n.state, n.moves}
 	}
 	return smallKey{state: n.state}
@@ -374,16 +374,16 @@ func (g *searchSpace) key(n *smallNode) smallKey {
 
 // isPlaced reports whether a member needs no further step: it is at one of its class's slots or, if it is a leaving
 // node, has left.
-func (g *searchSpace) isPlaced(member int, state *smallState) bool {
-	if g.s.class[member] < 0 {
+func (ss *searchSpace) isPlaced(member int, state *smallState) bool {
+	if ss.s.class[member] < 0 {
 		return state[member] == 0
 	}
-	return state[member] > 0 && slices.Contains(g.slots[g.s.class[member]], int(state[member]-1))
+	return state[member] > 0 && slices.Contains(ss.slots[ss.s.class[member]], int(state[member]-1))
 }
 
-func (g *searchSpace) isFinal(state *smallState) bool {
-	for i := range g.s.node {
-		if !g.isPlaced(i, state) {
+func (ss *searchSpace) isFinal(state *smallState) bool {
+	for i := range ss.s.node {
+		if !ss.isPlaced(i, state) {
 			return false
 		}
 	}
@@ -391,30 +391,30 @@ func (g *searchSpace) isFinal(state *smallState) bool {
 }
 
 // expand visits the states that are one step from n.
-func (g *searchSpace) expand(n *smallNode, visit func(*smallNode)) {
+func (ss *searchSpace) expand(n *smallNode, visit func(*smallNode)) {
 	taken := uint64(0)
-	for i := range g.s.node {
+	for i := range ss.s.node {
 		if n.state[i] > 0 {
 			taken |= 1 << (n.state[i] - 1)
 		}
 	}
-	for i := range g.s.node {
-		c := g.s.class[i]
+	for i := range ss.s.node {
+		c := ss.s.class[i]
 		switch {
 		case c < 0:
-			if n.state[i] > 0 && g.mayLeave(i, &n.state) {
-				g.step(n, i, 0, visit)
+			if n.state[i] > 0 && ss.mayLeave(i, &n.state) {
+				ss.step(n, i, 0, visit)
 			}
-		case g.anyToken:
-			for t := range g.at {
+		case ss.anyToken:
+			for t := range ss.at {
 				if taken&(1<<t) == 0 {
-					g.step(n, i, t+1, visit)
+					ss.step(n, i, t+1, visit)
 				}
 			}
-		case !g.isPlaced(i, &n.state):
-			for _, t := range g.slots[c] {
+		case !ss.isPlaced(i, &n.state):
+			for _, t := range ss.slots[c] {
 				if taken&(1<<t) == 0 {
-					g.step(n, i, t+1, visit)
+					ss.step(n, i, t+1, visit)
 				}
 			}
 		}
@@ -424,7 +424,7 @@ func (g *searchSpace) expand(n *smallNode, visit func(*smallNode)) {
 // step calls visit with the state that results from n if a member takes the token to, which is encoded as in
 // smallState. It does not call visit if the plan could no longer finish within the budget of moves, or if the step
 // would fill a disk.
-func (g *searchSpace) step(n *smallNode, member, to int, visit func(*smallNode)) {
+func (ss *searchSpace) step(n *smallNode, member, to int, visit func(*smallNode)) {
 	next := &smallNode{state: n.state, from: n, moves: n.moves}
 	if n.state[member] > 0 && to > 0 {
 		next.moves++
@@ -432,41 +432,41 @@ func (g *searchSpace) step(n *smallNode, member, to int, visit func(*smallNode))
 	next.state[member] = uint8(to)
 
 	left := 0
-	for i := range g.s.node {
-		if g.s.class[i] >= 0 && next.state[i] > 0 && !g.isPlaced(i, &next.state) {
+	for i := range ss.s.node {
+		if ss.s.class[i] >= 0 && next.state[i] > 0 && !ss.isPlaced(i, &next.state) {
 			left++
 		}
 	}
-	if next.moves+left > g.budget {
+	if next.moves+left > ss.budget {
 		return
 	}
 
-	g.s.states++
+	ss.s.states++
 	next.holds = make([]uint64, len(n.holds))
-	g.holdings(&next.state, next.holds)
-	if !g.fits(n.holds, next.holds) {
+	ss.holdings(&next.state, next.holds)
+	if !ss.fits(n.holds, next.holds) {
 		return
 	}
 
 	next.bytes = n.bytes
 	for k := range n.holds {
 		if came := next.holds[k] &^ n.holds[k]; came != 0 {
-			next.bytes += g.bytesOf(k/len(g.s.node), came)
+			next.bytes += ss.bytesOf(k/len(ss.s.node), came)
 		}
 	}
-	next.rest = g.remainingBound(&next.state, next.holds)
+	next.rest = ss.remainingBound(&next.state, next.holds)
 	visit(next)
 }
 
 // fits reports whether every member stays within its disk budget during a step, when it has both the ranges from before
 // the step (was) and those from after it (will). It assumes that each step is followed by a cleanup.
-func (g *searchSpace) fits(was, will []uint64) bool {
-	n := len(g.s.node)
-	for i, budget := range g.s.diskBudgets {
+func (ss *searchSpace) fits(was, will []uint64) bool {
+	n := len(ss.s.node)
+	for i, budget := range ss.s.diskBudgets {
 		more := 0.0
-		for k := range g.width {
+		for k := range ss.width {
 			at := k*n + i
-			more += g.bytesOf(k, was[at]|will[at]) - g.bytesOf(k, g.held[at])
+			more += ss.bytesOf(k, was[at]|will[at]) - ss.bytesOf(k, ss.held[at])
 		}
 		if more > budget {
 			return false
@@ -477,14 +477,14 @@ func (g *searchSpace) fits(was, will []uint64) bool {
 
 // mayLeave reports whether member can leave in the given state without leaving fewer nodes than a keyspace has
 // replicas.
-func (g *searchSpace) mayLeave(member int, state *smallState) bool {
-	m := g.s.p.m
-	for _, pl := range g.s.p.places {
-		if !m.InDomain(g.s.node[member], pl.Domain) {
+func (ss *searchSpace) mayLeave(member int, state *smallState) bool {
+	m := ss.s.p.m
+	for _, pl := range ss.s.p.places {
+		if !m.InDomain(ss.s.node[member], pl.Domain) {
 			continue
 		}
 		nodes := 0
-		for i, v := range g.s.node {
+		for i, v := range ss.s.node {
 			if state[i] > 0 && m.InDomain(v, pl.Domain) {
 				nodes++
 			}
@@ -497,21 +497,21 @@ func (g *searchSpace) mayLeave(member int, state *smallState) bool {
 }
 
 // acts returns the actions that lead to n.
-func (g *searchSpace) acts(n *smallNode) (out []balance.Action) {
+func (ss *searchSpace) acts(n *smallNode) (out []balance.Action) {
 	for ; n.from != nil; n = n.from {
-		for i, v := range g.s.node {
+		for i, v := range ss.s.node {
 			was, now := n.from.state[i], n.state[i]
 			if was == now {
 				continue
 			}
 			a := balance.Action{Kind: balance.MoveNode, Node: v}
 			if was > 0 {
-				a.From = []balance.Position{g.at[was-1]}
+				a.From = []balance.Position{ss.at[was-1]}
 			} else {
 				a.Kind = balance.JoinNode
 			}
 			if now > 0 {
-				a.To = []balance.Position{g.at[now-1]}
+				a.To = []balance.Position{ss.at[now-1]}
 			} else {
 				a.Kind = balance.LeaveNode
 			}

@@ -97,10 +97,10 @@ func (a *allocator) allocate(count int) ([]balance.Position, error) {
 	return avoidTaken(own.Tokens[v], a.tokens, w.Model.Size), nil
 }
 
-func (w *Planner) newAllocator(tokens [][]balance.Position, v int) *allocator {
-	c := w.circleOf(v)
-	own := w.newView(c, tokens, v, 1)
-	return &allocator{w: w, tokens: tokens, node: v, views: []*view{own}, now: own.r.Layout(c.Domain)}
+func (pl *Planner) newAllocator(tokens [][]balance.Position, v int) *allocator {
+	c := pl.circleOf(v)
+	own := pl.newView(c, tokens, v, 1)
+	return &allocator{w: pl, tokens: tokens, node: v, views: []*view{own}, now: own.r.Layout(c.Domain)}
 }
 
 // evenOutRack makes the allocator also even out the ranges that the nodes of its rack would have if each rack stored
@@ -132,13 +132,13 @@ func (a *allocator) apply(step balance.Action) {
 	}
 }
 
-func (w *Planner) newView(c *balance.Circle, tokens [][]balance.Position, v int, weight float64) *view {
-	places, seen := w.counted(c, tokens)
+func (pl *Planner) newView(c *balance.Circle, tokens [][]balance.Position, v int, weight float64) *view {
+	places, seen := pl.counted(c, tokens)
 	n, own := len(tokens), make([][]balance.Position, len(tokens))
 	for u := range seen {
 		own[u] = slices.Clone(seen[u])
 	}
-	r := balance.NewPartReplay(w.Model, c.Domain, places, own)
+	r := balance.NewPartReplay(pl.Model, c.Domain, places, own)
 	for _, p := range places {
 		r.Fill(p)
 	}
@@ -153,10 +153,10 @@ func (w *Planner) newView(c *balance.Circle, tokens [][]balance.Position, v int,
 		}
 	}
 	for _, u := range c.Nodes {
-		weights += float64(w.Model.Ring.Nodes[u].Weight.Value())
+		weights += float64(pl.Model.Ring.Nodes[u].Weight.Value())
 	}
 	for _, u := range c.Nodes {
-		x.ideal[u] = total * float64(w.Model.Ring.Nodes[u].Weight.Value()) / weights
+		x.ideal[u] = total * float64(pl.Model.Ring.Nodes[u].Weight.Value()) / weights
 	}
 	return x
 }
@@ -164,10 +164,10 @@ func (w *Planner) newView(c *balance.Circle, tokens [][]balance.Position, v int,
 // counted returns the placements and tokens from which the shares in circle c are computed. In ModeReplicated, these
 // are the real ones. The other modes count only primary ranges within the circle, which is modeled by a replication
 // factor of 1 and by omitting the tokens of all other nodes.
-func (w *Planner) counted(
+func (pl *Planner) counted(
 	c *balance.Circle, tokens [][]balance.Position,
 ) (places []*balance.Placement, seen [][]balance.Position) {
-	for _, p := range w.Model.Places {
+	for _, p := range pl.Model.Places {
 		if p.Domain == c.Domain || p.Domain == balance.AllDatacenters {
 			places = append(places,
 				&balance.Placement{Domain: c.Domain, Factor: p.Factor, RackAware: p.RackAware, Data: p.Data})
@@ -249,8 +249,8 @@ func (a *allocator) find() (best balance.Position, least float64, found bool) {
 }
 
 // jump finds the best move of one of node v's tokens to anywhere on the ring. ok is false if no move helps.
-func (w *Planner) jump(tokens [][]balance.Position, v int) (out balance.Action, ok bool) {
-	a := w.newAllocator(tokens, v)
+func (pl *Planner) jump(tokens [][]balance.Position, v int) (out balance.Action, ok bool) {
+	a := pl.newAllocator(tokens, v)
 	a.candidates()
 	a.aimAt(1, 1)
 	least := a.total() * (1 - 1e-3)
@@ -263,7 +263,7 @@ func (w *Planner) jump(tokens [][]balance.Position, v int) (out balance.Action, 
 				Kind: balance.MoveToken,
 				Node: v,
 				From: []balance.Position{p},
-				To:   avoidTaken([]balance.Position{at}, tokens, w.Model.Size),
+				To:   avoidTaken([]balance.Position{at}, tokens, pl.Model.Size),
 			}
 		}
 		a.apply(balance.Action{Kind: balance.MoveToken, Node: v, To: []balance.Position{p}})
@@ -293,37 +293,37 @@ func (a *allocator) within(end balance.Position) (at balance.Position, cost floa
 	return balance.Advance(left, width.Fraction(uint64(f*(1<<20)), 1<<20), a.w.Model.Size), cost, true
 }
 
-func (x *view) forgetProbes() {
-	for _, v := range x.seen {
-		x.gains[0][v] = 0
-		x.gains[1][v] = 0
-		x.marked[v] = false
+func (vi *view) forgetProbes() {
+	for _, v := range vi.seen {
+		vi.gains[0][v] = 0
+		vi.gains[1][v] = 0
+		vi.marked[v] = false
 	}
-	x.seen = x.seen[:0]
+	vi.seen = vi.seen[:0]
 }
 
 // probe adds to into[v] the bytes that each node v would gain if the new token were at p. Losses are negative.
-func (x *view) probe(p balance.Position, into []float64) {
-	step := balance.Action{Kind: balance.MoveToken, Node: x.node, To: []balance.Position{p}}
-	x.r.Try(step, func(c balance.RangeChange) {
+func (vi *view) probe(p balance.Position, into []float64) {
+	step := balance.Action{Kind: balance.MoveToken, Node: vi.node, To: []balance.Position{p}}
+	vi.r.Try(step, func(c balance.RangeChange) {
 		w := c.Place.Between(c.Left, c.Right).Float()
 		for _, v := range c.After {
 			if !slices.Contains(c.Before, v) {
-				x.note(v, into, w)
+				vi.note(v, into, w)
 			}
 		}
 		for _, v := range c.Before {
 			if !slices.Contains(c.After, v) {
-				x.note(v, into, -w)
+				vi.note(v, into, -w)
 			}
 		}
 	})
 }
 
-func (x *view) note(v int32, into []float64, w float64) {
-	if !x.marked[v] {
-		x.marked[v] = true
-		x.seen = append(x.seen, v)
+func (vi *view) note(v int32, into []float64, w float64) {
+	if !vi.marked[v] {
+		vi.marked[v] = true
+		vi.seen = append(vi.seen, v)
 	}
 	into[v] += w
 }
@@ -366,16 +366,16 @@ func (a *allocator) lowest() (f, cost float64) {
 }
 
 // cost returns the weighted, squared relative deviation that node v would have if it stored held bytes.
-func (x *view) cost(v int32, held float64) float64 {
-	ideal := x.ideal[v]
+func (vi *view) cost(v int32, held float64) float64 {
+	ideal := vi.ideal[v]
 	if ideal == 0 {
 		return 0
 	}
 	off := held/ideal - 1
-	if int(v) == x.node {
-		off = (held - x.target) / ideal
+	if int(v) == vi.node {
+		off = (held - vi.target) / ideal
 	}
-	return float64(x.weight * float64(off*off))
+	return float64(vi.weight * float64(off*off))
 }
 
 func (a *allocator) total() (sum float64) {
@@ -387,21 +387,21 @@ func (a *allocator) total() (sum float64) {
 	return sum
 }
 
-func (w *Planner) circleOf(v int) *balance.Circle {
-	for i := range w.Circles {
-		if slices.Contains(w.Circles[i].Nodes, v) {
-			return &w.Circles[i]
+func (pl *Planner) circleOf(v int) *balance.Circle {
+	for i := range pl.Circles {
+		if slices.Contains(pl.Circles[i].Nodes, v) {
+			return &pl.Circles[i]
 		}
 	}
-	return &w.Circles[0]
+	return &pl.Circles[0]
 }
 
 // usualTokens returns the largest token count among the nodes of v's datacenter.
-func (w *Planner) usualTokens(v int) int {
+func (pl *Planner) usualTokens(v int) int {
 	n := 1
-	for u := range w.Model.Ring.Nodes {
-		if w.Model.DCOf[u] == w.Model.DCOf[v] {
-			n = max(n, len(w.Model.Ring.Nodes[u].Tokens))
+	for u := range pl.Model.Ring.Nodes {
+		if pl.Model.DCOf[u] == pl.Model.DCOf[v] {
+			n = max(n, len(pl.Model.Ring.Nodes[u].Tokens))
 		}
 	}
 	return n

@@ -31,11 +31,11 @@ const pickEffort = 1 << 28
 
 // Pick greedily chooses up to limit of the moves in acts, each time the one that brings nodes closest to their ideal
 // shares. It minimizes the sum of the nodes' relative deviations, each raised to the power norm.
-func (w *Planner) Pick(acts []balance.Action, limit, norm int) (out []balance.Action) {
-	tokens := make([][]balance.Position, len(w.Model.Ring.Nodes))
-	p := &picker{w: w, acts: acts, norm: norm, taken: map[balance.Position]bool{}, changed: make([]int, len(tokens))}
+func (pl *Planner) Pick(acts []balance.Action, limit, norm int) (out []balance.Action) {
+	tokens := make([][]balance.Position, len(pl.Model.Ring.Nodes))
+	p := &picker{w: pl, acts: acts, norm: norm, taken: map[balance.Position]bool{}, changed: make([]int, len(tokens))}
 	for v := range tokens {
-		tokens[v] = w.Model.Ring.Nodes[v].Tokens
+		tokens[v] = pl.Model.Ring.Nodes[v].Tokens
 		for _, t := range tokens[v] {
 			p.taken[t] = true
 		}
@@ -45,11 +45,11 @@ func (w *Planner) Pick(acts []balance.Action, limit, norm int) (out []balance.Ac
 	}
 
 	group := make([]int, len(tokens))
-	for i := range w.Circles {
-		for _, v := range w.Circles[i].Nodes {
+	for i := range pl.Circles {
+		for _, v := range pl.Circles[i].Nodes {
 			group[v] = i
 		}
-		p.circles = append(p.circles, w.newView(&w.Circles[i], tokens, w.Circles[i].Nodes[0], 1))
+		p.circles = append(p.circles, pl.newView(&pl.Circles[i], tokens, pl.Circles[i].Nodes[0], 1))
 	}
 	for _, a := range acts {
 		p.circle = append(p.circle, group[a.Node])

@@ -46,30 +46,30 @@ func New(t *balance.Task) *Planner { return &Planner{Task: t} }
 
 // Plan returns the token moves that balance the ring. If it cannot reach the tolerance, the error suggests a reachable
 // one where possible.
-func (w *Planner) Plan() (*balance.Plan, error) {
-	plan, err := w.bestMovesTo(1)
-	if err == nil || w.Missed == 0 {
+func (pl *Planner) Plan() (*balance.Plan, error) {
+	plan, err := pl.bestMovesTo(1)
+	if err == nil || pl.Missed == 0 {
 		return plan, err
 	}
-	least := w.Missed
+	least := pl.Missed
 	for _, part := range bandParts() {
-		if closer, failed := w.bestMovesTo(part); failed == nil {
+		if closer, failed := pl.bestMovesTo(part); failed == nil {
 			return closer, nil
 		}
-		least = min(least, w.Missed)
+		least = min(least, pl.Missed)
 	}
-	goal := w.Goal
-	defer func() { w.Goal = goal }()
+	goal := pl.Goal
+	defer func() { pl.Goal = goal }()
 	for range reachTries {
 		least = math.Ceil(least*1.01*1e4) / 1e4
 		if least >= 1 {
 			break
 		}
-		w.Goal.Tolerance = balance.Decimal(strconv.FormatFloat(least, 'f', 4, 64))
-		if _, failed := w.tokenMovesTo(1); failed == nil {
+		pl.Goal.Tolerance = balance.Decimal(strconv.FormatFloat(least, 'f', 4, 64))
+		if _, failed := pl.tokenMovesTo(1); failed == nil {
 			return nil, &balance.Impossible{
 				Reason: fmt.Sprintf("found no token moves that reach tolerance %s; %s (%.2f%%) can be reached",
-					goal.Tolerance, w.Goal.Tolerance, 100*least),
+					goal.Tolerance, pl.Goal.Tolerance, 100*least),
 			}
 		}
 	}
@@ -78,13 +78,13 @@ func (w *Planner) Plan() (*balance.Plan, error) {
 
 // bestMovesTo calls tokenMovesTo(part) once for each variant in waysToShift, and returns the plan that is best by the
 // goal's objective.
-func (w *Planner) bestMovesTo(part float64) (best *balance.Plan, err error) {
-	for _, w.shifts = range waysToShift() {
-		plan, failed := w.tokenMovesTo(part)
+func (pl *Planner) bestMovesTo(part float64) (best *balance.Plan, err error) {
+	for _, pl.shifts = range waysToShift() {
+		plan, failed := pl.tokenMovesTo(part)
 		switch {
 		case failed != nil:
 			err = failed
-		case best == nil || plan.Figures().Less(best.Figures(), w.Goal.Objective):
+		case best == nil || plan.Figures().Less(best.Figures(), pl.Goal.Objective):
 			best = plan
 		}
 		if best != nil && best.Summary.Moves == 0 {
@@ -99,17 +99,17 @@ func (w *Planner) bestMovesTo(part float64) (best *balance.Plan, err error) {
 
 // tokenMovesTo allocates tokens to joining nodes, removes leaving nodes, and then moves tokens until every node's
 // deviation is at most part times the tolerance.
-func (w *Planner) tokenMovesTo(part float64) (*balance.Plan, error) {
-	w.Missed, w.band = 0, 1
+func (pl *Planner) tokenMovesTo(part float64) (*balance.Plan, error) {
+	pl.Missed, pl.band = 0, 1
 	var acts []balance.Action
-	tokens := make([][]balance.Position, len(w.Model.Ring.Nodes))
+	tokens := make([][]balance.Position, len(pl.Model.Ring.Nodes))
 	for v := range tokens {
-		tokens[v] = slices.Clone(w.Model.Ring.Nodes[v].Tokens)
+		tokens[v] = slices.Clone(pl.Model.Ring.Nodes[v].Tokens)
 	}
 
-	for _, j := range w.Goal.Join {
-		v := w.Model.ByID[j.ID]
-		at, err := w.newAllocator(tokens, v).allocate(w.usualTokens(v))
+	for _, j := range pl.Goal.Join {
+		v := pl.Model.ByID[j.ID]
+		at, err := pl.newAllocator(tokens, v).allocate(pl.usualTokens(v))
 		if err != nil {
 			return nil, err
 		}
@@ -117,38 +117,38 @@ func (w *Planner) tokenMovesTo(part float64) (*balance.Plan, error) {
 		acts = append(acts, balance.Action{Kind: balance.JoinNode, Node: v, To: slices.Clone(at)})
 	}
 
-	for _, id := range w.Goal.Leave {
-		v := w.Model.ByID[id]
+	for _, id := range pl.Goal.Leave {
+		v := pl.Model.ByID[id]
 		acts = append(acts, balance.Action{Kind: balance.LeaveNode, Node: v, From: tokens[v]})
 		tokens[v] = nil
 	}
 
-	bound, known := 0.0, len(w.Goal.Join)+len(w.Goal.Leave) == 0
-	for i := range w.Circles {
-		known = known && w.countsStored(&w.Circles[i])
-		w.band = 1
-		bound += w.shifterFor(&w.Circles[i], tokens).bytesBound()
-		w.band = part
-		acts = append(acts, w.evenOut(&w.Circles[i], tokens)...)
+	bound, known := 0.0, len(pl.Goal.Join)+len(pl.Goal.Leave) == 0
+	for i := range pl.Circles {
+		known = known && pl.countsStored(&pl.Circles[i])
+		pl.band = 1
+		bound += pl.shifterFor(&pl.Circles[i], tokens).bytesBound()
+		pl.band = part
+		acts = append(acts, pl.evenOut(&pl.Circles[i], tokens)...)
 	}
 
-	acts = w.fold(acts)
+	acts = pl.fold(acts)
 	q := balance.Quality{Proof: balance.ProofHeuristic, Bound: bound, Known: known && bound > 0}
-	if len(acts) == 0 && w.Settled() {
+	if len(acts) == 0 && pl.Settled() {
 		q.Proof = balance.ProofExhaustive
 	}
-	return w.Finish(acts, q)
+	return pl.Finish(acts, q)
 }
 
 // countsStored reports whether the shares that are balanced in circle c equal the bytes that its nodes really store.
 // Only then is bytesBound a valid lower bound for the plan.
-func (w *Planner) countsStored(c *balance.Circle) bool {
-	for _, p := range w.Model.Places {
+func (pl *Planner) countsStored(c *balance.Circle) bool {
+	for _, p := range pl.Model.Places {
 		switch {
 		case p.Domain != c.Domain && p.Domain != balance.AllDatacenters:
-		case p.Domain != c.Domain && len(w.Model.DCs) > 1,
+		case p.Domain != c.Domain && len(pl.Model.DCs) > 1,
 			c.Mode == balance.ModePrimary && p.Factor > 1,
-			c.Mode == balance.ModeRack && (!p.RackAware || p.Factor != w.Model.RacksIn(c.Domain)):
+			c.Mode == balance.ModeRack && (!p.RackAware || p.Factor != pl.Model.RacksIn(c.Domain)):
 			return false
 		}
 	}
@@ -157,11 +157,11 @@ func (w *Planner) countsStored(c *balance.Circle) bool {
 
 // fold shortens a plan in which a node joins and later moves one of its tokens. Where possible, it drops the move and
 // lets the node join with the final token instead.
-func (w *Planner) fold(acts []balance.Action) (out []balance.Action) {
+func (pl *Planner) fold(acts []balance.Action) (out []balance.Action) {
 	joined := make(map[int]int) // node to the index of its join in out
 	held := make(map[balance.Position]bool)
-	for v := range w.Model.Ring.Nodes {
-		for _, p := range w.Model.Ring.Nodes[v].Tokens {
+	for v := range pl.Model.Ring.Nodes {
+		for _, p := range pl.Model.Ring.Nodes[v].Tokens {
 			held[p] = true
 		}
 	}
@@ -195,37 +195,37 @@ const (
 // evenOut returns token moves that bring every node of circle c within its limits, or as close as it can. It prefers
 // shifts, which stream the least. When shifts no longer help, it makes one jump, which moves a token to another part of
 // the ring, and then tries shifts again. It applies the moves to tokens.
-func (w *Planner) evenOut(c *balance.Circle, tokens [][]balance.Position) (acts []balance.Action) {
+func (pl *Planner) evenOut(c *balance.Circle, tokens [][]balance.Position) (acts []balance.Action) {
 	shifts := 0
 	for jumps := 0; ; {
-		s := w.shifterFor(c, tokens)
+		s := pl.shifterFor(c, tokens)
 		if s.countOutside() == 0 {
 			return acts
 		}
 		if shifts++; shifts <= shiftRounds {
-			s.run(w.shifts.detours)
-			if w.shifts.reroute {
+			s.run(pl.shifts.detours)
+			if pl.shifts.reroute {
 				s.reroute()
 			}
 			if now := s.acts(); len(now) > 0 {
-				acts = w.appendMoves(acts, now, tokens)
+				acts = pl.appendMoves(acts, now, tokens)
 				continue
 			}
 		}
-		a, ok := w.jumpOf(s, tokens)
+		a, ok := pl.jumpOf(s, tokens)
 		if jumps++; !ok || jumps > jumpsPerNode*len(c.Nodes) {
 			return acts
 		}
-		acts, shifts = w.appendMoves(acts, []balance.Action{a}, tokens), 0
+		acts, shifts = pl.appendMoves(acts, []balance.Action{a}, tokens), 0
 	}
 }
 
 // appendMoves applies the moves in now to tokens, and appends them to acts. If a node of another datacenter holds the
 // target of a move, the move goes to the next free token instead.
-func (w *Planner) appendMoves(acts, now []balance.Action, tokens [][]balance.Position) []balance.Action {
+func (pl *Planner) appendMoves(acts, now []balance.Action, tokens [][]balance.Position) []balance.Action {
 	for _, a := range now {
-		if len(w.Model.DCs) > 1 {
-			a.To = avoidTaken(a.To, tokens, w.Model.Size)
+		if len(pl.Model.DCs) > 1 {
+			a.To = avoidTaken(a.To, tokens, pl.Model.Size)
 		}
 		at := tokens[a.Node]
 		at[slices.Index(at, a.From[0])] = a.To[0]
@@ -236,7 +236,7 @@ func (w *Planner) appendMoves(acts, now []balance.Action, tokens [][]balance.Pos
 
 // jumpOf finds a useful move of one token to another part of the ring. It tries the tokens of the nodes that are
 // farthest outside their limits.
-func (w *Planner) jumpOf(s *shifter, tokens [][]balance.Position) (a balance.Action, ok bool) {
+func (pl *Planner) jumpOf(s *shifter, tokens [][]balance.Position) (a balance.Action, ok bool) {
 	if len(s.at) > jumpTokensMax {
 		return a, false
 	}
@@ -250,7 +250,7 @@ func (w *Planner) jumpOf(s *shifter, tokens [][]balance.Position) (a balance.Act
 		return cmp.Compare(s.outside(int32(b), s.held[b]), s.outside(int32(a), s.held[a]))
 	})
 	for _, v := range order[:min(len(order), jumpTries)] {
-		if a, ok = w.jump(tokens, v); ok {
+		if a, ok = pl.jump(tokens, v); ok {
 			return a, true
 		}
 	}
@@ -259,23 +259,23 @@ func (w *Planner) jumpOf(s *shifter, tokens [][]balance.Position) (a balance.Act
 
 // shifterFor returns a shifter for circle c. The limits of each node are its ideal share plus and minus the allowed
 // deviation. Nodes outside the circle have no limits.
-func (w *Planner) shifterFor(c *balance.Circle, tokens [][]balance.Position) *shifter {
-	places, seen := w.counted(c, tokens)
-	s := newShifter(w.Model, c.Domain, places, seen)
-	s.fewMoves = w.Goal.MovesFirst()
+func (pl *Planner) shifterFor(c *balance.Circle, tokens [][]balance.Position) *shifter {
+	places, seen := pl.counted(c, tokens)
+	s := newShifter(pl.Model, c.Domain, places, seen)
+	s.fewMoves = pl.Goal.MovesFirst()
 	total, weights := 0.0, 0.0
 	for _, v := range c.Nodes {
 		total += s.held[v]
-		weights += float64(w.Model.Ring.Nodes[v].Weight.Value())
+		weights += float64(pl.Model.Ring.Nodes[v].Weight.Value())
 	}
-	tol, _ := w.Goal.Tolerance.Rat().Float64()
-	tol *= w.band
-	slack := float64(float64(w.Goal.Slack) * float64(c.SlackUnit(w.Model)))
+	tol, _ := pl.Goal.Tolerance.Rat().Float64()
+	tol *= pl.band
+	slack := float64(float64(pl.Goal.Slack) * float64(c.SlackUnit(pl.Model)))
 	for v := range s.held {
 		s.lo[v], s.hi[v] = math.Inf(-1), math.Inf(1)
 	}
 	for _, v := range c.Nodes {
-		ideal := total * float64(w.Model.Ring.Nodes[v].Weight.Value()) / weights
+		ideal := total * float64(pl.Model.Ring.Nodes[v].Weight.Value()) / weights
 		off := float64(tol*ideal) + slack
 		s.margin[v] = float64(off * 1e-6)
 		s.lo[v], s.hi[v] = ideal-off+s.margin[v], ideal+off-s.margin[v]

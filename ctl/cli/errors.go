@@ -118,12 +118,12 @@ type checkedWriter struct {
 	err error
 }
 
-func (o *checkedWriter) Write(p []byte) (int, error) {
-	n, err := o.Writer.Write(p)
+func (w *checkedWriter) Write(p []byte) (int, error) {
+	n, err := w.Writer.Write(p)
 	if err != nil {
-		o.mu.Lock()
-		defer o.mu.Unlock()
-		o.err = cmp.Or(o.err, err)
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.err = cmp.Or(w.err, err)
 	}
 	return n, err
 }

@@ -88,22 +88,22 @@ type connections struct {
 }
 
 // note records why the stored login is not used. That is printed only if the command fails.
-func (s *connections) note(whyNot string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.whyNot = whyNot
+func (c *connections) note(whyNot string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.whyNot = whyNot
 }
 
-func (s *connections) lastNote() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.whyNot
+func (c *connections) lastNote() string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.whyNot
 }
 
 func newConnections() *connections { return &connections{nodes: map[string]operation.Node{}} }
 
-func (s *connections) close() {
-	for _, n := range s.cassandra {
+func (c *connections) close() {
+	for _, n := range c.cassandra {
 		n.Close()
 	}
 }

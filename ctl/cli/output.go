@@ -58,18 +58,18 @@ type Columns struct {
 }
 
 // Add appends a row.
-func (t *Columns) Add(cells ...string) { t.rows = append(t.rows, escapeCells(cells)) }
+func (c *Columns) Add(cells ...string) { c.rows = append(c.rows, escapeCells(cells)) }
 
 // Extend appends cells to the last row, which must exist.
-func (t *Columns) Extend(cells ...string) {
-	t.rows[len(t.rows)-1] = append(t.rows[len(t.rows)-1], escapeCells(cells)...)
+func (c *Columns) Extend(cells ...string) {
+	c.rows[len(c.rows)-1] = append(c.rows[len(c.rows)-1], escapeCells(cells)...)
 }
 
 // Write prints the table with delimiter between the cells. Its columns are made wide enough to line up with those of
 // the tables in alignWith.
-func (t *Columns) Write(w io.Writer, delimiter string, alignWith ...*Columns) {
+func (c *Columns) Write(w io.Writer, delimiter string, alignWith ...*Columns) {
 	var widths []int
-	for _, table := range append([]*Columns{t}, alignWith...) {
+	for _, table := range append([]*Columns{c}, alignWith...) {
 		for _, row := range table.rows {
 			for i, cell := range row {
 				if i == len(widths) {
@@ -79,7 +79,7 @@ func (t *Columns) Write(w io.Writer, delimiter string, alignWith ...*Columns) {
 			}
 		}
 	}
-	for _, row := range t.rows {
+	for _, row := range c.rows {
 		cells := make([]string, len(widths))
 		for i, width := range widths {
 			cell := ""

@@ -44,10 +44,10 @@ func newStallTimer(ctx context.Context, timeout time.Duration) (context.Context,
 
 // observe records the number of bytes streamed so far, and restarts the timer if that number has changed. The number
 // also changes when streaming finishes, because it then drops to 0, so the node gets a full timeout to start serving.
-func (p *stallTimer) observe(bytes int64) {
-	if bytes != p.seen {
-		p.seen = bytes
-		p.timer.Reset(p.timeout)
+func (t *stallTimer) observe(bytes int64) {
+	if bytes != t.seen {
+		t.seen = bytes
+		t.timer.Reset(t.timeout)
 	}
 }
 

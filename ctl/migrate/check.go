@@ -305,7 +305,11 @@ func (m *Migration) checkSchema(ctx context.Context, s *survey, st *state) error
 				return fmt.Errorf("cannot check the schema on the target, which must be a Helenus cluster: %w", err)
 			}
 			if len(result.Errors) != len(request.Statements) {
-				return fmt.Errorf("the target has checked %d of %d statements", len(result.Errors), len(request.Statements))
+				return fmt.Errorf(
+					"the target has checked %d of %d statements",
+					len(result.Errors),
+					len(request.Statements),
+				)
 			}
 			for i, owner := range owners {
 				result.Errors = s.keepAccepted(owner, objects[i], result.Errors)

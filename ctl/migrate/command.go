@@ -67,57 +67,62 @@ type command struct {
 	abort                        bool
 }
 
-func (m *command) addFlags(cmd *cobra.Command) {
+func (co *command) addFlags(cmd *cobra.Command) {
 	f := cmd.PersistentFlags()
-	f.StringVar(&m.address, "source", "", "Address of a Cassandra node, with its JMX port unless that is 7199")
-	f.StringVar(&m.cqlAddress, "source-cql", "", "CQL address of a Cassandra node (default: --source, port 9042)")
-	f.StringVar(&m.ssh, "source-ssh", "", "Reach the source's JMX ports and snapshots through this [USER@]HOST")
-	f.StringVar(&m.username, "source-username", "", "Superuser to log in to the source's CQL port as")
-	f.StringVar(&m.passwordFile, "source-password-file", "", "File with the password of --source-username")
-	f.StringVar(&m.jmxUsername, "source-jmx-username", "", "User to log in to the source's JMX ports as")
-	f.StringVar(&m.jmxPasswordFile, "source-jmx-password-file", "", "File with the password of --source-jmx-username")
-	f.BoolVar(&m.tls.Enabled, "source-ssl", false, "Connect to the source's CQL ports with TLS")
-	f.BoolVar(&m.jmxTLS, "source-jmx-ssl", false, "Connect to the source's JMX ports with TLS")
-	f.StringVar(&m.tls.CAFile, "source-certfile", "", "PEM file of the CA certificates to trust for the source")
-	f.StringVar(&m.tls.CertFile, "source-usercert", "", "PEM file with a client certificate and key for the source")
-	f.StringSliceVar(&m.Exclude, "exclude", nil, "Keyspaces or KEYSPACE.TABLE to leave out")
-	f.StringVar(&m.StateDir, "state-dir", "",
+	f.StringVar(&co.address, "source", "", "Address of a Cassandra node, with its JMX port unless that is 7199")
+	f.StringVar(&co.cqlAddress, "source-cql", "", "CQL address of a Cassandra node (default: --source, port 9042)")
+	f.StringVar(&co.ssh, "source-ssh", "", "Reach the source's JMX ports and snapshots through this [USER@]HOST")
+	f.StringVar(&co.username, "source-username", "", "Superuser to log in to the source's CQL port as")
+	f.StringVar(&co.passwordFile, "source-password-file", "", "File with the password of --source-username")
+	f.StringVar(&co.jmxUsername, "source-jmx-username", "", "User to log in to the source's JMX ports as")
+	f.StringVar(&co.jmxPasswordFile, "source-jmx-password-file", "", "File with the password of --source-jmx-username")
+	f.BoolVar(&co.tls.Enabled, "source-ssl", false, "Connect to the source's CQL ports with TLS")
+	f.BoolVar(&co.jmxTLS, "source-jmx-ssl", false, "Connect to the source's JMX ports with TLS")
+	f.StringVar(&co.tls.CAFile, "source-certfile", "", "PEM file of the CA certificates to trust for the source")
+	f.StringVar(&co.tls.CertFile, "source-usercert", "", "PEM file with a client certificate and key for the source")
+	f.StringSliceVar(&co.Exclude, "exclude", nil, "Keyspaces or KEYSPACE.TABLE to leave out")
+	f.StringVar(&co.StateDir, "state-dir", "",
 		"Directory for the progress and for SSTables in transit (default: ~/.helenus/migrate)")
 }
 
 // addPlanFlags adds the flags of check and load.
-func (m *command) addPlanFlags(cmd *cobra.Command) {
+func (co *command) addPlanFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&m.Datacenter, "source-dc", "", "Datacenter whose snapshots to load (default: that of --source)")
-	f.StringSliceVar(&m.Pause, "pause", nil,
+	f.StringVar(&co.Datacenter, "source-dc", "", "Datacenter whose snapshots to load (default: that of --source)")
+	f.StringSliceVar(&co.Pause, "pause", nil,
 		"More tables that need a pause, such as those written with uuid() or now()")
-	f.BoolVar(&m.SkipRoles, "skip-roles", false, "Do not copy roles and permissions")
-	f.StringVar(&m.snapshotDir, "snapshot-dir", "", "Read a node's snapshots from DIR/ADDRESS/PATH instead of over ssh")
+	f.BoolVar(&co.SkipRoles, "skip-roles", false, "Do not copy roles and permissions")
+	f.StringVar(
+		&co.snapshotDir,
+		"snapshot-dir",
+		"",
+		"Read a node's snapshots from DIR/ADDRESS/PATH instead of over ssh",
+	)
 }
 
 // runE returns the RunE of a subcommand.
-func (m *command) runE(run func(context.Context) error) func(*cobra.Command, []string) error {
+func (co *command) runE(run func(context.Context) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
-		if m.address == "" {
+		if co.address == "" {
 			return cli.Usagef("--source is required")
 		}
-		if cmd.Flags().Lookup("parallel") != nil && (m.Parallel < 1 || m.Parallel > load.ParallelMax) {
+		if cmd.Flags().Lookup("parallel") != nil && (co.Parallel < 1 || co.Parallel > load.ParallelMax) {
 			return cli.Usagef("--parallel must be from 1 to %d", load.ParallelMax)
 		}
-		if m.StateDir == "" {
-			if m.c.Getenv("HOME") == "" {
+		if co.StateDir == "" {
+			if co.c.Getenv("HOME") == "" {
 				return cli.Usagef("--state-dir is required, because HOME is not set")
 			}
-			m.StateDir = filepath.Join(m.c.Getenv("HOME"), ".helenus", "migrate")
+			co.StateDir = filepath.Join(co.c.Getenv("HOME"), ".helenus", "migrate")
 		}
-		m.Include, m.Progress = args, m.c.Err
-		disconnect, err := m.dial(m, cmd.Context())
+		co.Include, co.Progress = args, co.c.Err
+		disconnect, err := co.dial(co, cmd.Context())
 		if err != nil {
 			return err
 		}
 		defer disconnect()
-		if m.snapshotDir != "" {
-			m.files = Directory{FS: m.FS, Root: m.snapshotDir}
+		if co.snapshotDir != "" {
+			co.files = Directory{FS: co.FS, Root: co.snapshotDir}
 		}
 		return run(cmd.Context())
 	}
@@ -131,58 +136,58 @@ func withPort(address, port string) string {
 }
 
 // connect sets up both clusters from the flags.
-func (m *command) connect(ctx context.Context) (disconnect func(), err error) {
-	c, j := m.c, cli.JMX{Address: withPort(m.address, "7199"), SSH: m.ssh, Username: m.jmxUsername}
-	if !m.tls.Enabled && !m.jmxTLS && m.tls.CAFile+m.tls.CertFile != "" {
+func (co *command) connect(ctx context.Context) (disconnect func(), err error) {
+	c, j := co.c, cli.JMX{Address: withPort(co.address, "7199"), SSH: co.ssh, Username: co.jmxUsername}
+	if !co.tls.Enabled && !co.jmxTLS && co.tls.CAFile+co.tls.CertFile != "" {
 		return nil, cli.Usagef("--source-certfile and --source-usercert require --source-ssl or --source-jmx-ssl")
 	}
 	tlsIf := func(enabled bool) *cli.TLSOptions {
 		if !enabled {
 			return &cli.TLSOptions{}
 		}
-		return &cli.TLSOptions{Enabled: true, CAFile: m.tls.CAFile, CertFile: m.tls.CertFile,
+		return &cli.TLSOptions{Enabled: true, CAFile: co.tls.CAFile, CertFile: co.tls.CertFile,
 			FlagName: "--source-certfile, --source-usercert"}
 	}
 	var password string
 	var errs [4]error
-	j.TLS, errs[0] = tlsIf(m.jmxTLS).Config(c.Getenv)
-	j.Password, errs[1] = m.password("--source-jmx", m.jmxUsername, m.jmxPasswordFile)
-	password, errs[2] = m.password("--source", m.username, m.passwordFile)
-	m.Source.Connect, errs[3] = m.connector(*tlsIf(m.tls.Enabled), m.username, password)
+	j.TLS, errs[0] = tlsIf(co.jmxTLS).Config(c.Getenv)
+	j.Password, errs[1] = co.password("--source-jmx", co.jmxUsername, co.jmxPasswordFile)
+	password, errs[2] = co.password("--source", co.username, co.passwordFile)
+	co.Source.Connect, errs[3] = co.connector(*tlsIf(co.tls.Enabled), co.username, password)
 	if err := cmp.Or(errs[:]...); err != nil {
 		return nil, err
 	}
 
 	// An abort must be able to clean up the source even if the target is gone.
 	target, err := c.NodeCQL(ctx)
-	if err != nil && !m.abort {
+	if err != nil && !co.abort {
 		return nil, fmt.Errorf("target: %w", err)
 	}
-	m.Target.CQL = target.Address
-	if m.Target.Connect, err = m.connector(target.TLS, target.Username, target.Password); err != nil {
+	co.Target.CQL = target.Address
+	if co.Target.Connect, err = co.connector(target.TLS, target.Username, target.Password); err != nil {
 		return nil, err
 	}
 
 	host, _, _ := net.SplitHostPort(j.Address)
 	source := j.Node()
-	m.Source.Node, m.Source.CQL = sourceNode{source}, withPort(cmp.Or(m.cqlAddress, host), "9042")
-	m.Source.Member = func(id string) operation.Node { return sourceNode{source.To(id)} }
-	m.Target.Node = c.AnyNode()
-	m.FS = vfs.NewReal()
-	m.files = Shell(m.runSSH)
-	m.Target.Member = func(id string) operation.Node { return cli.Member(m.Target.Node, id) }
-	m.Target.Direct = m.targetAt
-	m.Target.Role = target.Username
+	co.Source.Node, co.Source.CQL = sourceNode{source}, withPort(cmp.Or(co.cqlAddress, host), "9042")
+	co.Source.Member = func(id string) operation.Node { return sourceNode{source.To(id)} }
+	co.Target.Node = c.AnyNode()
+	co.FS = vfs.NewReal()
+	co.files = Shell(co.runSSH)
+	co.Target.Member = func(id string) operation.Node { return cli.Member(co.Target.Node, id) }
+	co.Target.Direct = co.targetAt
+	co.Target.Role = target.Username
 	return source.Close, nil
 }
 
 // targetAt implements Cluster.Direct. It assumes that all nodes have the same admin port.
-func (m *command) targetAt(address string) operation.Node {
-	address = net.JoinHostPort(address, strconv.Itoa(m.c.Port))
-	if !m.c.ReachesDirectly(address) { // with ssh, all data would pass through that host anyway
+func (co *command) targetAt(address string) operation.Node {
+	address = net.JoinHostPort(address, strconv.Itoa(co.c.Port))
+	if !co.c.ReachesDirectly(address) { // with ssh, all data would pass through that host anyway
 		return nil
 	}
-	node, err := m.c.Client(address)
+	node, err := co.c.Client(address)
 	if err != nil {
 		return nil
 	}
@@ -208,23 +213,23 @@ func (n sourceNode) Do(ctx context.Context, s *operation.Spec, request any) (any
 	return response, err
 }
 
-func (m *command) password(prefix, username, file string) (string, error) {
+func (co *command) password(prefix, username, file string) (string, error) {
 	if (username == "") != (file == "") {
 		return "", cli.Usagef("%s-username and %[1]s-password-file must be used together", prefix)
 	} else if file == "" {
 		return "", nil
 	}
-	password, err := m.c.ReadPassword(file, username)
+	password, err := co.c.ReadPassword(file, username)
 	if err != nil {
 		return "", cli.Usagef("%s-password-file: %v", prefix, err)
 	}
 	return password, nil
 }
 
-func (m *command) connector(
+func (co *command) connector(
 	o cli.TLSOptions, username, password string,
 ) (func(context.Context, string) (*client.Conn, error), error) {
-	dial, err := m.c.CQLDialer(o)
+	dial, err := co.c.CQLDialer(o)
 	if dial == nil {
 		dial = func(ctx context.Context, address string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", address)
@@ -237,25 +242,25 @@ func (m *command) connector(
 }
 
 // runSSH runs a command on a source node, as the user of --source-ssh and through its host.
-func (m *command) runSSH(ctx context.Context, host, command string) (io.ReadCloser, error) {
-	return cli.SSHOutput(ctx, m.ssh, host, command)
+func (co *command) runSSH(ctx context.Context, host, command string) (io.ReadCloser, error) {
+	return cli.SSHOutput(ctx, co.ssh, host, command)
 }
 
-func (m *command) checkCmd() *cobra.Command {
+func (co *command) checkCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Long: "It changes nothing. The exit code is 1 if something prevents the migration.",
-		RunE: m.runE(func(ctx context.Context) error {
-			f, err := m.Check(ctx, m.files)
+		RunE: co.runE(func(ctx context.Context) error {
+			f, err := co.Check(ctx, co.files)
 			if err != nil {
 				return err
 			}
-			if err := m.c.Print(f, f.write); err != nil || len(f.Problems) == 0 {
+			if err := co.c.Print(f, f.write); err != nil || len(f.Problems) == 0 {
 				return err
 			}
 			return cli.ErrReported
 		}),
 	}
-	m.addPlanFlags(cmd)
+	co.addPlanFlags(cmd)
 	return cmd
 }
 
@@ -278,7 +283,7 @@ func (f Findings) write(w io.Writer) {
 	}
 }
 
-func (m *command) loadCmd() *cobra.Command {
+func (co *command) loadCmd() *cobra.Command {
 	var o LoadOptions
 	var schema, skipUnsupported bool
 	var dualWriters []string
@@ -287,44 +292,44 @@ func (m *command) loadCmd() *cobra.Command {
 		Long: `Run it with --schema first, which also selects the tables. Make all clients write to both clusters, and run it
 again to load the data. Tables that need a pause are loaded into hidden copies; pause their writers, and run it with
 --final. To resume an interrupted load, run the same command again.`,
-		RunE: m.runE(func(ctx context.Context) (err error) {
+		RunE: co.runE(func(ctx context.Context) (err error) {
 			switch {
 			case schema:
-				f, err := m.LoadSchema(ctx, skipUnsupported)
+				f, err := co.LoadSchema(ctx, skipUnsupported)
 				if err != nil {
 					return err
 				}
-				return m.c.Print(f, func(w io.Writer) {
+				return co.c.Print(f, func(w io.Writer) {
 					f.write(w)
 					fmt.Fprintln(w, "\nCreated the schema. Make all clients write to both clusters, then "+
 						"load the data.")
 				})
-			case len(m.Include)+len(m.Exclude) > 0 || skipUnsupported:
+			case len(co.Include)+len(co.Exclude) > 0 || skipUnsupported:
 				return cli.Usagef("tables, --exclude and --skip-unsupported are given with --schema; later steps " +
 					"remember them")
-			case m.abort:
-				return m.Abort(ctx)
+			case co.abort:
+				return co.Abort(ctx)
 			}
 
 			if o.DualWriters, err = parsePrefixes(dualWriters); err != nil {
 				return err
 			}
-			o.Files, o.BytesPerSec = m.files, int64(throttleMiB)<<20
-			return m.loadData(ctx, o)
+			o.Files, o.BytesPerSec = co.files, int64(throttleMiB)<<20
+			return co.loadData(ctx, o)
 		}),
 	}
 
-	m.addPlanFlags(cmd)
+	co.addPlanFlags(cmd)
 	f := cmd.Flags()
 	f.BoolVar(&schema, "schema", false, "Create the keyspaces, tables and roles, and load no data")
 	f.BoolVar(&skipUnsupported, "skip-unsupported", false, "Create the schema without the objects that Helenus rejects")
 	f.BoolVar(&o.Final, "final", false, "Complete the tables that need a pause; their writers must be paused")
 	f.BoolVar(&o.Restart, "restart", false, "Take new snapshots, and truncate the tables that were loaded in part")
-	f.BoolVar(&m.abort, "abort", false,
+	f.BoolVar(&co.abort, "abort", false,
 		"Remove the snapshots, enable the source's compactions, and discard hidden copies")
 	f.StringSliceVar(&dualWriters, "dual-writers", nil,
 		"Addresses or CIDR ranges of the clients that write to both clusters, such as proxies")
-	f.IntVar(&m.Parallel, "parallel", 4, "Number of SSTables to load at a time")
+	f.IntVar(&co.Parallel, "parallel", 4, "Number of SSTables to load at a time")
 	f.Uint32Var(&throttleMiB, "throttle-mib", 0, "Limit the upload to this many MiB per second (default: no limit)")
 	cmd.MarkFlagsMutuallyExclusive("schema", "final", "abort")
 	cmd.MarkFlagsMutuallyExclusive("schema", "restart", "abort")
@@ -344,20 +349,20 @@ func parsePrefixes(texts []string) (out []netip.Prefix, err error) {
 	return out, nil
 }
 
-func (m *command) loadData(ctx context.Context, o LoadOptions) error {
-	r, err := m.Load(ctx, o)
+func (co *command) loadData(ctx context.Context, o LoadOptions) error {
+	r, err := co.Load(ctx, o)
 	if err != nil {
-		if st, _ := readState(m.FS, m.StateDir); st != nil && len(st.leftOnSource()) > 0 {
+		if st, _ := readState(co.FS, co.StateDir); st != nil && len(st.leftOnSource()) > 0 {
 			again := "again"
 			if o.Restart {
 				again = "again without --restart"
 			}
-			fmt.Fprintf(m.Progress, "The load is incomplete. Run it %s to resume it, or with --abort to undo this "+
+			fmt.Fprintf(co.Progress, "The load is incomplete. Run it %s to resume it, or with --abort to undo this "+
 				"on the source:%s\n", again, bullets(st.leftOnSource()))
 		}
 		return err
 	}
-	return m.c.Print(r, func(w io.Writer) {
+	return co.c.Print(r, func(w io.Writer) {
 		fmt.Fprintf(w, "Loaded %s from %d SSTable(s). %d table(s) are complete.\n",
 			bytesize.Format(r.Bytes), r.SSTables, len(r.Loaded))
 		if len(r.Waiting) > 0 {
@@ -368,13 +373,13 @@ func (m *command) loadData(ctx context.Context, o LoadOptions) error {
 	})
 }
 
-func (m *command) verifyCmd() *cobra.Command {
+func (co *command) verifyCmd() *cobra.Command {
 	var o VerifyOptions
 	var primary, consistency string
 	cmd := &cobra.Command{
 		Long: `Clients may write meanwhile: a row counts as different only if it stays so over three reads. The exit code is 0
 if everything is equal or was fixed, and 2 otherwise. --fix changes only rows.`,
-		RunE: m.runE(func(ctx context.Context) (err error) {
+		RunE: co.runE(func(ctx context.Context) (err error) {
 			o.Consistency, err = helenus.ParseConsistency(consistency)
 			o.TargetIsPrimary = primary == "target"
 			switch {
@@ -391,7 +396,7 @@ if everything is equal or was fixed, and 2 otherwise. --fix changes only rows.`,
 			case o.SamplePercent != 0 && !(SamplePercentMin <= o.SamplePercent && o.SamplePercent <= 100):
 				return cli.Usagef("--sample must be a percentage from %g to 100", SamplePercentMin)
 			}
-			return m.verify(ctx, o)
+			return co.verify(ctx, o)
 		}),
 	}
 
@@ -402,33 +407,33 @@ if everything is equal or was fixed, and 2 otherwise. --fix changes only rows.`,
 		"Let --fix use new timestamps and change counters; the writers must be paused (implies --ignore-writetime)")
 	f.BoolVar(&o.IgnoreWriteTime, "ignore-writetime", false, "Compare only values and TTLs")
 	f.BoolVar(&o.SkipSchema, "skip-schema", false, "Do not compare indexes, views, functions, masks and options")
-	f.BoolVar(&m.SkipRoles, "skip-roles", false, "Do not compare roles and permissions")
-	f.StringVar(&m.Datacenter, "source-dc", "", "Datacenter that was loaded (default: that of --source-cql)")
+	f.BoolVar(&co.SkipRoles, "skip-roles", false, "Do not compare roles and permissions")
+	f.StringVar(&co.Datacenter, "source-dc", "", "Datacenter that was loaded (default: that of --source-cql)")
 	f.StringVar(&consistency, "consistency", "QUORUM", "Consistency level of the reads")
 	f.DurationVar(&o.RecheckDelay, "recheck-delay", 2*time.Second, "Time between the reads of a row that differs")
 	f.BoolVar(&o.Resume, "resume", false, "Compare only what an unfinished run with the same tables and flags has left")
 	f.Float64Var(&o.SamplePercent, "sample", 0, "Compare only this percentage of the tokens, chosen at random")
 	f.IntVar(&o.RowsPerSec, "throttle-rows", 0, "Scan at most this many rows per second (default: no limit)")
 	f.Int32Var(&o.PageSize, "page-size", 1000, "Number of rows to read at a time")
-	f.IntVar(&m.Parallel, "parallel", 4, "Number of token ranges to compare at a time")
+	f.IntVar(&co.Parallel, "parallel", 4, "Number of token ranges to compare at a time")
 	return cmd
 }
 
-func (m *command) verify(ctx context.Context, o VerifyOptions) error {
+func (co *command) verify(ctx context.Context, o VerifyOptions) error {
 	var all []Comparison
 	unequal := 0
-	if err := m.Verify(ctx, o, func(c Comparison) {
+	if err := co.Verify(ctx, o, func(c Comparison) {
 		all = append(all, c)
 		if !c.Equal() {
 			unequal++
 		}
-		if m.c.Output == "text" { // a large table takes long, so each is printed when it is done
-			c.write(m.c.Out)
+		if co.c.Output == "text" { // a large table takes long, so each is printed when it is done
+			c.write(co.c.Out)
 		}
 	}); err != nil {
 		return err
 	}
-	if err := m.c.Print(all, func(io.Writer) {}); err != nil || unequal == 0 {
+	if err := co.c.Print(all, func(io.Writer) {}); err != nil || unequal == 0 {
 		return err
 	}
 	return cli.Exit(cli.ExitFailure, fmt.Errorf("%d of %d comparisons differ or are incomplete", unequal, len(all)))

@@ -81,10 +81,10 @@ func (d Directory) Read(
 type Shell func(ctx context.Context, host, command string) (io.ReadCloser, error)
 
 // List implements Files.
-func (run Shell) List(ctx context.Context, host, dir string) (map[string]int64, error) {
+func (s Shell) List(ctx context.Context, host, dir string) (map[string]int64, error) {
 	dir = escape.Shell(dir)
 	// "cd" fails for a directory that the user may not search, whereas "test -e" takes it for missing.
-	output, err := run(ctx, host, "if test -e "+dir+" || LC_ALL=C ls "+dir+" 2>&1 | grep -qv 'No such file'; then cd "+
+	output, err := s(ctx, host, "if test -e "+dir+" || LC_ALL=C ls "+dir+" 2>&1 | grep -qv 'No such file'; then cd "+
 		dir+" && find . -maxdepth 1 -type f -exec stat -c '%s %n' {} +; fi")
 	if err != nil {
 		return nil, err
@@ -104,7 +104,7 @@ func (run Shell) List(ctx context.Context, host, dir string) (map[string]int64, 
 const namesPerCommand = 500
 
 // Read implements Files.
-func (run Shell) Read(
+func (s Shell) Read(
 	ctx context.Context, host, dir string, names []string, visit func(string, io.Reader) error,
 ) error {
 	for batch := range slices.Chunk(names, namesPerCommand) {
@@ -114,7 +114,7 @@ func (run Shell) Read(
 		}
 		// GNU tar exits with 1 if a file's ctime changes while it is read. That happens to a snapshot's hard link
 		// whenever a compaction removes the original.
-		output, err := run(ctx, host, command+" || test $? = 1")
+		output, err := s(ctx, host, command+" || test $? = 1")
 		if err != nil {
 			return err
 		}

@@ -224,33 +224,33 @@ func clearSnapshotCmd(c *cli.Context) *cobra.Command {
 	return cmd
 }
 
-// parse validates the flags, sets r.Before, and returns nodetool's description of the snapshots to delete.
-func (r *clearFlags) parse(now time.Time) (string, error) {
+// parse validates the flags, sets f.Before, and returns nodetool's description of the snapshots to delete.
+func (f *clearFlags) parse(now time.Time) (string, error) {
 	switch {
-	case r.Name == "" && !r.all:
+	case f.Name == "" && !f.all:
 		return "", cli.Usagef("Specify snapshot name or --all")
-	case r.Name != "" && r.all:
+	case f.Name != "" && f.all:
 		return "", cli.Usagef("Specify only one of snapshot name or --all")
-	case r.older != "" && r.before != "":
+	case f.older != "" && f.before != "":
 		return "", cli.Usagef("Specify only one of --older-than or --older-than-timestamp")
-	case r.Name != "" && r.older != "":
+	case f.Name != "" && f.older != "":
 		return "", cli.Usagef("Specifying snapshot name together with --older-than flag is not allowed")
-	case r.Name != "" && r.before != "":
+	case f.Name != "" && f.before != "":
 		return "", cli.Usagef("Specifying snapshot name together with --older-than-timestamp flag is not allowed")
-	case r.Name != "":
-		return "snapshot name [" + r.Name + "]", nil
-	case r.older != "":
-		d, err := cli.ParseDuration(r.older, "SECONDS, MINUTES, HOURS, DAYS")
+	case f.Name != "":
+		return "snapshot name [" + f.Name + "]", nil
+	case f.older != "":
+		d, err := cli.ParseDuration(f.older, "SECONDS, MINUTES, HOURS, DAYS")
 		at := now.Add(-d)
-		r.Before = &at
+		f.Before = &at
 		return fmt.Sprintf("[all snapshots] older than %d seconds.", d/time.Second), err
-	case r.before != "":
-		at, err := time.Parse(time.RFC3339, r.before)
+	case f.before != "":
+		at, err := time.Parse(time.RFC3339, f.before)
 		if err != nil {
 			return "", cli.Usagef("Parameter --older-than-timestamp has to be a valid instant in ISO format.")
 		}
-		r.Before = &at
-		return "[all snapshots] older than timestamp " + r.before, nil
+		f.Before = &at
+		return "[all snapshots] older than timestamp " + f.before, nil
 	}
 	return "[all snapshots]", nil
 }

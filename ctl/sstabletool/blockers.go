@@ -45,24 +45,24 @@ func (s timeSpan) String() string {
 	return fmt.Sprintf("%s (minTS = %d, maxTS = %d)", s.Path, s.MinTimestamp, s.MaxTimestamp)
 }
 
-func (x *tool) blockersCmd() *cobra.Command {
+func (tl *tool) blockersCmd() *cobra.Command {
 	var grace uint32
 	cmd := &cobra.Command{
 		Long: `Name all SSTables of one table on one node. An SSTable whose data has all expired is dropped only if no
 overlapping SSTable has older data, which its tombstones might delete.`,
 		RunE: func(cmd *cobra.Command, paths []string) error {
-			found, err := x.find(paths)
+			found, err := tl.find(paths)
 			if err != nil {
 				return err
 			}
 			r := &blockersReport{GCGraceSeconds: int64(grace), SSTables: len(found), Blockers: []blocker{}}
 			if grace == 0 && !cmd.Flags().Changed("gc-grace-seconds") {
-				r.GCGraceSeconds = gcGraceIn(x.fs, found[0].Dir)
+				r.GCGraceSeconds = gcGraceIn(tl.fs, found[0].Dir)
 			}
-			if err := r.fill(x, found); err != nil {
+			if err := r.fill(tl, found); err != nil {
 				return err
 			}
-			return x.Print(r, r.print)
+			return tl.Print(r, r.print)
 		},
 	}
 	cmd.Flags().Uint32VarP(&grace, "gc-grace-seconds", "g", 0,

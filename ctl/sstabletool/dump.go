@@ -25,29 +25,29 @@ type dumpOptions struct {
 	keysOnly, debug, rawTimes, lines bool
 }
 
-func (x *tool) dumpCmd() *cobra.Command {
+func (tl *tool) dumpCmd() *cobra.Command {
 	var o dumpOptions
 	cmd := &cobra.Command{
 		Long: `The output includes timestamps, TTLs and tombstones. If the SSTable is corrupt, it ends where the
 corruption begins, and the error gives the offset.`,
 		RunE: func(cmd *cobra.Command, paths []string) error {
-			found, err := x.find(paths)
+			found, err := tl.find(paths)
 			if err != nil {
 				return err
 			}
 			if len(found) > 1 {
 				return cli.Usagef("dump takes one SSTable, but found %d", len(found))
 			}
-			if x.Output == "yaml" && cmd.Flags().Changed("output") {
+			if tl.Output == "yaml" && cmd.Flags().Changed("output") {
 				return cli.Usagef("dump cannot print YAML")
 			}
 
-			err = x.with(found[0], func(t *sstable.Table) error {
+			err = tl.with(found[0], func(t *sstable.Table) error {
 				if !o.keysOnly && !o.debug && slices.Contains(t.Schema().Flags(), "counter") {
-					fmt.Fprintln(x.Err, "ctl: warning: as in sstabledump, the JSON does not show the totals of "+
+					fmt.Fprintln(tl.Err, "ctl: warning: as in sstabledump, the JSON does not show the totals of "+
 						"counters; use -d to see them")
 				}
-				return o.dump(cmd.Context(), t, x.Out)
+				return o.dump(cmd.Context(), t, tl.Out)
 			})
 			if err != nil {
 				return cli.Errorf("cannot dump %s", cli.SingleLine(fmt.Sprint(dataPath(found[0]), ": ", err)))

@@ -68,14 +68,14 @@ type bucket struct {
 	Count int64 `json:"count"`
 }
 
-func (x *tool) metadataCmd() *cobra.Command {
+func (tl *tool) metadataCmd() *cobra.Command {
 	var grace uint32
 	cmd := &cobra.Command{
 		Long: `It is fast for SSTables of any size, unless they are from Cassandra 3 and have user-defined types: only
 their rows show whether those are frozen. Dates are in UTC.`,
 		RunE: func(cmd *cobra.Command, paths []string) error {
-			return x.forEach(cmd.Context(), paths, func(at transfer.Location) (r result, err error) {
-				err = x.with(at, func(t *sstable.Table) error {
+			return tl.forEach(cmd.Context(), paths, func(at transfer.Location) (r result, err error) {
+				err = tl.with(at, func(t *sstable.Table) error {
 					r = metadataOf(t, dataPath(at), time.Now().Unix()-int64(grace))
 					return nil
 				})
@@ -87,7 +87,7 @@ their rows show whether those are frozen. Dates are in UTC.`,
 	f.Uint32VarP(&grace, "gc-grace-seconds", "g", 0, "Count a tombstone as droppable only after this many seconds")
 	f.Uint32Var(&grace, "gc_grace_seconds", 0, "Same as --gc-grace-seconds, as sstablemetadata spells it")
 	f.Lookup("gc_grace_seconds").Hidden = true
-	return x.addSearchFlags(cmd)
+	return tl.addSearchFlags(cmd)
 }
 
 func metadataOf(t *sstable.Table, path string, gcBefore int64) *metadata {

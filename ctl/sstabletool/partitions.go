@@ -81,7 +81,7 @@ type partitionsOptions struct {
 const csvHeader = "key,keyBinary,live,offset,size,rowCount,cellCount,tombstoneCount,rowTombstoneCount," +
 	"rangeTombstoneCount,complexTombstoneCount,cellTombstoneCount,rowTtlExpired,cellTtlExpired,directory"
 
-func (x *tool) partitionsCmd() *cobra.Command {
+func (tl *tool) partitionsCmd() *cobra.Command {
 	var o partitionsOptions
 	var minSize string
 	cmd := &cobra.Command{
@@ -91,21 +91,21 @@ and tombstones. Each SSTable is examined by itself, so a partition in several SS
 			if err := o.finish(cmd, minSize); err != nil {
 				return err
 			}
-			if o.csv && x.Output != "text" {
-				return cli.Usagef("--csv cannot be combined with --output %s", x.Output)
+			if o.csv && tl.Output != "text" {
+				return cli.Usagef("--csv cannot be combined with --output %s", tl.Output)
 			}
 
 			progress := io.Discard
-			if x.Output == "text" {
-				progress = x.Out
+			if tl.Output == "text" {
+				progress = tl.Out
 			}
 			if o.csv {
-				fmt.Fprintln(x.Out, csvHeader)
+				fmt.Fprintln(tl.Out, csvHeader)
 			}
 
-			return x.forEach(cmd.Context(), paths, func(at transfer.Location) (result, error) {
+			return tl.forEach(cmd.Context(), paths, func(at transfer.Location) (result, error) {
 				r := &partitionsReport{Path: dataPath(at), Matches: []partitionStats{}, options: &o}
-				return r, x.with(at, func(t *sstable.Table) error { return r.fill(cmd.Context(), t, progress) })
+				return r, tl.with(at, func(t *sstable.Table) error { return r.fill(cmd.Context(), t, progress) })
 			})
 		},
 	}
@@ -119,7 +119,7 @@ and tombstones. Each SSTable is examined by itself, so a partition in several SS
 	f.Int64Var(&o.now, "current-timestamp", 0, "Count what has expired at this Unix time in seconds (-u; default: now)")
 	f.BoolVarP(&o.sizesOnly, "partitions-only", "y", false, "Print only sizes, without rows, cells and tombstones")
 	f.BoolVarP(&o.csv, "csv", "m", false, "Print only the matching partitions, as CSV")
-	return x.addSearchFlags(cmd)
+	return tl.addSearchFlags(cmd)
 }
 
 // finish checks the flags and applies their defaults.

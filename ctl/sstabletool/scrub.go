@@ -52,8 +52,8 @@ type scrubber struct {
 	lastID uint64
 }
 
-func (x *tool) scrubCmd() *cobra.Command {
-	s := &scrubber{tool: x}
+func (tl *tool) scrubCmd() *cobra.Command {
+	s := &scrubber{tool: tl}
 	cmd := &cobra.Command{
 		Long: `Name the SSTables of one table. They are not changed: the directory at --to receives an intact replacement
 for each, ready for ctl import or ctl load. Intact files are hard-linked if possible. A partition with any corrupt
@@ -62,10 +62,10 @@ part is dropped, including its tombstones, so repair the table afterwards.`,
 			if s.dir == "" {
 				return cli.Usagef("scrub requires --to, an empty or new directory for the repaired SSTables")
 			}
-			if names, _ := x.fs.List(s.dir); len(names) > 0 {
+			if names, _ := tl.fs.List(s.dir); len(names) > 0 {
 				return cli.Errorf("%s is not empty; give --to an empty or new directory", s.dir)
 			}
-			return x.forEach(cmd.Context(), paths, func(at transfer.Location) (result, error) {
+			return tl.forEach(cmd.Context(), paths, func(at transfer.Location) (result, error) {
 				return s.scrub(cmd.Context(), at)
 			})
 		},

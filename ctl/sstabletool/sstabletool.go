@@ -90,22 +90,22 @@ type tool struct {
 	recursive, snapshots, backups bool
 }
 
-func (x *tool) addSearchFlags(cmd *cobra.Command) *cobra.Command {
+func (tl *tool) addSearchFlags(cmd *cobra.Command) *cobra.Command {
 	f := cmd.Flags()
-	f.BoolVarP(&x.recursive, "recursive", "r", false, "Search subdirectories too, except snapshots and backups")
-	f.BoolVarP(&x.snapshots, "snapshots", "s", false, "Search snapshots too (implies --recursive)")
-	f.BoolVarP(&x.backups, "backups", "b", false, "Search incremental backups too (implies --recursive)")
+	f.BoolVarP(&tl.recursive, "recursive", "r", false, "Search subdirectories too, except snapshots and backups")
+	f.BoolVarP(&tl.snapshots, "snapshots", "s", false, "Search snapshots too (implies --recursive)")
+	f.BoolVarP(&tl.backups, "backups", "b", false, "Search incremental backups too (implies --recursive)")
 	return cmd
 }
 
 // find returns the SSTables that some paths name. A path is a directory, or any file of an SSTable.
-func (x *tool) find(paths []string) (out []transfer.Location, err error) {
+func (tl *tool) find(paths []string) (out []transfer.Location, err error) {
 	if len(paths) == 0 {
 		return nil, cli.Usagef("name at least one SSTable file or directory")
 	}
 	seen := map[transfer.Location]bool{} // a wildcard matches several files of each SSTable
 	for _, path := range paths {
-		found, err := x.findAt(filepath.Clean(path))
+		found, err := tl.findAt(filepath.Clean(path))
 		if err != nil {
 			return nil, cli.Errorf("cannot read %s: %w", path, err)
 		}
@@ -121,8 +121,8 @@ func (x *tool) find(paths []string) (out []transfer.Location, err error) {
 	return out, nil
 }
 
-func (x *tool) findAt(path string) ([]transfer.Location, error) {
-	info, err := x.fs.Stat(path)
+func (tl *tool) findAt(path string) ([]transfer.Location, error) {
+	info, err := tl.fs.Stat(path)
 	if err != nil {
 		return nil, err
 	}
@@ -136,21 +136,21 @@ func (x *tool) findAt(path string) ([]transfer.Location, error) {
 		return []transfer.Location{{Dir: filepath.Dir(path), Descriptor: d}}, nil
 	}
 
-	out, err := transfer.List(x.fs, path)
-	if err != nil || (!x.recursive && !x.snapshots && !x.backups) {
+	out, err := transfer.List(tl.fs, path)
+	if err != nil || (!tl.recursive && !tl.snapshots && !tl.backups) {
 		return out, err
 	}
 
-	names, err := x.fs.List(path)
+	names, err := tl.fs.List(path)
 	for _, name := range names {
 		// Cassandra keeps secondary indexes in hidden directories. Their SSTables are not ordered by token.
-		if (name == "snapshots" && !x.snapshots) || (name == "backups" && !x.backups) || name[0] == '.' {
+		if (name == "snapshots" && !tl.snapshots) || (name == "backups" && !tl.backups) || name[0] == '.' {
 			continue
 		}
 
 		below := filepath.Join(path, name)
-		if info, err := x.fs.Stat(below); err == nil && info.IsDir {
-			more, err := x.findAt(below)
+		if info, err := tl.fs.Stat(below); err == nil && info.IsDir {
+			more, err := tl.findAt(below)
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", name, err)
 			}
@@ -165,15 +165,15 @@ func dataPath(at transfer.Location) string {
 }
 
 // with calls fn with an SSTable that is open for reading.
-func (x *tool) with(at transfer.Location, fn func(*sstable.Table) error) error {
-	return x.withOptions(sstable.OpenOptions{Dir: at.Dir, Descriptor: at.Descriptor, Unverified: true}, fn)
+func (tl *tool) with(at transfer.Location, fn func(*sstable.Table) error) error {
+	return tl.withOptions(sstable.OpenOptions{Dir: at.Dir, Descriptor: at.Descriptor, Unverified: true}, fn)
 }
 
 // cacheBytes suffices for the blocks of the small components that one scan uses. Scans do not cache rows.
 const cacheBytes = 4 << 20
 
-func (x *tool) withOptions(o sstable.OpenOptions, fn func(*sstable.Table) error) error {
-	o.FS, o.Cache = x.fs, cache.New(budget.New("sstable", cacheBytes))
+func (tl *tool) withOptions(o sstable.OpenOptions, fn func(*sstable.Table) error) error {
+	o.FS, o.Cache = tl.fs, cache.New(budget.New("sstable", cacheBytes))
 	o.Limits.ValueBytes = sstable.ToolValueBytesMax
 	defer o.Cache.Close()
 	t, err := sstable.Open(o)
@@ -181,7 +181,7 @@ func (x *tool) withOptions(o sstable.OpenOptions, fn func(*sstable.Table) error)
 		err = errors.Join(fn(t), t.Unref())
 	}
 	lacks := func(c sstable.Component) bool {
-		_, err := x.fs.Stat(filepath.Join(o.Dir, o.Descriptor.File(c)))
+		_, err := tl.fs.Stat(filepath.Join(o.Dir, o.Descriptor.File(c)))
 		return err != nil
 	}
 	// An SSTable has one of these files. If it was copied without either, compressed rows look like corrupt ones.
@@ -202,8 +202,8 @@ type failure struct {
 
 // forEach calls do for the SSTables that paths name, and prints the results. An SSTable that fails does not keep the
 // others from being processed, but the command then fails too.
-func (x *tool) forEach(ctx context.Context, paths []string, do func(transfer.Location) (result, error)) error {
-	found, err := x.find(paths)
+func (tl *tool) forEach(ctx context.Context, paths []string, do func(transfer.Location) (result, error)) error {
+	found, err := tl.find(paths)
 	if err != nil {
 		return err
 	}
@@ -215,15 +215,15 @@ func (x *tool) forEach(ctx context.Context, paths []string, do func(transfer.Loc
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case err != nil:
-			printf(x.Err, "ctl: %s: %v\n", dataPath(at), err)
+			printf(tl.Err, "ctl: %s: %v\n", dataPath(at), err)
 			all, failed = append(all, failure{dataPath(at), err.Error()}), failed+1
-		case x.Output == "text":
-			r.print(x.Out)
+		case tl.Output == "text":
+			r.print(tl.Out)
 		default:
 			all = append(all, r)
 		}
 	}
-	if err := x.Print(all, func(io.Writer) {}); err != nil || failed == 0 {
+	if err := tl.Print(all, func(io.Writer) {}); err != nil || failed == 0 {
 		return err
 	}
 	return cli.Errorf("%d of %d SSTables failed", failed, len(found))

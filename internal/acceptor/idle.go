@@ -17,27 +17,27 @@ type Idle struct {
 }
 
 // Add registers an idle connection, and closes the oldest one if there are too many.
-func (d *Idle) Add(nc net.Conn) {
-	if d.Max == 0 {
+func (idle *Idle) Add(nc net.Conn) {
+	if idle.Max == 0 {
 		return
 	}
 	var oldest net.Conn
-	d.mu.Lock()
-	if d.conns = append(d.conns, nc); len(d.conns) > d.Max {
-		oldest = d.conns[0]
-		d.conns = slices.Delete(d.conns, 0, 1)
+	idle.mu.Lock()
+	if idle.conns = append(idle.conns, nc); len(idle.conns) > idle.Max {
+		oldest = idle.conns[0]
+		idle.conns = slices.Delete(idle.conns, 0, 1)
 	}
-	d.mu.Unlock()
+	idle.mu.Unlock()
 	if oldest != nil {
 		_ = oldest.Close() // nothing is in progress on it
 	}
 }
 
 // Remove unregisters a connection that became active or was closed.
-func (d *Idle) Remove(nc net.Conn) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if i := slices.Index(d.conns, nc); i >= 0 {
-		d.conns = slices.Delete(d.conns, i, i+1)
+func (idle *Idle) Remove(nc net.Conn) {
+	idle.mu.Lock()
+	defer idle.mu.Unlock()
+	if i := slices.Index(idle.conns, nc); i >= 0 {
+		idle.conns = slices.Delete(idle.conns, i, i+1)
 	}
 }

@@ -164,22 +164,22 @@ type Reservation struct {
 }
 
 // Add takes over other, which must be of the same Pool.
-func (h *Reservation) Add(other Reservation) {
+func (r *Reservation) Add(other Reservation) {
 	if other.bytes > 0 {
-		h.pool, h.bytes = other.pool, h.bytes+other.bytes
+		r.pool, r.bytes = other.pool, r.bytes+other.bytes
 	}
 }
 
-// Take returns what h holds and empties it.
-func (h *Reservation) Take() Reservation {
-	all := *h
-	*h = Reservation{}
+// Take returns what r holds and empties it.
+func (r *Reservation) Take() Reservation {
+	all := *r
+	*r = Reservation{}
 	return all
 }
 
-// Release returns the memory to its Pool and empties h.
-func (h *Reservation) Release() {
-	if all := h.Take(); all.bytes > 0 {
+// Release returns the memory to its Pool and empties r.
+func (r *Reservation) Release() {
+	if all := r.Take(); all.bytes > 0 {
 		all.pool.budget.Release(all.bytes)
 		all.pool.free.Release(all.bytes)
 	}

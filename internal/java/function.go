@@ -74,13 +74,13 @@ func Compile(body string, s Signature) (*Function, error) {
 // Call runs the function with valid serialized arguments. If state is not nil, it is the first argument, and the call
 // may modify it. The error is an *Exception, ErrSteps, ErrBytes, an error from env.Memory, or an error that wraps
 // ErrUnsupported.
-func (p *Function) Call(env Env, state *Value, args [][]byte) (Value, error) {
-	out := Value{typ: p.signature.Returns}
-	f := &frame{Env: Env{Steps: math.MaxInt, Bytes: math.MaxInt, Memory: env.Memory}, vars: make([]any, p.vars)}
+func (fu *Function) Call(env Env, state *Value, args [][]byte) (Value, error) {
+	out := Value{typ: fu.signature.Returns}
+	f := &frame{Env: Env{Steps: math.MaxInt, Bytes: math.MaxInt, Memory: env.Memory}, vars: make([]any, fu.vars)}
 	err := attempt(func() {
-		first := len(p.signature.Args) - len(args)
+		first := len(fu.signature.Args) - len(args)
 		for i, b := range args {
-			f.vars[first+i] = f.fromCQL(p.signature.Args[first+i], b)
+			f.vars[first+i] = f.fromCQL(fu.signature.Args[first+i], b)
 			out.allocated += len(b)
 		}
 		if state != nil {
@@ -92,7 +92,7 @@ func (p *Function) Call(env Env, state *Value, args [][]byte) (Value, error) {
 
 		// The step and byte limits apply only from here on, so converting the arguments does not count against them.
 		f.Env = env
-		p.body(f)
+		fu.body(f)
 		out.value = f.result
 		if state == nil {
 			return

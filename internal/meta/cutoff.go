@@ -47,15 +47,15 @@ func (s *State) cutoffAt(table schema.TableID, t token.Token) Epoch {
 	return Epoch(s.repairRecord(table).Cutoffs.At(t))
 }
 
-// Admitting returns c, lowered so that the repair r accepts a late write. c is the result of an earlier call, or of
+// Admitting returns l, lowered so that the repair r accepts a late write. l is the result of an earlier call, or of
 // r.Unlowered.
-func (c LowerRepair) Admitting(r *Repair, began WriteStart) LowerRepair {
+func (l LowerRepair) Admitting(r *Repair, began WriteStart) LowerRepair {
 	// The epoch of a hint that cannot be read is 0, which in a LowerRepair would mean no limit.
-	if e := max(1, began.Epoch); e < r.Cutoff.Epoch && (c.Epoch == 0 || e < c.Epoch) {
-		c.Epoch = e
+	if e := max(1, began.Epoch); e < r.Cutoff.Epoch && (l.Epoch == 0 || e < l.Epoch) {
+		l.Epoch = e
 	}
-	c.Before = min(c.Before, max(1, began.Millis/1000-1))
-	return c
+	l.Before = min(l.Before, max(1, began.Millis/1000-1))
+	return l
 }
 
 // Unlowered returns the LowerRepair that has no effect.

@@ -54,25 +54,25 @@ func compareDenied(a, b DeniedPartition) int {
 // Kind implements Change.
 func (EditDenylist) Kind() string { return "edit_denylist" }
 
-func (c EditDenylist) apply(s *State) (*State, error) {
-	if len(c.Add) > 0 && (IsSystemKeyspace(c.Keyspace) || s.Schema.Find(c.Keyspace, c.Table) == nil) {
-		return nil, helenus.Invalid("Cannot denylist a partition of %q.%q: there is no such user table", c.Keyspace,
-			c.Table)
+func (d EditDenylist) apply(s *State) (*State, error) {
+	if len(d.Add) > 0 && (IsSystemKeyspace(d.Keyspace) || s.Schema.Find(d.Keyspace, d.Table) == nil) {
+		return nil, helenus.Invalid("Cannot denylist a partition of %q.%q: there is no such user table", d.Keyspace,
+			d.Table)
 	}
 
 	removed := map[string]bool{}
-	for _, key := range c.Remove {
+	for _, key := range d.Remove {
 		removed[string(key)] = true
 	}
 	next := slices.DeleteFunc(slices.Clone(s.Denylist), func(p DeniedPartition) bool {
-		return p.Keyspace == c.Keyspace && p.Table == c.Table && (c.Clear || removed[string(p.Key)])
+		return p.Keyspace == d.Keyspace && p.Table == d.Table && (d.Clear || removed[string(p.Key)])
 	})
 
-	for _, key := range c.Add {
+	for _, key := range d.Add {
 		if len(key) == 0 {
 			return nil, helenus.Invalid("Key may not be empty")
 		}
-		next = append(next, DeniedPartition{c.Keyspace, c.Table, key})
+		next = append(next, DeniedPartition{d.Keyspace, d.Table, key})
 	}
 
 	same := func(a, b DeniedPartition) bool { return compareDenied(a, b) == 0 }

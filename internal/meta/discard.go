@@ -48,29 +48,29 @@ func (s *State) FutureRepairTime(now int64) (latest int64) {
 	return latest
 }
 
-func (c DiscardRepairTimes) apply(s *State) (*State, error) {
-	if s.FutureRepairTime(c.Now) == 0 {
+func (t DiscardRepairTimes) apply(s *State) (*State, error) {
+	if s.FutureRepairTime(t.Now) == 0 {
 		return s, nil
 	}
-	plausible := latestPlausible(c.Now)
+	plausible := latestPlausible(t.Now)
 	n := s.clone()
 	n.RepairRecords = slices.Clone(s.RepairRecords)
 	affected := map[schema.TableID]bool{}
 	for i, r := range s.RepairRecords {
-		if r.latest <= c.Now && r.latestReleased <= plausible {
+		if r.latest <= t.Now && r.latestReleased <= plausible {
 			continue
 		}
 		affected[r.Table] = true
-		n.RepairRecords[i] = r.discard(c.Now)
+		n.RepairRecords[i] = r.discard(t.Now)
 		if r.latestReleased > plausible { // the horizon falls back, but the age check of loads must not
-			n.setPurgeRecord(s.PurgePolicyOf(r.Table).recordWithAllowance(c.Now))
+			n.setPurgeRecord(s.PurgePolicyOf(r.Table).recordWithAllowance(t.Now))
 		}
 	}
 	n.Cutoffs = without(s.Cutoffs, func(c Cutoff) bool { return c.Second > plausible })
 	n.forgetBaseRepairs(func(b BaseRepair) bool { return max(b.Settled, b.Pending) > plausible })
 	// Cancel the affected repairs, because the set of purgeable tombstones must not change during a repair.
 	n.Repairs = slices.DeleteFunc(slices.Clone(s.Repairs), func(r Repair) bool {
-		return r.Before > c.Now || r.Cutoff.Second > plausible ||
+		return r.Before > t.Now || r.Cutoff.Second > plausible ||
 			slices.ContainsFunc(r.Tables, func(id schema.TableID) bool { return affected[id] })
 	})
 	return n, nil

@@ -18,14 +18,14 @@ type ReleaseDonors struct {
 // Kind implements Change.
 func (ReleaseDonors) Kind() string { return "release_donors" }
 
-func (c ReleaseDonors) apply(s *State) (*State, error) {
+func (d ReleaseDonors) apply(s *State) (*State, error) {
 	// After a restart, the donors must stream again, possibly to other receivers. A release that was delayed from
 	// before the restart would let the movement end without their data.
-	if s.Movement == nil || s.Movement.CopyEpoch() != c.Movement {
-		return nil, fmt.Errorf("meta: the movement of epoch %d has ended or restarted", c.Movement)
+	if s.Movement == nil || s.Movement.CopyEpoch() != d.Movement {
+		return nil, fmt.Errorf("meta: the movement of epoch %d has ended or restarted", d.Movement)
 	}
 	m := *s.Movement
-	for _, id := range c.Hosts {
+	for _, id := range d.Hosts {
 		if m.NeedsDonor(id) {
 			m.Released = append(slices.Clip(m.Released), id)
 		}

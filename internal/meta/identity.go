@@ -42,37 +42,37 @@ func (DropIdentity) Kind() string { return "drop_identity" }
 // identityBytesMax is the longest URI that the SPIFFE ID specification requires implementations to support.
 const identityBytesMax = 2048
 
-func (c AddIdentity) apply(s *State) (*State, error) {
-	_, exists := s.Roles.Identity(c.Identity)
+func (a AddIdentity) apply(s *State) (*State, error) {
+	_, exists := s.Roles.Identity(a.Identity)
 	switch {
-	case c.Identity == "" || len(c.Identity) > identityBytesMax:
+	case a.Identity == "" || len(a.Identity) > identityBytesMax:
 		return nil, helenus.Invalid("An identity must have between 1 and %d bytes", identityBytesMax)
-	case s.Roles.Find(c.Role) == nil:
-		return nil, helenus.Invalid("Can not add identity for non-existent role '%s'", c.Role)
-	case exists && c.IfNotExists:
+	case s.Roles.Find(a.Role) == nil:
+		return nil, helenus.Invalid("Can not add identity for non-existent role '%s'", a.Role)
+	case exists && a.IfNotExists:
 		return s, nil
 	case exists:
-		return nil, helenus.Invalid("%s already exists", c.Identity)
+		return nil, helenus.Invalid("%s already exists", a.Identity)
 	}
 	n := s.clone()
 	n.Roles = s.Roles.clone()
-	n.Roles.identities[c.Identity] = Identity{Role: c.Role, Generation: s.Epoch + 1}
+	n.Roles.identities[a.Identity] = Identity{Role: a.Role, Generation: s.Epoch + 1}
 	return n, nil
 }
 
-func (c DropIdentity) apply(s *State) (*State, error) {
-	id, exists := s.Roles.Identity(c.Identity)
+func (d DropIdentity) apply(s *State) (*State, error) {
+	id, exists := s.Roles.Identity(d.Identity)
 	switch {
-	case !exists && c.IfExists:
+	case !exists && d.IfExists:
 		return s, nil
 	case !exists:
-		return nil, helenus.Invalid("identity '%s' doesn't exist", c.Identity)
-	case c.Role != nil && *c.Role != id.Role:
-		return nil, helenus.Invalid("identity '%s' was changed concurrently; retry the statement", c.Identity)
+		return nil, helenus.Invalid("identity '%s' doesn't exist", d.Identity)
+	case d.Role != nil && *d.Role != id.Role:
+		return nil, helenus.Invalid("identity '%s' was changed concurrently; retry the statement", d.Identity)
 	}
 	n := s.clone()
 	n.Roles = s.Roles.clone()
-	delete(n.Roles.identities, c.Identity)
+	delete(n.Roles.identities, d.Identity)
 	return n, nil
 }
 

@@ -78,24 +78,24 @@ func (s *State) findJob(kind string) (int, bool) {
 	return slices.BinarySearchFunc(s.Jobs, kind, func(j Job, kind string) int { return strings.Compare(j.Kind, kind) })
 }
 
-func (c SetJob) apply(s *State) (*State, error) {
-	if n := len(c.Job.Request) + len(c.Job.Cursor); c.Job.Kind == "" || n > c.Job.bytesMax() {
-		return nil, fmt.Errorf("meta: job %q has %d bytes; the limit is %d", c.Job.Kind, n, c.Job.bytesMax())
+func (j SetJob) apply(s *State) (*State, error) {
+	if n := len(j.Job.Request) + len(j.Job.Cursor); j.Job.Kind == "" || n > j.Job.bytesMax() {
+		return nil, fmt.Errorf("meta: job %q has %d bytes; the limit is %d", j.Job.Kind, n, j.Job.bytesMax())
 	}
-	at, there := s.findJob(c.Job.Kind)
+	at, there := s.findJob(j.Job.Kind)
 	var was Epoch
 	if there {
 		was = s.Jobs[at].Changed
 	}
-	if was != c.Was {
-		return nil, helenus.Invalid("job %s was changed concurrently; check its status and retry", c.Job.Kind)
+	if was != j.Was {
+		return nil, helenus.Invalid("job %s was changed concurrently; check its status and retry", j.Job.Kind)
 	}
 	n := s.clone()
 	n.Jobs = slices.Clone(s.Jobs)
 	if !there {
 		n.Jobs = slices.Insert(n.Jobs, at, Job{})
 	}
-	n.Jobs[at] = c.Job
+	n.Jobs[at] = j.Job
 	n.Jobs[at].Changed = s.Epoch + 1
 	return n, nil
 }

@@ -34,14 +34,14 @@ func (Withdraw) Kind() string { return "withdraw" }
 // Kind implements Change.
 func (ResumeJoins) Kind() string { return "resume_joins" }
 
-func (c Join) apply(s *State) (*State, error) {
-	node := c.Node
+func (j Join) apply(s *State) (*State, error) {
+	node := j.Node
 	node.State = ring.Joining
-	node.Replaces = c.Replaces
+	node.Replaces = j.Replaces
 	if s.Node(node.HostID) != nil {
 		return nil, fmt.Errorf("meta: node %s is already a member", node.HostID)
 	}
-	if c.Replaces == (helenus.HostID{}) {
+	if j.Replaces == (helenus.HostID{}) {
 		return s.withNode(&node)
 	}
 	dead, err := s.replaceable(&node)
@@ -59,21 +59,21 @@ func (c Join) apply(s *State) (*State, error) {
 	return n, nil
 }
 
-func (c Withdraw) apply(s *State) (*State, error) {
-	if s.Node(c.Host) == nil {
-		return nil, fmt.Errorf("meta: node %s is not a member", c.Host)
+func (w Withdraw) apply(s *State) (*State, error) {
+	if s.Node(w.Host) == nil {
+		return nil, fmt.Errorf("meta: node %s is not a member", w.Host)
 	}
-	if !s.WaitsToJoin(c.Host) {
-		return nil, fmt.Errorf("meta: node %s is not waiting to join", c.Host)
+	if !s.WaitsToJoin(w.Host) {
+		return nil, fmt.Errorf("meta: node %s is not waiting to join", w.Host)
 	}
 	n := s.clone()
-	n.dropJoiner(c.Host)
+	n.dropJoiner(w.Host)
 	return n, nil
 }
 
-func (c ResumeJoins) apply(s *State) (*State, error) {
+func (j ResumeJoins) apply(s *State) (*State, error) {
 	n := s.clone()
-	for _, id := range c.Hosts {
+	for _, id := range j.Hosts {
 		if node := s.Node(id); node != nil && node.Paused {
 			n.updateNode(id, func(node *Node) {
 				node.Paused = false

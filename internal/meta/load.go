@@ -173,44 +173,44 @@ func (r *PurgeRecord) findLoad(name string) (int, bool) {
 	return slices.BinarySearchFunc(r.Running, name, func(x Load, name string) int { return cmp.Compare(x.Name, name) })
 }
 
-func (c BeginLoad) apply(s *State) (*State, error) {
-	p, err := s.policyToLoad(c.Table)
+func (b BeginLoad) apply(s *State) (*State, error) {
+	p, err := s.policyToLoad(b.Table)
 	if err != nil {
 		return nil, err
 	}
-	r := p.recordWithAllowance(c.Now)
+	r := p.recordWithAllowance(b.Now)
 	r.Running = slices.Clone(r.Running)
-	i, running := r.findLoad(c.Name)
+	i, running := r.findLoad(b.Name)
 	switch {
-	case c.Name == "" || len(c.Name) > loadNameMax:
+	case b.Name == "" || len(b.Name) > loadNameMax:
 		return nil, helenus.Invalid("the name of a load must have 1 to %d bytes", loadNameMax)
 	case !running && len(r.Running) >= loadsMax:
 		return nil, helenus.Invalid("table %s already has %d unfinished loads: end them with ctl endload %s %s",
 			p.t.QualifiedName(), len(r.Running), p.t.Keyspace, p.t.Name)
 	case !running:
-		r.Running = slices.Insert(r.Running, i, Load{Name: c.Name, Cap: Never})
+		r.Running = slices.Insert(r.Running, i, Load{Name: b.Name, Cap: Never})
 	}
 	l := &r.Running[i]
-	l.Active = c.Now
-	if !l.Covers(c.Oldest) { // a load does not stop being fresh because it takes long
-		l.Cap = p.capFor(c.Oldest, c.Now)
+	l.Active = b.Now
+	if !l.Covers(b.Oldest) { // a load does not stop being fresh because it takes long
+		l.Cap = p.capFor(b.Oldest, b.Now)
 	}
 	// This load outlasts the caps that are no lower. If one of them were lifted meanwhile, the age check would take its
 	// tombstones for purged, and refuse the rest of a restore.
 	r.Caps = without(r.Caps, func(x LoadCap) bool { return x.Before >= l.Cap })
-	r.noteSuspension(c.Now)
+	r.noteSuspension(b.Now)
 	return s.withPurgeRecord(r), nil
 }
 
-func (c EndLoad) apply(s *State) (*State, error) {
-	p, err := s.policyToLoad(c.Table)
+func (e EndLoad) apply(s *State) (*State, error) {
+	p, err := s.policyToLoad(e.Table)
 	if err != nil {
 		return nil, err
 	}
-	r, until := p.record(), c.Now+p.loadGrace()
-	ends := func(l Load) bool { return c.Name == "" || l.Name == c.Name }
+	r, until := p.record(), e.Now+p.loadGrace()
+	ends := func(l Load) bool { return e.Name == "" || l.Name == e.Name }
 	// Ending all loads also corrects the grace periods that a wrong clock has made too long.
-	isTooLong := func(x LoadCap) bool { return c.Name == "" && x.Until > c.Now+p.loadGrace()+PurgeMargin }
+	isTooLong := func(x LoadCap) bool { return e.Name == "" && x.Until > e.Now+p.loadGrace()+PurgeMargin }
 	lowest := int64(Never)
 	for _, l := range r.Running {
 		if ends(l) {
@@ -232,11 +232,11 @@ func (c EndLoad) apply(s *State) (*State, error) {
 	return s.withPurgeRecord(r), nil
 }
 
-func (c ResumePurging) apply(s *State) (*State, error) {
+func (rp ResumePurging) apply(s *State) (*State, error) {
 	n := s
 	for _, r := range s.PurgeRecords {
 		p := s.PurgePolicyOf(r.Table)
-		hasPassed := func(x LoadCap) bool { return p.liftsAt(x) != Never && p.liftsAt(x) <= c.Now }
+		hasPassed := func(x LoadCap) bool { return p.liftsAt(x) != Never && p.liftsAt(x) <= rp.Now }
 		if r.liftCaps(hasPassed) {
 			n = n.withPurgeRecord(r)
 		}

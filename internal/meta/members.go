@@ -20,28 +20,28 @@ func (s *State) clone() *State {
 	return &c
 }
 
-func (c Found) apply(s *State) (*State, error) {
+func (f Found) apply(s *State) (*State, error) {
 	if s.Founded() {
 		return nil, fmt.Errorf("meta: cluster %q already exists", s.ClusterName)
 	}
-	p, err := token.ByName(c.Partitioner)
+	p, err := token.ByName(f.Partitioner)
 	if err != nil {
 		return nil, err
 	}
-	if c.ClusterID == (ClusterID{}) || c.ClusterName == "" {
+	if f.ClusterID == (ClusterID{}) || f.ClusterName == "" {
 		return nil, fmt.Errorf("meta: a cluster needs an id and a name")
 	}
 	n := s.clone()
-	n.ClusterID = c.ClusterID
-	n.ClusterName = c.ClusterName
+	n.ClusterID = f.ClusterID
+	n.ClusterName = f.ClusterName
 	n.Partitioner = p
-	n.Security = c.Security
+	n.Security = f.Security
 	return n, nil
 }
 
-func (c Install) apply(s *State) (*State, error) {
+func (ins Install) apply(s *State) (*State, error) {
 	n, changed := s.clone(), false
-	for _, ks := range c.Keyspaces {
+	for _, ks := range ins.Keyspaces {
 		if _, err := ring.NewStrategy(ks.Replication.Class, ks.Replication.Options); err != nil {
 			return nil, fmt.Errorf("meta: keyspace %s cannot be installed: %w", ks.Name, err)
 		}
@@ -83,8 +83,8 @@ func (s *State) withNode(node *Node) (*State, error) {
 	return n, nil
 }
 
-func (c Register) apply(s *State) (*State, error) {
-	node := c.Node
+func (r Register) apply(s *State) (*State, error) {
+	node := r.Node
 	have := s.Node(node.HostID)
 	if have == nil {
 		if err := s.checkNoMovement(); err != nil {

@@ -176,20 +176,20 @@ func (Cleaned) Kind() string { return "cleaned" }
 // Kind implements Change.
 func (Cleaning) Kind() string { return "cleaning" }
 
-func (c BeginMovement) apply(s *State) (*State, error) {
+func (bm BeginMovement) apply(s *State) (*State, error) {
 	if err := s.checkNoMovement(); err != nil {
 		return nil, err
 	}
-	return c.start(s, s.clone(), nil, c.Voluntary)
+	return bm.start(s, s.clone(), nil, bm.Voluntary)
 }
 
 // start begins the movement. s is the current State, and n is the unpublished next State, which start modifies. before
 // holds the old replication of any keyspaces whose replication changes; see Movement.Before. running lists the leaving
 // nodes that are not being removed as dead.
-func (c BeginMovement) start(s, n *State, before []KeyspaceReplication, running []helenus.HostID) (*State, error) {
-	m := &Movement{Phase: Copying, Before: before, Lost: c.Lost, Voluntary: c.Voluntary}
+func (bm BeginMovement) start(s, n *State, before []KeyspaceReplication, running []helenus.HostID) (*State, error) {
+	m := &Movement{Phase: Copying, Before: before, Lost: bm.Lost, Voluntary: bm.Voluntary}
 	var leaving []helenus.HostID
-	for _, id := range c.Leaving {
+	for _, id := range bm.Leaving {
 		if n.WaitsToJoin(id) {
 			n.dropJoiner(id)
 		} else {
@@ -197,7 +197,7 @@ func (c BeginMovement) start(s, n *State, before []KeyspaceReplication, running 
 		}
 	}
 
-	for _, id := range c.Joining {
+	for _, id := range bm.Joining {
 		if err := n.checkMayJoin(id); err != nil {
 			return nil, err
 		}
@@ -211,7 +211,7 @@ func (c BeginMovement) start(s, n *State, before []KeyspaceReplication, running 
 		m.Nodes = append(m.Nodes, Relocation{Host: id})
 	}
 
-	for _, r := range c.Moving {
+	for _, r := range bm.Moving {
 		if len(r.Tokens) == 0 {
 			return nil, fmt.Errorf("meta: node %s needs at least one token to move to", r.Host)
 		}
@@ -226,10 +226,10 @@ func (c BeginMovement) start(s, n *State, before []KeyspaceReplication, running 
 		return n, nil
 	}
 
-	if err := n.setMemberStates(m.Nodes, c.Joining); err != nil {
+	if err := n.setMemberStates(m.Nodes, bm.Joining); err != nil {
 		return nil, err
 	}
-	return n.startMovement(s, m, running, c.Force)
+	return n.startMovement(s, m, running, bm.Force)
 }
 
 // checkNoMovement returns an error if a movement is in progress. Only one may run at a time.
@@ -508,12 +508,12 @@ func (s *State) inMovement(began Epoch) error {
 	return nil
 }
 
-func (c EndMovement) apply(s *State) (*State, error) {
+func (m EndMovement) apply(s *State) (*State, error) {
 	switch {
 	case s.Movement != nil && s.Movement.Phase == Copying:
 		return nil, fmt.Errorf("meta: the movement of epoch %d is still copying", s.Movement.Began)
-	case s.Movement == nil || c.Movement != s.ReadersEpoch:
-		return nil, fmt.Errorf("meta: the movement phase of epoch %d has ended", c.Movement)
+	case s.Movement == nil || m.Movement != s.ReadersEpoch:
+		return nil, fmt.Errorf("meta: the movement phase of epoch %d has ended", m.Movement)
 	case s.Movement.Phase == Switched:
 		for _, r := range s.Movement.Nodes {
 			if len(r.Tokens) == 0 && s.VoteBlocksLeaving(r.Host) {
@@ -626,8 +626,8 @@ func (s *State) rollBackMovement() *State {
 	return n
 }
 
-func (c AbortMovement) apply(s *State) (*State, error) {
-	if err := s.inMovement(c.Movement); err != nil {
+func (a AbortMovement) apply(s *State) (*State, error) {
+	if err := s.inMovement(a.Movement); err != nil {
 		return nil, err
 	}
 	if s.Movement.Phase == Returning {
@@ -637,12 +637,12 @@ func (c AbortMovement) apply(s *State) (*State, error) {
 	n := s.clone()
 	for _, node := range s.Nodes {
 		isOrdinaryJoin := s.Movement.Changes(node.HostID) && s.Replaced(node) == nil
-		pauses := isOrdinaryJoin || slices.Contains(c.Pause, node.HostID)
+		pauses := isOrdinaryJoin || slices.Contains(a.Pause, node.HostID)
 		if node.State == ring.Joining && pauses {
 			n.updateNode(node.HostID, func(node *Node) {
 				isStoppedByOperator := node.Paused && !node.Interrupted
 				node.Paused = true
-				node.Interrupted = c.Automatic && !isStoppedByOperator
+				node.Interrupted = a.Automatic && !isStoppedByOperator
 			})
 		}
 	}
@@ -670,19 +670,19 @@ func (s *State) readsHaveSwitched() bool {
 	return m.Restarted != 0 && s.ReadersEpoch >= m.Began
 }
 
-func (c AcceptLoss) apply(s *State) (*State, error) {
-	if err := s.inMovement(c.Movement); err != nil {
+func (l AcceptLoss) apply(s *State) (*State, error) {
+	if err := s.inMovement(l.Movement); err != nil {
 		return nil, err
 	}
 	n, m := s.clone(), *s.Movement
 	m.Lost = slices.Clone(m.Lost)
-	for _, id := range c.Hosts {
+	for _, id := range l.Hosts {
 		if !slices.Contains(m.Lost, id) {
 			m.Lost = append(m.Lost, id)
 		}
 	}
-	if len(c.Leaving) > 0 {
-		return n.restartMovement(s, &m, c.Leaving)
+	if len(l.Leaving) > 0 {
+		return n.restartMovement(s, &m, l.Leaving)
 	}
 	if len(m.Lost) == len(s.Movement.Lost) {
 		return s, nil

@@ -11,11 +11,11 @@ type InitPagingKey struct {
 // Kind implements Change.
 func (InitPagingKey) Kind() string { return "init_paging_key" }
 
-func (c InitPagingKey) apply(s *State) (*State, error) {
+func (k InitPagingKey) apply(s *State) (*State, error) {
 	if s.PagingKey != (PagingKey{}) {
 		return s, nil
 	}
 	n := s.clone()
-	n.PagingKey = c.Key
+	n.PagingKey = k.Key
 	return n, nil
 }

@@ -24,7 +24,7 @@ type Proposal struct {
 	VotersChecked *GroupID
 }
 
-func (c Proposal) minLevel() Level { return minLevel(c.Change) }
+func (p Proposal) minLevel() Level { return minLevel(p.Change) }
 
 // proposalOf returns c if it is a Proposal, and otherwise a Proposal of c without any facts.
 func proposalOf(c Change) Proposal {

@@ -30,23 +30,23 @@ type Recovery struct {
 // data to a different column.
 const columnIDGap = 1024
 
-func (c Recover) apply(s *State) (*State, error) {
-	rank := slices.IndexFunc(s.Nodes, func(n *Node) bool { return n.HostID == c.Voter })
+func (r Recover) apply(s *State) (*State, error) {
+	rank := slices.IndexFunc(s.Nodes, func(n *Node) bool { return n.HostID == r.Voter })
 	switch {
 	case rank < 0:
-		return nil, fmt.Errorf("meta: node %s is not a member and cannot recover the metadata", c.Voter)
+		return nil, fmt.Errorf("meta: node %s is not a member and cannot recover the metadata", r.Voter)
 	case s.Nodes[rank].State == ring.Joining: // aborting the join would remove the only voter
 		return nil, fmt.Errorf("meta: node %s is still joining and cannot recover the metadata: use a node "+
-			"that owns tokens", c.Voter)
-	case c.Group == (GroupID{}) || c.Group == s.Group:
+			"that owns tokens", r.Voter)
+	case r.Group == (GroupID{}) || r.Group == s.Group:
 		return nil, fmt.Errorf("meta: a new set of voters needs a new id")
 	}
 	n := s.clone()
-	n.Voters, n.Group = []helenus.HostID{c.Voter}, c.Group
+	n.Voters, n.Group = []helenus.HostID{r.Voter}, r.Group
 	// The new incarnation depends on the recovering member, so that two members that recover from the same State never
 	// produce the same epoch.
 	n.Epoch = Epoch((s.Epoch.Incarnation() + 1 + uint64(rank)) << incarnationShift)
-	n.Recoveries = append(slices.Clone(s.Recoveries), Recovery{s.Epoch, n.Epoch, c.Group})
+	n.Recoveries = append(slices.Clone(s.Recoveries), Recovery{s.Epoch, n.Epoch, r.Group})
 	// Replicas refuse requests that were planned in an older incarnation.
 	n.readersChange, n.writersChange = true, true
 	// The lost changes may have lowered or shortened a running repair, whose success would then record too much.

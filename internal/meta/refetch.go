@@ -48,22 +48,22 @@ var ErrRefetchWhileMoving = helenus.Invalid("a node cannot recover while data mo
 // Kind implements Change.
 func (Refetch) Kind() string { return "refetch" }
 
-func (c Refetch) apply(s *State) (*State, error) {
+func (re Refetch) apply(s *State) (*State, error) {
 	switch {
-	case s.Node(c.Host) == nil:
-		return nil, fmt.Errorf("meta: node %s is not a member", c.Host)
+	case s.Node(re.Host) == nil:
+		return nil, fmt.Errorf("meta: node %s is not a member", re.Host)
 	case s.Movement != nil:
 		return nil, ErrRefetchWhileMoving
 	}
 	n := s.clone()
 	n.Refetches = slices.DeleteFunc(slices.Clone(s.Refetches), func(r TableRefetch) bool {
-		return r.Table == c.Table || r.Epoch < s.WritersEpoch || s.Retired(r.Table)
+		return r.Table == re.Table || r.Epoch < s.WritersEpoch || s.Retired(r.Table)
 	})
-	n.Refetches = append(n.Refetches, TableRefetch{c.Table, s.Epoch + 1})
+	n.Refetches = append(n.Refetches, TableRefetch{re.Table, s.Epoch + 1})
 	// A running repair may have read a write from the data that the member is about to discard. Its success would claim
 	// that the member has that write.
 	n.Repairs = slices.DeleteFunc(slices.Clone(s.Repairs), func(r Repair) bool {
-		return slices.Contains(r.Tables, c.Table) && len(token.Intersection(r.Ranges, c.Ranges)) > 0
+		return slices.Contains(r.Tables, re.Table) && len(token.Intersection(r.Ranges, re.Ranges)) > 0
 	})
 	return n, nil
 }

@@ -16,13 +16,13 @@ type Renew struct {
 // Kind implements Change.
 func (Renew) Kind() string { return "renew" }
 
-func (c Renew) apply(s *State) (*State, error) {
-	have := s.Node(c.Node.HostID)
+func (r Renew) apply(s *State) (*State, error) {
+	have := s.Node(r.Node.HostID)
 	if have == nil {
 		return nil, fmt.Errorf("meta: node %s is no longer a member: it was decommissioned, removed or replaced",
-			c.Node.HostID)
+			r.Node.HostID)
 	}
-	return s.renew(have, c.Node)
+	return s.renew(have, r.Node)
 }
 
 // renew updates a member's entry. It returns s itself if nothing has changed.

@@ -207,8 +207,8 @@ func (s *State) DownViewSender(tables []schema.TableID, alive func(helenus.HostI
 	return nil
 }
 
-func (c BeginRepair) apply(s *State) (*State, error) {
-	r := c.Repair
+func (b BeginRepair) apply(s *State) (*State, error) {
+	r := b.Repair
 	r.Tables = slices.Clone(r.Tables)
 	r.Ranges = token.Normalize(r.Ranges)
 	r.Unfinished = token.Normalize(r.Unfinished)
@@ -306,25 +306,25 @@ func (s *State) repairOf(table schema.TableID, ranges []token.Range) *Repair {
 	return nil
 }
 
-func (c LowerRepair) apply(s *State) (*State, error) {
-	i := s.findRepair(c.ID)
+func (l LowerRepair) apply(s *State) (*State, error) {
+	i := s.findRepair(l.ID)
 	switch {
 	case i < 0:
 		return s, nil
-	case c.Before <= 0:
-		return nil, fmt.Errorf("meta: invalid repair time %d", c.Before)
+	case l.Before <= 0:
+		return nil, fmt.Errorf("meta: invalid repair time %d", l.Before)
 	}
 	// Neither is ever raised. The replicas have deferred only the writes before the current values, so newer writes may
 	// have arrived after the comparison.
 	r := s.Repairs[i]
-	if c.Before < r.Before {
-		r.LoweredBy += r.Before - c.Before
-		r.Before = c.Before
+	if l.Before < r.Before {
+		r.LoweredBy += r.Before - l.Before
+		r.Before = l.Before
 	}
-	if c.Epoch != 0 && c.Epoch < r.Cutoff.Epoch {
-		// The cutoff cannot simply move to c.Epoch. A node that is down may hold another write of that epoch, so none of
+	if l.Epoch != 0 && l.Epoch < r.Cutoff.Epoch {
+		// The cutoff cannot simply move to l.Epoch. A node that is down may hold another write of that epoch, so none of
 		// its tombstones may be released, and only an earlier cutoff says which those are.
-		r.Cutoff = s.cutoffAdmitting(c.Epoch, r.Cutoff.Second)
+		r.Cutoff = s.cutoffAdmitting(l.Epoch, r.Cutoff.Second)
 	}
 	if r.Before == s.Repairs[i].Before && r.Cutoff == s.Repairs[i].Cutoff {
 		return s, nil
@@ -335,22 +335,22 @@ func (c LowerRepair) apply(s *State) (*State, error) {
 	return n, nil
 }
 
-func (c ShortenRepair) apply(s *State) (*State, error) {
-	i := s.findRepair(c.ID)
+func (r ShortenRepair) apply(s *State) (*State, error) {
+	i := s.findRepair(r.ID)
 	if i < 0 {
-		return nil, ErrRepairAborted(c.ID)
+		return nil, ErrRepairAborted(r.ID)
 	}
 	n := s.clone()
 	n.Repairs = slices.Clone(s.Repairs)
-	n.Repairs[i].Unfinished = token.Normalize(slices.Concat(s.Repairs[i].Unfinished, c.Unfinished))
+	n.Repairs[i].Unfinished = token.Normalize(slices.Concat(s.Repairs[i].Unfinished, r.Unfinished))
 	return n, nil
 }
 
-func (c EndRepair) apply(s *State) (*State, error) {
-	if c.Success && s.findRepair(c.ID) < 0 {
-		return nil, ErrRepairAborted(c.ID)
+func (r EndRepair) apply(s *State) (*State, error) {
+	if r.Success && s.findRepair(r.ID) < 0 {
+		return nil, ErrRepairAborted(r.ID)
 	}
-	return s.endRepairs([]EndRepair{c}), nil
+	return s.endRepairs([]EndRepair{r}), nil
 }
 
 // ErrRepairAborted returns the error for a repair that was removed from the metadata before it could succeed.
@@ -371,19 +371,19 @@ type RepairSteps struct {
 // Kind implements Change.
 func (RepairSteps) Kind() string { return "repair_steps" }
 
-func (c RepairSteps) apply(s *State) (*State, error) {
-	if count := len(c.Lowered) + len(c.Ended) + len(c.Begun); count > RepairsMax {
+func (rs RepairSteps) apply(s *State) (*State, error) {
+	if count := len(rs.Lowered) + len(rs.Ended) + len(rs.Begun); count > RepairsMax {
 		return nil, fmt.Errorf("meta: %d repair steps in one change; the limit is %d", count, RepairsMax)
 	}
-	for _, lower := range c.Lowered {
+	for _, lower := range rs.Lowered {
 		next, err := lower.apply(s)
 		if err != nil {
 			return nil, err
 		}
 		s = next
 	}
-	s = s.endRepairs(c.Ended)
-	for _, r := range c.Begun {
+	s = s.endRepairs(rs.Ended)
+	for _, r := range rs.Begun {
 		if next, err := (BeginRepair{r}).apply(s); err == nil {
 			s = next
 		}

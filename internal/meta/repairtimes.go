@@ -192,9 +192,9 @@ type raisedTimes struct {
 	earlier int64 // see RepairRecord.Earlier; only for repairTime
 }
 
-func (x *timesRaiser) by(from token.Times, repairs []*Repair, value repairValue) raisedTimes {
+func (t *timesRaiser) by(from token.Times, repairs []*Repair, value repairValue) raisedTimes {
 	key := raisedKey{from.ID(), value}
-	for _, known := range x.done[key] {
+	for _, known := range t.done[key] {
 		if slices.Equal(known.repairs, repairs) {
 			return known
 		}
@@ -202,15 +202,15 @@ func (x *timesRaiser) by(from token.Times, repairs []*Repair, value repairValue)
 	out := raisedTimes{repairs: repairs, times: from}
 	for i, r := range repairs {
 		out.earlier = max(out.earlier, latestBefore(out.times, r.Before-PurgeMargin))
-		out.times = out.times.WithInto(x.buffers[i%2], r.Ranges, value.of(r))
-		x.buffers[i%2] = out.times.Steps
+		out.times = out.times.WithInto(t.buffers[i%2], r.Ranges, value.of(r))
+		t.buffers[i%2] = out.times.Steps
 	}
-	i := slices.IndexFunc(x.distinct, out.times.Equal)
+	i := slices.IndexFunc(t.distinct, out.times.Equal)
 	if i < 0 {
-		i, x.distinct = len(x.distinct), append(x.distinct, token.Times{Steps: slices.Clone(out.times.Steps)})
+		i, t.distinct = len(t.distinct), append(t.distinct, token.Times{Steps: slices.Clone(out.times.Steps)})
 	}
-	out.times = x.distinct[i]
-	x.done[key] = append(x.done[key], out)
+	out.times = t.distinct[i]
+	t.done[key] = append(t.done[key], out)
 	return out
 }
 

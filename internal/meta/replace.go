@@ -78,28 +78,28 @@ func (s *State) CanAdmitReplacementOf(dead *Node) bool {
 	return s.Movement.Phase == Copying && !s.readsHaveSwitched() && dead.State != ring.Leaving
 }
 
-func (c AdmitReplacement) apply(s *State) (*State, error) {
-	if s.Movement == nil || s.Movement.CopyEpoch() != c.Movement {
-		return nil, fmt.Errorf("meta: the movement of epoch %d has ended or restarted", c.Movement)
+func (r AdmitReplacement) apply(s *State) (*State, error) {
+	if s.Movement == nil || s.Movement.CopyEpoch() != r.Movement {
+		return nil, fmt.Errorf("meta: the movement of epoch %d has ended or restarted", r.Movement)
 	}
-	if err := s.checkMayJoin(c.Host); err != nil {
+	if err := s.checkMayJoin(r.Host); err != nil {
 		return nil, err
 	}
 
-	dead := s.Replaced(s.Node(c.Host))
+	dead := s.Replaced(s.Node(r.Host))
 	if dead == nil {
-		return nil, fmt.Errorf("meta: node %s replaces no member", c.Host)
+		return nil, fmt.Errorf("meta: node %s replaces no member", r.Host)
 	}
 	if !s.CanAdmitReplacementOf(dead) {
 		return nil, fmt.Errorf("meta: the movement of epoch %d must end before %s, which is %s, can be replaced",
 			s.Movement.Began, dead.HostID, strings.ToLower(dead.State.String()))
 	}
-	if err := s.checkCleanedUp([]helenus.HostID{c.Host}); err != nil {
+	if err := s.checkCleanedUp([]helenus.HostID{r.Host}); err != nil {
 		return nil, err
 	}
 
 	n := s.clone()
-	n.Movement = s.Movement.replacing(dead, c.Host)
+	n.Movement = s.Movement.replacing(dead, r.Host)
 	if dead.State == ring.Joining {
 		n.dropJoiner(dead.HostID)
 	} else {
@@ -111,8 +111,8 @@ func (c AdmitReplacement) apply(s *State) (*State, error) {
 	n.writersChange = true
 
 	m := n.Movement
-	if slices.Contains(n.receivers(), c.Host) {
-		m.Waits = append(m.Waits, c.Host)
+	if slices.Contains(n.receivers(), r.Host) {
+		m.Waits = append(m.Waits, r.Host)
 		slices.SortFunc(m.Waits, compareHosts)
 	}
 	if len(m.Waits) == 0 {

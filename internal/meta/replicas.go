@@ -57,23 +57,23 @@ func (c ChangeReplicas) apply(s *State) (_ *State, err error) {
 
 // apply is ALTER KEYSPACE, except that it records the old replication even if no data has to move, so that an abort can
 // restore it.
-func (k ReplicationChange) apply(s *State) (*State, error) {
+func (c ReplicationChange) apply(s *State) (*State, error) {
 	options := map[string]string{}
-	maps.Copy(options, k.To.Options)
-	options["class"] = k.To.Class
+	maps.Copy(options, c.To.Options)
+	options["class"] = c.To.Class
 	n, err := s.applyDDL(ddl.AlterKeyspace{
-		Name:       k.Keyspace,
+		Name:       c.Keyspace,
 		Properties: []ddl.Property{{Name: "replication", IsMap: true, Map: options}},
 	})
 	if err != nil {
 		return nil, err
 	}
-	was, is := s.Schema.Keyspaces[k.Keyspace], n.Schema.Keyspaces[k.Keyspace]
+	was, is := s.Schema.Keyspaces[c.Keyspace], n.Schema.Keyspaces[c.Keyspace]
 	if was.Replication.Key() == is.Replication.Key() {
 		return s, nil
 	}
-	if was.Replication.Key() != k.From.Key() {
-		return nil, helenus.Invalid("keyspace %s was altered concurrently: check its replication and retry", k.Keyspace)
+	if was.Replication.Key() != c.From.Key() {
+		return nil, helenus.Invalid("keyspace %s was altered concurrently: check its replication and retry", c.Keyspace)
 	}
 	n.noteOldReplication(is, s.replicationOf(was))
 	return n, nil

@@ -25,13 +25,13 @@ type BeginReplication struct {
 // Kind implements Change.
 func (BeginReplication) Kind() string { return "begin_replication" }
 
-func (c BeginReplication) apply(s *State) (*State, error) {
+func (r BeginReplication) apply(s *State) (*State, error) {
 	if err := s.checkNoMovement(); err != nil {
 		return nil, err
 	}
 	n := s.clone()
 	before := n.takeAltered(
-		func(name string) bool { return len(c.Keyspaces) == 0 || slices.Contains(c.Keyspaces, name) },
+		func(name string) bool { return len(r.Keyspaces) == 0 || slices.Contains(r.Keyspaces, name) },
 	)
 	if len(before) == 0 {
 		return nil, fmt.Errorf("meta: no keyspace has a pending replication change")

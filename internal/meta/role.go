@@ -283,33 +283,33 @@ func (c CreateRole) apply(s *State) (*State, error) {
 		Datacenters: sorted(c.Datacenters), Groups: sorted(c.Groups), Generation: s.Epoch + 1}), nil
 }
 
-func (c AlterRole) apply(s *State) (*State, error) {
-	if err := cmp.Or(s.checkDatacenters(c.Datacenters.names()), s.checkCIDRGroups(c.Groups.names())); err != nil {
+func (r AlterRole) apply(s *State) (*State, error) {
+	if err := cmp.Or(s.checkDatacenters(r.Datacenters.names()), s.checkCIDRGroups(r.Groups.names())); err != nil {
 		return nil, err
 	}
-	old := s.Roles.Find(c.Name)
+	old := s.Roles.Find(r.Name)
 	if old == nil {
-		return s.missingRole("Role "+c.Name, c.IfExists)
+		return s.missingRole("Role "+r.Name, r.IfExists)
 	}
 
 	role := *old
-	if c.Superuser != nil {
-		role.Superuser = *c.Superuser
+	if r.Superuser != nil {
+		role.Superuser = *r.Superuser
 	}
-	if c.Login != nil {
-		role.Login = *c.Login
+	if r.Login != nil {
+		role.Login = *r.Login
 	}
 	if old.Login && !role.Login {
 		role.Generation = s.Epoch + 1
 	}
-	if c.Hash != nil {
-		role.Hash = *c.Hash
+	if r.Hash != nil {
+		role.Hash = *r.Hash
 	}
-	if c.Datacenters != nil {
-		role.Datacenters = sorted(c.Datacenters.Names)
+	if r.Datacenters != nil {
+		role.Datacenters = sorted(r.Datacenters.Names)
 	}
-	if c.Groups != nil {
-		role.Groups = sorted(c.Groups.Names)
+	if r.Groups != nil {
+		role.Groups = sorted(r.Groups.Names)
 	}
 
 	if role.Superuser == old.Superuser && role.Login == old.Login && role.Hash == old.Hash &&
@@ -327,16 +327,16 @@ func (s *State) missingRole(name string, ifExists bool) (*State, error) {
 	return nil, helenus.Invalid("%s doesn't exist", name)
 }
 
-func (c DropRole) apply(s *State) (*State, error) {
-	if s.Roles.Find(c.Name) == nil {
-		return s.missingRole(c.Name, c.IfExists)
+func (r DropRole) apply(s *State) (*State, error) {
+	if s.Roles.Find(r.Name) == nil {
+		return s.missingRole(r.Name, r.IfExists)
 	}
 	n := s.clone()
 	n.Roles = s.Roles.clone()
-	delete(n.Roles.byName, c.Name)
-	maps.DeleteFunc(n.Roles.identities, func(_ string, id Identity) bool { return id.Role == c.Name })
+	delete(n.Roles.byName, r.Name)
+	maps.DeleteFunc(n.Roles.identities, func(_ string, id Identity) bool { return id.Role == r.Name })
 	for name, role := range n.Roles.byName {
-		if i := slices.Index(role.MemberOf, c.Name); i >= 0 {
+		if i := slices.Index(role.MemberOf, r.Name); i >= 0 {
 			member := *role
 			member.MemberOf = slices.Delete(slices.Clone(role.MemberOf), i, i+1)
 			n.Roles.byName[name] = &member
@@ -345,46 +345,46 @@ func (c DropRole) apply(s *State) (*State, error) {
 	return n, nil
 }
 
-func (c GrantRole) apply(s *State) (*State, error) {
-	for _, name := range []string{c.Role, c.To} {
+func (r GrantRole) apply(s *State) (*State, error) {
+	for _, name := range []string{r.Role, r.To} {
 		if s.Roles.Find(name) == nil {
 			return s.missingRole(name, false)
 		}
 	}
-	member := *s.Roles.Find(c.To)
-	at, direct := slices.BinarySearch(member.MemberOf, c.Role)
+	member := *s.Roles.Find(r.To)
+	at, direct := slices.BinarySearch(member.MemberOf, r.Role)
 	switch {
-	case c.Revoke && !direct:
-		return nil, helenus.Invalid("%s is not a member of %s", c.To, c.Role)
-	case c.Revoke:
+	case r.Revoke && !direct:
+		return nil, helenus.Invalid("%s is not a member of %s", r.To, r.Role)
+	case r.Revoke:
 		member.MemberOf = slices.Delete(slices.Clone(member.MemberOf), at, at+1)
-	case s.Roles.isMember(c.To, c.Role):
-		return nil, helenus.Invalid("%s is a member of %s", c.To, c.Role)
-	case s.Roles.isMember(c.Role, c.To):
-		return nil, helenus.Invalid("%s is a member of %s", c.Role, c.To)
+	case s.Roles.isMember(r.To, r.Role):
+		return nil, helenus.Invalid("%s is a member of %s", r.To, r.Role)
+	case s.Roles.isMember(r.Role, r.To):
+		return nil, helenus.Invalid("%s is a member of %s", r.Role, r.To)
 	default:
-		member.MemberOf = slices.Insert(slices.Clone(member.MemberOf), at, c.Role)
+		member.MemberOf = slices.Insert(slices.Clone(member.MemberOf), at, r.Role)
 	}
 	return s.withRole(&member), nil
 }
 
-func (c GrantPermissions) apply(s *State) (*State, error) {
-	role := s.Roles.Find(c.Role)
+func (p GrantPermissions) apply(s *State) (*State, error) {
+	role := s.Roles.Find(p.Role)
 	switch {
 	case role == nil:
-		return nil, helenus.Invalid("Role %s doesn't exist", c.Role)
-	case !c.Resource.Exists(s):
-		return nil, helenus.Invalid("Resource %s doesn't exist", c.Resource)
+		return nil, helenus.Invalid("Role %s doesn't exist", p.Role)
+	case !p.Resource.Exists(s):
+		return nil, helenus.Invalid("Resource %s doesn't exist", p.Resource)
 	}
-	old := role.Permissions(c.Resource)
-	now := old | c.Permissions&c.Resource.Applicable()
-	if c.Revoke {
-		now = old &^ c.Permissions
+	old := role.Permissions(p.Resource)
+	now := old | p.Permissions&p.Resource.Applicable()
+	if p.Revoke {
+		now = old &^ p.Permissions
 	}
 	if now == old {
 		return s, nil
 	}
-	return s.withRole(role.withPermissions(c.Resource, now)), nil
+	return s.withRole(role.withPermissions(p.Resource, now)), nil
 }
 
 func (c Creation) apply(s *State) (*State, error) {

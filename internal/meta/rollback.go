@@ -26,8 +26,8 @@ func (s *State) PrecedesRollback(restored Epoch) bool {
 // Kind implements Change.
 func (RecordRollback) Kind() string { return "record_rollback" }
 
-func (c RecordRollback) apply(s *State) (*State, error) {
-	if s.RollbackEpoch > c.Restored {
+func (rr RecordRollback) apply(s *State) (*State, error) {
+	if s.RollbackEpoch > rr.Restored {
 		return s, nil
 	}
 	n := s.clone()
@@ -35,7 +35,7 @@ func (c RecordRollback) apply(s *State) (*State, error) {
 	n.RepairRecords = slices.Clone(s.RepairRecords)
 	for i, r := range s.RepairRecords {
 		if r.latestReleased > 0 { // the horizon falls back, but the age check of loads must not
-			n.setPurgeRecord(s.PurgePolicyOf(r.Table).recordWithAllowance(c.Now))
+			n.setPurgeRecord(s.PurgePolicyOf(r.Table).recordWithAllowance(rr.Now))
 		}
 		r.Released = token.Times{}
 		n.RepairRecords[i] = r.with(r.Times, r.Since)

@@ -144,33 +144,33 @@ func (SetSecurity) Kind() string { return "set_security" }
 // Kind implements Change.
 func (Depart) Kind() string { return "depart" }
 
-func (c SetSecurity) apply(s *State) (*State, error) {
+func (ss SetSecurity) apply(s *State) (*State, error) {
 	var was uint64
 	if s.Security != nil {
 		was = s.Security.Version
 	}
 	switch {
-	case len(c.Security.Chain) == 0:
+	case len(ss.Security.Chain) == 0:
 		return nil, fmt.Errorf("meta: the security settings have no CA certificate")
-	case was != c.Security.Version:
+	case was != ss.Security.Version:
 		return nil, helenus.Invalid("the cluster's credentials were changed concurrently; retry")
 	}
 	n := s.clone()
-	n.Security = &c.Security
+	n.Security = &ss.Security
 	n.Security.Version++
 	return n, nil
 }
 
-func (c Depart) apply(s *State) (*State, error) {
-	if !slices.Contains(s.Departing, c.Host) {
+func (d Depart) apply(s *State) (*State, error) {
+	if !slices.Contains(s.Departing, d.Host) {
 		return s, nil
 	}
 	n := s.clone()
-	n.Departing = slices.DeleteFunc(slices.Clone(s.Departing), func(id helenus.HostID) bool { return id == c.Host })
+	n.Departing = slices.DeleteFunc(slices.Clone(s.Departing), func(id helenus.HostID) bool { return id == d.Host })
 	if len(n.Departing) == 0 {
 		n.Departing = nil
 	}
-	n.revoke(c.Host, c.Erased)
+	n.revoke(d.Host, d.Erased)
 	return n, nil
 }
 

@@ -28,22 +28,22 @@ const (
 // Kind implements Change.
 func (SetSetting) Kind() string { return "set_setting" }
 
-func (c SetSetting) apply(s *State) (*State, error) {
-	_, exists := s.Settings[c.Name]
+func (ss SetSetting) apply(s *State) (*State, error) {
+	_, exists := s.Settings[ss.Name]
 	switch {
-	case c.Value == nil && !exists:
+	case ss.Value == nil && !exists:
 		return s, nil
-	case c.Value != nil && (len(c.Name)+len(*c.Value) > settingBytesMax || (!exists && len(s.Settings) >= settingsMax)):
+	case ss.Value != nil && (len(ss.Name)+len(*ss.Value) > settingBytesMax || (!exists && len(s.Settings) >= settingsMax)):
 		return nil, helenus.Invalid("the cluster stores at most %d settings of %d bytes each", settingsMax,
 			settingBytesMax)
 	}
 	n := s.clone()
 	n.Settings = map[string]Setting{}
 	maps.Copy(n.Settings, s.Settings)
-	if c.Value != nil {
-		n.Settings[c.Name] = Setting{*c.Value, s.Epoch + 1}
+	if ss.Value != nil {
+		n.Settings[ss.Name] = Setting{*ss.Value, s.Epoch + 1}
 	} else {
-		delete(n.Settings, c.Name)
+		delete(n.Settings, ss.Name)
 		if len(n.Settings) == 0 {
 			n.Settings = nil
 		}

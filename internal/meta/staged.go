@@ -96,14 +96,14 @@ func (s *State) updateOwner(job SetJob) (*State, error) {
 	return job.apply(s)
 }
 
-func (c Stage) apply(s *State) (*State, error) {
-	n, err := s.updateOwner(c.Job)
-	if err != nil || (len(c.Keyspaces) == 0 && s.Staging == nil) {
+func (stage Stage) apply(s *State) (*State, error) {
+	n, err := s.updateOwner(stage.Job)
+	if err != nil || (len(stage.Keyspaces) == 0 && s.Staging == nil) {
 		return n, err
 	}
 
 	staged, ids := map[string]*schema.Keyspace{}, map[schema.TableID]bool{}
-	for _, ks := range c.Keyspaces {
+	for _, ks := range stage.Keyspaces {
 		if IsSystemKeyspace(ks.Name) || staged[ks.Name] != nil {
 			return nil, helenus.Invalid("cannot stage keyspace %s: it is a system keyspace or is listed twice", ks.Name)
 		}
@@ -131,8 +131,8 @@ func (c Stage) apply(s *State) (*State, error) {
 		return n, nil
 	}
 
-	n.Schema, n.Staging = s.Schema.WithStaged(staged), &Staging{Job: c.Job.Job.Kind, Epoch: s.Epoch + 1}
-	if !n.StagedInPlace() || s.WritersEpoch > c.Planned {
+	n.Schema, n.Staging = s.Schema.WithStaged(staged), &Staging{Job: stage.Job.Job.Kind, Epoch: s.Epoch + 1}
+	if !n.StagedInPlace() || s.WritersEpoch > stage.Planned {
 		return nil, errReplicasChange
 	}
 	return n, nil
@@ -141,8 +141,8 @@ func (c Stage) apply(s *State) (*State, error) {
 var errReplicasChange = helenus.Invalid("the replicas of the staged tables have changed or are changing; " +
 	"see ctl movement")
 
-func (c Publish) apply(s *State) (*State, error) {
-	n, err := s.updateOwner(c.Job)
+func (p Publish) apply(s *State) (*State, error) {
+	n, err := s.updateOwner(p.Job)
 	if err != nil {
 		return nil, err
 	}
@@ -151,7 +151,7 @@ func (c Publish) apply(s *State) (*State, error) {
 	}
 
 	n.Schema, n.Staging = s.Schema.WithStaged(nil), nil
-	builds, keyspaces := slices.Clone(s.ViewBuilds), slices.Clone(c.Keyspaces)
+	builds, keyspaces := slices.Clone(s.ViewBuilds), slices.Clone(p.Keyspaces)
 	for i, ks := range keyspaces {
 		if keyspaces[i], err = s.unstage(ks); err != nil {
 			return nil, err
@@ -161,21 +161,21 @@ func (c Publish) apply(s *State) (*State, error) {
 				builds = append(builds, s.newViewBuild(t.ID))
 				continue
 			}
-			if c.KeepsTables && s.Schema.Find(ks.Name, t.Name) != nil {
+			if p.KeepsTables && s.Schema.Find(ks.Name, t.Name) != nil {
 				return nil, helenus.Invalid("table %s was created during the restore; drop it, or abort the restore",
 					t.QualifiedName())
 			}
-			n.recordPublished(t.ID, c.Millis/1000)
+			n.recordPublished(t.ID, p.Millis/1000)
 		}
 	}
 
 	if n.Schema, err = n.Merged(keyspaces); err != nil {
 		return nil, err
 	}
-	n.addDrops(c.Millis, s.Schema.Sorted()...)
+	n.addDrops(p.Millis, s.Schema.Sorted()...)
 
-	if c.Roles != nil {
-		n.Roles = s.Roles.with(c.Roles, s.Epoch+1)
+	if p.Roles != nil {
+		n.Roles = s.Roles.with(p.Roles, s.Epoch+1)
 		if err := n.Roles.validate(); err != nil {
 			return nil, helenus.Invalid("cannot import roles: %v", err)
 		}

@@ -23,10 +23,10 @@ type Truncate struct {
 // Kind implements Change.
 func (Truncate) Kind() string { return "truncate" }
 
-func (c Truncate) apply(s *State) (*State, error) {
-	t := s.Schema.Current(c.Table)
+func (tr Truncate) apply(s *State) (*State, error) {
+	t := s.Schema.Current(tr.Table)
 	if t == nil {
-		return nil, helenus.Invalid("cannot truncate the table with id %s: it does not exist", c.Table)
+		return nil, helenus.Invalid("cannot truncate the table with id %s: it does not exist", tr.Table)
 	}
 	tables := append([]*schema.Table{t}, s.Schema.ViewsOf(t)...)
 	n := s.clone()
@@ -36,7 +36,7 @@ func (c Truncate) apply(s *State) (*State, error) {
 	}
 	ks := old
 	for _, retired := range tables {
-		ks = ks.WithTable(retired.Emptied(c.nextID(s, retired), c.nextID(s, t)))
+		ks = ks.WithTable(retired.Emptied(tr.nextID(s, retired), tr.nextID(s, t)))
 	}
 	if t.Staged {
 		staged := maps.Clone(s.Schema.Staged)
@@ -45,15 +45,15 @@ func (c Truncate) apply(s *State) (*State, error) {
 	} else {
 		n.Schema = s.Schema.With(ks)
 	}
-	n.addDrops(c.Millis, old)
+	n.addDrops(tr.Millis, old)
 	return n.withBuilds(s.ViewBuilds), nil // the view of an empty table is complete
 }
 
 // nextID returns the ID of the generation after t: a timeuuid, as for a new table. It depends on the epoch, so the two
 // histories of a metadata recovery never give one ID to different generations.
-func (c Truncate) nextID(s *State, t *schema.Table) schema.TableID {
+func (tr Truncate) nextID(s *State, t *schema.Table) schema.TableID {
 	hash := sha256.Sum256(binary.BigEndian.AppendUint64(slices.Clone(t.ID[:]), uint64(s.Epoch)))
-	return types.TimeUUIDFromMicros(c.Millis*1000, [8]byte(hash[:8]))
+	return types.TimeUUIDFromMicros(tr.Millis*1000, [8]byte(hash[:8]))
 }
 
 // Retired reports whether a request names a generation of a table that s no longer has. The request must then have no

@@ -129,15 +129,15 @@ func (s *State) CreatedInMovement(view schema.TableID) bool {
 	})
 }
 
-func (c ViewBuilt) apply(s *State) (*State, error) {
-	if !s.Builds(c.View, c.Host) || c.Restarted != s.ViewBuild(c.View).Restarted {
+func (v ViewBuilt) apply(s *State) (*State, error) {
+	if !s.Builds(v.View, v.Host) || v.Restarted != s.ViewBuild(v.View).Restarted {
 		return s, nil
 	}
 	builds := slices.Clone(s.ViewBuilds)
 	for i, b := range builds {
-		if b.View == c.View {
+		if b.View == v.View {
 			builds[i].Hosts = slices.DeleteFunc(slices.Clone(b.Hosts),
-				func(id helenus.HostID) bool { return id == c.Host })
+				func(id helenus.HostID) bool { return id == v.Host })
 		}
 	}
 	return s.withBuilds(builds), nil

@@ -14,25 +14,25 @@ import (
 // VotersMax is the maximum number of voters.
 const VotersMax = 5
 
-func (c SetVoters) apply(s *State) (*State, error) {
-	switch len(c.Voters) {
+func (v SetVoters) apply(s *State) (*State, error) {
+	switch len(v.Voters) {
 	case 1, 3, VotersMax:
 	default:
-		return nil, fmt.Errorf("meta: %d voters; there are 1, 3 or %d", len(c.Voters), VotersMax)
+		return nil, fmt.Errorf("meta: %d voters; there are 1, 3 or %d", len(v.Voters), VotersMax)
 	}
-	if c.Group == (GroupID{}) || c.Group == s.Group {
+	if v.Group == (GroupID{}) || v.Group == s.Group {
 		return nil, fmt.Errorf("meta: a new set of voters needs a new id")
 	}
-	for i, id := range c.Voters {
+	for i, id := range v.Voters {
 		if s.Node(id) == nil {
 			return nil, fmt.Errorf("meta: voter %s is not a member", id)
 		}
-		if i > 0 && bytes.Compare(c.Voters[i-1][:], id[:]) >= 0 {
+		if i > 0 && bytes.Compare(v.Voters[i-1][:], id[:]) >= 0 {
 			return nil, fmt.Errorf("meta: voter %s is out of order", id)
 		}
 	}
 	n := s.clone()
-	n.Voters, n.Group = c.Voters, c.Group
+	n.Voters, n.Group = v.Voters, v.Group
 	return n, nil
 }
 

@@ -59,13 +59,13 @@ func (u Unit) base() (Unit, float64) {
 }
 
 // Exported returns the metric's Prometheus name.
-func (f *Metric) Exported() string {
-	unit, _ := f.Unit.base()
-	name := namespace + "_" + f.Name
+func (m *Metric) Exported() string {
+	unit, _ := m.Unit.base()
+	name := namespace + "_" + m.Name
 	if suffix := "_" + string(unit); unit != None && !strings.HasSuffix(name, suffix) {
 		name += suffix
 	}
-	if f.Kind == CounterKind {
+	if m.Kind == CounterKind {
 		name += "_total"
 	}
 	return name

@@ -132,14 +132,14 @@ type Network struct {
 }
 
 // Factor implements Strategy.
-func (s *Network) Factor() int { return s.totalFactor }
+func (ne *Network) Factor() int { return ne.totalFactor }
 
 // FactorIn implements Strategy.
-func (s *Network) FactorIn(dc helenus.Datacenter) int { return s.factors[dc] }
+func (ne *Network) FactorIn(dc helenus.Datacenter) int { return ne.factors[dc] }
 
 // Datacenters returns the datacenters that the strategy names, sorted.
-func (s *Network) Datacenters() []helenus.Datacenter {
-	return slices.Sorted(maps.Keys(s.factors))
+func (ne *Network) Datacenters() []helenus.Datacenter {
+	return slices.Sorted(maps.Keys(ne.factors))
 }
 
 // quota tracks one datacenter while Network.replicas walks around the ring. left is the number of replicas still to
@@ -154,10 +154,10 @@ type quota struct {
 	racks   map[helenus.Rack]bool
 }
 
-func (s *Network) replicas(dst []*Node, t *Topology, i int) []*Node {
-	quotas := make(map[helenus.Datacenter]*quota, len(s.factors))
+func (ne *Network) replicas(dst []*Node, t *Topology, i int) []*Node {
+	quotas := make(map[helenus.Datacenter]*quota, len(ne.factors))
 	open := 0
-	for dc, rf := range s.factors {
+	for dc, rf := range ne.factors {
 		d := t.dcs[dc]
 		if d == nil || rf == 0 {
 			continue

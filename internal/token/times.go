@@ -26,117 +26,117 @@ type Step struct {
 	Time int64
 }
 
-// NoLaterThan returns x with every time lowered to at most limit. It takes constant time. The result is only for
+// NoLaterThan returns times with every time lowered to at most limit. It takes constant time. The result is only for
 // reading: it must not be stored, or passed to the methods that build a new Times.
-func (x Times) NoLaterThan(limit int64) Times {
+func (times Times) NoLaterThan(limit int64) Times {
 	if limit <= 0 {
-		return Times{Plus: min(limit, x.Plus)}
+		return Times{Plus: min(limit, times.Plus)}
 	}
-	x.limit = x.limited(limit)
-	return x
+	times.limit = times.limited(limit)
+	return times
 }
 
-func (x Times) limited(time int64) int64 {
-	if x.limit != 0 {
-		return min(time, x.limit)
+func (times Times) limited(time int64) int64 {
+	if times.limit != 0 {
+		return min(time, times.limit)
 	}
 	return time
 }
 
 // timeAfter returns the time of the tokens immediately after t, without Plus.
-func (x Times) timeAfter(t Token) int64 {
-	if i := x.after(t); i > 0 {
-		return x.Steps[i-1].Time
+func (times Times) timeAfter(t Token) int64 {
+	if i := times.after(t); i > 0 {
+		return times.Steps[i-1].Time
 	}
 	return 0
 }
 
 // after returns the index of the first step whose Left is greater than t.
-func (x Times) after(t Token) int {
-	return sort.Search(len(x.Steps), func(i int) bool { return t.Less(x.Steps[i].Left) })
+func (times Times) after(t Token) int {
+	return sort.Search(len(times.Steps), func(i int) bool { return t.Less(times.Steps[i].Left) })
 }
 
 // At returns the time of a token.
-func (x Times) At(t Token) int64 {
-	if len(x.Steps) == 0 {
-		return x.limited(x.Plus)
+func (times Times) At(t Token) int64 {
+	if len(times.Steps) == 0 {
+		return times.limited(times.Plus)
 	}
 	if t.IsMin() { // the minimum token stands for the end of the ring; see Range
-		return x.limited(x.Steps[len(x.Steps)-1].Time + x.Plus)
+		return times.limited(times.Steps[len(times.Steps)-1].Time + times.Plus)
 	}
-	if i := sort.Search(len(x.Steps), func(i int) bool { return !x.Steps[i].Left.Less(t) }); i > 0 {
-		return x.limited(x.Steps[i-1].Time + x.Plus)
+	if i := sort.Search(len(times.Steps), func(i int) bool { return !times.Steps[i].Left.Less(t) }); i > 0 {
+		return times.limited(times.Steps[i-1].Time + times.Plus)
 	}
-	return x.limited(x.Plus)
+	return times.limited(times.Plus)
 }
 
 // AtPrefix returns the minimum time of all tokens whose Token.Prefix is p.
-func (x Times) AtPrefix(p uint64) int64 {
-	if len(x.Steps) == 0 {
-		return x.limited(x.Plus)
+func (times Times) AtPrefix(p uint64) int64 {
+	if len(times.Steps) == 0 {
+		return times.limited(times.Plus)
 	}
 	t := Token{Prefix: p}
-	least := min(x.At(t), x.timeAfter(t)+x.Plus)
-	for i := x.after(t); i < len(x.Steps) && x.Steps[i].Left.Prefix == p; i++ {
-		least = min(least, x.Steps[i].Time+x.Plus)
+	least := min(times.At(t), times.timeAfter(t)+times.Plus)
+	for i := times.after(t); i < len(times.Steps) && times.Steps[i].Left.Prefix == p; i++ {
+		least = min(least, times.Steps[i].Time+times.Plus)
 	}
 	return least
 }
 
 // Least returns the minimum time in r.
-func (x Times) Least(r Range) int64 {
+func (times Times) Least(r Range) int64 {
 	least := int64(1<<63 - 1)
 	for _, part := range r.Unwrap() {
-		least = min(least, x.timeAfter(part.Left))
-		for i := x.after(part.Left); i < len(x.Steps) && (part.Right.IsMin() || x.Steps[i].Left.Less(part.Right)); i++ {
-			least = min(least, x.Steps[i].Time)
+		least = min(least, times.timeAfter(part.Left))
+		for i := times.after(part.Left); i < len(times.Steps) && (part.Right.IsMin() || times.Steps[i].Left.Less(part.Right)); i++ {
+			least = min(least, times.Steps[i].Time)
 		}
 	}
-	return x.limited(least + x.Plus)
+	return times.limited(least + times.Plus)
 }
 
 // LeastBetween returns the minimum time of the tokens with prefixes from first to last.
-func (x Times) LeastBetween(first, last uint64) int64 {
-	least := min(x.AtPrefix(first), x.AtPrefix(last))
-	for i := x.after(Token{Prefix: first}); i < len(x.Steps) && x.Steps[i].Left.Prefix < last; i++ {
-		least = min(least, x.Steps[i].Time+x.Plus)
+func (times Times) LeastBetween(first, last uint64) int64 {
+	least := min(times.AtPrefix(first), times.AtPrefix(last))
+	for i := times.after(Token{Prefix: first}); i < len(times.Steps) && times.Steps[i].Left.Prefix < last; i++ {
+		least = min(least, times.Steps[i].Time+times.Plus)
 	}
 	return least
 }
 
 // MostBetween returns the maximum time of the tokens with prefixes from first to last.
-func (x Times) MostBetween(first, last uint64) int64 {
-	if len(x.Steps) == 0 {
-		return x.limited(x.Plus)
+func (times Times) MostBetween(first, last uint64) int64 {
+	if len(times.Steps) == 0 {
+		return times.limited(times.Plus)
 	}
-	from := sort.Search(len(x.Steps), func(i int) bool { return x.Steps[i].Left.Prefix >= first })
+	from := sort.Search(len(times.Steps), func(i int) bool { return times.Steps[i].Left.Prefix >= first })
 	most := int64(0)
 	if from > 0 {
-		most = x.Steps[from-1].Time
+		most = times.Steps[from-1].Time
 	}
-	for i := from; i < len(x.Steps) && x.Steps[i].Left.Prefix <= last; i++ {
-		most = max(most, x.Steps[i].Time)
+	for i := from; i < len(times.Steps) && times.Steps[i].Left.Prefix <= last; i++ {
+		most = max(most, times.Steps[i].Time)
 	}
-	return x.limited(most + x.Plus)
+	return times.limited(most + times.Plus)
 }
 
 // Most returns the maximum time of any token.
-func (x Times) Most() int64 {
+func (times Times) Most() int64 {
 	most := int64(0)
-	for _, s := range x.Steps {
+	for _, s := range times.Steps {
 		most = max(most, s.Time)
 	}
-	return x.limited(most + x.Plus)
+	return times.limited(most + times.Plus)
 }
 
-// With returns x with the time of every token in the ranges raised to at least the given time.
-func (x Times) With(ranges []Range, time int64) Times { return x.WithInto(nil, ranges, time) }
+// With returns times with the time of every token in the ranges raised to at least the given time.
+func (times Times) With(ranges []Range, time int64) Times { return times.WithInto(nil, ranges, time) }
 
-// WithInto is like With, but stores the result's steps in buffer if they fit. buffer must not overlap x.Steps.
-func (x Times) WithInto(buffer []Step, ranges []Range, time int64) Times {
-	ranges, time = Normalize(ranges), time-x.Plus
-	out := Times{Steps: slices.Grow(buffer[:0], len(x.Steps)+2*len(ranges)), Plus: x.Plus}
-	old, was := x.Steps, int64(0) // the steps that are left, and the time before the first of them
+// WithInto is like With, but stores the result's steps in buffer if they fit. buffer must not overlap times.Steps.
+func (times Times) WithInto(buffer []Step, ranges []Range, time int64) Times {
+	ranges, time = Normalize(ranges), time-times.Plus
+	out := Times{Steps: slices.Grow(buffer[:0], len(times.Steps)+2*len(ranges)), Plus: times.Plus}
+	old, was := times.Steps, int64(0) // the steps that are left, and the time before the first of them
 	// advance copies the steps before the token to, raised to floor. It then skips a step that starts exactly there.
 	advance := func(to Token, toEnd bool, floor int64) {
 		for ; len(old) > 0 && (toEnd || !to.Less(old[0].Left)); old = old[1:] {
@@ -166,62 +166,62 @@ type TimesID struct {
 	limit int64
 }
 
-// ID returns the identity of x.
-func (x Times) ID() TimesID {
-	if len(x.Steps) == 0 {
-		return TimesID{plus: x.Plus, limit: x.limit}
+// ID returns the identity of times.
+func (times Times) ID() TimesID {
+	if len(times.Steps) == 0 {
+		return TimesID{plus: times.Plus, limit: times.limit}
 	}
-	return TimesID{&x.Steps[0], len(x.Steps), x.Plus, x.limit}
+	return TimesID{&times.Steps[0], len(times.Steps), times.Plus, times.limit}
 }
 
-// Equal reports whether x and y have the same steps, Plus and limit. It takes constant time if they share their memory.
-func (x Times) Equal(y Times) bool {
-	if x.Plus != y.Plus || x.limit != y.limit {
+// Equal reports whether times and y have the same steps, Plus and limit. It takes constant time if they share their memory.
+func (times Times) Equal(y Times) bool {
+	if times.Plus != y.Plus || times.limit != y.limit {
 		return false
 	}
-	return x.ID() == y.ID() || slices.Equal(x.Steps, y.Steps)
+	return times.ID() == y.ID() || slices.Equal(times.Steps, y.Steps)
 }
 
 // Parts divides r, which must not cross the end of the ring, wherever the time changes. It yields each part with its
 // time.
-func (x Times) Parts(r Range) iter.Seq2[Range, int64] {
+func (times Times) Parts(r Range) iter.Seq2[Range, int64] {
 	return func(yield func(Range, int64) bool) {
-		i, time := x.after(r.Left), int64(0)
+		i, time := times.after(r.Left), int64(0)
 		if i > 0 {
-			time = x.Steps[i-1].Time
+			time = times.Steps[i-1].Time
 		}
 		left := r.Left
-		for ; i < len(x.Steps) && (r.Right.IsMin() || x.Steps[i].Left.Less(r.Right)); i++ {
-			if !yield(Range{Left: left, Right: x.Steps[i].Left}, x.limited(time+x.Plus)) {
+		for ; i < len(times.Steps) && (r.Right.IsMin() || times.Steps[i].Left.Less(r.Right)); i++ {
+			if !yield(Range{Left: left, Right: times.Steps[i].Left}, times.limited(time+times.Plus)) {
 				return
 			}
-			left, time = x.Steps[i].Left, x.Steps[i].Time
+			left, time = times.Steps[i].Left, times.Steps[i].Time
 		}
-		yield(Range{Left: left, Right: r.Right}, x.limited(time+x.Plus))
+		yield(Range{Left: left, Right: r.Right}, times.limited(time+times.Plus))
 	}
 }
 
-// LaterThan returns a copy of x that keeps only the times later than the given one. The Time of all other steps becomes
-// 0. The result may share memory with x.
-func (x Times) LaterThan(time int64) Times {
-	early := func(s Step) bool { return s.Time != 0 && s.Time+x.Plus <= time }
-	if !slices.ContainsFunc(x.Steps, early) {
-		return x
+// LaterThan returns a copy of times that keeps only the times later than the given one. The Time of all other steps becomes
+// 0. The result may share memory with times.
+func (times Times) LaterThan(time int64) Times {
+	early := func(s Step) bool { return s.Time != 0 && s.Time+times.Plus <= time }
+	if !slices.ContainsFunc(times.Steps, early) {
+		return times
 	}
-	out := Times{Steps: make([]Step, 0, len(x.Steps)), Plus: x.Plus}
-	for _, s := range x.Steps {
+	out := Times{Steps: make([]Step, 0, len(times.Steps)), Plus: times.Plus}
+	for _, s := range times.Steps {
 		if early(s) {
 			s.Time = 0
 		}
 		out.add(s)
 	}
-	out.Steps = append([]Step(nil), out.Steps...) // often far shorter than x.Steps
+	out.Steps = append([]Step(nil), out.Steps...) // often far shorter than times.Steps
 	return out
 }
 
-// Replace returns a copy of x in which every time later than limit is replaced by the argument time. x.Plus must be 0.
-func (x Times) Replace(limit, time int64) (out Times) {
-	for _, s := range x.Steps {
+// Replace returns a copy of times in which every time later than limit is replaced by the argument time. times.Plus must be 0.
+func (times Times) Replace(limit, time int64) (out Times) {
+	for _, s := range times.Steps {
 		if s.Time > limit {
 			s.Time = time
 		}
@@ -230,46 +230,46 @@ func (x Times) Replace(limit, time int64) (out Times) {
 	return out
 }
 
-// Max returns the later of each token's times in x and y. Plus must be 0 in both.
-func (x Times) Max(y Times) (out Times) {
-	cuts := slices.Concat(x.Steps, y.Steps)
+// Max returns the later of each token's times in times and y. Plus must be 0 in both.
+func (times Times) Max(y Times) (out Times) {
+	cuts := slices.Concat(times.Steps, y.Steps)
 	slices.SortFunc(cuts, func(a, b Step) int { return a.Left.Compare(b.Left) })
 	for _, s := range cuts {
-		out.add(Step{s.Left, max(x.timeAfter(s.Left), y.timeAfter(s.Left))})
+		out.add(Step{s.Left, max(times.timeAfter(s.Left), y.timeAfter(s.Left))})
 	}
 	return out
 }
 
-// Min returns the earlier of each token's times in x and y. Like the result of NoLaterThan, it is only for reading.
-func (x Times) Min(y Times) Times {
-	if x.Equal(y) {
-		return x
+// Min returns the earlier of each token's times in times and y. Like the result of NoLaterThan, it is only for reading.
+func (times Times) Min(y Times) Times {
+	if times.Equal(y) {
+		return times
 	}
-	if x.limit != 0 && y.limit != 0 && x.NoLaterThan(y.limit).Equal(y.NoLaterThan(x.limit)) {
-		return x.NoLaterThan(y.limit) // the usual case, in which only time has passed, needs no copy
+	if times.limit != 0 && y.limit != 0 && times.NoLaterThan(y.limit).Equal(y.NoLaterThan(times.limit)) {
+		return times.NoLaterThan(y.limit) // the usual case, in which only time has passed, needs no copy
 	}
-	out := Times{Plus: min(x.limited(x.Plus), y.limited(y.Plus))}
-	cuts := slices.Concat(x.Steps, y.Steps)
+	out := Times{Plus: min(times.limited(times.Plus), y.limited(y.Plus))}
+	cuts := slices.Concat(times.Steps, y.Steps)
 	slices.SortFunc(cuts, func(a, b Step) int { return a.Left.Compare(b.Left) })
 	for _, s := range cuts {
-		least := min(x.limited(x.timeAfter(s.Left)+x.Plus), y.limited(y.timeAfter(s.Left)+y.Plus))
+		least := min(times.limited(times.timeAfter(s.Left)+times.Plus), y.limited(y.timeAfter(s.Left)+y.Plus))
 		out.add(Step{s.Left, least - out.Plus})
 	}
 	return out
 }
 
 // add appends a step, unless it has the same time as the tokens before it.
-func (x *Times) add(s Step) {
-	if n := len(x.Steps); (n == 0 && s.Time != 0) || (n > 0 && x.Steps[n-1].Time != s.Time) {
-		x.Steps = append(x.Steps, s)
+func (times *Times) add(s Step) {
+	if n := len(times.Steps); (n == 0 && s.Time != 0) || (n > 0 && times.Steps[n-1].Time != s.Time) {
+		times.Steps = append(times.Steps, s)
 	}
 }
 
 // Valid reports whether the steps satisfy the invariants of Times.
-func (x Times) Valid() bool {
+func (times Times) Valid() bool {
 	was := int64(0)
-	for i, s := range x.Steps {
-		if s.Time == was || s.Time < 0 || (i > 0 && !x.Steps[i-1].Left.Less(s.Left)) {
+	for i, s := range times.Steps {
+		if s.Time == was || s.Time < 0 || (i > 0 && !times.Steps[i-1].Left.Less(s.Left)) {
 			return false
 		}
 		was = s.Time

@@ -227,37 +227,37 @@ type reservedFS struct {
 }
 
 // Create implements FS.
-func (s reservedFS) Create(name string) (File, error) { return s.open(name, s.FS.Create) }
+func (r reservedFS) Create(name string) (File, error) { return r.open(name, r.FS.Create) }
 
 // CreateNew implements FS.
-func (s reservedFS) CreateNew(name string) (File, error) { return s.open(name, s.FS.CreateNew) }
+func (r reservedFS) CreateNew(name string) (File, error) { return r.open(name, r.FS.CreateNew) }
 
 // OpenReadWrite implements FS.
-func (s reservedFS) OpenReadWrite(name string) (File, error) { return s.open(name, s.FS.OpenReadWrite) }
+func (r reservedFS) OpenReadWrite(name string) (File, error) { return r.open(name, r.FS.OpenReadWrite) }
 
-func (s reservedFS) open(name string, open func(string) (File, error)) (f File, err error) {
-	if s.r.bulk(name) {
+func (r reservedFS) open(name string, open func(string) (File, error)) (f File, err error) {
+	if r.r.bulk(name) {
 		return open(name)
 	}
-	if err := s.r.retry(name, 0, func() error { f, err = open(name); return err }); err != nil {
+	if err := r.r.retry(name, 0, func() error { f, err = open(name); return err }); err != nil {
 		return nil, err
 	}
-	return &reservedFile{f, s.r, name}, nil
+	return &reservedFile{f, r.r, name}, nil
 }
 
 // Rename implements FS.
-func (s reservedFS) Rename(oldName, newName string) error {
-	return s.r.retry(newName, 0, func() error { return s.FS.Rename(oldName, newName) })
+func (r reservedFS) Rename(oldName, newName string) error {
+	return r.r.retry(newName, 0, func() error { return r.FS.Rename(oldName, newName) })
 }
 
 // Link implements FS.
-func (s reservedFS) Link(oldName, newName string) error {
-	return s.r.retry(newName, 0, func() error { return s.FS.Link(oldName, newName) })
+func (r reservedFS) Link(oldName, newName string) error {
+	return r.r.retry(newName, 0, func() error { return r.FS.Link(oldName, newName) })
 }
 
 // MkdirAll implements FS.
-func (s reservedFS) MkdirAll(dir string) error {
-	return s.r.retry(dir, 0, func() error { return s.FS.MkdirAll(dir) })
+func (r reservedFS) MkdirAll(dir string) error {
+	return r.r.retry(dir, 0, func() error { return r.FS.MkdirAll(dir) })
 }
 
 // reservedFile is a File whose writes may use the reserve. It does not retry Sync, because the written data may be lost

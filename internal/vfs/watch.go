@@ -72,51 +72,51 @@ type watchedFS struct {
 }
 
 // Create implements FS.
-func (s watchedFS) Create(name string) (File, error) { return s.open(name, s.FS.Create) }
+func (w watchedFS) Create(name string) (File, error) { return w.open(name, w.FS.Create) }
 
 // CreateNew implements FS.
-func (s watchedFS) CreateNew(name string) (File, error) { return s.open(name, s.FS.CreateNew) }
+func (w watchedFS) CreateNew(name string) (File, error) { return w.open(name, w.FS.CreateNew) }
 
 // OpenReadWrite implements FS.
-func (s watchedFS) OpenReadWrite(name string) (File, error) { return s.open(name, s.FS.OpenReadWrite) }
+func (w watchedFS) OpenReadWrite(name string) (File, error) { return w.open(name, w.FS.OpenReadWrite) }
 
-func (s watchedFS) open(name string, open func(string) (File, error)) (File, error) {
-	defer s.w.end(s.w.begin(name))
+func (w watchedFS) open(name string, open func(string) (File, error)) (File, error) {
+	defer w.w.end(w.w.begin(name))
 	f, err := open(name)
-	if err != nil || s.bulk(name) {
+	if err != nil || w.bulk(name) {
 		return f, err
 	}
-	return &watchedFile{f, s.w, name}, nil
+	return &watchedFile{f, w.w, name}, nil
 }
 
 // Rename implements FS.
-func (s watchedFS) Rename(oldName, newName string) error {
-	defer s.w.end(s.w.begin(newName))
-	return s.FS.Rename(oldName, newName)
+func (w watchedFS) Rename(oldName, newName string) error {
+	defer w.w.end(w.w.begin(newName))
+	return w.FS.Rename(oldName, newName)
 }
 
 // Remove implements FS.
-func (s watchedFS) Remove(name string) error {
-	defer s.w.end(s.w.begin(name))
-	return s.FS.Remove(name)
+func (w watchedFS) Remove(name string) error {
+	defer w.w.end(w.w.begin(name))
+	return w.FS.Remove(name)
 }
 
 // Link implements FS.
-func (s watchedFS) Link(oldName, newName string) error {
-	defer s.w.end(s.w.begin(newName))
-	return s.FS.Link(oldName, newName)
+func (w watchedFS) Link(oldName, newName string) error {
+	defer w.w.end(w.w.begin(newName))
+	return w.FS.Link(oldName, newName)
 }
 
 // MkdirAll implements FS.
-func (s watchedFS) MkdirAll(dir string) error {
-	defer s.w.end(s.w.begin(dir))
-	return s.FS.MkdirAll(dir)
+func (w watchedFS) MkdirAll(dir string) error {
+	defer w.w.end(w.w.begin(dir))
+	return w.FS.MkdirAll(dir)
 }
 
 // SyncDir implements FS.
-func (s watchedFS) SyncDir(dir string) error {
-	defer s.w.end(s.w.begin(dir))
-	return s.FS.SyncDir(dir)
+func (w watchedFS) SyncDir(dir string) error {
+	defer w.w.end(w.w.begin(dir))
+	return w.FS.SyncDir(dir)
 }
 
 type watchedFile struct {

@@ -22,8 +22,8 @@ type Corruption struct {
 	Recovered bool
 }
 
-func (d Corruption) String() string {
-	return fmt.Sprintf("segment %d, bytes %d to %d of %q: %s", d.Segment, d.From, d.To, d.File, d.Reason)
+func (c Corruption) String() string {
+	return fmt.Sprintf("segment %d, bytes %d to %d of %q: %s", c.Segment, c.From, c.To, c.File, c.Reason)
 }
 
 // saveCorruptBytes copies an unreadable range to a file next to the log, for later inspection, before the segment is

@@ -157,7 +157,7 @@ func (l *Log) collect(stats *ReplayStats) (ends []uint32, covered map[TableID]Po
 }
 
 // LosesWrites reports whether acknowledged writes may have been in the unreadable range.
-func (d Corruption) LosesWrites() bool { return !d.Unconfirmed && !d.Recovered }
+func (c Corruption) LosesWrites() bool { return !c.Unconfirmed && !c.Recovered }
 
 // recordCorruptions saves newly found corrupt ranges and adds them to the catalog, so that they are reported only once.
 func (l *Log) recordCorruptions(stats *ReplayStats) error {

@@ -373,7 +373,9 @@ func fullyExpired(candidates, all []Info, s State, o Options) []Info {
 const deadSeconds = 3600
 
 // isDead reports whether no read can return anything of an SSTable, even without the tombstones that shadow it.
-func (t *Info) isDead(s State) bool { return t.MaxLocalTime < min(t.GCBefore, s.Now-deadSeconds) }
+func (info *Info) isDead(s State) bool {
+	return info.MaxLocalTime < min(info.GCBefore, s.Now-deadSeconds)
+}
 
 // newestFirst sorts SSTables by descending MaxTimestamp.
 func newestFirst(tables []Info) []*Info {
@@ -392,10 +394,12 @@ func countNotOlder(sorted []*Info, timestamp int64) int {
 }
 
 // purgeable reports whether all data of the SSTable is deleted or expired, and old enough to be purged.
-func (t *Info) purgeable(o Options) bool { return t.mayPurge(o) && t.MaxLocalTime < t.GCBefore }
+func (info *Info) purgeable(o Options) bool {
+	return info.mayPurge(o) && info.MaxLocalTime < info.GCBefore
+}
 
 // mayPurge reports whether the SSTable's tombstones may be purged at all. Purging is forbidden during a repair session
 // and, with only_purge_repaired_tombstones, until the SSTable is repaired.
-func (t *Info) mayPurge(o Options) bool {
-	return t.Pending == [16]byte{} && (!o.OnlyRepaired || t.RepairedAt > 0)
+func (info *Info) mayPurge(o Options) bool {
+	return info.Pending == [16]byte{} && (!o.OnlyRepaired || info.RepairedAt > 0)
 }

@@ -59,28 +59,28 @@ type step struct {
 	gain   Gain
 }
 
-func (x *step) add(t *Info, share float64) {
+func (st *step) add(t *Info, share float64) {
 	freed := int64(share * float64(t.Bytes))
-	x.inputs = append(x.inputs, t)
-	x.gain.Freed += freed
-	x.gain.Written += t.Bytes - freed
+	st.inputs = append(st.inputs, t)
+	st.gain.Freed += freed
+	st.gain.Written += t.Bytes - freed
 }
 
 // frees reports whether the step is expected to free a share of its inputs.
-func (x *step) frees(share float64, s State) bool {
-	expected := float64(x.gain.Freed)
-	if x.merges {
+func (st *step) frees(share float64, s State) bool {
+	expected := float64(st.gain.Freed)
+	if st.merges {
 		expected *= 1 - s.MergeShortfall
 	}
-	return expected > 0 && expected >= share*float64(x.gain.Freed+x.gain.Written)
+	return expected > 0 && expected >= share*float64(st.gain.Freed+st.gain.Written)
 }
 
 // chargePins corrects the gain for the inputs that stay on the disk, beside their share of the output. It reports
 // whether there are any.
-func (x *step) chargePins() (found bool) {
-	for _, t := range x.inputs {
+func (st *step) chargePins() (found bool) {
+	for _, t := range st.inputs {
 		if t.isPinned() {
-			x.gain.Freed -= t.Bytes
+			st.gain.Freed -= t.Bytes
 			found = true
 		}
 	}
@@ -390,9 +390,9 @@ func (r *reclaimer) task(x *step) *Task {
 	return t
 }
 
-func (t *Info) isPinned() bool { return t.IsPinned != nil && t.IsPinned() }
+func (info *Info) isPinned() bool { return info.IsPinned != nil && info.IsPinned() }
 
-func (t *Info) span() span { return span{t.First.Prefix, t.Last.Prefix} }
+func (info *Info) span() span { return span{info.First.Prefix, info.Last.Prefix} }
 
 func (s span) width() uint64 { return s.last - s.first }
 

@@ -77,10 +77,10 @@ type Amount struct {
 func (a *Amount) add(t *Info) { a.SSTables, a.Bytes = a.SSTables+1, a.Bytes+t.Bytes }
 
 // shareOf estimates which part of an SSTable some of its tombstones take.
-func (t *Info) shareOf(tombstones, now int64) float64 {
-	all, _ := t.DropTimes.Through(math.MaxInt64)
-	if hasLiveData := t.MaxLocalTime > now; hasLiveData {
-		all = max(all, t.Cells)
+func (info *Info) shareOf(tombstones, now int64) float64 {
+	all, _ := info.DropTimes.Through(math.MaxInt64)
+	if hasLiveData := info.MaxLocalTime > now; hasLiveData {
+		all = max(all, info.Cells)
 	}
 	return float64(tombstones) / float64(max(all, tombstones))
 }

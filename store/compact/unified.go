@@ -211,8 +211,8 @@ func ownedRangesOf(s State) ownedRanges {
 }
 
 // within returns the fraction of the node's tokens between two prefixes.
-func (s ownedRanges) within(first, last uint64) (sum float64) {
-	for _, x := range s {
+func (r ownedRanges) within(first, last uint64) (sum float64) {
+	for _, x := range r {
 		if from, to := max(first, x.first), min(last, x.last); from < to {
 			sum += x.size * (float64(to) - float64(from)) / (float64(x.last) - float64(x.first))
 		}
@@ -222,24 +222,24 @@ func (s ownedRanges) within(first, last uint64) (sum float64) {
 
 // borders divides the node's tokens into the given number of equal shards, and returns the token prefixes at which one
 // shard ends and the next begins.
-func (s ownedRanges) borders(shards int) []uint64 {
+func (r ownedRanges) borders(shards int) []uint64 {
 	var out []uint64
 	i := 0
 	for n := 1; n < shards; n++ {
 		at := float64(n) / float64(shards)
-		for i < len(s)-1 && s[i].before+s[i].size < at {
+		for i < len(r)-1 && r[i].before+r[i].size < at {
 			i++
 		}
-		x := s[i]
+		x := r[i]
 		out = append(out, x.first+uint64((float64(x.last)-float64(x.first))*min(1, (at-x.before)/x.size)))
 	}
 	return out
 }
 
 // gapsIn returns the prefixes within a span after which the node's tokens are interrupted.
-func (s ownedRanges) gapsIn(within span) (out []uint64) {
-	for i, x := range s[:len(s)-1] {
-		if x.last < s[i+1].first && within.first <= x.last && x.last < within.last {
+func (r ownedRanges) gapsIn(within span) (out []uint64) {
+	for i, x := range r[:len(r)-1] {
+		if x.last < r[i+1].first && within.first <= x.last && x.last < within.last {
 			out = append(out, x.last)
 		}
 	}
@@ -247,7 +247,7 @@ func (s ownedRanges) gapsIn(within span) (out []uint64) {
 }
 
 // density returns the total size of the SSTables divided by the fraction of the node's tokens that they span.
-func (s ownedRanges) density(tables []Info, keys int64) float64 {
+func (r ownedRanges) density(tables []Info, keys int64) float64 {
 	first := uint64(math.MaxUint64)
 	last := uint64(0)
 	own := int64(0)
@@ -255,7 +255,7 @@ func (s ownedRanges) density(tables []Info, keys int64) float64 {
 		first, last = min(first, tables[i].First.Prefix), max(last, tables[i].Last.Prefix)
 		own += tables[i].Keys
 	}
-	span := s.within(first, last)
+	span := r.within(first, last)
 	// The SSTables hold a single partition, or only tokens that the node does not own. Use their fraction of the keys
 	// instead.
 	if span < 1e-14 {

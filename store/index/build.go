@@ -22,28 +22,28 @@ const reportedBuildBytes = 16 << 20
 // Build uses the callback files to get the table's SSTables, unless the table has no indexes. The SSTables must stay
 // open until Build returns. progress is called with the size of each SSTable that has been indexed. If progress is nil,
 // a large build is reported to Options.Building instead.
-func (t *Set) Build(
+func (se *Set) Build(
 	ctx context.Context, rebuild []string, files func() ([]*sstable.Table, error), progress func(bytes int64),
 ) error {
-	if err := t.buildMutex.LockContext(ctx); err != nil {
+	if err := se.buildMutex.LockContext(ctx); err != nil {
 		return err
 	}
-	defer t.buildMutex.Unlock()
-	t.removeDroppedIndexes()
-	all := t.All()
+	defer se.buildMutex.Unlock()
+	se.removeDroppedIndexes()
+	all := se.All()
 	if len(all) == 0 {
 		return nil
 	}
 	var errs []error
 	for _, x := range all {
 		if slices.Contains(rebuild, x.Declared.Name) {
-			errs = append(errs, t.closeEntries(func(name string) bool { return name == x.Name }))
+			errs = append(errs, se.closeEntries(func(name string) bool { return name == x.Name }))
 		}
 	}
 	open, err := files()
 	if err == nil {
 		// The indexes are loaded after the SSTables. Earlier ones could lack a field that those have.
-		err = t.indexFiles(ctx, open, t.All(), progress)
+		err = se.indexFiles(ctx, open, se.All(), progress)
 	}
 	return errors.Join(append(errs, err)...)
 }
@@ -55,13 +55,13 @@ type missingEntries struct {
 }
 
 // indexFiles builds and opens the missing entries of files.
-func (t *Set) indexFiles(ctx context.Context, files []*sstable.Table, all []*Index, progress func(bytes int64)) error {
+func (se *Set) indexFiles(ctx context.Context, files []*sstable.Table, all []*Index, progress func(bytes int64)) error {
 	var errs []error
 	var todo []missingEntries
 	total := int64(0)
 	for _, f := range files {
 		for _, x := range all {
-			if set := t.Entries(f, x); set != nil {
+			if set := se.Entries(f, x); set != nil {
 				errs = append(errs, set.Unref())
 				continue
 			}
@@ -71,15 +71,15 @@ func (t *Set) indexFiles(ctx context.Context, files []*sstable.Table, all []*Ind
 	}
 
 	end := func(error) {}
-	if indexing := t.storage.opts.Building; progress == nil && indexing != nil && total >= reportedBuildBytes {
-		progress, end = indexing(t.def.Load(), total)
+	if indexing := se.storage.opts.Building; progress == nil && indexing != nil && total >= reportedBuildBytes {
+		progress, end = indexing(se.def.Load(), total)
 	}
 
 	var reporting checked.Mutex
-	err := errors.Join(append(errs, inParallel(todo, t.storage.opts.Builders(), func(m missingEntries) error {
-		err := t.indexFile(ctx, m, elastic.IndexBuild)
+	err := errors.Join(append(errs, inParallel(todo, se.storage.opts.Builders(), func(m missingEntries) error {
+		err := se.indexFile(ctx, m, elastic.IndexBuild)
 		if err == nil {
-			err = t.openEntrySet(m.file, m.index)
+			err = se.openEntrySet(m.file, m.index)
 		}
 		if progress != nil {
 			reporting.Lock()
@@ -94,23 +94,23 @@ func (t *Set) indexFiles(ctx context.Context, files []*sstable.Table, all []*Ind
 
 // BuildFor builds the entries of a compaction's outputs before they become visible, on up to workers goroutines. An
 // error is only logged: Open then finds the entries missing and requests a Build.
-func (t *Set) BuildFor(ctx context.Context, files []*sstable.Table, workers int) {
-	all, release := t.useIndexes()
+func (se *Set) BuildFor(ctx context.Context, files []*sstable.Table, workers int) {
+	all, release := se.useIndexes()
 	defer release()
-	t.indexOutputs(ctx, files, all, workers, elastic.IndexBuild)
+	se.indexOutputs(ctx, files, all, workers, elastic.IndexBuild)
 }
 
 // BuildForFlush is BuildFor for the SSTables to which the rows of g were flushed. The entries of g are of no use for
 // that, because they include all values that have been overwritten. Writers may be waiting for the flush, so it leaves
 // the indexes that g does not cover to Build, and with them all vector indexes.
-func (t *Set) BuildForFlush(g *Memtable, files []*sstable.Table) {
-	all, release := t.useIndexes()
+func (se *Set) BuildForFlush(g *Memtable, files []*sstable.Table) {
+	all, release := se.useIndexes()
 	defer release()
 	covered := slices.DeleteFunc(slices.Clone(all), func(x *Index) bool { return g.entries[x.Name] == nil })
-	t.indexOutputs(context.Background(), files, covered, len(files), elastic.Flush)
+	se.indexOutputs(context.Background(), files, covered, len(files), elastic.Flush)
 }
 
-func (t *Set) indexOutputs(ctx context.Context, files []*sstable.Table, all []*Index, workers int, kind elastic.Kind) {
+func (se *Set) indexOutputs(ctx context.Context, files []*sstable.Table, all []*Index, workers int, kind elastic.Kind) {
 	var todo []missingEntries
 	for _, f := range files {
 		for _, x := range all {
@@ -118,9 +118,9 @@ func (t *Set) indexOutputs(ctx context.Context, files []*sstable.Table, all []*I
 		}
 	}
 
-	err := inParallel(todo, workers, func(m missingEntries) error { return t.indexFile(ctx, m, kind) })
+	err := inParallel(todo, workers, func(m missingEntries) error { return se.indexFile(ctx, m, kind) })
 	if err != nil && ctx.Err() == nil {
-		t.storage.opts.Log.Warn("cannot index new SSTable, will retry in the background", "error", err)
+		se.storage.opts.Log.Warn("cannot index new SSTable, will retry in the background", "error", err)
 	}
 }
 
@@ -136,18 +136,18 @@ func inParallel(todo []missingEntries, workers int, build func(missingEntries) e
 }
 
 // indexFile builds the entries of one index from the rows of an SSTable.
-func (t *Set) indexFile(ctx context.Context, m missingEntries, kind elastic.Kind) (err error) {
+func (se *Set) indexFile(ctx context.Context, m missingEntries, kind elastic.Kind) (err error) {
 	f, x := m.file, m.index
 	dir := entriesDir(f.Dir(), x)
-	if err := t.removeEntrySets(dir, func(d sstable.Descriptor) bool { return d == f.Descriptor() }); err != nil {
+	if err := se.removeEntrySets(dir, func(d sstable.Descriptor) bool { return d == f.Descriptor() }); err != nil {
 		return err
 	}
-	t.storage.opts.Scheduler.Run(kind, func() {
+	se.storage.opts.Scheduler.Run(kind, func() {
 		if x.Vectors != nil {
-			err = t.writeSegments(ctx, x, f)
+			err = se.writeSegments(ctx, x, f)
 			return
 		}
-		b := &entryBuilder{t: t, x: x, f: f}
+		b := &entryBuilder{t: se, x: x, f: f}
 		err = b.build(ctx)
 	})
 	if err != nil {

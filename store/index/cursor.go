@@ -52,25 +52,25 @@ type Cursor struct {
 
 // Open positions an unused Cursor before the first candidate of a range read. choices must be the result of t.For, and
 // not nil. The Cursor must be closed even if Open fails.
-func (r *Cursor) Open(t *Set, choices Choices, from Source) error {
-	assert.That(r.t == nil, "index: Cursor is opened twice")
-	r.t = t
-	r.from = from
-	r.firstOrder = from.Command.After
-	return r.start(choices)
+func (cursor *Cursor) Open(t *Set, choices Choices, from Source) error {
+	assert.That(cursor.t == nil, "index: Cursor is opened twice")
+	cursor.t = t
+	cursor.from = from
+	cursor.firstOrder = from.Command.After
+	return cursor.start(choices)
 }
 
 // start chooses the indexes, and reads the first entry.
-func (r *Cursor) start(choices Choices) (err error) {
-	if r.entries, err = r.findEntries(choices, false); err != nil || r.entries == nil {
+func (cursor *Cursor) start(choices Choices) (err error) {
+	if cursor.entries, err = cursor.findEntries(choices, false); err != nil || cursor.entries == nil {
 		return err
 	}
-	return r.readEntry()
+	return cursor.readEntry()
 }
 
 // allRows returns a filter that selects all rows and charges the read's meter.
-func (r *Cursor) allRows() *row.Filter {
-	return &row.Filter{Slices: row.AllRows(), Meter: r.from.Meter}
+func (cursor *Cursor) allRows() *row.Filter {
+	return &row.Filter{Slices: row.AllRows(), Meter: cursor.from.Meter}
 }
 
 // entryFinder finds the entries of one index that match a predicate, or both bounds of a range.
@@ -246,43 +246,44 @@ func (f *entryFinder) appendScan(parts []entryIterator, rows source, meter *row.
 }
 
 // readEntry reads the next distinct entry into nextEntry.
-func (r *Cursor) readEntry() error {
-	hadEntry := r.hasNext
-	for r.hasNext = false; ; {
-		e, err := r.entries.next()
+func (cursor *Cursor) readEntry() error {
+	hadEntry := cursor.hasNext
+	for cursor.hasNext = false; ; {
+		e, err := cursor.entries.next()
 		if e == nil {
 			return err
 		}
-		if (hadEntry && e.compare(r.nextEntry) == 0) ||
-			!r.from.Command.Start.AfterStart(e.Key, r.t.storage.opts.Partitioner) {
+		if (hadEntry && e.compare(cursor.nextEntry) == 0) ||
+			!cursor.from.Command.Start.AfterStart(e.Key, cursor.t.storage.opts.Partitioner) {
 			continue
 		}
-		if !r.from.Command.End.BeforeEnd(e.Key, r.t.storage.opts.Partitioner) {
+		if !cursor.from.Command.End.BeforeEnd(e.Key, cursor.t.storage.opts.Partitioner) {
 			return nil
 		}
-		r.nextEntry.copyFrom(*e)
-		r.hasNext = true
+		cursor.nextEntry.copyFrom(*e)
+		cursor.hasNext = true
 		return nil
 	}
 }
 
 // Next returns the key of the next candidate partition and sets filter to the rows that may match. Both are valid
 // until the next call. ok is false at the end.
-func (r *Cursor) Next(filter *row.Filter) (k row.Key, ok bool, err error) {
-	for r.hasNext {
-		if r.key != nil && bytes.Equal(r.nextEntry.Key.Bytes, r.key) { // filterPartition did not need this entry
-			if err := r.readEntry(); err != nil {
+func (cursor *Cursor) Next(filter *row.Filter) (k row.Key, ok bool, err error) {
+	for cursor.hasNext {
+		if cursor.key != nil &&
+			bytes.Equal(cursor.nextEntry.Key.Bytes, cursor.key) { // filterPartition did not need this entry
+			if err := cursor.readEntry(); err != nil {
 				return k, false, err
 			}
 			continue
 		}
-		r.key = append(orEmpty(r.key)[:0], r.nextEntry.Key.Bytes...)
-		k = row.Key{Prefix: r.nextEntry.Key.Prefix, Bytes: r.key}
-		*filter = r.from.Command.FilterFor(k, nil)
-		if err := r.filterPartition(k, filter); err != nil {
+		cursor.key = append(orEmpty(cursor.key)[:0], cursor.nextEntry.Key.Bytes...)
+		k = row.Key{Prefix: cursor.nextEntry.Key.Prefix, Bytes: cursor.key}
+		*filter = cursor.from.Command.FilterFor(k, nil)
+		if err := cursor.filterPartition(k, filter); err != nil {
 			return k, false, err
 		}
-		if len(filter.Slices) > 0 || r.x.OfPartitions() {
+		if len(filter.Slices) > 0 || cursor.x.OfPartitions() {
 			return k, true, nil
 		}
 	}
@@ -291,19 +292,19 @@ func (r *Cursor) Next(filter *row.Filter) (k row.Key, ok bool, err error) {
 
 // filterPartition narrows the filter to the rows that the entries of the current partition refer to. It reads no more
 // entries than it needs, because the page may end long before the partition does.
-func (r *Cursor) filterPartition(k row.Key, filter *row.Filter) error {
-	c, followed := r.from.Command, r.from.Followed
-	followed.begin(r.used)
-	if r.x.OfPartitions() || len(c.Table.Clustering) == 0 {
-		followed.expect(row.Slice{}, &r.nextEntry)
+func (cursor *Cursor) filterPartition(k row.Key, filter *row.Filter) error {
+	c, followed := cursor.from.Command, cursor.from.Followed
+	followed.begin(cursor.used)
+	if cursor.x.OfPartitions() || len(c.Table.Clustering) == 0 {
+		followed.expect(row.Slice{}, &cursor.nextEntry)
 		return nil
 	}
 
 	within := filter.Slices
-	rowsMax, sizeBytes := r.pointReadRows(), 0
-	r.slices = r.slices[:0]
-	for r.hasNext && bytes.Equal(r.nextEntry.Key.Bytes, k.Bytes) {
-		order := r.nextEntry.Order
+	rowsMax, sizeBytes := cursor.pointReadRows(), 0
+	cursor.slices = cursor.slices[:0]
+	for cursor.hasNext && bytes.Equal(cursor.nextEntry.Key.Bytes, k.Bytes) {
+		order := cursor.nextEntry.Order
 		if len(order) == 0 {
 			return nil // The entry refers to the whole partition, so no rows can be left out.
 		}
@@ -313,28 +314,28 @@ func (r *Cursor) filterPartition(k row.Key, filter *row.Filter) error {
 
 		if slices.ContainsFunc(within, func(s row.Slice) bool { return s.Contains(order) }) {
 			one := row.RowSlice(c.Table, row.Clustering{Order: order})
-			if len(r.slices) == rowsMax || sizeBytes > pointReadBytesMax {
-				r.slices = appendSlicesFrom(r.slices, within, one.Start)
+			if len(cursor.slices) == rowsMax || sizeBytes > pointReadBytesMax {
+				cursor.slices = appendSlicesFrom(cursor.slices, within, one.Start)
 				break
 			}
-			r.slices = append(r.slices, one)
-			followed.expect(one, &r.nextEntry)
+			cursor.slices = append(cursor.slices, one)
+			followed.expect(one, &cursor.nextEntry)
 			sizeBytes += len(order)
 		}
 
-		if err := r.readEntry(); err != nil {
+		if err := cursor.readEntry(); err != nil {
 			return err
 		}
 	}
-	filter.Slices = r.slices
+	filter.Slices = cursor.slices
 	return nil
 }
 
 // pointReadRows returns how many rows of a partition are read individually.
-func (r *Cursor) pointReadRows() int {
+func (cursor *Cursor) pointReadRows() int {
 	// The row after a page shows whether there is another page.
-	page := cmp.Or(r.from.Command.Limits.Rows, pointReadRowsMax) + 1
-	return cmp.Or(r.t.storage.opts.PointReadRows, min(max(page, pointReadRowsMin), pointReadRowsMax))
+	page := cmp.Or(cursor.from.Command.Limits.Rows, pointReadRowsMax) + 1
+	return cmp.Or(cursor.t.storage.opts.PointReadRows, min(max(page, pointReadRowsMin), pointReadRowsMax))
 }
 
 // isBeyond reports whether a row sorts after all slices.
@@ -363,13 +364,13 @@ func appendSlicesFrom(dst, within []row.Slice, start []byte) []row.Slice {
 }
 
 // Close releases the entries.
-func (r *Cursor) Close() (err error) {
-	if r.entries != nil {
-		err = r.entries.close()
+func (cursor *Cursor) Close() (err error) {
+	if cursor.entries != nil {
+		err = cursor.entries.close()
 	}
-	for _, set := range r.sets {
+	for _, set := range cursor.sets {
 		if err := set.Unref(); err != nil {
-			r.t.storage.opts.Log.Warn("cannot close index entries", "file", set.Path(), "error", err)
+			cursor.t.storage.opts.Log.Warn("cannot close index entries", "file", set.Path(), "error", err)
 		}
 	}
 	return err

@@ -23,13 +23,13 @@ const seekBytes = 16 << 10
 func entriesDir(dir string, x *Index) string { return dir + "/" + DirName + "/" + x.Name }
 
 // writeEntries writes a memtable of entries to an SSTable.
-func (t *Set) writeEntries(x *Index, base *sstable.Table, m *memtable.Memtable) error {
+func (se *Set) writeEntries(x *Index, base *sstable.Table, m *memtable.Memtable) error {
 	f := new(Feed)
 	f.Begin(x, m.Apply)
 	if err := f.Mark(); err != nil {
 		return err
 	}
-	return t.writeEntrySet(x, base, int64(m.Partitions()), m.All(x.Table))
+	return se.writeEntrySet(x, base, int64(m.Partitions()), m.All(x.Table))
 }
 
 // stampOf returns the value that ties entries to the SSTable whose rows they index. Its name is not enough, because an
@@ -43,13 +43,13 @@ func stampOf(base *sstable.Table) []sstable.Interval {
 }
 
 // writeEntrySet writes the SSTable of entries for base. terms must be at least the number of partitions in ps.
-func (t *Set) writeEntrySet(x *Index, base *sstable.Table, terms int64, ps row.Partitions) error {
-	s, to := t.storage, entriesDir(base.Dir(), x)
+func (se *Set) writeEntrySet(x *Index, base *sstable.Table, terms int64, ps row.Partitions) error {
+	s, to := se.storage, entriesDir(base.Dir(), x)
 	d := base.Descriptor()
 	if err := s.opts.FS.MkdirAll(to); err != nil {
 		return errors.Join(err, ps.Close())
 	}
-	txn, err := sstable.Begin(s.opts.FS, to, sstable.OpFlush, t.newTxnID())
+	txn, err := sstable.Begin(s.opts.FS, to, sstable.OpFlush, se.newTxnID())
 	if err != nil {
 		return errors.Join(err, ps.Close())
 	}
@@ -84,25 +84,25 @@ func (t *Set) writeEntrySet(x *Index, base *sstable.Table, terms int64, ps row.P
 
 // Open opens the index entries that belong to f, one of the table's SSTables. If the entries of any index are missing,
 // it calls Storage.Wake, so that they get built.
-func (t *Set) Open(f *sstable.Table) {
+func (se *Set) Open(f *sstable.Table) {
 	missing := false
-	for _, x := range t.All() {
-		missing = t.openEntrySet(f, x) != nil || missing
+	for _, x := range se.All() {
+		missing = se.openEntrySet(f, x) != nil || missing
 	}
 	if missing {
-		t.storage.Wake()
+		se.storage.Wake()
 	}
 }
 
-func (t *Set) openEntrySet(f *sstable.Table, x *Index) error {
-	s, dir := t.storage, entriesDir(f.Dir(), x)
+func (se *Set) openEntrySet(f *sstable.Table, x *Index) error {
+	s, dir := se.storage, entriesDir(f.Dir(), x)
 	_, err := s.opts.FS.Stat(dir + "/" + f.Descriptor().File(sstable.Data))
 	if errors.Is(err, fs.ErrNotExist) { // not built yet
 		return err
 	}
 
 	set, err := sstable.Open(sstable.OpenOptions{FS: s.opts.FS, Dir: dir, Descriptor: f.Descriptor(), Table: x.Table,
-		Partitioner: Partitioner{}, Cache: s.opts.Cache, OnCorruption: t.onCorruption, Limits: s.opts.Limits})
+		Partitioner: Partitioner{}, Cache: s.opts.Cache, OnCorruption: se.onCorruption, Limits: s.opts.Limits})
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
 			s.opts.Log.Warn("cannot open index entries, will rebuild them", "index", x.Name, "file", f.Path(),
@@ -117,16 +117,16 @@ func (t *Set) openEntrySet(f *sstable.Table, x *Index) error {
 		return errors.Join(fmt.Errorf("index: %s was not built from %s", set.Path(), f.Path()), set.Unref())
 	}
 
-	t.mu.Lock()
-	if t.entries == nil {
-		t.entries = map[*sstable.Table]map[string]*sstable.Table{}
+	se.mu.Lock()
+	if se.entries == nil {
+		se.entries = map[*sstable.Table]map[string]*sstable.Table{}
 	}
-	if t.entries[f] == nil {
-		t.entries[f] = map[string]*sstable.Table{}
+	if se.entries[f] == nil {
+		se.entries[f] = map[string]*sstable.Table{}
 	}
-	corrupt := t.entries[f][x.Name]
-	t.entries[f][x.Name] = set
-	t.mu.Unlock()
+	corrupt := se.entries[f][x.Name]
+	se.entries[f][x.Name] = set
+	se.mu.Unlock()
 
 	if corrupt == nil {
 		return nil
@@ -135,41 +135,41 @@ func (t *Set) openEntrySet(f *sstable.Table, x *Index) error {
 }
 
 // onCorruption is called once per SSTable of entries, when corruption is first detected in it.
-func (t *Set) onCorruption(set *sstable.Table, isFirst bool) {
+func (se *Set) onCorruption(set *sstable.Table, isFirst bool) {
 	if !isFirst {
 		return
 	}
 	err := set.Corruption()
-	t.storage.opts.Log.Warn("index entries are corrupt, will rebuild them", "file", set.Path(), "error", err)
-	t.storage.Wake()
+	se.storage.opts.Log.Warn("index entries are corrupt, will rebuild them", "file", set.Path(), "error", err)
+	se.storage.Wake()
 }
 
 // Entries returns the entries of index x for the SSTable f, or nil if they are missing or corrupt. The caller must
 // Unref the result.
-func (t *Set) Entries(f *sstable.Table, x *Index) *sstable.Table {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if set := t.entries[f][x.Name]; set != nil && set.Corruption() == nil && set.Ref() {
+func (se *Set) Entries(f *sstable.Table, x *Index) *sstable.Table {
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	if set := se.entries[f][x.Name]; set != nil && set.Corruption() == nil && set.Ref() {
 		return set
 	}
 	return nil
 }
 
 // hasEntries reports whether all of some SSTables have entries for index x.
-func (t *Set) hasEntries(files []*sstable.Table, x *Index) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (se *Set) hasEntries(files []*sstable.Table, x *Index) bool {
+	se.mu.Lock()
+	defer se.mu.Unlock()
 	return !slices.ContainsFunc(files, func(f *sstable.Table) bool {
-		set := t.entries[f][x.Name]
+		set := se.entries[f][x.Name]
 		return set == nil || set.Corruption() != nil
 	})
 }
 
 // HasOpenEntries reports whether an SSTable that is still open has entries.
-func (t *Set) HasOpenEntries() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, sets := range t.entries {
+func (se *Set) HasOpenEntries() bool {
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	for _, sets := range se.entries {
 		if len(sets) > 0 {
 			return true
 		}
@@ -179,33 +179,33 @@ func (t *Set) HasOpenEntries() bool {
 
 // Closed must be called when f, one of the table's SSTables, is closed. It closes the index entries that belong to f,
 // and deletes them if f is obsolete.
-func (t *Set) Closed(f *sstable.Table, obsolete bool) {
-	t.mu.Lock()
-	sets := t.entries[f]
-	delete(t.entries, f)
-	delete(t.wasted, f)
-	t.mu.Unlock()
+func (se *Set) Closed(f *sstable.Table, obsolete bool) {
+	se.mu.Lock()
+	sets := se.entries[f]
+	delete(se.entries, f)
+	delete(se.wasted, f)
+	se.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(sets)) {
 		err := sets[name].Unref()
 		if obsolete {
-			err = errors.Join(err, t.removeEntrySets(f.Dir()+"/"+DirName+"/"+name,
+			err = errors.Join(err, se.removeEntrySets(f.Dir()+"/"+DirName+"/"+name,
 				func(d sstable.Descriptor) bool { return d == f.Descriptor() }))
 		}
 		if err != nil { // Recover removes orphaned entries at the next start
-			t.storage.opts.Log.Warn("cannot remove index entries", "index", name, "error", err)
+			se.storage.opts.Log.Warn("cannot remove index entries", "index", name, "error", err)
 		}
 	}
 }
 
 // removeEntrySets deletes the SSTables of entries in dir for which gone returns true.
-func (t *Set) removeEntrySets(dir string, gone func(sstable.Descriptor) bool) error {
-	names, err := t.storage.opts.FS.List(dir)
+func (se *Set) removeEntrySets(dir string, gone func(sstable.Descriptor) bool) error {
+	names, err := se.storage.opts.FS.List(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	for _, name := range names {
 		if d, _, ok := sstable.ParseFile(name); ok && gone(d) {
-			err = errors.Join(err, vfs.RemoveAll(t.storage.opts.FS, dir+"/"+name)) // DROP INDEX may remove it too
+			err = errors.Join(err, vfs.RemoveAll(se.storage.opts.FS, dir+"/"+name)) // DROP INDEX may remove it too
 		}
 	}
 	return err
@@ -213,9 +213,9 @@ func (t *Set) removeEntrySets(dir string, gone func(sstable.Descriptor) bool) er
 
 // Recover runs at startup, before any SSTable is opened. It deletes incomplete entries, and entries whose index or
 // SSTable no longer exists.
-func (t *Set) Recover() error {
-	fsys := t.storage.opts.FS
-	for _, dir := range t.dirs {
+func (se *Set) Recover() error {
+	fsys := se.storage.opts.FS
+	for _, dir := range se.dirs {
 		names, err := fsys.List(dir + "/" + DirName)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
@@ -231,11 +231,11 @@ func (t *Set) Recover() error {
 
 		for _, name := range names {
 			of := dir + "/" + DirName + "/" + name
-			if !slices.ContainsFunc(t.All(), func(x *Index) bool { return x.Name == name }) {
+			if !slices.ContainsFunc(se.All(), func(x *Index) bool { return x.Name == name }) {
 				err = vfs.RemoveAll(fsys, of)
 			} else if err = sstable.Recover(fsys, of); err == nil {
-				err = errors.Join(t.removeEntrySets(of,
-					func(d sstable.Descriptor) bool { return !slices.Contains(sets, d) }), t.removeSorting(of),
+				err = errors.Join(se.removeEntrySets(of,
+					func(d sstable.Descriptor) bool { return !slices.Contains(sets, d) }), se.removeSorting(of),
 					fsys.SyncDir(of))
 			}
 			if err != nil {
@@ -253,11 +253,11 @@ func (t *Set) Recover() error {
 }
 
 // removeSorting deletes the temporary files of an external sort that a crash interrupted.
-func (t *Set) removeSorting(dir string) error {
-	names, err := t.storage.opts.FS.List(dir)
+func (se *Set) removeSorting(dir string) error {
+	names, err := se.storage.opts.FS.List(dir)
 	for _, name := range names {
 		if strings.HasPrefix(name, SortingPrefix) {
-			err = errors.Join(err, vfs.RemoveAll(t.storage.opts.FS, dir+"/"+name))
+			err = errors.Join(err, vfs.RemoveAll(se.storage.opts.FS, dir+"/"+name))
 		}
 	}
 	return err
@@ -265,19 +265,25 @@ func (t *Set) removeSorting(dir string) error {
 
 // removeDroppedIndexes closes and removes the entries of indexes that were dropped. It leaves the files of those that a
 // compaction is still writing; see useIndexes.
-func (t *Set) removeDroppedIndexes() {
-	had := t.ownNames()
-	all := t.All()
+func (se *Set) removeDroppedIndexes() {
+	had := se.ownNames()
+	all := se.All()
 	isGone := func(name string) bool {
 		return slices.Contains(had, name) && !slices.ContainsFunc(all, func(x *Index) bool { return x.Name == name })
 	}
-	_ = t.closeEntries(isGone) // Errors do not matter, because the files are removed next.
-	for _, dir := range t.dirs {
-		names, _ := t.storage.opts.FS.List(dir + "/" + DirName)
+	_ = se.closeEntries(isGone) // Errors do not matter, because the files are removed next.
+	for _, dir := range se.dirs {
+		names, _ := se.storage.opts.FS.List(dir + "/" + DirName)
 		for _, name := range names {
-			if isGone(name) && !t.isInUse(name) {
-				if err := vfs.RemoveAll(t.storage.opts.FS, dir+"/"+DirName+"/"+name); err != nil {
-					t.storage.opts.Log.Warn("cannot remove the entries of a dropped index", "index", name, "error", err)
+			if isGone(name) && !se.isInUse(name) {
+				if err := vfs.RemoveAll(se.storage.opts.FS, dir+"/"+DirName+"/"+name); err != nil {
+					se.storage.opts.Log.Warn(
+						"cannot remove the entries of a dropped index",
+						"index",
+						name,
+						"error",
+						err,
+					)
 				}
 			}
 		}
@@ -286,43 +292,43 @@ func (t *Set) removeDroppedIndexes() {
 
 // useIndexes returns the current indexes, and keeps their directories until release is called. If one of them has been
 // dropped by then, release requests the Build that removes it.
-func (t *Set) useIndexes() (all []*Index, release func()) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	all = t.All()
+func (se *Set) useIndexes() (all []*Index, release func()) {
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	all = se.All()
 	for _, x := range all {
-		t.users[x.Name]++
+		se.users[x.Name]++
 	}
 	return all, func() {
-		t.mu.Lock()
-		defer t.mu.Unlock()
+		se.mu.Lock()
+		defer se.mu.Unlock()
 		for _, used := range all {
-			t.users[used.Name]--
-			if !slices.ContainsFunc(t.All(), func(x *Index) bool { return x.Name == used.Name }) {
-				t.storage.Wake()
+			se.users[used.Name]--
+			if !slices.ContainsFunc(se.All(), func(x *Index) bool { return x.Name == used.Name }) {
+				se.storage.Wake()
 			}
 		}
 	}
 }
 
-func (t *Set) isInUse(name string) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.users[name] > 0
+func (se *Set) isInUse(name string) bool {
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	return se.users[name] > 0
 }
 
 // ownNames returns Set.names, sorted.
-func (t *Set) ownNames() []string {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return slices.Sorted(maps.Keys(t.names))
+func (se *Set) ownNames() []string {
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	return slices.Sorted(maps.Keys(se.names))
 }
 
 // RemoveEmptyDirs removes those directories of a retired table's indexes whose entries Closed has deleted.
-func (t *Set) RemoveEmptyDirs() (err error) {
-	for _, name := range t.ownNames() {
-		for _, dir := range t.dirs {
-			err = errors.Join(err, vfs.RemoveEmpty(t.storage.opts.FS, dir+"/"+DirName+"/"+name))
+func (se *Set) RemoveEmptyDirs() (err error) {
+	for _, name := range se.ownNames() {
+		for _, dir := range se.dirs {
+			err = errors.Join(err, vfs.RemoveEmpty(se.storage.opts.FS, dir+"/"+DirName+"/"+name))
 		}
 	}
 	return err
@@ -330,10 +336,10 @@ func (t *Set) RemoveEmptyDirs() (err error) {
 
 // closeEntries closes the entries of the indexes whose Index.Name matches. Reads scan the rows until new entries are
 // built.
-func (t *Set) closeEntries(match func(name string) bool) (err error) {
+func (se *Set) closeEntries(match func(name string) bool) (err error) {
 	var old []*sstable.Table
-	t.mu.Lock()
-	for _, sets := range t.entries {
+	se.mu.Lock()
+	for _, sets := range se.entries {
 		for name, set := range sets {
 			if match(name) {
 				old = append(old, set)
@@ -341,7 +347,7 @@ func (t *Set) closeEntries(match func(name string) bool) (err error) {
 			}
 		}
 	}
-	t.mu.Unlock()
+	se.mu.Unlock()
 	for _, set := range old {
 		err = errors.Join(err, set.Unref())
 	}

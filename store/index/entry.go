@@ -43,8 +43,8 @@ func (e *Entry) copyFrom(o Entry) {
 }
 
 // Read decodes a row of the index's table. The result aliases r.
-func (x *Index) Read(r *row.Row) (e Entry, ok bool) {
-	vs := row.ReadValues(x.Table.ClusteringTypes(), len(x.Table.Clustering), r.Clustering.Values)
+func (index *Index) Read(r *row.Row) (e Entry, ok bool) {
+	vs := row.ReadValues(index.Table.ClusteringTypes(), len(index.Table.Clustering), r.Clustering.Values)
 	token, _ := vs.Next()
 	e.Key.Bytes, _ = vs.Next()
 	e.Order, ok = vs.Next()
@@ -58,7 +58,7 @@ func (x *Index) Read(r *row.Row) (e Entry, ok bool) {
 // From returns the slice that selects the entries of a term, beginning with those of the given partition. The optional
 // argument after is the Clustering.Order of a row or bound in that partition. If the entries refer to rows, the slice
 // then begins there.
-func (x *Index) From(start row.Bound, after []byte) row.Slice {
+func (index *Index) From(start row.Bound, after []byte) row.Slice {
 	if start.Open {
 		return row.Slice{}
 	}
@@ -66,11 +66,11 @@ func (x *Index) From(start row.Bound, after []byte) row.Slice {
 	prefix := [][]byte{token}
 	if start.HasKey {
 		prefix = append(prefix, start.Key.Bytes)
-		if len(after) > 0 && !x.OfPartitions() {
+		if len(after) > 0 && !index.OfPartitions() {
 			prefix = append(prefix, after)
 		}
 	}
-	_, at := row.AppendBound(nil, x.Table, prefix, false)
+	_, at := row.AppendBound(nil, index.Table, prefix, false)
 	return row.Slice{Start: at.Order, StartValues: at.Values, StartSize: len(prefix)}
 }
 
@@ -85,20 +85,20 @@ type entryRow struct {
 }
 
 // set returns the row of an entry, which is valid until the next call. block is the value of its column, or nil.
-func (o *entryRow) set(x *Index, e Entry, block []byte) *row.Unfiltered {
-	binary.BigEndian.PutUint64(o.token[:], e.Key.Prefix)
-	o.values = [...][]byte{o.token[:], orEmpty(e.Key.Bytes), orEmpty(e.Order)}
-	o.row = row.Row{
+func (r *entryRow) set(x *Index, e Entry, block []byte) *row.Unfiltered {
+	binary.BigEndian.PutUint64(r.token[:], e.Key.Prefix)
+	r.values = [...][]byte{r.token[:], orEmpty(e.Key.Bytes), orEmpty(e.Order)}
+	r.row = row.Row{
 		Deletion: row.Live(),
 		Liveness: row.Liveness{Timestamp: entryTimestamp, LocalTime: row.NoDeletionTime},
 	}
-	o.buf, o.row.Clustering = row.AppendClustering(o.buf[:0], x.Table, o.values[:])
+	r.buf, r.row.Clustering = row.AppendClustering(r.buf[:0], x.Table, r.values[:])
 	if block != nil {
-		o.cell[0] = row.Cell{Timestamp: entryTimestamp, LocalTime: row.NoDeletionTime, Value: block}
-		o.row.Cells = o.cell[:]
+		r.cell[0] = row.Cell{Timestamp: entryTimestamp, LocalTime: row.NoDeletionTime, Value: block}
+		r.row.Cells = r.cell[:]
 	}
-	o.u.Row = &o.row
-	return &o.u
+	r.u.Row = &r.row
+	return &r.u
 }
 
 // oneRow is a partition of the index's table that has a single row.
@@ -116,16 +116,16 @@ func newOneRow(x *Index, key []byte, e Entry, block []byte) *oneRow {
 }
 
 // Key implements row.Partition.
-func (p *oneRow) Key() row.Key { return p.key }
+func (r *oneRow) Key() row.Key { return r.key }
 
 // Next implements row.Partition.
-func (p *oneRow) Next() (u *row.Unfiltered, _ error) {
-	u, p.next = p.next, nil
+func (r *oneRow) Next() (u *row.Unfiltered, _ error) {
+	u, r.next = r.next, nil
 	return u, nil
 }
 
 // Close implements row.Partition.
-func (p *oneRow) Close() error { return nil }
+func (r *oneRow) Close() error { return nil }
 
 // entriesOnly implements the partition-level methods of row.Partition for a partition that has only rows.
 type entriesOnly struct{}

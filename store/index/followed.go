@@ -131,20 +131,20 @@ func (f *Followed) isFound(r *row.Row) bool {
 }
 
 // AddWaste records that a read has followed stale entries of an open SSTable of rows, and returns their total so far.
-func (t *Set) AddWaste(file *sstable.Table, entries int64) int64 {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.wasted[file] += entries
-	return t.wasted[file]
+func (se *Set) AddWaste(file *sstable.Table, entries int64) int64 {
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	se.wasted[file] += entries
+	return se.wasted[file]
 }
 
 // Wasteful returns the SSTables for which the total of AddWaste has reached their cost.
-func (t *Set) Wasteful(cost func(*sstable.Table) int64) map[sstable.Descriptor]bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (se *Set) Wasteful(cost func(*sstable.Table) int64) map[sstable.Descriptor]bool {
+	se.mu.Lock()
+	defer se.mu.Unlock()
 
 	wasteful := map[sstable.Descriptor]bool{}
-	for file, entries := range t.wasted {
+	for file, entries := range se.wasted {
 		if entries >= cost(file) {
 			wasteful[file.Descriptor()] = true
 		}

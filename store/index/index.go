@@ -155,94 +155,97 @@ func table(of *schema.Table, name string, id uint64) *schema.Table {
 }
 
 // OfPartitions reports whether entries refer to whole partitions, as they do for static and partition key columns.
-func (x *Index) OfPartitions() bool { return x.kind == schema.Static || x.kind == schema.PartitionKey }
+func (index *Index) OfPartitions() bool {
+	return index.kind == schema.Static || index.kind == schema.PartitionKey
+}
 
 // OfKeys reports whether the column is part of the partition key.
-func (x *Index) OfKeys() bool { return x.kind == schema.PartitionKey }
+func (index *Index) OfKeys() bool { return index.kind == schema.PartitionKey }
 
 // OfClustering reports whether the column is a clustering column.
-func (x *Index) OfClustering() bool { return x.kind == schema.Clustering }
+func (index *Index) OfClustering() bool { return index.kind == schema.Clustering }
 
 // Serves reports whether the index can find the rows that may satisfy a predicate.
-func (x *Index) Serves(p *row.Predicate) bool {
-	if p.Column.ID != x.column || p.Op == row.NotEqual || p.Op.Excludes() || x.Vectors != nil {
+func (index *Index) Serves(p *row.Predicate) bool {
+	if p.Column.ID != index.column || p.Op == row.NotEqual || p.Op.Excludes() || index.Vectors != nil {
 		return false
 	}
 	// A predicate ignores the same differences in text whichever index is read. If a column has several indexes, one
 	// that normalizes in another way would miss matching rows.
-	foldsAlike := x.folds == p.Column.FoldsOf(x.part)
+	foldsAlike := index.folds == p.Column.FoldsOf(index.part)
 	switch {
-	case x.hasTextTerms():
-		return x.servesText(p)
+	case index.hasTextTerms():
+		return index.servesText(p)
 	case p.Op == row.Like:
 		return false
 	case p.Op == row.Contains:
-		return x.part == "values" && foldsAlike
+		return index.part == "values" && foldsAlike
 	case p.Op == row.ContainsKey:
-		return x.part == "keys" && foldsAlike
+		return index.part == "keys" && foldsAlike
 	case p.Element != nil:
-		return x.part == "entries" && p.Op == row.Equal
+		return index.part == "entries" && p.Op == row.Equal
 	case p.Op == row.Equal && !foldsAlike:
 		return false
-	case x.folds != 0 && p.Op != row.Equal:
+	case index.folds != 0 && p.Op != row.Equal:
 		return false // folded terms do not sort like the original texts
 	}
-	return x.part == "" || x.part == "full"
+	return index.part == "" || index.part == "full"
 }
 
 // servesRanges reports whether Spans may return a range of terms.
-func (x *Index) servesRanges() bool {
-	return x.Vectors == nil && (x.hasTextTerms() || (x.folds == 0 && (x.part == "" || x.part == "full")))
+func (index *Index) servesRanges() bool {
+	return index.Vectors == nil &&
+		(index.hasTextTerms() || (index.folds == 0 && (index.part == "" || index.part == "full")))
 }
 
 // term appends to dst the term for an indexed value, normalized and truncated to termMax. values has one element, or a
 // key and a value for an index on map entries.
-func (x *Index) term(dst []byte, values ...[]byte) []byte {
+func (index *Index) term(dst []byte, values ...[]byte) []byte {
 	from := len(dst)
-	if x.folds != 0 {
+	if index.folds != 0 {
 		// There is only one value here, because indexes on map entries do not normalize text.
-		values = [][]byte{x.folds.Fold(values[0])}
+		values = [][]byte{index.folds.Fold(values[0])}
 	}
-	dst = x.fullTerm(dst, values...)
+	dst = index.fullTerm(dst, values...)
 	return dst[:min(len(dst), from+termMax)]
 }
 
 // fullTerm appends the untruncated term of some values.
-func (x *Index) fullTerm(dst []byte, values ...[]byte) []byte {
-	return types.AppendClustering(dst, x.types, nil, values)
+func (index *Index) fullTerm(dst []byte, values ...[]byte) []byte {
+	return types.AppendClustering(dst, index.types, nil, values)
 }
 
 // eachOf calls the callback for each term of one column value. It builds the terms in scratch, and returns scratch for
 // reuse.
-func (x *Index) eachOf(v, scratch []byte, found func(term []byte) error) ([]byte, error) {
-	if x.hasTextTerms() {
-		return x.eachOfText(v, scratch, found)
+func (index *Index) eachOf(v, scratch []byte, found func(term []byte) error) ([]byte, error) {
+	if index.hasTextTerms() {
+		return index.eachOfText(v, scratch, found)
 	}
-	if x.frozen != nil {
-		return x.eachOfFrozen(v, scratch, found)
+	if index.frozen != nil {
+		return index.eachOfFrozen(v, scratch, found)
 	}
-	scratch = x.term(scratch[:0], v)
+	scratch = index.term(scratch[:0], v)
 	return scratch, found(scratch)
 }
 
 // eachOfFrozen calls found for the term of each element of a frozen collection.
-func (x *Index) eachOfFrozen(collection, scratch []byte, found func(term []byte) error) ([]byte, error) {
-	for it := x.frozen.Elements(collection); ; {
+func (index *Index) eachOfFrozen(collection, scratch []byte, found func(term []byte) error) ([]byte, error) {
+	for it := index.frozen.Elements(collection); ; {
 		key, ok := it.Next()
 		if !ok {
 			return scratch, nil
 		}
 		value := key
-		if x.frozen.Kind == types.Map {
+		if index.frozen.Kind == types.Map {
 			value, _ = it.Next()
 		}
-		switch x.part {
+		switch index.part {
 		case "entries":
-			scratch = x.term(scratch[:0], orEmpty(key), orEmpty(value))
+			scratch = index.term(scratch[:0], orEmpty(key), orEmpty(value))
 		case "keys":
-			scratch = x.term(scratch[:0], orEmpty(key))
+			scratch = index.term(scratch[:0], orEmpty(key))
 		default:
-			scratch = x.term(scratch[:0], orEmpty(value))
+			scratch = index.term(scratch[:0], orEmpty(value))
 		}
 		if err := found(scratch); err != nil {
 			return scratch, err
@@ -255,10 +258,10 @@ type Span struct{ From, To []byte }
 
 // Spans returns the ranges of terms whose entries include all rows that may satisfy the i-th predicate, which the index
 // must serve. If that is a bound of a range, the span also has the other bound, if there is one among the predicates.
-func (x *Index) Spans(ps []row.Predicate, i int) (out []Span) {
+func (index *Index) Spans(ps []row.Predicate, i int) (out []Span) {
 	p := &ps[i]
-	if x.hasTextTerms() {
-		return x.likeSpans(p)
+	if index.hasTextTerms() {
+		return index.likeSpans(p)
 	}
 
 	if p.Op == row.Equal || p.Op == row.Contains || p.Op == row.ContainsKey {
@@ -267,7 +270,7 @@ func (x *Index) Spans(ps []row.Predicate, i int) (out []Span) {
 			if p.Element != nil {
 				values = [][]byte{p.Element, v}
 			}
-			t := x.term(nil, values...)
+			t := index.term(nil, values...)
 			out = append(out, Span{t, t})
 		}
 		return out
@@ -275,14 +278,14 @@ func (x *Index) Spans(ps []row.Predicate, i int) (out []Span) {
 
 	var common Span
 	for _, bound := range ps {
-		if !x.Serves(&bound) || len(bound.Values) != 1 {
+		if !index.Serves(&bound) || len(bound.Values) != 1 {
 			continue
 		}
 		switch bound.Op {
 		case row.Greater, row.GreaterOrEqual:
-			common.From = x.term(nil, bound.Values[0])
+			common.From = index.term(nil, bound.Values[0])
 		case row.Less, row.LessOrEqual:
-			common.To = x.term(nil, bound.Values[0])
+			common.To = index.term(nil, bound.Values[0])
 		}
 	}
 	return []Span{common}
@@ -303,24 +306,24 @@ func Key(term []byte) row.Key { return row.Key{Prefix: Partitioner{}.Prefix(term
 
 // Each calls the callback for every term of a row. t may be any version of the indexed table's definition. The term is
 // valid only during the call. Each returns scratch for reuse.
-func (x *Index) Each(t *schema.Table, r *row.Row, scratch []byte, found func(term []byte) error) ([]byte, error) {
-	if r == nil || r.Static != (x.kind == schema.Static) || x.kind == schema.PartitionKey {
+func (index *Index) Each(t *schema.Table, r *row.Row, scratch []byte, found func(term []byte) error) ([]byte, error) {
+	if r == nil || r.Static != (index.kind == schema.Static) || index.kind == schema.PartitionKey {
 		return scratch, nil
 	}
 
-	if x.kind == schema.Clustering {
+	if index.kind == schema.Clustering {
 		vs := row.ReadValues(t.ClusteringTypes(), len(t.Clustering), r.Clustering.Values)
-		for range x.at {
+		for range index.at {
 			vs.Next()
 		}
 		v, ok := vs.Next()
 		if !ok {
 			return scratch, vs.Err()
 		}
-		return x.eachOf(orEmpty(v), scratch, found)
+		return index.eachOf(orEmpty(v), scratch, found)
 	}
 
-	col := t.ColumnByID(x.column)
+	col := t.ColumnByID(index.column)
 	if col == nil {
 		return scratch, nil
 	}
@@ -333,15 +336,15 @@ func (x *Index) Each(t *schema.Table, r *row.Row, scratch []byte, found func(ter
 		var err error
 		v := orEmpty(c.Value)
 		switch {
-		case x.frozen != nil:
-			scratch, err = x.eachOf(v, scratch, found)
-		case x.part == "entries":
-			scratch = x.term(scratch[:0], c.Path, v)
+		case index.frozen != nil:
+			scratch, err = index.eachOf(v, scratch, found)
+		case index.part == "entries":
+			scratch = index.term(scratch[:0], c.Path, v)
 			err = found(scratch)
-		case x.part == "keys", x.part == "values" && col.Type.Kind == types.Set:
-			scratch, err = x.eachOf(c.Path, scratch, found)
+		case index.part == "keys", index.part == "values" && col.Type.Kind == types.Set:
+			scratch, err = index.eachOf(c.Path, scratch, found)
 		default:
-			scratch, err = x.eachOf(v, scratch, found)
+			scratch, err = index.eachOf(v, scratch, found)
 		}
 		if err != nil {
 			return scratch, err
@@ -351,12 +354,12 @@ func (x *Index) Each(t *schema.Table, r *row.Row, scratch []byte, found func(ter
 }
 
 // EachOfKey is like Each, but for an index on a partition key column.
-func (x *Index) EachOfKey(t *schema.Table, key, scratch []byte, found func(term []byte) error) ([]byte, error) {
+func (index *Index) EachOfKey(t *schema.Table, key, scratch []byte, found func(term []byte) error) ([]byte, error) {
 	parts := types.SplitKey(nil, key, len(t.PartitionKey))
-	if x.at >= len(parts) {
+	if index.at >= len(parts) {
 		return scratch, nil
 	}
-	return x.eachOf(parts[x.at], scratch, found)
+	return index.eachOf(parts[index.at], scratch, found)
 }
 
 func orEmpty(b []byte) []byte {

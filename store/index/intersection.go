@@ -13,21 +13,21 @@ import (
 // the choices, it returns the intersection of their entries.
 //
 // If tokensSuffice is set, findEntries may return commonTokens instead of whole entries.
-func (r *Cursor) findEntries(choices Choices, tokensSuffice bool) (entryIterator, error) {
-	used, err := chooseIndexes(r.finders(choices))
+func (cursor *Cursor) findEntries(choices Choices, tokensSuffice bool) (entryIterator, error) {
+	used, err := chooseIndexes(cursor.finders(choices))
 	if err != nil {
 		return nil, err
 	}
-	r.x = used[0].x
-	r.used = used
+	cursor.x = used[0].x
+	cursor.used = used
 	for _, f := range used {
-		r.from.Command.Sources.AddIndex(f.x.Declared.Name)
+		cursor.from.Command.Sources.AddIndex(f.x.Declared.Name)
 	}
 	tokensSuffice = tokensSuffice && used[0].hasExactTerms()
 	if len(used) == 1 && !tokensSuffice {
 		return used[0].findEntries()
 	}
-	out := &intersection{r: r, lastToken: r.lastToken()}
+	out := &intersection{r: cursor, lastToken: cursor.lastToken()}
 	for _, f := range used {
 		list, err := f.entryList()
 		out.lists = append(out.lists, list)
@@ -48,28 +48,28 @@ func (f *entryFinder) hasExactTerms() bool {
 }
 
 // firstToken is the prefix of the token at which the read begins.
-func (r *Cursor) firstToken() uint64 {
-	if r.from.Command.Start.Open {
+func (cursor *Cursor) firstToken() uint64 {
+	if cursor.from.Command.Start.Open {
 		return 0
 	}
-	return r.from.Command.Start.Key.Prefix
+	return cursor.from.Command.Start.Key.Prefix
 }
 
 // lastToken is the prefix of the token at which the read ends.
-func (r *Cursor) lastToken() uint64 {
-	if r.from.Command.End.Open {
+func (cursor *Cursor) lastToken() uint64 {
+	if cursor.from.Command.End.Open {
 		return math.MaxUint64
 	}
-	return r.from.Command.End.Key.Prefix
+	return cursor.from.Command.End.Key.Prefix
 }
 
 // isPastEnd reports whether the read ends at a key, and an entry follows the last slice of that partition.
-func (r *Cursor) isPastEnd(e Entry) bool {
-	c := r.from.Command
+func (cursor *Cursor) isPastEnd(e Entry) bool {
+	c := cursor.from.Command
 	if !c.End.HasKey {
 		return false
 	}
-	order := row.CompareKeys(e.Key, c.End.Key, r.t.storage.opts.Partitioner.CompareTie)
+	order := row.CompareKeys(e.Key, c.End.Key, cursor.t.storage.opts.Partitioner.CompareTie)
 	return order > 0 || (order == 0 && isBeyond(c.Filter.Slices, e.Order))
 }
 
@@ -171,51 +171,51 @@ type intersection struct {
 	lastToken uint64 // of the read; without it, the search for a common entry could go on to the end of the ring
 }
 
-func (c *intersection) next() (*Entry, error) {
+func (isect *intersection) next() (*Entry, error) {
 	for {
-		if found, err := c.commonToken(); !found {
+		if found, err := isect.commonToken(); !found {
 			return nil, err
 		}
-		for i, list := range c.lists {
-			first, err := list.seekOrder(c.least)
-			if first == nil || c.r.isPastEnd(*first.head) {
+		for i, list := range isect.lists {
+			first, err := list.seekOrder(isect.least)
+			if first == nil || isect.r.isPastEnd(*first.head) {
 				return nil, err
 			}
-			differs := (i > 0 && first.head.compare(c.least) != 0) || first.token != c.token
-			c.least.copyFrom(*first.head)
-			c.token = first.token
+			differs := (i > 0 && first.head.compare(isect.least) != 0) || first.token != isect.token
+			isect.least.copyFrom(*first.head)
+			isect.token = first.token
 			if differs {
 				break
 			}
-			if i == len(c.lists)-1 {
+			if i == len(isect.lists)-1 {
 				// Appending a zero byte gives the smallest order that is greater than this entry's.
-				c.least.Order = append(c.least.Order, 0)
+				isect.least.Order = append(isect.least.Order, 0)
 				return first.head, nil
 			}
 		}
 	}
 }
 
-// commonToken advances c.token to the next token that occurs in every list. found is false at the end.
-func (c *intersection) commonToken() (found bool, err error) {
-	for i, agreed := 0, 0; agreed < len(c.lists); i++ {
-		if i == len(c.lists) {
+// commonToken advances isect.token to the next token that occurs in every list. found is false at the end.
+func (isect *intersection) commonToken() (found bool, err error) {
+	for i, agreed := 0, 0; agreed < len(isect.lists); i++ {
+		if i == len(isect.lists) {
 			i = 0
 		}
-		token, found, err := c.lists[i].seekToken(c.token)
-		if !found || token > c.lastToken {
+		token, found, err := isect.lists[i].seekToken(isect.token)
+		if !found || token > isect.lastToken {
 			return false, err
 		}
 		agreed++
-		if token != c.token {
-			c.token, agreed = token, 1
+		if token != isect.token {
+			isect.token, agreed = token, 1
 		}
 	}
 	return true, nil
 }
 
-func (c *intersection) close() (err error) {
-	for _, list := range c.lists {
+func (isect *intersection) close() (err error) {
+	for _, list := range isect.lists {
 		err = errors.Join(err, list.close())
 	}
 	return err

@@ -30,44 +30,44 @@ type likes struct {
 }
 
 // hasTextTerms reports whether the index has analyzed text terms, as LIKE needs.
-func (x *Index) hasTextTerms() bool { return x.likes != nil && x.likes.Texts }
+func (index *Index) hasTextTerms() bool { return index.likes != nil && index.likes.Texts }
 
 // servesText does the work of Serves for an index with analyzed text terms.
-func (x *Index) servesText(p *row.Predicate) bool {
+func (index *Index) servesText(p *row.Predicate) bool {
 	if len(p.Values) != 1 || p.Element != nil {
 		return false
 	}
 	if p.Op == row.Like {
 		pattern := fold.ParsePattern(p.Values[0])
-		return *p.Column.Analysis() == x.likes.Analysis && (x.likes.indexSuffixes || !pattern.Leading)
+		return *p.Column.Analysis() == index.likes.Analysis && (index.likes.indexSuffixes || !pattern.Leading)
 	}
-	return p.Op == row.Equal && x.likes.Split == fold.Whole && x.likes.Rules == p.Column.FoldsOf("")
+	return p.Op == row.Equal && index.likes.Split == fold.Whole && index.likes.Rules == p.Column.FoldsOf("")
 }
 
 // likeTerm appends the term of a text that has been analysed.
-func (x *Index) likeTerm(dst, text []byte) []byte {
+func (index *Index) likeTerm(dst, text []byte) []byte {
 	longest := termMax
-	if x.likes.indexSuffixes {
+	if index.likes.indexSuffixes {
 		longest = suffixBytesMax
 	}
 	from := len(dst)
-	dst = x.fullTerm(dst, text)
+	dst = index.fullTerm(dst, text)
 	return dst[:min(len(dst), from+longest)]
 }
 
 // eachOfText calls found for the terms of a text.
-func (x *Index) eachOfText(text, scratch []byte, found func(term []byte) error) ([]byte, error) {
+func (index *Index) eachOfText(text, scratch []byte, found func(term []byte) error) ([]byte, error) {
 	var err error
 	one := func(text []byte) bool {
-		scratch = x.likeTerm(scratch[:0], text)
+		scratch = index.likeTerm(scratch[:0], text)
 		err = found(scratch)
 		return err == nil
 	}
-	if x.likes.indexSuffixes && len(text) > suffixedTextBytesMax {
+	if index.likes.indexSuffixes && len(text) > suffixedTextBytesMax {
 		return scratch, found(longTerm)
 	}
-	x.likes.Terms(text, func(term []byte) bool {
-		if !one(term) || !x.likes.indexSuffixes {
+	index.likes.Terms(text, func(term []byte) bool {
+		if !one(term) || !index.likes.indexSuffixes {
 			return err == nil
 		}
 		for len(term) > 0 {
@@ -82,7 +82,7 @@ func (x *Index) eachOfText(text, scratch []byte, found func(term []byte) error) 
 }
 
 // likeSpans returns the terms of the texts that may match a predicate.
-func (x *Index) likeSpans(p *row.Predicate) (out []Span) {
+func (index *Index) likeSpans(p *row.Predicate) (out []Span) {
 	pattern := fold.Pattern{Text: p.Values[0]}
 	if p.Op == row.Like {
 		pattern = fold.ParsePattern(p.Values[0])
@@ -90,7 +90,7 @@ func (x *Index) likeSpans(p *row.Predicate) (out []Span) {
 	// A matching row has every term of the pattern, so it is enough to search for the longest one.
 	var longest []byte
 	some := false
-	x.likes.Terms(pattern.Text, func(text []byte) bool {
+	index.likes.Terms(pattern.Text, func(text []byte) bool {
 		if !some || len(text) > len(longest) {
 			longest, some = bytes.Clone(text), true
 		}
@@ -100,12 +100,12 @@ func (x *Index) likeSpans(p *row.Predicate) (out []Span) {
 	case !some:
 		return []Span{{longTerm, longTerm}} // nothing can match
 	case pattern.Trailing, pattern.Leading && len(longest) == 0: // an empty suffix matches every text
-		out = append(out, x.beginningWith(longest))
+		out = append(out, index.beginningWith(longest))
 	default:
-		t := x.likeTerm(nil, longest)
+		t := index.likeTerm(nil, longest)
 		out = append(out, Span{t, t})
 	}
-	if x.likes.indexSuffixes {
+	if index.likes.indexSuffixes {
 		out = append(out, Span{longTerm, longTerm})
 	}
 	return out
@@ -113,9 +113,9 @@ func (x *Index) likeSpans(p *row.Predicate) (out []Span) {
 
 // beginningWith returns the span of all terms with a given prefix. The prefix is cut at its first zero byte, whose
 // encoding depends on what follows it.
-func (x *Index) beginningWith(text []byte) Span {
+func (index *Index) beginningWith(text []byte) Span {
 	text, _, _ = bytes.Cut(text, []byte{0})
-	from := x.likeTerm(nil, text)
+	from := index.likeTerm(nil, text)
 	from = from[:min(len(from), 1+len(text))] // keep the leading byte and the text; drop the terminator
 	return Span{from, append(bytes.Clone(from), 0xff)}
 }

@@ -19,9 +19,9 @@ type Memtable struct {
 func Unindexed(rows *memtable.Memtable) Memtable { return Memtable{rows: rows} }
 
 // NewMemtable returns a Memtable for rows, which must be empty. The caller holds one reference.
-func (t *Set) NewMemtable(rows *memtable.Memtable) Memtable {
-	g, o := Memtable{rows: rows, entries: map[string]*memtable.Memtable{}}, &t.storage.opts
-	for _, x := range t.All() {
+func (se *Set) NewMemtable(rows *memtable.Memtable) Memtable {
+	g, o := Memtable{rows: rows, entries: map[string]*memtable.Memtable{}}, &se.storage.opts
+	for _, x := range se.All() {
 		// A vector index has no entries in memory; a search compares all vectors in the memtable.
 		if x.Vectors == nil {
 			g.indexes = append(g.indexes, x)
@@ -37,50 +37,50 @@ func (t *Set) NewMemtable(rows *memtable.Memtable) Memtable {
 }
 
 // Ref adds a reference to the entries, but not to the rows.
-func (g *Memtable) Ref() {
-	for _, m := range g.entries {
+func (mem *Memtable) Ref() {
+	for _, m := range mem.entries {
 		m.Ref()
 	}
 }
 
 // Unref drops a reference to the entries.
-func (g *Memtable) Unref() {
-	for _, m := range g.entries {
+func (mem *Memtable) Unref() {
+	for _, m := range mem.entries {
 		m.Unref()
 	}
 }
 
 // Bytes returns the memory that the entries have charged to the budget.
-func (g *Memtable) Bytes() (n int64) {
-	for _, m := range g.entries {
+func (mem *Memtable) Bytes() (n int64) {
+	for _, m := range mem.entries {
 		n += m.Bytes()
 	}
 	return n
 }
 
 // UsedBytes returns the part of Bytes that holds entries.
-func (g *Memtable) UsedBytes() (n int64) {
-	for _, m := range g.entries {
+func (mem *Memtable) UsedBytes() (n int64) {
+	for _, m := range mem.entries {
 		n += m.Stats().Used
 	}
 	return n
 }
 
 // Covers reports whether g has entries for all current indexes that keep entries in memory.
-func (t *Set) Covers(g *Memtable) bool {
-	return !slices.ContainsFunc(t.All(), func(x *Index) bool { return x.Vectors == nil && g.entries[x.Name] == nil })
+func (se *Set) Covers(g *Memtable) bool {
+	return !slices.ContainsFunc(se.All(), func(x *Index) bool { return x.Vectors == nil && g.entries[x.Name] == nil })
 }
 
 // Add adds the entries for an update that was applied to the rows of g.
-func (t *Set) Add(g *Memtable, u *row.Update) error {
+func (se *Set) Add(g *Memtable, u *row.Update) error {
 	if len(g.indexes) == 0 {
 		return nil
 	}
-	f, ok := t.storage.feeds.Get().(*Feed)
+	f, ok := se.storage.feeds.Get().(*Feed)
 	if !ok {
 		f = new(Feed)
 	}
-	defer t.storage.feeds.Put(f)
+	defer se.storage.feeds.Put(f)
 	for _, x := range g.indexes {
 		u.Rewind()
 		f.Begin(x, g.entries[x.Name].Apply)

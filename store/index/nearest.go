@@ -54,7 +54,7 @@ func byScore(a, b ranked) int { return cmp.Compare(b.score, a.score) }
 // OpenNearest opens a Cursor for a vector search. The Cursor returns the rows that Command.Nearest asks for.
 // OpenNearest does the whole search and may block. It uses the given callback to read the rows of the candidates and
 // verify them. After an error there is nothing to close.
-func (r *Cursor) OpenNearest(t *Set, from Source, read func(*row.Command) (row.Partitions, error)) (err error) {
+func (cursor *Cursor) OpenNearest(t *Set, from Source, read func(*row.Command) (row.Partitions, error)) (err error) {
 	c := from.Command
 	n := &nearestSearch{t: t, from: from, read: read, c: c, x: t.vectorIndex(c.Nearest.Column), seen: map[string]bool{}}
 	if n.similarity, err = vector.ParseSimilarity(n.x.Vectors.Similarity); err != nil {
@@ -68,22 +68,22 @@ func (r *Cursor) OpenNearest(t *Set, from Source, read func(*row.Command) (row.P
 	for _, b := range n.best {
 		found = append(found, b.entry)
 	}
-	r.t = t
-	r.x = n.x
-	r.from = from
-	r.entries = newSortedEntries(found)
-	return r.readEntry()
+	cursor.t = t
+	cursor.x = n.x
+	cursor.from = from
+	cursor.entries = newSortedEntries(found)
+	return cursor.readEntry()
 }
 
 // vectorIndex returns the vector index of a column. If the index was dropped meanwhile, it returns one without entries,
 // so that all rows are scanned.
-func (t *Set) vectorIndex(col *schema.Column) *Index {
-	for _, x := range t.All() {
+func (se *Set) vectorIndex(col *schema.Column) *Index {
+	for _, x := range se.All() {
 		if x.Vectors != nil && x.Vectors.Column == col.ID {
 			return x
 		}
 	}
-	return New(t.def.Load(), &schema.Index{Column: col.Name, Custom: true})
+	return New(se.def.Load(), &schema.Index{Column: col.Name, Custom: true})
 }
 
 // findNearest fills n.best.

@@ -13,9 +13,9 @@ import (
 const scannedRowsMax = 128
 
 // Narrow reduces the slices of filter, with which a command reads the partition k, to the rows that may match its
-// predicates. No slices are left if no row can match. choices must be the result of t.For, and not nil. To the index,
+// predicates. No slices are left if no row can match. choices must be the result of se.For, and not nil. To the index,
 // the partition is a token range with one key.
-func (t *Set) Narrow(choices Choices, from Source, k row.Key, filter *row.Filter) (err error) {
+func (se *Set) Narrow(choices Choices, from Source, k row.Key, filter *row.Filter) (err error) {
 	from.Followed.begin(nil)
 
 	// Entries are read in one pass, which would include all those between two slices.
@@ -28,11 +28,11 @@ func (t *Set) Narrow(choices Choices, from Source, k row.Key, filter *row.Filter
 		return file.ExtentFor(filter).Misses(filter.Slices) || !file.MayHave(hash)
 	})
 	// Finding candidates without entries would scan far ahead of the page, and past the limit on scanned rows.
-	choices = slices.DeleteFunc(slices.Clone(choices), func(c choice) bool { return !t.hasEntries(files, c.x) })
+	choices = slices.DeleteFunc(slices.Clone(choices), func(c choice) bool { return !se.hasEntries(files, c.x) })
 	if len(choices) == 0 {
 		return nil
 	}
-	if few, err := t.hasFewRows(from, files, k, filter.Slices); few || err != nil {
+	if few, err := se.hasFewRows(from, files, k, filter.Slices); few || err != nil {
 		return err
 	}
 	one := *from.Command
@@ -46,7 +46,7 @@ func (t *Set) Narrow(choices Choices, from Source, k row.Key, filter *row.Filter
 	from.Command = &one
 	from.Files = sstable.NewRuns(files)
 
-	r := Cursor{t: t, from: from, firstOrder: filter.Slices[0].Start}
+	r := Cursor{t: se, from: from, firstOrder: filter.Slices[0].Start}
 	defer func() { err = errors.Join(err, r.Close()) }()
 	if err := r.start(choices); err != nil {
 		return err
@@ -59,7 +59,7 @@ func (t *Set) Narrow(choices Choices, from Source, k row.Key, filter *row.Filter
 }
 
 // hasFewRows reports whether some slices of a partition are cheaper to scan than to look up in an index.
-func (t *Set) hasFewRows(from Source, files []*sstable.Table, k row.Key, within []row.Slice) (bool, error) {
+func (se *Set) hasFewRows(from Source, files []*sstable.Table, k row.Key, within []row.Slice) (bool, error) {
 	var sources []source
 	for _, g := range from.Memtables {
 		sources = append(sources, memtableSource{g.rows, from.Command.Table})
@@ -68,7 +68,7 @@ func (t *Set) hasFewRows(from Source, files []*sstable.Table, k row.Key, within 
 		sources = append(sources, fileSource{file, from.Options})
 	}
 	filter := columnFilter(from.Command.Table, nil, within, from.Meter)
-	left := cmp.Or(t.storage.opts.PointReadRows, scannedRowsMax)
+	left := cmp.Or(se.storage.opts.PointReadRows, scannedRowsMax)
 	for _, s := range sources {
 		p, err := s.get(k, filter)
 		if err != nil {

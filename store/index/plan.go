@@ -36,9 +36,9 @@ type choice struct {
 }
 
 // For returns the ways in which indexes can find the rows of a command, or nil if there are none.
-func (t *Set) For(c *row.Command) (all Choices) {
+func (se *Set) For(c *row.Command) (all Choices) {
 	for i := range c.Predicates {
-		if x := t.indexFor(c, i); x != nil {
+		if x := se.indexFor(c, i); x != nil {
 			all = append(all, choice{x, i})
 		}
 	}
@@ -47,13 +47,13 @@ func (t *Set) For(c *row.Command) (all Choices) {
 
 // indexFor returns an index that can find the rows that match the i-th predicate, or nil. Only predicates that the
 // replicas evaluate are considered (see row.Command.TestsOnReplica), so that all replicas look for the same rows.
-func (t *Set) indexFor(c *row.Command, i int) *Index {
+func (se *Set) indexFor(c *row.Command, i int) *Index {
 	// Unless the coordinator reads rows again, it needs all deletions of a partition that it has asked for by key.
 	needsAllRows := c.Keys != nil && c.MultiReplica && !c.RereadsRows()
 	if c.Filter.Reversed || needsAllRows || !c.TestsOnReplica(i) {
 		return nil
 	}
-	for _, x := range t.All() {
+	for _, x := range se.All() {
 		// Unless the coordinator reads rows again, each replica must return the static row of every matching
 		// partition in its first response. An index on a clustering column cannot provide that: it has no entry for
 		// a partition in which this replica has only a static row.
@@ -67,12 +67,12 @@ func (t *Set) indexFor(c *row.Command, i int) *Index {
 }
 
 // finders returns a finder for each choice, except that the two bounds of a range share one.
-func (r *Cursor) finders(choices Choices) (all []*entryFinder) {
+func (cursor *Cursor) finders(choices Choices) (all []*entryFinder) {
 	for _, c := range choices {
-		spans := c.x.Spans(r.from.Command.Predicates, c.predicate)
+		spans := c.x.Spans(cursor.from.Command.Predicates, c.predicate)
 		isSame := func(f *entryFinder) bool { return f.x == c.x && slices.EqualFunc(f.spans, spans, Span.equal) }
 		if !slices.ContainsFunc(all, isSame) {
-			all = append(all, &entryFinder{r: r, choice: c, spans: spans})
+			all = append(all, &entryFinder{r: cursor, choice: c, spans: spans})
 		}
 	}
 	for _, f := range all {
@@ -86,18 +86,18 @@ func (r *Cursor) finders(choices Choices) (all []*entryFinder) {
 // Leading returns the position of the predicate on a regular or static column for which an index finds the fewest rows
 // in all of from's data. Without such a predicate it returns 0. Tokens are hashes, so the result is also a good choice
 // for the data of other nodes; see row.Command.LeadColumn.
-func (t *Set) Leading(from Source) (predicate int, err error) {
+func (se *Set) Leading(from Source) (predicate int, err error) {
 	// The keys only limit the choices. If a static column led a read by key, the replicas would return all its rows.
 	whole := row.Command{Table: from.Command.Table, Keys: from.Command.Keys, Predicates: from.Command.Predicates,
 		Start: row.Bound{Open: true}, End: row.Bound{Open: true}, Filter: row.Filter{Slices: row.AllRows()}}
 	from.Command = &whole
-	choices := slices.DeleteFunc(t.For(&whole), func(c choice) bool {
+	choices := slices.DeleteFunc(se.For(&whole), func(c choice) bool {
 		return c.x.kind != schema.Regular && c.x.kind != schema.Static
 	})
 	if len(choices) == 0 {
 		return 0, nil
 	}
-	r := Cursor{t: t, from: from}
+	r := Cursor{t: se, from: from}
 	defer func() { err = errors.Join(err, r.Close()) }()
 	used, err := chooseIndexes(r.finders(choices))
 	if err != nil {

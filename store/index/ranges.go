@@ -228,14 +228,14 @@ func newSortedEntries(entries []Entry) *sortedEntries {
 	return &sortedEntries{entries}
 }
 
-func (c *sortedEntries) next() (e *Entry, _ error) {
-	if len(c.rest) > 0 {
-		e, c.rest = &c.rest[0], c.rest[1:]
+func (s *sortedEntries) next() (e *Entry, _ error) {
+	if len(s.rest) > 0 {
+		e, s.rest = &s.rest[0], s.rest[1:]
 	}
 	return e, nil
 }
 
-func (c *sortedEntries) close() error { return nil }
+func (s *sortedEntries) close() error { return nil }
 
 // runEntries iterates over the entries of SSTables that are in token order and do not overlap. It opens one at a time,
 // so that a page does not pay for the SSTables beyond its end.
@@ -245,26 +245,26 @@ type runEntries struct {
 	open entryIterator
 }
 
-func (c *runEntries) next() (e *Entry, err error) {
+func (r *runEntries) next() (e *Entry, err error) {
 	for {
-		if c.open != nil {
-			if e, err = c.open.next(); e != nil || err != nil {
+		if r.open != nil {
+			if e, err = r.open.next(); e != nil || err != nil {
 				return e, err
 			}
 		}
-		if err := c.close(); err != nil || len(c.rest) == 0 {
+		if err := r.close(); err != nil || len(r.rest) == 0 {
 			return nil, err
 		}
-		if c.open, err = mergeEntries(c.f.appendFile(nil, c.rest[0])); err != nil {
+		if r.open, err = mergeEntries(r.f.appendFile(nil, r.rest[0])); err != nil {
 			return nil, err
 		}
-		c.rest = c.rest[1:]
+		r.rest = r.rest[1:]
 	}
 }
 
-func (c *runEntries) close() error {
-	open := c.open
-	c.open = nil
+func (r *runEntries) close() error {
+	open := r.open
+	r.open = nil
 	if open == nil {
 		return nil
 	}

@@ -19,60 +19,60 @@ type rowScan struct {
 	ended bool
 }
 
-func (l *rowScan) close() error { return l.ps.Close() }
+func (s *rowScan) close() error { return s.ps.Close() }
 
-func (l *rowScan) next() (*Entry, error) {
-	for !l.ended {
-		if l.p == nil {
-			p, err := l.ps.Next()
+func (s *rowScan) next() (*Entry, error) {
+	for !s.ended {
+		if s.p == nil {
+			p, err := s.ps.Next()
 			if p == nil || err != nil {
-				l.ended = err == nil
+				s.ended = err == nil
 				return nil, err
 			}
-			if l.f.x.OfPartitions() {
-				if l.matchesPartition(p) {
-					return l.entry(p.Key(), nil), nil
+			if s.f.x.OfPartitions() {
+				if s.matchesPartition(p) {
+					return s.entry(p.Key(), nil), nil
 				}
 				continue
 			}
-			l.p = p
+			s.p = p
 		}
 
-		order, err := l.nextMatch()
+		order, err := s.nextMatch()
 		if err != nil {
 			return nil, err
 		}
 		if order != nil {
-			return l.entry(l.p.Key(), order), nil
+			return s.entry(s.p.Key(), order), nil
 		}
 
-		p := l.p
-		l.p = nil
-		if l.whole {
-			l.whole = false
-			return l.entry(p.Key(), nil), nil
+		p := s.p
+		s.p = nil
+		if s.whole {
+			s.whole = false
+			return s.entry(p.Key(), nil), nil
 		}
 	}
 	return nil, nil
 }
 
 // nextMatch returns the Clustering.Order of the partition's next matching row, or nil at the end of the partition. If
-// the read must also return deletions (see needsDeletions), nextMatch always returns nil. It then sets l.whole if the
+// the read must also return deletions (see needsDeletions), nextMatch always returns nil. It then sets s.whole if the
 // partition has a matching row or a deletion, so that one entry is produced for the whole partition.
-func (l *rowScan) nextMatch() ([]byte, error) {
-	counts := l.f.needsDeletions()
-	l.whole = counts && !l.p.Deletion().IsLive()
-	for !l.whole {
-		u, err := l.p.Next()
+func (s *rowScan) nextMatch() ([]byte, error) {
+	counts := s.f.needsDeletions()
+	s.whole = counts && !s.p.Deletion().IsLive()
+	for !s.whole {
+		u, err := s.p.Next()
 		if u == nil || err != nil {
 			return nil, err
 		}
 		switch {
 		case u.Row == nil:
-			l.whole = counts
-		case !l.f.matches(u.Row, &l.term):
+			s.whole = counts
+		case !s.f.matches(u.Row, &s.term):
 		case counts:
-			l.whole = true
+			s.whole = true
 		default:
 			return orEmpty(u.Row.Clustering.Order), nil
 		}
@@ -80,12 +80,12 @@ func (l *rowScan) nextMatch() ([]byte, error) {
 	return nil, nil
 }
 
-func (l *rowScan) matchesPartition(p row.Partition) (yes bool) {
-	if !l.f.x.OfKeys() {
-		return l.f.matches(p.StaticRow(), &l.term)
+func (s *rowScan) matchesPartition(p row.Partition) (yes bool) {
+	if !s.f.x.OfKeys() {
+		return s.f.matches(p.StaticRow(), &s.term)
 	}
-	l.term, _ = l.f.x.EachOfKey(l.f.r.from.Command.Table, p.Key().Bytes, l.term, func(term []byte) error {
-		yes = yes || l.f.isWanted(term)
+	s.term, _ = s.f.x.EachOfKey(s.f.r.from.Command.Table, p.Key().Bytes, s.term, func(term []byte) error {
+		yes = yes || s.f.isWanted(term)
 		return nil
 	})
 	return yes
@@ -104,9 +104,9 @@ func (f *entryFinder) isWanted(term []byte) bool {
 	return slices.ContainsFunc(f.spans, func(s Span) bool { return s.Contains(term) })
 }
 
-func (l *rowScan) entry(k row.Key, order []byte) *Entry {
-	l.out = Entry{Key: k, Order: order}
-	return &l.out
+func (s *rowScan) entry(k row.Key, order []byte) *Entry {
+	s.out = Entry{Key: k, Order: order}
+	return &s.out
 }
 
 // columnFilter returns a filter for the values of one column, which may be nil. Large rows come in pieces.

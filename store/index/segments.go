@@ -46,8 +46,8 @@ type segmentWriter struct {
 }
 
 // writeSegments writes the vector index of an SSTable.
-func (t *Set) writeSegments(ctx context.Context, x *Index, f *sstable.Table) error {
-	def := t.def.Load()
+func (se *Set) writeSegments(ctx context.Context, x *Index, f *sstable.Table) error {
+	def := se.def.Load()
 	col, open := def.ColumnByID(x.Vectors.Column), row.Bound{Open: true}
 	ps := scanWhole(fileSource{f, sstable.ReadOptions{Sequential: true, Table: def}}, open, open, def,
 		columnFilter(def, col, row.AllRows(), nil))
@@ -56,12 +56,12 @@ func (t *Set) writeSegments(ctx context.Context, x *Index, f *sstable.Table) err
 		x:    x,
 		rows: vectorRows{ps: ps, table: def, column: col},
 		// Larger segments have fewer centroids per vector, and every search reads all centroids.
-		bytesMax: 2 * t.storage.opts.SortBytes,
+		bytesMax: 2 * se.storage.opts.SortBytes,
 	}
 	if w.rows.column == nil {
 		return ps.Close()
 	}
-	return t.writeEntrySet(x, f, f.Keys(), w)
+	return se.writeEntrySet(x, f, f.Keys(), w)
 }
 
 // Next implements row.Partitions.

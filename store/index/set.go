@@ -99,21 +99,21 @@ func (s *Storage) NewSet(def *schema.Table, dirs []string, newTxnID func() [16]b
 }
 
 // SetDefinition switches to a new definition of the table. The next Build adds and removes entries to match.
-func (t *Set) SetDefinition(def *schema.Table) {
+func (se *Set) SetDefinition(def *schema.Table) {
 	var all []*Index
 	for i := range def.Indexes {
 		if x := New(def, &def.Indexes[i]); x != nil {
 			all = append(all, x)
 		}
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	se.mu.Lock()
+	defer se.mu.Unlock()
 	for _, x := range all {
-		t.names[x.Name] = true
+		se.names[x.Name] = true
 	}
-	t.def.Store(def)
-	t.indexes.Store(&all)
+	se.def.Store(def)
+	se.indexes.Store(&all)
 }
 
 // All returns the current indexes. The caller must not modify the slice.
-func (t *Set) All() []*Index { return *t.indexes.Load() }
+func (se *Set) All() []*Index { return *se.indexes.Load() }

@@ -26,10 +26,10 @@ type FileStats struct {
 }
 
 // EntryBytes returns the size on disk of the entries that all indexes have for an SSTable of rows.
-func (t *Set) EntryBytes(f *sstable.Table) (n int64) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, set := range t.entries[f] {
+func (se *Set) EntryBytes(f *sstable.Table) (n int64) {
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	for _, set := range se.entries[f] {
 		if set != nil {
 			n += set.Bytes()
 		}
@@ -38,11 +38,11 @@ func (t *Set) EntryBytes(f *sstable.Table) (n int64) {
 }
 
 // Stats describes each index of the table, given its current SSTables.
-func (t *Set) Stats(files []*sstable.Table) (out []Stats) {
-	for _, x := range t.All() {
-		stats := Stats{Table: t.def.Load(), Index: x.Declared}
+func (se *Set) Stats(files []*sstable.Table) (out []Stats) {
+	for _, x := range se.All() {
+		stats := Stats{Table: se.def.Load(), Index: x.Declared}
 		for _, f := range files {
-			set := t.Entries(f, x)
+			set := se.Entries(f, x)
 			if set == nil {
 				stats.Missing++
 				continue

@@ -39,34 +39,34 @@ type tieFunc func(r ref) int
 type position struct{ leaf, at int }
 
 // search returns the position of the first entry at or after (prefix, key), and whether it is an exact match.
-func (x *index) search(prefix uint64, tie tieFunc) (p position, found bool) {
-	i := x.leafFor(prefix, tie)
+func (ind *index) search(prefix uint64, tie tieFunc) (p position, found bool) {
+	i := ind.leafFor(prefix, tie)
 	if i < 0 {
 		return position{}, false
 	}
-	l := x.leaves[i]
+	l := ind.leaves[i]
 	next := uint64(math.MaxUint64)
-	if i+1 < len(x.firsts) {
-		next = x.firsts[i+1]
+	if i+1 < len(ind.firsts) {
+		next = ind.firsts[i+1]
 	}
-	from := lowerBound(l.prefixes[:l.n], prefix, x.firsts[i], next)
+	from := lowerBound(l.prefixes[:l.n], prefix, ind.firsts[i], next)
 	if from < l.n && l.prefixes[from] == prefix {
 		if from, found = l.searchTies(from, prefix, tie); found {
 			return position{i, from}, true
 		}
 	}
-	if from == l.n && i+1 < len(x.leaves) {
+	if from == l.n && i+1 < len(ind.leaves) {
 		return position{i + 1, 0}, false
 	}
 	return position{i, from}, false
 }
 
 // leafFor returns the last leaf whose first entry is at or before the search key, or -1.
-func (x *index) leafFor(prefix uint64, tie tieFunc) int {
-	lo, hi := 0, len(x.firsts)
+func (ind *index) leafFor(prefix uint64, tie tieFunc) int {
+	lo, hi := 0, len(ind.firsts)
 	for lo < hi {
 		mid := int(uint(lo+hi) / 2)
-		if first := x.firsts[mid]; first < prefix || (first == prefix && tie(x.leaves[mid].refs[0]) >= 0) {
+		if first := ind.firsts[mid]; first < prefix || (first == prefix && tie(ind.leaves[mid].refs[0]) >= 0) {
 			lo = mid + 1
 		} else {
 			hi = mid
@@ -142,46 +142,46 @@ func lowerBound(s []uint64, x, first, next uint64) int {
 }
 
 // insert adds an entry at the position that search returned.
-func (x *index) insert(p position, prefix uint64, r ref) {
-	x.count++
-	if len(x.leaves) == 0 {
-		x.leaves, x.firsts = append(x.leaves, new(leaf)), append(x.firsts, prefix)
+func (ind *index) insert(p position, prefix uint64, r ref) {
+	ind.count++
+	if len(ind.leaves) == 0 {
+		ind.leaves, ind.firsts = append(ind.leaves, new(leaf)), append(ind.firsts, prefix)
 	}
-	if p.at == 0 && p.leaf > 0 && x.leaves[p.leaf-1].n < leafSize {
+	if p.at == 0 && p.leaf > 0 && ind.leaves[p.leaf-1].n < leafSize {
 		// The entry belongs between two leaves. Appending it to the first avoids shifting the entries of the second.
-		p = position{p.leaf - 1, x.leaves[p.leaf-1].n}
+		p = position{p.leaf - 1, ind.leaves[p.leaf-1].n}
 	}
-	l := x.leaves[p.leaf]
+	l := ind.leaves[p.leaf]
 	if l.n == leafSize {
-		p = x.split(p)
-		l = x.leaves[p.leaf]
+		p = ind.split(p)
+		l = ind.leaves[p.leaf]
 	}
 	copy(l.prefixes[p.at+1:l.n+1], l.prefixes[p.at:l.n])
 	copy(l.refs[p.at+1:l.n+1], l.refs[p.at:l.n])
 	l.prefixes[p.at], l.refs[p.at] = prefix, r
 	if p.at == 0 {
-		x.firsts[p.leaf] = prefix
+		ind.firsts[p.leaf] = prefix
 	}
 	l.n++
 }
 
 // push appends an entry that sorts after all others. It leaves free space in each leaf for later insertions.
-func (x *index) push(prefix uint64, r ref) {
-	last := len(x.leaves) - 1
-	if last < 0 || x.leaves[last].n == leafPushed {
-		x.leaves, x.firsts = append(x.leaves, new(leaf)), append(x.firsts, prefix)
+func (ind *index) push(prefix uint64, r ref) {
+	last := len(ind.leaves) - 1
+	if last < 0 || ind.leaves[last].n == leafPushed {
+		ind.leaves, ind.firsts = append(ind.leaves, new(leaf)), append(ind.firsts, prefix)
 		last++
 	}
-	l := x.leaves[last]
+	l := ind.leaves[last]
 	l.prefixes[l.n], l.refs[l.n] = prefix, r
 	l.n++
-	x.count++
+	ind.count++
 }
 
 // split splits the full leaf at p and returns p's new position. When appending at the leaf's end, it starts an empty
 // leaf instead of moving half of the entries.
-func (x *index) split(p position) position {
-	l := x.leaves[p.leaf]
+func (ind *index) split(p position) position {
+	l := ind.leaves[p.leaf]
 	half := leafSize / 2
 	if p.at == leafSize {
 		half = leafSize
@@ -190,8 +190,8 @@ func (x *index) split(p position) position {
 	r.n = copy(r.prefixes[:], l.prefixes[half:])
 	copy(r.refs[:], l.refs[half:])
 	l.n = half
-	x.leaves = slices.Insert(x.leaves, p.leaf+1, r)
-	x.firsts = slices.Insert(x.firsts, p.leaf+1, r.prefixes[0])
+	ind.leaves = slices.Insert(ind.leaves, p.leaf+1, r)
+	ind.firsts = slices.Insert(ind.firsts, p.leaf+1, r.prefixes[0])
 	if p.at > half || half == leafSize {
 		return position{p.leaf + 1, p.at - half}
 	}
@@ -199,21 +199,21 @@ func (x *index) split(p position) position {
 }
 
 // next returns the position after p.
-func (x *index) next(p position) position {
-	if p.at++; p.at >= x.leaves[p.leaf].n {
+func (ind *index) next(p position) position {
+	if p.at++; p.at >= ind.leaves[p.leaf].n {
 		return position{p.leaf + 1, 0}
 	}
 	return p
 }
 
 // end reports whether p is past the last entry.
-func (x *index) end(p position) bool {
-	return p.leaf >= len(x.leaves) || p.at >= x.leaves[p.leaf].n
+func (ind *index) end(p position) bool {
+	return p.leaf >= len(ind.leaves) || p.at >= ind.leaves[p.leaf].n
 }
 
-func (x *index) at(p position) (uint64, ref) {
-	l := x.leaves[p.leaf]
+func (ind *index) at(p position) (uint64, ref) {
+	l := ind.leaves[p.leaf]
 	return l.prefixes[p.at], l.refs[p.at]
 }
 
-func (x *index) set(p position, r ref) { x.leaves[p.leaf].refs[p.at] = r }
+func (ind *index) set(p position, r ref) { ind.leaves[p.leaf].refs[p.at] = r }

@@ -30,32 +30,32 @@ type hashDir struct {
 }
 
 // dirOf returns the directory of saved hashes below a table's directory.
-func (s *Hasher) dirOf(tableDir string) *hashDir {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.dirs == nil {
-		s.dirs = map[string]*hashDir{}
+func (ha *Hasher) dirOf(tableDir string) *hashDir {
+	ha.mu.Lock()
+	defer ha.mu.Unlock()
+	if ha.dirs == nil {
+		ha.dirs = map[string]*hashDir{}
 	}
-	if s.dirs[tableDir] == nil {
-		s.dirs[tableDir] = &hashDir{fs: s.FS, path: tableDir + "/" + DirName}
+	if ha.dirs[tableDir] == nil {
+		ha.dirs[tableDir] = &hashDir{fs: ha.FS, path: tableDir + "/" + DirName}
 	}
-	return s.dirs[tableDir]
+	return ha.dirs[tableDir]
 }
 
 // RemoveSaved deletes all saved hashes below a table's directory. It only frees space, so errors are logged.
-func (s *Hasher) RemoveSaved(tableDir string) {
-	s.mu.Lock()
-	delete(s.dirs, tableDir)
-	s.mu.Unlock()
+func (ha *Hasher) RemoveSaved(tableDir string) {
+	ha.mu.Lock()
+	delete(ha.dirs, tableDir)
+	ha.mu.Unlock()
 	dir := tableDir + "/" + DirName
-	if err := vfs.RemoveAll(s.FS, dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.Log.Warn("cannot remove saved repair hashes", "dir", dir, "error", err)
+	if err := vfs.RemoveAll(ha.FS, dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		ha.Log.Warn("cannot remove saved repair hashes", "dir", dir, "error", err)
 	}
 }
 
 // RemoveSavedIn deletes the files of saved hashes that overlap some ranges.
-func (s *Hasher) RemoveSavedIn(tableDir string, ranges []token.Range) {
-	dir := s.dirOf(tableDir)
+func (ha *Hasher) RemoveSavedIn(tableDir string, ranges []token.Range) {
+	dir := ha.dirOf(tableDir)
 	for _, r := range token.Normalize(ranges) {
 		for _, one := range dir.overlapping(spanOf(r)) {
 			dir.remove(one)

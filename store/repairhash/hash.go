@@ -191,21 +191,21 @@ func ReadLargePartition(r *field.Reader) LargePartition {
 // Hash returns one hash per leaf. For large ranges it saves the hash of each partition, and rereads only partitions
 // that may have changed since the last call. Every grid gets a fresh View, so that a long request does not pin flushed
 // memtables.
-func (s *Hasher) Hash(ctx context.Context, t Table, q *Request) (*Hashes, error) {
+func (ha *Hasher) Hash(ctx context.Context, t Table, q *Request) (*Hashes, error) {
 	h := &hashing{
-		Hasher: s,
-		dir:    s.dirOf(t.Dir),
+		Hasher: ha,
+		dir:    ha.dirOf(t.Dir),
 		q:      q,
 		out:    &Hashes{},
 		hasher: row.Hasher{BlockBytes: q.BlockBytes},
 	}
 
-	if h.buf, _ = s.buffers.Get().(*buffers); h.buf == nil {
+	if h.buf, _ = ha.buffers.Get().(*buffers); h.buf == nil {
 		h.buf = new(buffers)
 	}
-	defer s.buffers.Put(h.buf)
+	defer ha.buffers.Put(h.buf)
 
-	isThrottled := s.Throttle != nil && !q.ForStream
+	isThrottled := ha.Throttle != nil && !q.ForStream
 	for i := range q.Grids {
 		throttled := h.out.ReadBytes
 		clear(h.buf.details)
@@ -221,7 +221,7 @@ func (s *Hasher) Hash(ctx context.Context, t Table, q *Request) (*Hashes, error)
 		}()
 		if err == nil && isThrottled && h.out.ReadBytes > throttled {
 			// Throttle after Release, so that waiting does not pin memtables and block writers.
-			err = s.Throttle(ctx, h.out.ReadBytes-throttled)
+			err = ha.Throttle(ctx, h.out.ReadBytes-throttled)
 		}
 		if err != nil {
 			return nil, err

@@ -34,9 +34,9 @@ func Buffer(p Partition) (*Buffered, error) {
 	}
 }
 
-// Partition returns an iterator over k in the given direction.
-func (k *Buffered) Partition(reversed bool) Partition {
-	return &bufferedPartition{k: k, reversed: reversed}
+// Partition returns an iterator over b in the given direction.
+func (b *Buffered) Partition(reversed bool) Partition {
+	return &bufferedPartition{k: b, reversed: reversed}
 }
 
 type bufferedPartition struct {

@@ -21,38 +21,38 @@ type builtPartition struct {
 	marker Marker
 }
 
-func (v *builtPartition) reset(part int32) {
-	b := v.b
-	v.part = &b.parts[part]
-	v.row, v.rng = v.rowTo, v.rangeTo
-	for v.rowTo < len(b.rows) && b.rows[v.rowTo].part == part {
-		v.rowTo++
+func (p *builtPartition) reset(part int32) {
+	b := p.b
+	p.part = &b.parts[part]
+	p.row, p.rng = p.rowTo, p.rangeTo
+	for p.rowTo < len(b.rows) && b.rows[p.rowTo].part == part {
+		p.rowTo++
 	}
-	for v.rangeTo < len(b.ranges) && b.ranges[v.rangeTo].part == part {
-		v.rangeTo++
+	for p.rangeTo < len(b.ranges) && b.ranges[p.rangeTo].part == part {
+		p.rangeTo++
 	}
-	v.active = v.active[:0]
-	v.open = Live()
-	v.static = nil
-	if v.row < v.rowTo && b.rows[v.row].static {
-		v.static = v.mergeGroup(&v.statics, v.part.deletion)
+	p.active = p.active[:0]
+	p.open = Live()
+	p.static = nil
+	if p.row < p.rowTo && b.rows[p.row].static {
+		p.static = p.mergeGroup(&p.statics, p.part.deletion)
 	}
 }
 
 // mergeGroup merges the next run of rows with the same clustering.
-func (v *builtPartition) mergeGroup(m *RowMerger, active Deletion) *Row {
-	b := v.b
-	from := v.row
-	for v.row < v.rowTo && b.rows[v.row].static == b.rows[from].static &&
-		bytes.Equal(b.rows[v.row].clustering.Order, b.rows[from].clustering.Order) {
-		v.row++
+func (p *builtPartition) mergeGroup(m *RowMerger, active Deletion) *Row {
+	b := p.b
+	from := p.row
+	for p.row < p.rowTo && b.rows[p.row].static == b.rows[from].static &&
+		bytes.Equal(b.rows[p.row].clustering.Order, b.rows[from].clustering.Order) {
+		p.row++
 	}
 	b.views, b.group = b.views[:0], b.group[:0]
-	for _, r := range b.rows[from:v.row] {
+	for _, r := range b.rows[from:p.row] {
 		b.views = append(b.views,
 			Row{
 				Static:     r.static,
-				Whole:      v.part.table.NeedsMarkers(),
+				Whole:      p.part.table.NeedsMarkers(),
 				Clustering: r.clustering,
 				Liveness:   r.liveness,
 				Deletion:   r.deletion,
@@ -67,77 +67,77 @@ func (v *builtPartition) mergeGroup(m *RowMerger, active Deletion) *Row {
 }
 
 // Key implements Partition. The token prefix is left unset, since AppendUpdate does not use it.
-func (v *builtPartition) Key() Key { return Key{Bytes: v.part.key} }
+func (p *builtPartition) Key() Key { return Key{Bytes: p.part.key} }
 
-func (v *builtPartition) Deletion() Deletion { return v.part.deletion }
+func (p *builtPartition) Deletion() Deletion { return p.part.deletion }
 
-func (v *builtPartition) StaticRow() *Row { return v.static }
+func (p *builtPartition) StaticRow() *Row { return p.static }
 
-func (v *builtPartition) Close() error { return nil }
+func (p *builtPartition) Close() error { return nil }
 
-func (v *builtPartition) Next() (*Unfiltered, error) {
+func (p *builtPartition) Next() (*Unfiltered, error) {
 	for {
-		bound := v.nextBound()
-		if v.row < v.rowTo && (bound == nil ||
-			bytes.Compare(v.b.rows[v.row].clustering.Order, bound.clustering.Order) < 0) {
-			active := v.part.deletion
-			if v.open.Supersedes(active) {
-				active = v.open
+		bound := p.nextBound()
+		if p.row < p.rowTo && (bound == nil ||
+			bytes.Compare(p.b.rows[p.row].clustering.Order, bound.clustering.Order) < 0) {
+			active := p.part.deletion
+			if p.open.Supersedes(active) {
+				active = p.open
 			}
-			if r := v.mergeGroup(&v.b.merge, active); r != nil {
-				v.u = Unfiltered{Row: r}
-				return &v.u, nil
+			if r := p.mergeGroup(&p.b.merge, active); r != nil {
+				p.u = Unfiltered{Row: r}
+				return &p.u, nil
 			}
 			continue
 		}
 		if bound == nil {
 			return nil, nil
 		}
-		if v.applyBound(bound) {
-			v.u = Unfiltered{Marker: &v.marker}
-			return &v.u, nil
+		if p.applyBound(bound) {
+			p.u = Unfiltered{Marker: &p.marker}
+			return &p.u, nil
 		}
 	}
 }
 
 // nextBound returns the next position at which the open range deletion may change, or nil if there is none. That is the
 // start of the next range, or the end of the newest range that is currently open, whichever comes first.
-func (v *builtPartition) nextBound() *builtBound {
+func (p *builtPartition) nextBound() *builtBound {
 	var next *builtBound
-	if len(v.active) > 0 {
-		next = &v.b.ranges[v.active[0]].end
+	if len(p.active) > 0 {
+		next = &p.b.ranges[p.active[0]].end
 	}
-	if v.rng < v.rangeTo {
-		if s := &v.b.ranges[v.rng].start; next == nil || bytes.Compare(s.clustering.Order, next.clustering.Order) <= 0 {
+	if p.rng < p.rangeTo {
+		if s := &p.b.ranges[p.rng].start; next == nil || bytes.Compare(s.clustering.Order, next.clustering.Order) <= 0 {
 			next = s
 		}
 	}
 	return next
 }
 
-// applyBound advances past a bound. If the open deletion changes there, it sets v.marker and returns true.
-func (v *builtPartition) applyBound(at *builtBound) bool {
-	for v.rng < v.rangeTo && bytes.Equal(v.b.ranges[v.rng].start.clustering.Order, at.clustering.Order) {
-		v.active = pushHeap(v.active, int32(v.rng), v.wins)
-		v.rng++
+// applyBound advances past a bound. If the open deletion changes there, it sets p.marker and returns true.
+func (p *builtPartition) applyBound(at *builtBound) bool {
+	for p.rng < p.rangeTo && bytes.Equal(p.b.ranges[p.rng].start.clustering.Order, at.clustering.Order) {
+		p.active = pushHeap(p.active, int32(p.rng), p.wins)
+		p.rng++
 	}
-	for len(v.active) > 0 && bytes.Compare(v.b.ranges[v.active[0]].end.clustering.Order, at.clustering.Order) <= 0 {
-		v.active = popHeap(v.active, v.wins)
+	for len(p.active) > 0 && bytes.Compare(p.b.ranges[p.active[0]].end.clustering.Order, at.clustering.Order) <= 0 {
+		p.active = popHeap(p.active, p.wins)
 	}
 	now := Live()
-	if len(v.active) > 0 {
-		if d := v.b.ranges[v.active[0]].deletion; d.Supersedes(v.part.deletion) {
+	if len(p.active) > 0 {
+		if d := p.b.ranges[p.active[0]].deletion; d.Supersedes(p.part.deletion) {
 			now = d
 		}
 	}
-	if now == v.open {
+	if now == p.open {
 		return false
 	}
-	v.marker = Marker{Bound: at.clustering, Size: at.size, AfterPrefix: at.after, Before: v.open, After: now}
-	v.open = now
+	p.marker = Marker{Bound: at.clustering, Size: at.size, AfterPrefix: at.after, Before: p.open, After: now}
+	p.open = now
 	return true
 }
 
-func (v *builtPartition) wins(a, b int32) bool {
-	return v.b.ranges[a].deletion.Supersedes(v.b.ranges[b].deletion)
+func (p *builtPartition) wins(a, b int32) bool {
+	return p.b.ranges[a].deletion.Supersedes(p.b.ranges[b].deletion)
 }

@@ -47,7 +47,7 @@ type sample struct {
 	oldest []int32 // a heap of indexes into cells
 }
 
-func (x *sample) reset() { x.cells, x.oldest = x.cells[:0], x.oldest[:0] }
+func (sa *sample) reset() { sa.cells, sa.oldest = sa.cells[:0], sa.oldest[:0] }
 
 // collectedRow is a row with the memory behind it.
 type collectedRow struct {
@@ -63,64 +63,64 @@ type sampledCell struct {
 }
 
 // Reset returns a view of p with whole rows, which is valid until the next Reset. meter may be nil.
-func (x *Collector) Reset(p Partition, c *Command, meter *Meter) (_ Partition, err error) {
-	x.Release()
-	x.Partition = p
-	x.c = c
-	x.meter = meter
-	if x.static = p.StaticRow(); x.static != nil && x.changes(x.static) {
-		x.static, err = x.collect(&x.statics, x.static)
+func (co *Collector) Reset(p Partition, c *Command, meter *Meter) (_ Partition, err error) {
+	co.Release()
+	co.Partition = p
+	co.c = c
+	co.meter = meter
+	if co.static = p.StaticRow(); co.static != nil && co.changes(co.static) {
+		co.static, err = co.collect(&co.statics, co.static)
 	}
-	return x, err
+	return co, err
 }
 
 // Release invalidates the current partition, without closing it, and drops large buffers.
-func (x *Collector) Release() {
-	x.release(&x.statics)
-	x.release(&x.rows)
-	x.Partition = nil
-	x.c = nil
-	x.meter = nil
+func (co *Collector) Release() {
+	co.release(&co.statics)
+	co.release(&co.rows)
+	co.Partition = nil
+	co.c = nil
+	co.meter = nil
 }
 
-func (x *Collector) release(r *collectedRow) {
+func (co *Collector) release(r *collectedRow) {
 	if r.charged > 0 {
-		x.meter.Unbuffer(r.charged)
+		co.meter.Unbuffer(r.charged)
 		*r = collectedRow{}
-		x.live = sample{}
-		x.dead = sample{}
+		co.live = sample{}
+		co.dead = sample{}
 	}
 }
 
 // StaticRow implements Partition.
-func (x *Collector) StaticRow() *Row { return x.static }
+func (co *Collector) StaticRow() *Row { return co.static }
 
 // Next implements Partition.
-func (x *Collector) Next() (*Unfiltered, error) {
-	x.release(&x.rows)
-	u, err := x.Partition.Next()
-	if u == nil || err != nil || u.Row == nil || !x.changes(u.Row) {
+func (co *Collector) Next() (*Unfiltered, error) {
+	co.release(&co.rows)
+	u, err := co.Partition.Next()
+	if u == nil || err != nil || u.Row == nil || !co.changes(u.Row) {
 		return u, err
 	}
-	if x.u.Row, err = x.collect(&x.rows, u.Row); err != nil {
+	if co.u.Row, err = co.collect(&co.rows, u.Row); err != nil {
 		return nil, err
 	}
-	return &x.u, nil
+	return &co.u, nil
 }
 
 // changes reports whether r must be collected.
-func (x *Collector) changes(r *Row) bool {
-	n, f := x.c.SampleSize, &x.c.Filter
+func (co *Collector) changes(r *Row) bool {
+	n, f := co.c.SampleSize, &co.c.Filter
 	return r.Pieces != nil || len(f.Elements) > 0 || (n > 0 && len(r.Cells) > n && f.hasUnselected(r, n+1))
 }
 
-func (x *Collector) collect(to *collectedRow, r *Row) (*Row, error) {
+func (co *Collector) collect(to *collectedRow, r *Row) (*Row, error) {
 	to.arena.Reset()
 	cells := to.row.Cells[:0]
 	to.row, to.bytes = *r, 0
 	to.row.Cells, to.row.Pieces = cells, nil
-	x.live.reset()
-	x.dead.reset()
+	co.live.reset()
+	co.dead.reset()
 
 	column := int32(noColumn)
 	from := 0
@@ -129,30 +129,30 @@ func (x *Collector) collect(to *collectedRow, r *Row) (*Row, error) {
 		for i := range cells {
 			c := cells[i]
 			if c.Column != column {
-				x.endSample(to, from)
+				co.endSample(to, from)
 				column, from = c.Column, len(to.row.Cells)
 			}
 
-			isSelected := x.c.Filter.selectsCell(r.Static, &c)
+			isSelected := co.c.Filter.selectsCell(r.Static, &c)
 			if !isSelected && c.Value != nil {
 				c.Value = []byte{}
 			}
 
 			arrival++
-			if !isSelected && x.c.SampleSize > 0 && c.Path != nil {
-				if c.IsLive(x.c.Now) {
-					to.bytes += x.live.add(&c, arrival, x.c.SampleSize)
+			if !isSelected && co.c.SampleSize > 0 && c.Path != nil {
+				if c.IsLive(co.c.Now) {
+					to.bytes += co.live.add(&c, arrival, co.c.SampleSize)
 				} else {
-					to.bytes += x.dead.add(&c, arrival, x.c.deadSampleSize())
+					to.bytes += co.dead.add(&c, arrival, co.c.deadSampleSize())
 				}
-				if err := x.charge(to); err != nil {
+				if err := co.charge(to); err != nil {
 					return err
 				}
 				continue
 			}
 
 			to.bytes += CellBytes + len(c.Path) + len(c.Value)
-			if err := x.charge(to); err != nil {
+			if err := co.charge(to); err != nil {
 				return err
 			}
 			if r.Pieces != nil {
@@ -163,7 +163,7 @@ func (x *Collector) collect(to *collectedRow, r *Row) (*Row, error) {
 		return nil
 	})
 
-	x.endSample(to, from)
+	co.endSample(to, from)
 	return &to.row, err
 }
 
@@ -176,11 +176,11 @@ func (r *collectedRow) add(c *Cell) {
 }
 
 // charge charges the Meter whenever a row has grown by largeBytes.
-func (x *Collector) charge(r *collectedRow) error {
+func (co *Collector) charge(r *collectedRow) error {
 	if r.bytes-r.charged < largeBytes {
 		return nil
 	}
-	err := x.meter.Buffer(r.bytes - r.charged)
+	err := co.meter.Buffer(r.bytes - r.charged)
 	if err == nil {
 		r.charged = r.bytes
 	}
@@ -188,39 +188,39 @@ func (x *Collector) charge(r *collectedRow) error {
 }
 
 // add keeps c if it is among the newest elements. It returns the number of bytes by which the sample has grown.
-func (x *sample) add(c *Cell, arrival, size int) (grown int) {
-	at := int32(len(x.cells))
+func (sa *sample) add(c *Cell, arrival, size int) (grown int) {
+	at := int32(len(sa.cells))
 	switch {
-	case len(x.cells) < size:
-		x.cells, grown = slices.Grow(x.cells, 1)[:at+1], CellBytes
-		x.cells[at].path = x.cells[at].path[:0]
-	case c.Timestamp <= x.cells[x.oldest[0]].Timestamp:
+	case len(sa.cells) < size:
+		sa.cells, grown = slices.Grow(sa.cells, 1)[:at+1], CellBytes
+		sa.cells[at].path = sa.cells[at].path[:0]
+	case c.Timestamp <= sa.cells[sa.oldest[0]].Timestamp:
 		return 0
 	default:
-		at = x.oldest[0]
-		x.oldest = popHeap(x.oldest, x.isOlder)
+		at = sa.oldest[0]
+		sa.oldest = popHeap(sa.oldest, sa.isOlder)
 	}
-	s := &x.cells[at]
+	s := &sa.cells[at]
 	grown -= len(s.path)
 	s.Cell = *c
 	s.arrival = arrival
 	s.path = append(append(s.path[:0], c.Path...), c.PathOrder...)
 	s.Path, s.PathOrder = orEmpty(s.path[:len(c.Path)]), orEmpty(s.path[len(c.Path):])
-	x.oldest = pushHeap(x.oldest, at, x.isOlder)
+	sa.oldest = pushHeap(sa.oldest, at, sa.isOlder)
 	return grown + len(s.path)
 }
 
-func (x *sample) isOlder(i, j int32) bool {
-	a, b := &x.cells[i], &x.cells[j]
+func (sa *sample) isOlder(i, j int32) bool {
+	a, b := &sa.cells[i], &sa.cells[j]
 	return a.Timestamp < b.Timestamp || (a.Timestamp == b.Timestamp && a.arrival > b.arrival)
 }
 
 // endSample adds the samples to the cells of their column, which start at the index from.
-func (x *Collector) endSample(to *collectedRow, from int) {
-	if len(x.live.cells)+len(x.dead.cells) == 0 {
+func (co *Collector) endSample(to *collectedRow, from int) {
+	if len(co.live.cells)+len(co.dead.cells) == 0 {
 		return
 	}
-	for _, s := range [...]*sample{&x.live, &x.dead} {
+	for _, s := range [...]*sample{&co.live, &co.dead} {
 		for i := range s.cells {
 			c := s.cells[i].Cell
 			to.arena.Cell(&c)
@@ -244,19 +244,19 @@ type collectedPartitions struct {
 }
 
 // Next implements Partitions.
-func (s *collectedPartitions) Next() (Partition, error) {
-	s.x.Release()
-	p, err := s.Partitions.Next()
+func (c *collectedPartitions) Next() (Partition, error) {
+	c.x.Release()
+	p, err := c.Partitions.Next()
 	if p == nil || err != nil {
 		return nil, err
 	}
-	return s.x.Reset(p, s.c, s.meter)
+	return c.x.Reset(p, c.c, c.meter)
 }
 
 // Close implements Partitions.
-func (s *collectedPartitions) Close() error {
-	s.x.Release()
-	return s.Partitions.Close()
+func (c *collectedPartitions) Close() error {
+	c.x.Release()
+	return c.Partitions.Close()
 }
 
 // CheckSamples wraps the merge of several responses to c. It fails with ErrUndecided at a row whose existence

@@ -252,26 +252,26 @@ func (p *countedPartition) Next() (*Unfiltered, error) {
 }
 
 // at returns the existing row with this Order, or nil. Calls must be in ascending order.
-func (s *existingRows) at(order []byte) (*Row, error) {
-	for !s.end {
-		if s.row == nil {
-			un, err := s.p.Next()
+func (r *existingRows) at(order []byte) (*Row, error) {
+	for !r.end {
+		if r.row == nil {
+			un, err := r.p.Next()
 			if err != nil {
 				return nil, err
 			}
 			if un == nil {
-				s.end = true
+				r.end = true
 				break
 			}
-			s.row = un.Row
+			r.row = un.Row
 		}
-		switch bytes.Compare(s.row.Clustering.Order, order) {
+		switch bytes.Compare(r.row.Clustering.Order, order) {
 		case 0:
-			return s.row, nil
+			return r.row, nil
 		case 1:
 			return nil, nil
 		}
-		s.row = nil
+		r.row = nil
 	}
 	return nil, nil
 }

@@ -107,88 +107,88 @@ type predicateFilter struct {
 	u      Unfiltered
 }
 
-func (m *predicateFilter) reset(ps *purgedPartitions, c *Command, o *ResponseOptions, counter *tombstoneCounter) {
-	m.ps = ps
-	m.c = c
-	m.scanned = 0
-	m.counter = counter
-	m.filtered = 0
-	m.tombstonesMax, m.scannedMax = o.TombstonesMax, cmp.Or(o.ScannedRowsMax, scannedRowsMax)
-	m.own = c.appendReplicaPredicates(m.own[:0])
-	m.rows = slices.ContainsFunc(m.own, func(p Predicate) bool { return p.Column.Kind == schema.Regular })
-	m.test.reset(c, m.own)
+func (f *predicateFilter) reset(ps *purgedPartitions, c *Command, o *ResponseOptions, counter *tombstoneCounter) {
+	f.ps = ps
+	f.c = c
+	f.scanned = 0
+	f.counter = counter
+	f.filtered = 0
+	f.tombstonesMax, f.scannedMax = o.TombstonesMax, cmp.Or(o.ScannedRowsMax, scannedRowsMax)
+	f.own = c.appendReplicaPredicates(f.own[:0])
+	f.rows = slices.ContainsFunc(f.own, func(p Predicate) bool { return p.Column.Kind == schema.Regular })
+	f.test.reset(c, f.own)
 }
 
 // scanLimitReached reports whether the response must end because too many rows were scanned.
-func (m *predicateFilter) scanLimitReached() bool { return m.c != nil && m.scanned >= m.scannedMax }
+func (f *predicateFilter) scanLimitReached() bool { return f.c != nil && f.scanned >= f.scannedMax }
 
 // Next implements Partitions.
-func (m *predicateFilter) Next() (Partition, error) {
+func (f *predicateFilter) Next() (Partition, error) {
 	for {
-		p, err := m.ps.Next()
+		p, err := f.ps.Next()
 		if p == nil || err != nil {
 			return nil, err
 		}
-		if err := m.test.canceled(); err != nil {
+		if err := f.test.canceled(); err != nil {
 			return nil, err
 		}
-		m.scanned++
-		m.p = p
-		m.counter.gcBefore = m.ps.x.gcBefore
-		m.open = Live()
-		m.none = !m.test.partition(p.Key(), p.StaticRow())
-		if m.none {
-			m.filtered++
+		f.scanned++
+		f.p = p
+		f.counter.gcBefore = f.ps.x.gcBefore
+		f.open = Live()
+		f.none = !f.test.partition(p.Key(), p.StaticRow())
+		if f.none {
+			f.filtered++
 		}
-		m.peeked = peekedPartition{Partition: (*matchedPartition)(m), ahead: true}
-		if m.peeked.first, err = m.next(); err != nil {
+		f.peeked = peekedPartition{Partition: (*matchedPartition)(f), ahead: true}
+		if f.peeked.first, err = f.next(); err != nil {
 			return nil, err
 		}
 		// Without a predicate on a regular column, a partition that matches is returned even if it has only a deletion
 		// or a static row. The coordinator needs both to merge the rows of other replicas.
-		some := m.peeked.first != nil || (!m.none && !m.rows && (!p.Deletion().IsLive() || p.StaticRow() != nil))
-		if some || m.scanLimitReached() {
-			return &m.peeked, nil
+		some := f.peeked.first != nil || (!f.none && !f.rows && (!p.Deletion().IsLive() || p.StaticRow() != nil))
+		if some || f.scanLimitReached() {
+			return &f.peeked, nil
 		}
 	}
 }
 
 // Close implements Partitions.
-func (m *predicateFilter) Close() error { return m.ps.Close() }
+func (f *predicateFilter) Close() error { return f.ps.Close() }
 
 // next returns the next row or marker of the partition that passes the filter.
-func (m *predicateFilter) next() (*Unfiltered, error) {
-	for !m.none {
-		u, err := m.p.Next()
+func (f *predicateFilter) next() (*Unfiltered, error) {
+	for !f.none {
+		u, err := f.p.Next()
 		if u == nil || err != nil {
 			return nil, err
 		}
-		if err := m.test.canceled(); err != nil {
+		if err := f.test.canceled(); err != nil {
 			return nil, err
 		}
 
-		m.scanned++
+		f.scanned++
 		if u.Marker != nil {
 			// The coordinator rereads single rows only for a predicate on a regular column. In all other cases it needs
 			// the markers, or it would return rows that this replica has deleted.
-			if !m.rows {
+			if !f.rows {
 				return u, nil
 			}
-			m.open = u.Marker.After
-			if m.c.Filter.Reversed {
-				m.open = u.Marker.Before
+			f.open = u.Marker.After
+			if f.c.Filter.Reversed {
+				f.open = u.Marker.Before
 			}
-			m.counter.addMarker(u.Marker)
+			f.counter.addMarker(u.Marker)
 		} else {
-			if m.test.row(u.Row) || m.scanLimitReached() {
-				return m.withOpenDeletion(u), nil
+			if f.test.row(u.Row) || f.scanLimitReached() {
+				return f.withOpenDeletion(u), nil
 			}
-			if m.counter.addRow(u.Row) {
-				m.filtered++
+			if f.counter.addRow(u.Row) {
+				f.filtered++
 			}
 		}
 
-		if err := m.counter.count.check(m.c.Table, m.tombstonesMax); err != nil {
+		if err := f.counter.count.check(f.c.Table, f.tombstonesMax); err != nil {
 			return nil, err
 		}
 	}
@@ -197,14 +197,14 @@ func (m *predicateFilter) next() (*Unfiltered, error) {
 
 // withOpenDeletion returns the row u with the open range deletion as its row deletion, if that is the newer one. This
 // keeps the range deletion from being lost when the filter omits markers.
-func (m *predicateFilter) withOpenDeletion(u *Unfiltered) *Unfiltered {
-	if !m.rows || !m.open.Supersedes(u.Row.Deletion) {
+func (f *predicateFilter) withOpenDeletion(u *Unfiltered) *Unfiltered {
+	if !f.rows || !f.open.Supersedes(u.Row.Deletion) {
 		return u
 	}
-	m.out = *u.Row
-	m.out.Deletion = m.open
-	m.u = Unfiltered{Row: &m.out}
-	return &m.u
+	f.out = *u.Row
+	f.out.Deletion = f.open
+	f.u = Unfiltered{Row: &f.out}
+	return &f.u
 }
 
 // matchedPartition presents the predicateFilter's current partition as a Partition.

@@ -194,24 +194,24 @@ func MergeCandidates(c *Command, tie func(a, b []byte) int, diff *RepairDiff, so
 }
 
 // Next implements Partitions.
-func (f *Candidates) Next() (Partition, error) {
-	p, err := f.m.Next()
-	f.all = len(f.m.consumed) == len(f.m.from)
+func (c *Candidates) Next() (Partition, error) {
+	p, err := c.m.Next()
+	c.all = len(c.m.consumed) == len(c.m.from)
 	return p, err
 }
 
 // MatchesInAllSources reports whether every source has the current partition, with a key and a static row that satisfy
 // the predicates. Only then has every replica looked at the partition's rows. A replica also returns a partition that
 // does not match, without its rows, to mark where its scan has stopped.
-func (f *Candidates) MatchesInAllSources() bool {
-	return f.all && !slices.ContainsFunc(f.m.current,
-		func(p Partition) bool { return !f.test.partition(p.Key(), p.StaticRow()) })
+func (c *Candidates) MatchesInAllSources() bool {
+	return c.all && !slices.ContainsFunc(c.m.current,
+		func(p Partition) bool { return !c.test.partition(p.Key(), p.StaticRow()) })
 }
 
 // RowInAllSources reports whether every source has the current row.
-func (f *Candidates) RowInAllSources() bool {
-	return f.all && len(f.m.merger.consumed) == len(f.m.from)
+func (c *Candidates) RowInAllSources() bool {
+	return c.all && len(c.m.merger.consumed) == len(c.m.from)
 }
 
 // Close implements Partitions.
-func (f *Candidates) Close() error { return f.m.Close() }
+func (c *Candidates) Close() error { return c.m.Close() }

@@ -261,37 +261,37 @@ type evaluator struct {
 }
 
 // reset prepares the evaluator for some of a command's predicates, and keeps its buffer.
-func (x *evaluator) reset(c *Command, predicates []Predicate) {
-	*x = evaluator{t: c.Table, now: c.Now, predicates: predicates, parts: x.parts}
+func (e *evaluator) reset(c *Command, predicates []Predicate) {
+	*e = evaluator{t: c.Table, now: c.Now, predicates: predicates, parts: e.parts}
 	if c.hasCostlyPredicates() {
-		x.cancel = c.Cancel
+		e.cancel = c.Cancel
 	}
 }
 
 // canceled must be called for each partition and row. The Meter looks at the Canceler only after hundreds of rows, which
 // can take minutes with a long IN list.
-func (x *evaluator) canceled() error {
-	if x.cancel == nil {
+func (e *evaluator) canceled() error {
+	if e.cancel == nil {
 		return nil
 	}
-	return x.cancel.Canceled()
+	return e.cancel.Canceled()
 }
 
 // partition evaluates the predicates on partition key and static columns.
-func (x *evaluator) partition(k Key, static *Row) bool {
+func (e *evaluator) partition(k Key, static *Row) bool {
 	split := false
-	for i := range x.predicates {
-		p := &x.predicates[i]
+	for i := range e.predicates {
+		p := &e.predicates[i]
 		switch p.Column.Kind {
 		case schema.PartitionKey:
 			if !split {
-				x.parts, split = types.SplitKey(x.parts[:0], k.Bytes, len(x.t.PartitionKey)), true
+				e.parts, split = types.SplitKey(e.parts[:0], k.Bytes, len(e.t.PartitionKey)), true
 			}
-			if p.Column.Position >= len(x.parts) || !p.value(x.parts[p.Column.Position]) {
+			if p.Column.Position >= len(e.parts) || !p.value(e.parts[p.Column.Position]) {
 				return false
 			}
 		case schema.Static:
-			if !p.cells(static, x.now) {
+			if !p.cells(static, e.now) {
 				return false
 			}
 		}
@@ -300,24 +300,24 @@ func (x *evaluator) partition(k Key, static *Row) bool {
 }
 
 // row evaluates the predicates on clustering and regular columns. r is nil for a partition without rows.
-func (x *evaluator) row(r *Row) bool {
+func (e *evaluator) row(r *Row) bool {
 	split := false
-	for i := range x.predicates {
-		p := &x.predicates[i]
+	for i := range e.predicates {
+		p := &e.predicates[i]
 		switch p.Column.Kind {
 		case schema.Clustering:
 			if r == nil {
 				return false
 			}
 			if !split {
-				x.split(r)
+				e.split(r)
 				split = true
 			}
-			if p.Column.Position >= len(x.parts) || !p.value(x.parts[p.Column.Position]) {
+			if p.Column.Position >= len(e.parts) || !p.value(e.parts[p.Column.Position]) {
 				return false
 			}
 		case schema.Regular:
-			if !p.cells(r, x.now) {
+			if !p.cells(r, e.now) {
 				return false
 			}
 		}
@@ -325,10 +325,10 @@ func (x *evaluator) row(r *Row) bool {
 	return true
 }
 
-func (x *evaluator) split(r *Row) {
-	x.parts = x.parts[:0]
-	it := ReadValues(x.t.ClusteringTypes(), len(x.t.Clustering), r.Clustering.Values)
+func (e *evaluator) split(r *Row) {
+	e.parts = e.parts[:0]
+	it := ReadValues(e.t.ClusteringTypes(), len(e.t.Clustering), r.Clustering.Values)
 	for v, ok := it.Next(); ok; v, ok = it.Next() {
-		x.parts = append(x.parts, v)
+		e.parts = append(e.parts, v)
 	}
 }

@@ -55,34 +55,34 @@ type purgedRow struct {
 }
 
 // Reset returns a view of p without its purgeable data. The view may be empty, and is valid until the next Reset.
-func (x *Purger) Reset(p Partition) Partition {
-	x.p = p
+func (purger *Purger) Reset(p Partition) Partition {
+	purger.p = p
 	// The limit from MaxPurgeable holds for one key only. Reusing that of the previous partition could purge a
 	// tombstone that still shadows data in another SSTable.
-	x.asked = false
-	x.newest = Deletion{Timestamp: NoTimestamp, LocalTime: math.MinInt64}
-	x.gcBefore = x.GCBefore.AtPrefix(p.Key().Prefix)
-	for _, key := range x.Forced {
+	purger.asked = false
+	purger.newest = Deletion{Timestamp: NoTimestamp, LocalTime: math.MinInt64}
+	purger.gcBefore = purger.GCBefore.AtPrefix(p.Key().Prefix)
+	for _, key := range purger.Forced {
 		if bytes.Equal(key, p.Key().Bytes) {
-			x.gcBefore = math.MaxInt64
+			purger.gcBefore = math.MaxInt64
 		}
 	}
-	x.deletion = x.purged(p.Deletion())
-	if x.staticRow = p.StaticRow(); x.staticRow != nil {
-		x.staticRow = x.row(x.staticRow, &x.static)
+	purger.deletion = purger.purged(p.Deletion())
+	if purger.staticRow = p.StaticRow(); purger.staticRow != nil {
+		purger.staticRow = purger.row(purger.staticRow, &purger.static)
 	}
-	x.guard.reset(x, x.staticRow)
-	return x
+	purger.guard.reset(purger, purger.staticRow)
+	return purger
 }
 
 // Row returns a single row without its purgeable data, or nil if nothing is left. r may be nil, and MaxPurgeable must
 // be. The result is valid until the next call.
-func (x *Purger) Row(key Key, r *Row) *Row {
+func (purger *Purger) Row(key Key, r *Row) *Row {
 	if r == nil {
 		return nil
 	}
-	x.gcBefore = x.GCBefore.AtPrefix(key.Prefix)
-	return x.row(r, &x.rows)
+	purger.gcBefore = purger.GCBefore.AtPrefix(key.Prefix)
+	return purger.row(r, &purger.rows)
 }
 
 // tombstoneTime returns the time from which a dead cell or row marker counts as a tombstone. In a materialized view
@@ -96,45 +96,45 @@ func tombstoneTime(t *schema.Table, written, expired int64) int64 {
 }
 
 // purgeable reports whether a tombstone with these times may be purged.
-func (x *Purger) purgeable(timestamp, localTime int64) bool {
-	if localTime >= x.gcBefore {
+func (purger *Purger) purgeable(timestamp, localTime int64) bool {
+	if localTime >= purger.gcBefore {
 		return false
 	}
-	if !x.asked {
-		x.asked, x.limit = true, math.MaxInt64
-		if x.MaxPurgeable != nil {
-			x.limit = x.MaxPurgeable(x.p.Key())
+	if !purger.asked {
+		purger.asked, purger.limit = true, math.MaxInt64
+		if purger.MaxPurgeable != nil {
+			purger.limit = purger.MaxPurgeable(purger.p.Key())
 		}
 	}
 	// The comparison is strict, because a tombstone also deletes data with its own timestamp. Purging it would
 	// resurrect such data outside the merge.
-	if timestamp >= x.limit {
+	if timestamp >= purger.limit {
 		return false
 	}
-	x.newest.Timestamp = max(x.newest.Timestamp, timestamp)
-	x.newest.LocalTime = max(x.newest.LocalTime, localTime)
+	purger.newest.Timestamp = max(purger.newest.Timestamp, timestamp)
+	purger.newest.LocalTime = max(purger.newest.LocalTime, localTime)
 	return true
 }
 
 // NewestPurged returns the greatest timestamp and the latest write time among the tombstones and expired cells that
 // have been purged since Reset. The result is live if there were none.
-func (x *Purger) NewestPurged() Deletion { return x.newest }
+func (purger *Purger) NewestPurged() Deletion { return purger.newest }
 
-func (x *Purger) purged(d Deletion) Deletion {
-	if !d.IsLive() && x.purgeable(d.Timestamp, d.LocalTime) {
+func (purger *Purger) purged(d Deletion) Deletion {
+	if !d.IsLive() && purger.purgeable(d.Timestamp, d.LocalTime) {
 		return Live()
 	}
 	return d
 }
 
 // mayChange reports whether r has anything that purging could change.
-func (x *Purger) mayChange(r *Row) bool {
+func (purger *Purger) mayChange(r *Row) bool {
 	if r.Pieces != nil || !r.Deletion.IsLive() || len(r.Complex) > 0 ||
-		(!r.Liveness.IsEmpty() && !r.Liveness.IsLive(x.Now)) {
+		(!r.Liveness.IsEmpty() && !r.Liveness.IsLive(purger.Now)) {
 		return true
 	}
 	for i := range r.Cells {
-		if !r.Cells[i].IsLive(x.Now) {
+		if !r.Cells[i].IsLive(purger.Now) {
 			return true
 		}
 	}
@@ -142,8 +142,8 @@ func (x *Purger) mayChange(r *Row) bool {
 }
 
 // row returns r without its purgeable data, or nil if nothing is left. A modified row is built in buf.
-func (x *Purger) row(r *Row, buf *purgedRow) *Row {
-	if !x.mayChange(r) {
+func (purger *Purger) row(r *Row, buf *purgedRow) *Row {
+	if !purger.mayChange(r) {
 		if r.isEmpty() {
 			return nil
 		}
@@ -155,10 +155,10 @@ func (x *Purger) row(r *Row, buf *purgedRow) *Row {
 		Whole:      r.Whole,
 		Clustering: r.Clustering,
 		Liveness:   r.Liveness,
-		Deletion:   x.purged(r.Deletion),
+		Deletion:   purger.purged(r.Deletion),
 	}
-	if l := r.Liveness; !l.IsEmpty() && !l.IsLive(x.Now) &&
-		x.purgeable(l.Timestamp, tombstoneTime(x.Table, l.writtenAt(), l.LocalTime)) {
+	if l := r.Liveness; !l.IsEmpty() && !l.IsLive(purger.Now) &&
+		purger.purgeable(l.Timestamp, tombstoneTime(purger.Table, l.writtenAt(), l.LocalTime)) {
 		if r.Whole {
 			// Drop the cells along with the dead marker. If the row is written again, that write includes all of its
 			// cells.
@@ -169,14 +169,14 @@ func (x *Purger) row(r *Row, buf *purgedRow) *Row {
 
 	buf.complex = buf.complex[:0]
 	for _, d := range r.Complex {
-		if d.Deletion = x.purged(d.Deletion); !d.Deletion.IsLive() {
+		if d.Deletion = purger.purged(d.Deletion); !d.Deletion.IsLive() {
 			buf.complex = append(buf.complex, d)
 		}
 	}
-	buf.cells = x.appendCells(buf.cells[:0], r.Static, r.Cells)
+	buf.cells = purger.appendCells(buf.cells[:0], r.Static, r.Cells)
 	buf.out.Complex, buf.out.Cells = buf.complex, buf.cells
 	if r.Pieces != nil {
-		buf.out.setPieces(&purgedPieces{Pieces: r.Pieces, x: x, static: r.Static})
+		buf.out.setPieces(&purgedPieces{Pieces: r.Pieces, x: purger, static: r.Static})
 	}
 
 	if buf.out.isEmpty() {
@@ -186,24 +186,27 @@ func (x *Purger) row(r *Row, buf *purgedRow) *Row {
 }
 
 // appendCells appends the cells that are not purgeable.
-func (x *Purger) appendCells(dst []Cell, static bool, cells []Cell) []Cell {
+func (purger *Purger) appendCells(dst []Cell, static bool, cells []Cell) []Cell {
 	columnEnd, isSample := 0, false
 	for i := range cells {
-		if x.sampled != nil && i == columnEnd {
+		if purger.sampled != nil && i == columnEnd {
 			columnEnd += firstColumnLen(cells[i:])
-			isSample = x.sampled.hasFullDeadSample(static, cells[i:columnEnd])
+			isSample = purger.sampled.hasFullDeadSample(static, cells[i:columnEnd])
 		}
 		c := cells[i]
-		if !c.IsLive(x.Now) {
+		if !c.IsLive(purger.Now) {
 			// An expired cell still shadows older versions of itself, so it must pass the same checks as a tombstone.
 			// Dropping it as soon as it expires would bring back the value that it overwrote.
-			if x.purgeable(c.Timestamp, tombstoneTime(x.Table, c.LocalTime-int64(c.WrittenTTL()), c.LocalTime)) {
-				if !isSample || x.sampled.Filter.selectsCell(static, &cells[i]) {
+			if purger.purgeable(
+				c.Timestamp,
+				tombstoneTime(purger.Table, c.LocalTime-int64(c.WrittenTTL()), c.LocalTime),
+			) {
+				if !isSample || purger.sampled.Filter.selectsCell(static, &cells[i]) {
 					continue
 				}
 			}
 			if len(c.Value) > 0 {
-				least := leastValue(ValueType(ColumnsOf(x.Table, static)[c.Column], c.Path), c.Value)
+				least := leastValue(ValueType(ColumnsOf(purger.Table, static)[c.Column], c.Path), c.Value)
 				if len(least) < len(c.Value) {
 					c.Value, c.TTL = least, c.TTL|ttlValueDropped
 				}
@@ -251,62 +254,62 @@ func leastValue(t *types.Type, v []byte) []byte {
 var emptyCollection = make([]byte, 4) // an element count of zero
 
 // Key implements Partition.
-func (x *Purger) Key() Key { return x.p.Key() }
+func (purger *Purger) Key() Key { return purger.p.Key() }
 
 // Deletion implements Partition.
-func (x *Purger) Deletion() Deletion { return x.deletion }
+func (purger *Purger) Deletion() Deletion { return purger.deletion }
 
 // StaticRow implements Partition.
-func (x *Purger) StaticRow() *Row {
-	return x.staticRow
+func (purger *Purger) StaticRow() *Row {
+	return purger.staticRow
 }
 
 // Next implements Partition.
-func (x *Purger) Next() (u *Unfiltered, err error) {
-	guarded := len(x.guard.columns) > 0
+func (purger *Purger) Next() (u *Unfiltered, err error) {
+	guarded := len(purger.guard.columns) > 0
 	for {
 		if guarded {
-			u, err = x.guard.next(x)
+			u, err = purger.guard.next(purger)
 		} else {
-			u, err = x.p.Next()
+			u, err = purger.p.Next()
 		}
 		if u == nil || err != nil {
 			return nil, err
 		}
 
 		if u.Marker != nil {
-			x.marker = *u.Marker
+			purger.marker = *u.Marker
 			// A marker can close one range tombstone and open another, so each side is purged separately. Dropping the
 			// whole marker would lose a bound of the range tombstone that has to stay.
-			x.marker.Before, x.marker.After = x.purged(u.Marker.Before), x.purged(u.Marker.After)
-			if x.marker.Before == x.marker.After {
+			purger.marker.Before, purger.marker.After = purger.purged(u.Marker.Before), purger.purged(u.Marker.After)
+			if purger.marker.Before == purger.marker.After {
 				continue
 			}
-			x.u = Unfiltered{Marker: &x.marker}
-			return &x.u, nil
+			purger.u = Unfiltered{Marker: &purger.marker}
+			return &purger.u, nil
 		}
 
-		gcBefore := x.gcBefore
+		gcBefore := purger.gcBefore
 		// For Thrift, the tombstones of this row also hide the static cell of the same name, which the merge has left
 		// in place. Purging them would bring that cell back.
-		if guarded && x.guard.keeps(u.Row) {
-			x.gcBefore = math.MinInt64
+		if guarded && purger.guard.keeps(u.Row) {
+			purger.gcBefore = math.MinInt64
 		}
-		r := x.row(u.Row, &x.rows)
-		x.gcBefore = gcBefore
+		r := purger.row(u.Row, &purger.rows)
+		purger.gcBefore = gcBefore
 
 		if r == u.Row {
 			return u, nil
 		}
 		if r != nil {
-			x.u = Unfiltered{Row: r}
-			return &x.u, nil
+			purger.u = Unfiltered{Row: r}
+			return &purger.u, nil
 		}
 	}
 }
 
 // Close implements Partition.
-func (x *Purger) Close() error { return x.p.Close() }
+func (purger *Purger) Close() error { return purger.p.Close() }
 
 // PurgePartitions applies x to every partition of ps and skips those that become empty.
 func PurgePartitions(ps Partitions, x *Purger) Partitions { return &purgedPartitions{ps: ps, x: x} }

@@ -67,53 +67,53 @@ type sourceDiff struct {
 }
 
 // Reset starts a diff for a read of t from n sources.
-func (l *RepairDiff) Reset(t *schema.Table, f *Filter, n int) {
-	l.table = t
-	l.filter = f
-	l.missingOpen = 0
-	l.err = nil
-	l.refused = nil
-	l.arena.Reset()
-	for len(l.sources) < n {
-		l.sources = append(l.sources, sourceDiff{})
+func (rd *RepairDiff) Reset(t *schema.Table, f *Filter, n int) {
+	rd.table = t
+	rd.filter = f
+	rd.missingOpen = 0
+	rd.err = nil
+	rd.refused = nil
+	rd.arena.Reset()
+	for len(rd.sources) < n {
+		rd.sources = append(rd.sources, sourceDiff{})
 	}
-	l.sources = l.sources[:n]
-	l.versions = append(l.versions[:0], make([]*Row, n)...)
-	for i := range l.sources {
-		l.sources[i].b.Reset()
-		l.sources[i].some = false
-		l.sources[i].size = 0
-		l.sources[i].rows = 0
-		l.sources[i].split = nil
+	rd.sources = rd.sources[:n]
+	rd.versions = append(rd.versions[:0], make([]*Row, n)...)
+	for i := range rd.sources {
+		rd.sources[i].b.Reset()
+		rd.sources[i].some = false
+		rd.sources[i].size = 0
+		rd.sources[i].rows = 0
+		rd.sources[i].split = nil
 	}
 }
 
 // SizeBytes estimates the size of the largest diff of any source.
-func (l *RepairDiff) SizeBytes() (n int) {
-	for i := range l.sources {
-		n = max(n, l.sources[i].size+len(l.sources[i].split)*l.SplitBytes)
+func (rd *RepairDiff) SizeBytes() (n int) {
+	for i := range rd.sources {
+		n = max(n, rd.sources[i].size+len(rd.sources[i].split)*rd.SplitBytes)
 	}
 	return n
 }
 
 // Refused returns an error if a deletion was left out of the diff, because it lies outside the filter's slices or no
 // source has it. That takes a bug. The sources are then not in sync after the repair, so the caller must fail.
-func (l *RepairDiff) Refused() error { return l.refused }
+func (rd *RepairDiff) Refused() error { return rd.refused }
 
 // allows reports whether a deletion may be added to the diff, given the result of its check.
-func (l *RepairDiff) allows(violation error) bool {
-	if violation != nil && l.refused == nil {
-		l.refused = l.Refusals.Check(assert.RepairDeletion, violation, "table", l.table.QualifiedName())
+func (rd *RepairDiff) allows(violation error) bool {
+	if violation != nil && rd.refused == nil {
+		rd.refused = rd.Refusals.Check(assert.RepairDeletion, violation, "table", rd.table.QualifiedName())
 	}
 	return violation == nil
 }
 
 // Rows returns the number of rows, range deletions and partition deletions in the diff of source i.
-func (l *RepairDiff) Rows(i int) int { return l.sources[i].rows }
+func (rd *RepairDiff) Rows(i int) int { return rd.sources[i].rows }
 
 // Take appends the mutation that repairs source i, and clears that source's diff. some is false if the diff was empty.
-func (l *RepairDiff) Take(dst []byte, i int) (mutation []byte, some bool) {
-	s := &l.sources[i]
+func (rd *RepairDiff) Take(dst []byte, i int) (mutation []byte, some bool) {
+	s := &rd.sources[i]
 	if !s.some {
 		return dst, false
 	}
@@ -128,9 +128,9 @@ func (l *RepairDiff) Take(dst []byte, i int) (mutation []byte, some bool) {
 
 // TakeAll returns the mutations that repair source i, and clears that source's diff. There is more than one only if a
 // row was split.
-func (l *RepairDiff) TakeAll(i int) (mutations [][]byte) {
-	mutations, l.sources[i].split = l.sources[i].split, nil
-	if last, some := l.Take(nil, i); some {
+func (rd *RepairDiff) TakeAll(i int) (mutations [][]byte) {
+	mutations, rd.sources[i].split = rd.sources[i].split, nil
+	if last, some := rd.Take(nil, i); some {
 		mutations = append(mutations, last)
 	}
 	return mutations
@@ -148,91 +148,91 @@ func (s *sourceDiff) splitRow() {
 }
 
 // ReleaseMemory releases the copies that back the diffs. Call it after taking the diff of every source.
-func (l *RepairDiff) ReleaseMemory() {
-	l.arena = Arena{}
-	l.key.Bytes = l.arena.Bytes(l.key.Bytes)
+func (rd *RepairDiff) ReleaseMemory() {
+	rd.arena = Arena{}
+	rd.key.Bytes = rd.arena.Bytes(rd.key.Bytes)
 }
 
 // partition is called when the merge starts a partition.
-func (l *RepairDiff) partition(m *Merger) {
+func (rd *RepairDiff) partition(m *Merger) {
 	// The key is copied, because the mutations may be built after the sources have moved on and reused their buffers.
-	l.key = Key{Prefix: m.key.Prefix, Bytes: l.arena.Bytes(m.key.Bytes)}
-	l.missingOpen, l.last.Size = 0, NoSize
-	l.evidence.reset(len(l.sources), m.reversed)
-	for i := range l.sources {
-		s := &l.sources[i]
+	rd.key = Key{Prefix: m.key.Prefix, Bytes: rd.arena.Bytes(m.key.Bytes)}
+	rd.missingOpen, rd.last.Size = 0, NoSize
+	rd.evidence.reset(len(rd.sources), m.reversed)
+	for i := range rd.sources {
+		s := &rd.sources[i]
 		s.begun = false
 		s.need = Live()
 		s.known = false
 		lacksDeletion := !m.deletion.IsLive() && m.from[i].Deletion() != m.deletion
-		if lacksDeletion && l.allows(checkPartitionDeletion(m.from, l.key.Bytes, m.deletion)) {
-			l.begin(s)
+		if lacksDeletion && rd.allows(checkPartitionDeletion(m.from, rd.key.Bytes, m.deletion)) {
+			rd.begin(s)
 			s.b.DeletePartition(m.deletion)
 			s.rows++
 		}
-		l.versions[i] = m.from[i].StaticRow()
+		rd.versions[i] = m.from[i].StaticRow()
 	}
 	if m.hasStatic {
-		l.diffVersions(&m.static.out)
+		rd.diffVersions(&m.static.out)
 	}
 }
 
-func (l *RepairDiff) begin(s *sourceDiff) {
+func (rd *RepairDiff) begin(s *sourceDiff) {
 	if s.begun {
 		return
 	}
 	s.begun, s.some = true, true
-	s.b.Begin(l.table, l.key.Bytes)
-	s.size += len(l.key.Bytes) + 32
+	s.b.Begin(rd.table, rd.key.Bytes)
+	s.size += len(rd.key.Bytes) + 32
 }
 
 // row adds to each source's diff the parts of the merged row that the source lacks. merged is nil if deletions cover
 // the whole row. The argument at is the row as any one source returned it, and is used only for its clustering.
-func (l *RepairDiff) row(m *Merger, at, merged *Row) {
-	l.evidence.passRow(at)
+func (rd *RepairDiff) row(m *Merger, at, merged *Row) {
+	rd.evidence.passRow(at)
 	// The position is noted even if the row is deleted entirely. A missing range deletion may get its bounds from such
 	// rows, and would otherwise leave them alive on the stale replica.
-	if l.missingOpen > 0 {
-		l.remember(at.Clustering.Values, len(l.table.Clustering), !m.reversed)
-		l.resolveStarts(at.Clustering.Values, m.reversed)
+	if rd.missingOpen > 0 {
+		rd.remember(at.Clustering.Values, len(rd.table.Clustering), !m.reversed)
+		rd.resolveStarts(at.Clustering.Values, m.reversed)
 	}
 	if merged == nil {
 		return
 	}
-	clear(l.versions)
+	clear(rd.versions)
 	for _, i := range m.consumed {
-		l.versions[i] = m.inputs[i].u.Row
+		rd.versions[i] = m.inputs[i].u.Row
 	}
-	l.diffVersions(merged)
+	rd.diffVersions(merged)
 }
 
-// diffVersions adds to each source's diff the parts of merged that its row in l.versions lacks.
-func (l *RepairDiff) diffVersions(merged *Row) {
+// diffVersions adds to each source's diff the parts of merged that its row in rd.versions lacks.
+func (rd *RepairDiff) diffVersions(merged *Row) {
 	// The check comes before the row is added, because the diff so far is sent even if the read must be repeated, and a
-	// Whole row with only some of its cells would erase the others. It also sets l.rowIsDead for diff.
-	if err := l.checkUnselected(merged); err != nil {
-		l.err = cmp.Or(l.err, err)
+	// Whole row with only some of its cells would erase the others. It also sets rd.rowIsDead for diff.
+	if err := rd.checkUnselected(merged); err != nil {
+		rd.err = cmp.Or(rd.err, err)
 		return
 	}
-	if merged.Pieces != nil || (l.Sink != nil && l.SplitBytes > 0 && merged.Size() > l.SplitBytes) {
-		l.err = cmp.Or(l.err, l.diffPieces(merged))
+	if merged.Pieces != nil || (rd.Sink != nil && rd.SplitBytes > 0 && merged.Size() > rd.SplitBytes) {
+		rd.err = cmp.Or(rd.err, rd.diffPieces(merged))
 		return
 	}
-	for i := range l.sources {
-		l.diff(&l.sources[i], merged, l.versions[i])
+	for i := range rd.sources {
+		rd.diff(&rd.sources[i], merged, rd.versions[i])
 	}
 }
 
 // diffPieces is diffVersions for a large row. If the row has Pieces, the merged cells and the cells of the versions
 // cannot be read at the same time, so diffPieces takes the versions' cells from the windows of the merge.
-func (l *RepairDiff) diffPieces(merged *Row) error {
+func (rd *RepairDiff) diffPieces(merged *Row) error {
 	p, _ := merged.Pieces.(*mergedPieces)
 	var last *Cell // of the previous piece, if p is nil
-	counted := make([]bool, len(l.sources))
+	counted := make([]bool, len(rd.sources))
 
 	diff := func(piece *Row, head bool) error {
-		for i, version := range l.versions {
-			s, own := &l.sources[i], Row{Liveness: piece.Liveness, Deletion: Live()}
+		for i, version := range rd.versions {
+			s, own := &rd.sources[i], Row{Liveness: piece.Liveness, Deletion: Live()}
 			switch {
 			case head && version != nil:
 				own = Row{Liveness: version.Liveness, Deletion: version.Deletion, Complex: version.Complex}
@@ -247,17 +247,17 @@ func (l *RepairDiff) diffPieces(merged *Row) error {
 			}
 
 			before := s.rows
-			l.diff(s, piece, &own)
+			rd.diff(s, piece, &own)
 			if counted[i] {
 				s.rows = before
 			}
 			counted[i] = counted[i] || s.rows > before
 		}
 
-		if l.Sink == nil || l.SizeBytes() <= l.SplitBytes {
+		if rd.Sink == nil || rd.SizeBytes() <= rd.SplitBytes {
 			return nil
 		}
-		return l.Sink.TakeDiff()
+		return rd.Sink.TakeDiff()
 	}
 
 	piece := *merged
@@ -271,7 +271,7 @@ func (l *RepairDiff) diffPieces(merged *Row) error {
 		for len(cells) > 0 {
 			n := len(cells)
 			if p == nil {
-				n = cellsWithin(cells, l.SplitBytes)
+				n = cellsWithin(cells, rd.SplitBytes)
 			}
 			piece.Cells = cells[:n]
 			if err := diff(&piece, false); err != nil {
@@ -291,23 +291,23 @@ func cellsWithin(cells []Cell, bytesMax int) (n int) {
 	return n
 }
 
-// remember stores the position of a row or marker in l.last. If the read stops in the middle of a range deletion that
+// remember stores the position of a row or marker in rd.last. If the read stops in the middle of a range deletion that
 // some source lacks, the repair for that source covers the range only up to this position.
-func (l *RepairDiff) remember(values []byte, size int, after bool) {
-	l.lastBuf = append(l.lastBuf[:0], values...)
-	l.last = Marker{Bound: Clustering{Values: l.lastBuf}, Size: size, AfterPrefix: after}
+func (rd *RepairDiff) remember(values []byte, size int, after bool) {
+	rd.lastBuf = append(rd.lastBuf[:0], values...)
+	rd.last = Marker{Bound: Clustering{Values: rd.lastBuf}, Size: size, AfterPrefix: after}
 }
 
 // resolveStarts supplies a start for range deletions that some source lacks and that have no usable start yet. This
 // happens if the deletion was already open where the read began: the bounds of a slice may have only a sort key
 // (Clustering.Order), but a range tombstone in a mutation needs the values of the clustering columns. Such a deletion
 // is made to start at the next row instead. values holds that row's clustering values.
-func (l *RepairDiff) resolveStarts(values []byte, after bool) {
-	for i := range l.sources {
-		if s := &l.sources[i]; !s.need.IsLive() && !s.known {
+func (rd *RepairDiff) resolveStarts(values []byte, after bool) {
+	for i := range rd.sources {
+		if s := &rd.sources[i]; !s.need.IsLive() && !s.known {
 			s.start = Marker{
-				Bound:       Clustering{Values: l.arena.Bytes(values)},
-				Size:        len(l.table.Clustering),
+				Bound:       Clustering{Values: rd.arena.Bytes(values)},
+				Size:        len(rd.table.Clustering),
 				AfterPrefix: after,
 			}
 			s.known = true
@@ -318,10 +318,10 @@ func (l *RepairDiff) resolveStarts(values []byte, after bool) {
 // applyMarkers is called at each position where any source has a range tombstone marker. The argument now is the range
 // deletion that applies to the merged result from this position on. For each source, applyMarkers ends the range that
 // it has been collecting for the source's repair, and starts a new range if the source lacks that deletion.
-func (l *RepairDiff) applyMarkers(m *Merger, at *Marker, now Deletion) {
-	l.evidence.moveTo(at.Bound.Order)
+func (rd *RepairDiff) applyMarkers(m *Merger, at *Marker, now Deletion) {
+	rd.evidence.moveTo(at.Bound.Order)
 	for _, i := range m.consumed {
-		l.evidence.passMarker(int(i), m.inputs[i].u.Marker)
+		rd.evidence.passMarker(int(i), m.inputs[i].u.Marker)
 	}
 
 	// The markers that are copied below have no Order, so their Size alone must indicate whether they have values.
@@ -329,8 +329,8 @@ func (l *RepairDiff) applyMarkers(m *Merger, at *Marker, now Deletion) {
 		at = &Marker{Size: NoSize}
 	}
 
-	for i := range l.sources {
-		s := &l.sources[i]
+	for i := range rd.sources {
+		s := &rd.sources[i]
 		need := now
 		if m.inputs[i].open == now {
 			need = Live()
@@ -339,13 +339,13 @@ func (l *RepairDiff) applyMarkers(m *Merger, at *Marker, now Deletion) {
 			continue
 		}
 
-		l.close(s, m.reversed, at)
+		rd.close(s, m.reversed, at)
 		s.need = need
 		if !need.IsLive() {
-			l.missingOpen++
+			rd.missingOpen++
 			if s.known = at.Size != NoSize; s.known {
 				s.start = Marker{
-					Bound:       Clustering{Values: l.arena.Bytes(at.Bound.Values)},
+					Bound:       Clustering{Values: rd.arena.Bytes(at.Bound.Values)},
 					Size:        at.Size,
 					AfterPrefix: at.AfterPrefix,
 				}
@@ -353,23 +353,23 @@ func (l *RepairDiff) applyMarkers(m *Merger, at *Marker, now Deletion) {
 		}
 	}
 
-	if l.missingOpen > 0 && at.Size != NoSize {
-		l.remember(at.Bound.Values, at.Size, at.AfterPrefix)
+	if rd.missingOpen > 0 && at.Size != NoSize {
+		rd.remember(at.Bound.Values, at.Size, at.AfterPrefix)
 	}
 }
 
 // close ends the range deletion that source s lacks, and adds it to the source's diff. The range ends at the given
-// marker. If that marker has no clustering values, the range ends at l.last instead.
-func (l *RepairDiff) close(s *sourceDiff, reversed bool, at *Marker) {
+// marker. If that marker has no clustering values, the range ends at rd.last instead.
+func (rd *RepairDiff) close(s *sourceDiff, reversed bool, at *Marker) {
 	if s.need.IsLive() {
 		return
 	}
 
 	d := s.need
-	l.missingOpen--
+	rd.missingOpen--
 	s.need = Live()
 	if at == nil || at.Size == NoSize {
-		at = &l.last
+		at = &rd.last
 	}
 
 	// Without clustering values for both ends, the range is not repaired. Any wider range could delete rows that the
@@ -391,20 +391,22 @@ func (l *RepairDiff) close(s *sourceDiff, reversed bool, at *Marker) {
 		return
 	}
 
-	start, end := l.components(from), l.components(to)
-	if !l.allows(l.evidence.checkRange(l.table, l.filter.Slices, start, !from.AfterPrefix, end, to.AfterPrefix, d)) {
+	start, end := rd.components(from), rd.components(to)
+	if !rd.allows(
+		rd.evidence.checkRange(rd.table, rd.filter.Slices, start, !from.AfterPrefix, end, to.AfterPrefix, d),
+	) {
 		return
 	}
 
-	l.begin(s)
+	rd.begin(s)
 	s.b.DeleteRange(start, !from.AfterPrefix, end, to.AfterPrefix, d)
 	s.rows++
 	s.size += len(from.Bound.Values) + len(to.Bound.Values) + 32
 }
 
 // components returns a copy of the values of a bound.
-func (l *RepairDiff) components(m *Marker) [][]byte {
-	vs := ReadValues(l.table.ClusteringTypes(), m.Size, l.arena.Bytes(m.Bound.Values))
+func (rd *RepairDiff) components(m *Marker) [][]byte {
+	vs := ReadValues(rd.table.ClusteringTypes(), m.Size, rd.arena.Bytes(m.Bound.Values))
 	out, err := vs.All(make([][]byte, 0, m.Size))
 	assert.That(err == nil, "row: %v", err)
 	return out
@@ -412,14 +414,14 @@ func (l *RepairDiff) components(m *Marker) [][]byte {
 
 // end is called when the caller moves on from a partition, which it may not have read completely. Range deletions that
 // a source lacks and that are still open are ended at the last position that was read.
-func (l *RepairDiff) end(m *Merger) {
-	for i := range l.sources {
-		l.close(&l.sources[i], m.reversed, nil)
+func (rd *RepairDiff) end(m *Merger) {
+	for i := range rd.sources {
+		rd.close(&rd.sources[i], m.reversed, nil)
 	}
 }
 
 // diff adds to s the parts of merged that version lacks. version may be nil.
-func (l *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
+func (rd *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
 	if version == merged {
 		return
 	}
@@ -431,14 +433,14 @@ func (l *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
 		version = &Row{Liveness: NoLiveness(), Deletion: Live()}
 	}
 
-	mask, columns := l.filter.columns(merged.Static), ColumnsOf(l.table, merged.Static)
+	mask, columns := rd.filter.columns(merged.Static), ColumnsOf(rd.table, merged.Static)
 	if !merged.Liveness.IsEmpty() && merged.Liveness != version.Liveness {
-		l.beginRow(s, merged)
+		rd.beginRow(s, merged)
 		s.b.Liveness(merged.Liveness)
 	}
 	lacksDeletion := !merged.Deletion.IsLive() && merged.Deletion != version.Deletion
-	if lacksDeletion && l.allows(checkRowDeletion(l.versions, l.filter.Slices, merged)) {
-		l.beginRow(s, merged)
+	if lacksDeletion && rd.allows(checkRowDeletion(rd.versions, rd.filter.Slices, merged)) {
+		rd.beginRow(s, merged)
 		s.b.DeleteRow(merged.Deletion)
 	}
 
@@ -447,11 +449,11 @@ func (l *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
 		for at < len(version.Complex) && version.Complex[at].Column < d.Column {
 			at++
 		}
-		needed := l.rowIsDead || wanted(mask, int(d.Column))
+		needed := rd.rowIsDead || wanted(mask, int(d.Column))
 		if !needed || (at < len(version.Complex) && version.Complex[at] == d) {
 			continue
 		}
-		l.beginRow(s, merged)
+		rd.beginRow(s, merged)
 		s.b.DeleteComplex(columns[d.Column], d.Deletion)
 	}
 
@@ -463,17 +465,17 @@ func (l *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
 		}
 		// Unselected cells arrive without their values, so repairing one would store an empty value. Tombstones have no
 		// value, and are needed if they are what makes the row dead.
-		needed := l.filter.selectsCell(merged.Static, c) || (l.rowIsDead && c.Flags&Tombstone != 0)
+		needed := rd.filter.selectsCell(merged.Static, c) || (rd.rowIsDead && c.Flags&Tombstone != 0)
 		if !needed || (at < len(version.Cells) && version.Cells[at].Equal(c)) {
 			continue
 		}
 
-		if s.inRow && l.SplitBytes > 0 && s.size > l.SplitBytes {
+		if s.inRow && rd.SplitBytes > 0 && s.size > rd.SplitBytes {
 			s.splitRow()
 		}
-		l.beginRow(s, merged)
+		rd.beginRow(s, merged)
 		cell := *c
-		cell.Path, cell.Value = l.arena.Bytes(c.Path), l.arena.Bytes(c.Value)
+		cell.Path, cell.Value = rd.arena.Bytes(c.Path), rd.arena.Bytes(c.Value)
 		s.b.Cell(columns[c.Column], cell)
 		s.size += len(c.Path) + len(c.Value) + 16
 	}
@@ -483,22 +485,22 @@ func (l *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
 	}
 }
 
-func (l *RepairDiff) beginRow(s *sourceDiff, r *Row) {
+func (rd *RepairDiff) beginRow(s *sourceDiff, r *Row) {
 	if s.inRow {
 		return
 	}
-	l.begin(s)
+	rd.begin(s)
 	s.inRow = true
 	s.rows++
 	if r.Static {
 		s.b.BeginStatic()
 		return
 	}
-	vs := ReadValues(l.table.ClusteringTypes(), len(l.table.Clustering), l.arena.Bytes(r.Clustering.Values))
+	vs := ReadValues(rd.table.ClusteringTypes(), len(rd.table.Clustering), rd.arena.Bytes(r.Clustering.Values))
 	var err error
-	l.values, err = vs.All(l.values[:0])
+	rd.values, err = vs.All(rd.values[:0])
 	assert.That(err == nil, "row: %v", err)
-	s.b.BeginRow(l.values...)
+	s.b.BeginRow(rd.values...)
 	if r.Whole {
 		// In a table that needs markers, cells count only together with their row marker; see Row.Whole.
 		s.b.Liveness(r.Liveness)

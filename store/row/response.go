@@ -93,103 +93,103 @@ type Response struct {
 }
 
 // Reset clears the response for reuse and keeps its buffers.
-func (a *Response) Reset() {
-	a.Data, a.hashed = a.Data[:0], a.hashed[:0]
-	a.Digest = [16]byte{}
-	a.More = false
-	a.Rows = 0
-	a.TombstoneCount = TombstoneCount{}
-	a.counter = tombstoneCounter{}
-	a.Filtered = 0
-	a.c = nil
-	a.parts = 0
-	a.purged.ps = nil
-	a.purged.peeked = peekedPartition{}
-	a.purger.p = nil
-	a.match.ps = nil
-	a.match.c = nil
-	a.match.test.cancel = nil
-	a.match.p = nil
-	a.match.peeked = peekedPartition{}
-	a.match.filtered = 0
-	a.purger.sampled = nil
-	clear(a.match.own)
+func (re *Response) Reset() {
+	re.Data, re.hashed = re.Data[:0], re.hashed[:0]
+	re.Digest = [16]byte{}
+	re.More = false
+	re.Rows = 0
+	re.TombstoneCount = TombstoneCount{}
+	re.counter = tombstoneCounter{}
+	re.Filtered = 0
+	re.c = nil
+	re.parts = 0
+	re.purged.ps = nil
+	re.purged.peeked = peekedPartition{}
+	re.purger.p = nil
+	re.match.ps = nil
+	re.match.c = nil
+	re.match.test.cancel = nil
+	re.match.p = nil
+	re.match.peeked = peekedPartition{}
+	re.match.filtered = 0
+	re.purger.sampled = nil
+	clear(re.match.own)
 }
 
 // Capacity returns the total capacity of the response's buffers, in bytes.
-func (a *Response) Capacity() int { return cap(a.Data) + cap(a.hashed) }
+func (re *Response) Capacity() int { return cap(re.Data) + cap(re.hashed) }
 
 // Write fills the response from ps, the partitions that were read for c. It returns a *TombstonesError if
 // o.TombstonesMax is exceeded, and a *TooLargeError or budget.ErrNoMemory if c.Memory cannot cover the response.
-func (a *Response) Write(ps Partitions, c *Command, o ResponseOptions) error {
-	a.Reset()
-	a.c, a.o = c, o
-	a.purger.Table = c.Table
-	a.purger.Now = c.Now
-	a.purger.GCBefore = o.GCBefore
-	a.purger.sampled = c
-	a.counter = tombstoneCounter{c: c, count: &a.TombstoneCount, pastGraceBefore: o.PastGraceBefore}
+func (re *Response) Write(ps Partitions, c *Command, o ResponseOptions) error {
+	re.Reset()
+	re.c, re.o = c, o
+	re.purger.Table = c.Table
+	re.purger.Now = c.Now
+	re.purger.GCBefore = o.GCBefore
+	re.purger.sampled = c
+	re.counter = tombstoneCounter{c: c, count: &re.TombstoneCount, pastGraceBefore: o.PastGraceBefore}
 
-	a.purged.ps, a.purged.x = ps, &a.purger
-	from := Partitions(&a.purged)
+	re.purged.ps, re.purged.x = ps, &re.purger
+	from := Partitions(&re.purged)
 	if len(c.Predicates) > 0 {
-		a.match.reset(&a.purged, c, &o, &a.counter)
-		from = &a.match
+		re.match.reset(&re.purged, c, &o, &re.counter)
+		from = &re.match
 	}
 
-	a.plan()
-	for !a.full() {
+	re.plan()
+	for !re.full() {
 		p, err := from.Next()
 		if err != nil {
 			return err
 		}
 		if p == nil {
-			a.seal()
+			re.seal()
 			return nil
 		}
-		if err := a.partition(p); err != nil {
+		if err := re.partition(p); err != nil {
 			return err
 		}
 	}
 
 	// A limit has ended the response. The coordinator may lose some of these rows to other replicas' tombstones, and
 	// asks for further partitions only if More is set.
-	a.More = true
-	a.seal()
+	re.More = true
+	re.seal()
 	return nil
 }
 
 // seal finishes the response and computes its digest.
-func (a *Response) seal() {
-	a.Filtered = a.match.filtered
-	if !a.o.Digest {
+func (re *Response) seal() {
+	re.Filtered = re.match.filtered
+	if !re.o.Digest {
 		return
 	}
 	// More is part of the digest, so that a truncated response cannot match a complete one with the same rows.
 	var more byte
-	if a.More {
+	if re.More {
 		more = 1
 	}
-	a.hashed = append(a.hashed, more)
-	h1, h2 := token.Murmur3(a.hashed)
-	binary.BigEndian.PutUint64(a.Digest[:8], h1)
-	binary.BigEndian.PutUint64(a.Digest[8:], h2)
+	re.hashed = append(re.hashed, more)
+	h1, h2 := token.Murmur3(re.hashed)
+	binary.BigEndian.PutUint64(re.Digest[:8], h1)
+	binary.BigEndian.PutUint64(re.Digest[8:], h2)
 }
 
-func (a *Response) full() bool {
-	l := &a.c.Limits
-	return (l.Rows > 0 && a.Rows >= l.Rows) || (l.Partitions > 0 && a.parts >= l.Partitions) || a.overLimit()
+func (re *Response) full() bool {
+	l := &re.c.Limits
+	return (l.Rows > 0 && re.Rows >= l.Rows) || (l.Partitions > 0 && re.parts >= l.Partitions) || re.overLimit()
 }
 
-func (a *Response) overLimit() bool {
-	if a.match.scanLimitReached() {
+func (re *Response) overLimit() bool {
+	if re.match.scanLimitReached() {
 		return true
 	}
-	n := len(a.Data)
-	if a.o.Digest {
-		n = len(a.hashed) // so that data and digest responses end at the same row
+	n := len(re.Data)
+	if re.o.Digest {
+		n = len(re.hashed) // so that data and digest responses end at the same row
 	}
-	return a.o.BytesMax > 0 && n >= a.o.BytesMax
+	return re.o.BytesMax > 0 && n >= re.o.BytesMax
 }
 
 // plan determines whether the command reads a single row and only simple regular columns. The store may serve such a
@@ -198,39 +198,39 @@ func (a *Response) overLimit() bool {
 // How much older data a replica sees then depends on its SSTable layout, so that data must not affect the digest. If
 // the row has a live marker and all requested columns, the digest therefore omits all deletions. Otherwise it includes
 // only the newest of the row, range and partition deletions.
-func (a *Response) plan() {
-	t, f := a.c.Table, &a.c.Filter
-	a.simpleColumns, a.regularsWanted = true, 0
+func (re *Response) plan() {
+	t, f := re.c.Table, &re.c.Filter
+	re.simpleColumns, re.regularsWanted = true, 0
 	for i := range t.Statics {
 		if wanted(f.Statics, i) {
-			a.simpleColumns = false
+			re.simpleColumns = false
 		}
 	}
 	for i, col := range t.Regulars {
 		if wanted(f.Regulars, i) {
-			a.regularsWanted++
-			a.simpleColumns = a.simpleColumns && !col.IsComplex()
+			re.regularsWanted++
+			re.simpleColumns = re.simpleColumns && !col.IsComplex()
 		}
 	}
-	a.singleRow = false
-	if a.simpleColumns && len(f.Slices) == 1 {
+	re.singleRow = false
+	if re.simpleColumns && len(f.Slices) == 1 {
 		n := len(t.Clustering)
 		s := &f.Slices[0]
-		a.singleRow = n == 0 || (s.StartSize == n && s.EndSize == n && bytes.Equal(s.StartValues, s.EndValues))
+		re.singleRow = n == 0 || (s.StartSize == n && s.EndSize == n && bytes.Equal(s.StartValues, s.EndValues))
 	}
 }
 
 func wanted(mask []bool, column int) bool { return mask == nil || mask[column] }
 
-func (a *Response) partition(p Partition) error {
-	dataFrom, hashFrom := len(a.Data), len(a.hashed)
-	if err := a.coverRow(p.StaticRow(), a.c.Filter.Statics); err != nil {
+func (re *Response) partition(p Partition) error {
+	dataFrom, hashFrom := len(re.Data), len(re.hashed)
+	if err := re.coverRow(p.StaticRow(), re.c.Filter.Statics); err != nil {
 		return err
 	}
 
-	a.begin(p)
-	parts := a.parts
-	for more := true; more && !a.cut; {
+	re.begin(p)
+	parts := re.parts
+	for more := true; more && !re.cut; {
 		u, err := p.Next()
 		if err != nil {
 			return err
@@ -239,59 +239,59 @@ func (a *Response) partition(p Partition) error {
 			break
 		}
 
-		if err := a.coverRow(u.Row, a.c.Filter.Regulars); err != nil {
+		if err := re.coverRow(u.Row, re.c.Filter.Regulars); err != nil {
 			return err
 		}
-		more = a.emit(u, hashFrom)
-		if err := a.check(a.c.Table, a.o.TombstonesMax); err != nil {
+		more = re.emit(u, hashFrom)
+		if err := re.check(re.c.Table, re.o.TombstonesMax); err != nil {
 			return err
 		}
 		// The response cannot end early for lack of memory, because all replicas must end theirs at the same row.
-		if !a.c.Memory.Cover(len(a.Data) + len(a.hashed)) {
+		if !re.c.Memory.Cover(len(re.Data) + len(re.hashed)) {
 			return budget.ErrNoMemory
 		}
 	}
 
-	if err := a.checkMessage(len(a.Data)); err != nil {
+	if err := re.checkMessage(len(re.Data)); err != nil {
 		return err
 	}
 
 	// The input may end while a range deletion is open. It must be emitted and closed in each remaining slice, where
 	// other replicas may have rows that it covers.
-	for !a.cut && a.inSlices() {
-		a.leaveSlice()
+	for !re.cut && re.inSlices() {
+		re.leaveSlice()
 	}
-	if a.rows > 0 && a.parts == parts {
-		a.parts++
+	if re.rows > 0 && re.parts == parts {
+		re.parts++
 	}
 
 	// Leave out a partition that has nothing to report. At the scan limit keep it, because its key tells the
 	// coordinator how far the scan got.
-	if !a.nonEmpty && !a.match.scanLimitReached() {
-		a.Data, a.hashed = a.Data[:dataFrom], a.hashed[:hashFrom]
+	if !re.nonEmpty && !re.match.scanLimitReached() {
+		re.Data, re.hashed = re.Data[:dataFrom], re.hashed[:hashFrom]
 		return nil
 	}
 
 	end := byte(responseEnd)
-	if a.cut {
+	if re.cut {
 		end = responseEndCut
 	}
-	if a.o.Data {
-		a.Data = append(a.Data, end)
+	if re.o.Data {
+		re.Data = append(re.Data, end)
 	}
-	if a.o.Digest {
-		if d := a.digestDeletion(); !d.IsLive() {
-			a.hashed = a.he.appendDeletion(a.hashed, d)
+	if re.o.Digest {
+		if d := re.digestDeletion(); !d.IsLive() {
+			re.hashed = re.he.appendDeletion(re.hashed, d)
 		}
 		// The digest includes whether the partition was cut. Otherwise a response that stopped at the scan limit could
 		// match a complete one, and the remaining rows might never be fetched.
-		a.hashed = append(a.hashed, end)
+		re.hashed = append(re.hashed, end)
 	}
 	return nil
 }
 
 // coverRow claims the memory for the encodings of a large row before they are built. r may be nil.
-func (a *Response) coverRow(r *Row, mask []bool) error {
+func (re *Response) coverRow(r *Row, mask []bool) error {
 	if r == nil {
 		return nil
 	}
@@ -299,178 +299,178 @@ func (a *Response) coverRow(r *Row, mask []bool) error {
 	if size < largeBytes {
 		return nil
 	}
-	if a.o.Data {
-		if err := a.checkMessage(len(a.Data) + size); err != nil {
+	if re.o.Data {
+		if err := re.checkMessage(len(re.Data) + size); err != nil {
 			return err
 		}
-		if a.o.Digest {
+		if re.o.Digest {
 			size *= 2
 		}
 	}
-	return a.c.CoverRow(len(a.Data)+len(a.hashed), size)
+	return re.c.CoverRow(len(re.Data)+len(re.hashed), size)
 }
 
 // checkMessage returns an error if Data of the given size could not be sent.
-func (a *Response) checkMessage(size int) error {
-	if limit := max(a.o.MessageBytesMax, a.c.RowBytesMax); a.o.MessageBytesMax > 0 && size > limit {
-		return &TooLargeError{Table: a.c.Table.QualifiedName(), Bytes: size, LimitBytes: limit}
+func (re *Response) checkMessage(size int) error {
+	if limit := max(re.o.MessageBytesMax, re.c.RowBytesMax); re.o.MessageBytesMax > 0 && size > limit {
+		return &TooLargeError{Table: re.c.Table.QualifiedName(), Bytes: size, LimitBytes: limit}
 	}
 	return nil
 }
 
 // digestDeletion returns the deletion that is added to the digest at the end of a partition. Normally that is the
 // partition deletion. Single-row reads follow different rules; see Response.plan.
-func (a *Response) digestDeletion() Deletion {
+func (re *Response) digestDeletion() Deletion {
 	switch {
-	case a.rowComplete || a.deleted:
+	case re.rowComplete || re.deleted:
 		return Live()
-	case a.singleRow && a.cover.Supersedes(a.deletion):
-		return a.cover
+	case re.singleRow && re.cover.Supersedes(re.deletion):
+		return re.cover
 	}
-	return a.deletion
+	return re.deletion
 }
 
 // begin writes the partition header and the static row.
-func (a *Response) begin(p Partition) {
-	f := a.c.FilterFor(p.Key(), a.slices)
+func (re *Response) begin(p Partition) {
+	f := re.c.FilterFor(p.Key(), re.slices)
 	// The slices may be the command's own. They are copied, because normalizeBounds changes them.
-	a.slices = append(a.slices[:0], f.Slices...)
-	a.normalizeBounds(f.Reversed)
-	a.at = 0
-	a.entered = false
-	a.open = Live()
-	a.emitted = Live()
+	re.slices = append(re.slices[:0], f.Slices...)
+	re.normalizeBounds(f.Reversed)
+	re.at = 0
+	re.entered = false
+	re.open = Live()
+	re.emitted = Live()
 	if f.Reversed {
-		a.at = len(a.slices) - 1
+		re.at = len(re.slices) - 1
 	}
 
-	a.deletion = p.Deletion()
-	a.counter.gcBefore = a.purger.gcBefore
-	a.rows = 0
-	a.rowComplete = false
-	a.cut = false
-	a.cover, a.deleted = Live(), false
+	re.deletion = p.Deletion()
+	re.counter.gcBefore = re.purger.gcBefore
+	re.rows = 0
+	re.rowComplete = false
+	re.cut = false
+	re.cover, re.deleted = Live(), false
 	static := p.StaticRow()
 	// A partition deletion is sent even if the partition has no rows here, because other replicas may still have the
 	// rows that it covers.
-	a.nonEmpty = !a.deletion.IsLive() || static != nil
+	re.nonEmpty = !re.deletion.IsLive() || static != nil
 
-	a.e, a.he = Encoding{Table: a.c.Table}, Encoding{Table: a.c.Table}
-	if a.o.Data {
+	re.e, re.he = Encoding{Table: re.c.Table}, Encoding{Table: re.c.Table}
+	if re.o.Data {
 		var first *Unfiltered
 		if peeked, ok := p.(*peekedPartition); ok {
 			first = peeked.first
 		}
-		a.e.Timestamp, a.e.LocalTime = bases(p, first)
-		a.header(p.Key(), static)
+		re.e.Timestamp, re.e.LocalTime = bases(p, first)
+		re.header(p.Key(), static)
 	}
-	if a.o.Digest {
-		a.hashed = field.AppendBlock(a.hashed, p.Key().Bytes)
+	if re.o.Digest {
+		re.hashed = field.AppendBlock(re.hashed, p.Key().Bytes)
 	}
 
 	if static == nil {
 		return
 	}
-	if a.counter.addRow(static) {
-		a.parts++
+	if re.counter.addRow(static) {
+		re.parts++
 	}
-	if a.o.Data {
-		a.Data = a.e.AppendRow(a.Data, a.data.withoutValues(static, a.c.Filter.Statics))
+	if re.o.Data {
+		re.Data = re.e.AppendRow(re.Data, re.data.withoutValues(static, re.c.Filter.Statics))
 	}
-	if a.o.Digest {
-		a.hashed = a.he.AppendRow(a.hashed, a.form.digested(static, a.c.Filter.Statics, a.c.Now))
+	if re.o.Digest {
+		re.hashed = re.he.AppendRow(re.hashed, re.form.digested(static, re.c.Filter.Statics, re.c.Now))
 	}
 }
 
 // normalizeBounds handles a slice that starts at a row, as it does when a page resumes after that row. It replaces the
 // start with the position just past the row, in the direction of the read, because a marker can lie only between rows.
-func (a *Response) normalizeBounds(reversed bool) {
-	for i := range a.slices {
-		s := &a.slices[i]
+func (re *Response) normalizeBounds(reversed bool) {
+	for i := range re.slices {
+		s := &re.slices[i]
 		end, with := &s.Start, byte(orderAfter)
 		if reversed {
 			end, with = &s.End, orderBefore
 		}
 		if n := len(*end); n > 0 && (*end)[n-1] == orderRow {
-			a.after = append(a.after[:0], *end...)
-			a.after[n-1] = with
-			*end = a.after
+			re.after = append(re.after[:0], *end...)
+			re.after[n-1] = with
+			*end = re.after
 		}
 	}
 }
 
-func (a *Response) header(k Key, static *Row) {
+func (re *Response) header(k Key, static *Row) {
 	var flags byte
-	if !a.deletion.IsLive() {
+	if !re.deletion.IsLive() {
 		flags |= responseDeletion
 	}
 	if static != nil {
 		flags |= responseStatic
 	}
-	a.Data = field.AppendBlock(append(a.Data, flags), k.Bytes)
-	a.Data = types.AppendVInt(types.AppendVInt(a.Data, a.e.Timestamp), a.e.LocalTime)
+	re.Data = field.AppendBlock(append(re.Data, flags), k.Bytes)
+	re.Data = types.AppendVInt(types.AppendVInt(re.Data, re.e.Timestamp), re.e.LocalTime)
 	if flags&responseDeletion != 0 {
-		a.Data = a.e.appendDeletion(a.Data, a.deletion)
+		re.Data = re.e.appendDeletion(re.Data, re.deletion)
 	}
 }
 
-func (a *Response) inSlices() bool { return a.at >= 0 && a.at < len(a.slices) }
+func (re *Response) inSlices() bool { return re.at >= 0 && re.at < len(re.slices) }
 
 // emit emits a row or marker if it is inside the slices. It returns false once u is past the last slice.
-func (a *Response) emit(u *Unfiltered, hashFrom int) bool {
-	order, reversed := u.order(), a.c.Filter.Reversed
-	for a.inSlices() && a.pastSlice(order) {
-		a.leaveSlice()
+func (re *Response) emit(u *Unfiltered, hashFrom int) bool {
+	order, reversed := u.order(), re.c.Filter.Reversed
+	for re.inSlices() && re.pastSlice(order) {
+		re.leaveSlice()
 	}
-	if !a.inSlices() {
+	if !re.inSlices() {
 		return false
 	}
 
-	near := a.slices[a.at].Start
+	near := re.slices[re.at].Start
 	if reversed {
-		near = a.slices[a.at].End
+		near = re.slices[re.at].End
 	}
 	inside := len(near) == 0 || ((bytes.Compare(order, near) > 0) != reversed && !bytes.Equal(order, near))
 	if inside {
-		a.enterSlice()
+		re.enterSlice()
 	}
 
 	if m := u.Marker; m != nil {
 		// Markers outside the slices are not emitted, but must be followed. A range deletion that starts before a slice
 		// still covers rows inside it.
-		a.open = m.After
+		re.open = m.After
 		if reversed {
-			a.open = m.Before
+			re.open = m.Before
 		}
 		if inside {
-			a.emitMarker(m)
+			re.emitMarker(m)
 		}
 		return true
 	}
 
 	if inside {
-		a.row(u.Row, hashFrom)
+		re.row(u.Row, hashFrom)
 	}
 	return true
 }
 
 // emitMarker emits a marker that is inside the current slice, and ends the partition there if a limit has been reached.
-func (a *Response) emitMarker(m *Marker) {
-	next := a.open
+func (re *Response) emitMarker(m *Marker) {
+	next := re.open
 	// The reader learns where to resume from the last marker, so that must close a range deletion and have clustering
 	// values. The next page opens the following range deletion at the same position.
-	canEnd := a.o.EndsAtMarkers && !a.emitted.IsLive() && m.HasValues() && m.Size > 0
-	if canEnd && a.overLimit() {
+	canEnd := re.o.EndsAtMarkers && !re.emitted.IsLive() && m.HasValues() && m.Size > 0
+	if canEnd && re.overLimit() {
 		next = Live()
-		a.cut = true
+		re.cut = true
 	}
-	a.change(m.Bound, m.Size, m.AfterPrefix, next)
+	re.change(m.Bound, m.Size, m.AfterPrefix, next)
 }
 
 // pastSlice reports whether order is past the current slice, in the direction of the read.
-func (a *Response) pastSlice(order []byte) bool {
-	s := &a.slices[a.at]
-	if a.c.Filter.Reversed {
+func (re *Response) pastSlice(order []byte) bool {
+	s := &re.slices[re.at]
+	if re.c.Filter.Reversed {
 		return len(s.Start) > 0 && bytes.Compare(order, s.Start) <= 0
 	}
 	return len(s.End) > 0 && bytes.Compare(order, s.End) >= 0
@@ -478,37 +478,37 @@ func (a *Response) pastSlice(order []byte) bool {
 
 // enterSlice is called when the read is inside the current slice. If a range deletion is open at the bound where the
 // read entered the slice, it emits a marker there. It does nothing after the first call for a slice.
-func (a *Response) enterSlice() {
-	if a.entered {
+func (re *Response) enterSlice() {
+	if re.entered {
 		return
 	}
-	a.entered = true
-	s := &a.slices[a.at]
-	if a.c.Filter.Reversed {
-		a.emitBoundMarker(s.End, s.EndValues, s.EndSize, a.open)
+	re.entered = true
+	s := &re.slices[re.at]
+	if re.c.Filter.Reversed {
+		re.emitBoundMarker(s.End, s.EndValues, s.EndSize, re.open)
 	} else {
-		a.emitBoundMarker(s.Start, s.StartValues, s.StartSize, a.open)
+		re.emitBoundMarker(s.Start, s.StartValues, s.StartSize, re.open)
 	}
 }
 
 // leaveSlice ends the current slice and advances to the next one. If a range deletion is open, it emits a marker that
 // closes it at the bound where the read leaves the slice.
-func (a *Response) leaveSlice() {
-	a.enterSlice()
-	s := &a.slices[a.at]
-	a.entered = false
-	if a.c.Filter.Reversed {
-		a.emitBoundMarker(s.Start, s.StartValues, s.StartSize, Live())
-		a.at--
+func (re *Response) leaveSlice() {
+	re.enterSlice()
+	s := &re.slices[re.at]
+	re.entered = false
+	if re.c.Filter.Reversed {
+		re.emitBoundMarker(s.Start, s.StartValues, s.StartSize, Live())
+		re.at--
 	} else {
-		a.emitBoundMarker(s.End, s.EndValues, s.EndSize, Live())
-		a.at++
+		re.emitBoundMarker(s.End, s.EndValues, s.EndSize, Live())
+		re.at++
 	}
 }
 
 // emitBoundMarker emits a marker at a slice bound. An empty order means that the slice is unbounded on that side.
-func (a *Response) emitBoundMarker(order, values []byte, size int, now Deletion) {
-	if now == a.emitted {
+func (re *Response) emitBoundMarker(order, values []byte, size int, now Deletion) {
+	if now == re.emitted {
 		return
 	}
 	bound := Clustering{Order: order, Values: values}
@@ -519,34 +519,34 @@ func (a *Response) emitBoundMarker(order, values []byte, size int, now Deletion)
 		// The slice has no bound on this side, so the marker goes at the end of the partition. It cannot belong at the
 		// start, because no range deletion is open there.
 		bound.Order, size = []byte{orderAfter}, 0
-		if a.c.Filter.Reversed {
+		if re.c.Filter.Reversed {
 			bound.Order = []byte{orderBefore}
 		}
 	}
-	a.change(bound, size, bound.Order[len(bound.Order)-1] == orderAfter, now)
+	re.change(bound, size, bound.Order[len(bound.Order)-1] == orderAfter, now)
 }
 
 // change emits a marker at the given position, which makes next the open range deletion. It does nothing if next is
 // already open in the output.
-func (a *Response) change(at Clustering, size int, after bool, next Deletion) {
-	if next == a.emitted {
+func (re *Response) change(at Clustering, size int, after bool, next Deletion) {
+	if next == re.emitted {
 		return
 	}
-	a.marker = Marker{Bound: at, Size: size, AfterPrefix: after, Before: a.emitted, After: next}
-	if a.c.Filter.Reversed {
-		a.marker.Before, a.marker.After = next, a.emitted
+	re.marker = Marker{Bound: at, Size: size, AfterPrefix: after, Before: re.emitted, After: next}
+	if re.c.Filter.Reversed {
+		re.marker.Before, re.marker.After = next, re.emitted
 	}
-	a.emitted, a.nonEmpty = next, true
-	a.counter.addMarker(&a.marker)
-	if a.o.Data {
-		a.Data = a.e.appendResponseMarker(a.Data, &a.marker)
+	re.emitted, re.nonEmpty = next, true
+	re.counter.addMarker(&re.marker)
+	if re.o.Data {
+		re.Data = re.e.appendResponseMarker(re.Data, &re.marker)
 	}
-	if a.singleRow {
-		if next.Supersedes(a.cover) {
-			a.cover = next
+	if re.singleRow {
+		if next.Supersedes(re.cover) {
+			re.cover = next
 		}
-	} else if a.o.Digest {
-		a.hashed = a.he.appendResponseMarker(a.hashed, &a.marker)
+	} else if re.o.Digest {
+		re.hashed = re.he.appendResponseMarker(re.hashed, &re.marker)
 	}
 }
 
@@ -572,47 +572,47 @@ func (e *Encoding) appendResponseMarker(dst []byte, m *Marker) []byte {
 }
 
 // row emits a row, and ends the partition if a limit has been reached.
-func (a *Response) row(r *Row, hashFrom int) {
-	a.nonEmpty = true
-	live := a.counter.addRow(r)
-	f := &a.c.Filter
-	if a.o.Data {
-		a.Data = a.e.AppendRow(a.Data, a.data.withoutValues(r, f.Regulars))
+func (re *Response) row(r *Row, hashFrom int) {
+	re.nonEmpty = true
+	live := re.counter.addRow(r)
+	f := &re.c.Filter
+	if re.o.Data {
+		re.Data = re.e.AppendRow(re.Data, re.data.withoutValues(r, f.Regulars))
 	}
 
-	alone := len(a.c.Table.Clustering) == 0 || onlyRow(a.slices, r.Clustering.Order)
-	if a.o.Digest {
-		out := a.form.digested(r, f.Regulars, a.c.Now)
-		a.deleted = a.singleRow && !out.Deletion.IsLive()
-		if a.singleRow && isComplete(out, f.Regulars, a.regularsWanted, a.c.Now) {
-			key := binaryBlock(a.hashed[hashFrom:])
-			a.hashed = a.hashed[:hashFrom+key]
-			a.form.out.Deletion, a.form.out.Complex = Live(), nil
+	alone := len(re.c.Table.Clustering) == 0 || onlyRow(re.slices, r.Clustering.Order)
+	if re.o.Digest {
+		out := re.form.digested(r, f.Regulars, re.c.Now)
+		re.deleted = re.singleRow && !out.Deletion.IsLive()
+		if re.singleRow && isComplete(out, f.Regulars, re.regularsWanted, re.c.Now) {
+			key := binaryBlock(re.hashed[hashFrom:])
+			re.hashed = re.hashed[:hashFrom+key]
+			re.form.out.Deletion, re.form.out.Complex = Live(), nil
 			out.Deletion, out.Complex = Live(), nil
-			a.rowComplete = true
+			re.rowComplete = true
 		}
-		a.hashed = a.he.AppendRow(a.hashed, out)
+		re.hashed = re.he.AppendRow(re.hashed, out)
 	}
 
 	if live {
-		a.rows++
-		a.Rows++
+		re.rows++
+		re.Rows++
 	}
 
-	n := a.c.Limits.PerPartition
-	if alone || (!(live && a.full()) && !(n > 0 && a.rows >= n) && !a.overLimit()) {
+	n := re.c.Limits.PerPartition
+	if alone || (!(live && re.full()) && !(n > 0 && re.rows >= n) && !re.overLimit()) {
 		return
 	}
 
-	a.cut = true
+	re.cut = true
 	// Close any open range deletion just past the row. The next page reopens it.
-	at := append(a.after[:0], r.Clustering.Order...)
-	a.after = at
+	at := append(re.after[:0], r.Clustering.Order...)
+	re.after = at
 	at[len(at)-1] = orderAfter
 	if f.Reversed {
 		at[len(at)-1] = orderBefore
 	}
-	a.change(Clustering{Order: at, Values: r.Clustering.Values}, len(a.c.Table.Clustering), !f.Reversed, Live())
+	re.change(Clustering{Order: at, Values: r.Clustering.Values}, len(re.c.Table.Clustering), !f.Reversed, Live())
 }
 
 // binaryBlock returns the encoded size of the length-prefixed block at the start of b.
@@ -653,30 +653,30 @@ func isComplete(r *Row, mask []bool, wants int, now int64) bool {
 
 // withoutValues returns r without the values of unrequested columns. Their cells remain, because they may be what makes
 // the row live.
-func (b *purgedRow) withoutValues(r *Row, mask []bool) *Row {
+func (p *purgedRow) withoutValues(r *Row, mask []bool) *Row {
 	if mask == nil || len(r.Cells) == 0 {
 		return r
 	}
-	b.out = *r
-	b.cells = append(b.cells[:0], r.Cells...)
-	for i := range b.cells {
-		if c := &b.cells[i]; !mask[c.Column] && c.Flags&Tombstone == 0 {
+	p.out = *r
+	p.cells = append(p.cells[:0], r.Cells...)
+	for i := range p.cells {
+		if c := &p.cells[i]; !mask[c.Column] && c.Flags&Tombstone == 0 {
 			c.Value = nil
 		}
 	}
-	b.out.Cells = b.cells
-	return &b.out
+	p.out.Cells = p.cells
+	return &p.out
 }
 
 // digested returns the parts of r that go into the digest, which are those that can affect a read of the requested
 // columns. A cell of another column matters only because it keeps the row alive. It is omitted if the row has a live
 // marker that is at least as new, because the row then stays alive at least as long without the cell.
-func (b *purgedRow) digested(r *Row, mask []bool, now int64) *Row {
-	b.out = *r
+func (p *purgedRow) digested(r *Row, mask []bool, now int64) *Row {
+	p.out = *r
 	if mask == nil {
-		return &b.out
+		return &p.out
 	}
-	b.cells, b.complex = b.cells[:0], b.complex[:0]
+	p.cells, p.complex = p.cells[:0], p.complex[:0]
 	marked := r.Liveness.IsLive(now)
 	for i := range r.Cells {
 		c := r.Cells[i]
@@ -686,13 +686,13 @@ func (b *purgedRow) digested(r *Row, mask []bool, now int64) *Row {
 			}
 			c.Value = nil
 		}
-		b.cells = append(b.cells, c)
+		p.cells = append(p.cells, c)
 	}
 	for _, d := range r.Complex {
 		if mask[d.Column] || !marked || d.Deletion.Timestamp > r.Liveness.Timestamp {
-			b.complex = append(b.complex, d)
+			p.complex = append(p.complex, d)
 		}
 	}
-	b.out.Cells, b.out.Complex = b.cells, b.complex
-	return &b.out
+	p.out.Cells, p.out.Complex = p.cells, p.complex
+	return &p.out
 }

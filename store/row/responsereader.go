@@ -41,79 +41,79 @@ type responsePartition struct {
 }
 
 // Reset starts reading b, a replica's response to c.
-func (a *ResponseReader) Reset(b []byte, c *Command, p token.Partitioner) {
-	a.c = c
-	a.p = p
-	a.rest = b
-	a.begun = false
-	a.keys = 0
+func (r *ResponseReader) Reset(b []byte, c *Command, p token.Partitioner) {
+	r.c = c
+	r.p = p
+	r.rest = b
+	r.begun = false
+	r.keys = 0
 }
 
 // Next implements Partitions.
-func (a *ResponseReader) Next() (Partition, error) {
-	if a.begun {
-		if err := a.skipPartition(); err != nil {
+func (r *ResponseReader) Next() (Partition, error) {
+	if r.begun {
+		if err := r.skipPartition(); err != nil {
 			return nil, err
 		}
 	}
-	if len(a.rest) == 0 {
+	if len(r.rest) == 0 {
 		return nil, nil
 	}
-	last := a.at.key
-	if err := a.at.begin(a.rest, a.c, a.p); err != nil {
-		return nil, wrap("decode response", a.c.Table, err)
+	last := r.at.key
+	if err := r.at.begin(r.rest, r.c, r.p); err != nil {
+		return nil, wrap("decode response", r.c.Table, err)
 	}
 	// The merge relies on the order of the keys. A partition that is out of order would not meet the other replicas'
 	// versions, and so would escape their tombstones.
-	if !a.expected(last) {
-		return nil, wrap("decode response", a.c.Table, errors.New("partition was not requested or is out of order"))
+	if !r.expected(last) {
+		return nil, wrap("decode response", r.c.Table, errors.New("partition was not requested or is out of order"))
 	}
-	a.begun = true
-	return &a.at, nil
+	r.begun = true
+	return &r.at, nil
 }
 
 // skipPartition skips the rest of the current partition.
-func (a *ResponseReader) skipPartition() error {
-	for !a.at.ended {
-		if _, err := a.at.Next(); err != nil {
+func (r *ResponseReader) skipPartition() error {
+	for !r.at.ended {
+		if _, err := r.at.Next(); err != nil {
 			return err
 		}
 	}
-	a.begun, a.rest = false, a.at.rest
+	r.begun, r.rest = false, r.at.rest
 	return nil
 }
 
 // expected reports whether the current key was requested and is in order.
-func (a *ResponseReader) expected(last Key) bool {
-	k, first := a.at.key, a.keys == 0
-	a.keys++
-	if a.c.Keys != nil {
-		for ; a.keys <= len(a.c.Keys); a.keys++ {
-			if bytes.Equal(a.c.Keys[a.keys-1].Bytes, k.Bytes) {
+func (r *ResponseReader) expected(last Key) bool {
+	k, first := r.at.key, r.keys == 0
+	r.keys++
+	if r.c.Keys != nil {
+		for ; r.keys <= len(r.c.Keys); r.keys++ {
+			if bytes.Equal(r.c.Keys[r.keys-1].Bytes, k.Bytes) {
 				return true
 			}
 		}
 		return false
 	}
-	return (first || CompareKeys(last, k, a.p.CompareTie) < 0) && a.c.Start.AfterStart(k, a.p) &&
-		a.c.End.BeforeEnd(k, a.p)
+	return (first || CompareKeys(last, k, r.p.CompareTie) < 0) && r.c.Start.AfterStart(k, r.p) &&
+		r.c.End.BeforeEnd(k, r.p)
 }
 
 // Close implements Partitions.
-func (a *ResponseReader) Close() error { return nil }
+func (r *ResponseReader) Close() error { return nil }
 
 // Cut reports whether the replica may have more rows of the current partition, which must have been read to its end. If
 // so, after and values identify the last row, as Command.After and Command.AfterValues do, unless the response
 // was written with EndsAtMarkers. They are valid until the reader is next used.
-func (a *ResponseReader) Cut() (after, values []byte, cut bool) {
-	return a.at.last, a.at.values, a.at.ended && a.at.cut && len(a.at.last) > 0
+func (r *ResponseReader) Cut() (after, values []byte, cut bool) {
+	return r.at.last, r.at.values, r.at.ended && r.at.cut && len(r.at.last) > 0
 }
 
 // Resume makes c read the rest of the current partition, for which Cut must have reported true. c is a copy of the
 // reader's command, or of an earlier one for that partition, and has only its key. It does not alias the reader.
-func (a *ResponseReader) Resume(c *Command) {
-	at, values := bytes.Clone(a.at.last), bytes.Clone(a.at.values)
-	if values == nil || a.at.size == len(c.Table.Clustering) {
+func (r *ResponseReader) Resume(c *Command) {
+	at, values := bytes.Clone(r.at.last), bytes.Clone(r.at.values)
+	if values == nil || r.at.size == len(c.Table.Clustering) {
 		c.After, c.AfterValues = at, values
 		return
 	}
@@ -125,9 +125,9 @@ func (a *ResponseReader) Resume(c *Command) {
 	switch last := len(rest) - 1; {
 	case last < 0:
 	case c.Filter.Reversed && bytes.Equal(rest[last].End, at):
-		rest[last].EndValues, rest[last].EndSize = values, a.at.size
+		rest[last].EndValues, rest[last].EndSize = values, r.at.size
 	case !c.Filter.Reversed && bytes.Equal(rest[0].Start, at):
-		rest[0].StartValues, rest[0].StartSize = values, a.at.size
+		rest[0].StartValues, rest[0].StartSize = values, r.at.size
 	}
 }
 

@@ -16,7 +16,7 @@ type TombstoneCount struct {
 }
 
 // WithinGrace returns the number of tombstones that count towards the warning and failure thresholds.
-func (n TombstoneCount) WithinGrace() int { return n.Tombstones - n.PastGrace }
+func (c TombstoneCount) WithinGrace() int { return c.Tombstones - c.PastGrace }
 
 // TombstonesError means that a read scanned more tombstones within gc_grace_seconds than its limit allows.
 type TombstonesError struct {
@@ -29,9 +29,9 @@ func (e *TombstonesError) Error() string {
 }
 
 // check returns a *TombstonesError if the count exceeds a limit. Zero means no limit.
-func (n *TombstoneCount) check(t *schema.Table, limit int) error {
-	if limit > 0 && n.WithinGrace() > limit {
-		return &TombstonesError{Table: t.QualifiedName(), Scanned: *n}
+func (c *TombstoneCount) check(t *schema.Table, limit int) error {
+	if limit > 0 && c.WithinGrace() > limit {
+		return &TombstonesError{Table: t.QualifiedName(), Scanned: *c}
 	}
 	return nil
 }
@@ -47,46 +47,46 @@ type tombstoneCounter struct {
 }
 
 // add counts a tombstone from the given Unix second, and reports whether it did.
-func (x *tombstoneCounter) add(second int64) bool {
-	if second < x.gcBefore {
+func (t *tombstoneCounter) add(second int64) bool {
+	if second < t.gcBefore {
 		return false
 	}
-	x.count.Tombstones++
-	if second < x.pastGraceBefore {
-		x.count.PastGrace++
+	t.count.Tombstones++
+	if second < t.pastGraceBefore {
+		t.count.PastGrace++
 	}
 	return true
 }
 
 // addMarker counts a marker. A read through an index has a slice for each row, and so cuts a range tombstone into
 // thousands of pieces, whose bounds have no values. Only the first piece counts.
-func (x *tombstoneCounter) addMarker(m *Marker) {
-	last, deletion := &x.lastEnd, m.Before
+func (t *tombstoneCounter) addMarker(m *Marker) {
+	last, deletion := &t.lastEnd, m.Before
 	if deletion.IsLive() {
-		last, deletion = &x.lastStart, m.After
+		last, deletion = &t.lastStart, m.After
 	}
 	if deletion == *last && !m.HasValues() {
 		return
 	}
 	*last = deletion
-	x.add(max(deletedAt(m.Before), deletedAt(m.After)))
+	t.add(max(deletedAt(m.Before), deletedAt(m.After)))
 }
 
 // addRow counts the dead cells of r, or one tombstone for a deleted or expired row that has none. It reports whether r
 // is live.
-func (x *tombstoneCounter) addRow(r *Row) (live bool) {
-	now, counted := x.c.Now, false
+func (t *tombstoneCounter) addRow(r *Row) (live bool) {
+	now, counted := t.c.Now, false
 	for i := range r.Cells {
 		if c := &r.Cells[i]; c.IsLive(now) {
 			live = true
-		} else if x.add(tombstoneTime(x.c.Table, c.LocalTime-int64(c.WrittenTTL()), c.LocalTime)) {
+		} else if t.add(tombstoneTime(t.c.Table, c.LocalTime-int64(c.WrittenTTL()), c.LocalTime)) {
 			counted = true
 		}
 	}
-	live = r.Liveness.IsLive(now) || (live && (r.Static || !x.c.Table.NeedsMarkers()))
+	live = r.Liveness.IsLive(now) || (live && (r.Static || !t.c.Table.NeedsMarkers()))
 	hasTombstone := !r.Deletion.IsLive() || len(r.Complex) > 0 || !r.Liveness.IsEmpty()
 	if !live && !counted && hasTombstone {
-		x.add(x.diedAt(r))
+		t.add(t.diedAt(r))
 	}
 	return live
 }
@@ -100,13 +100,13 @@ func deletedAt(d Deletion) int64 {
 }
 
 // diedAt returns the latest time of the deletions and the expired marker of a row that is not live.
-func (x *tombstoneCounter) diedAt(r *Row) int64 {
+func (t *tombstoneCounter) diedAt(r *Row) int64 {
 	at := deletedAt(r.Deletion)
 	for _, d := range r.Complex {
 		at = max(at, deletedAt(d.Deletion))
 	}
 	if !r.Liveness.IsEmpty() {
-		at = max(at, tombstoneTime(x.c.Table, r.Liveness.writtenAt(), r.Liveness.LocalTime))
+		at = max(at, tombstoneTime(t.c.Table, r.Liveness.writtenAt(), r.Liveness.LocalTime))
 	}
 	return at
 }

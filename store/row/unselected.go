@@ -70,37 +70,37 @@ func (c *Command) UndoSelectForRepair() bool {
 	return true
 }
 
-// checkUnselected returns an *UnselectedError if the selected cells of merged are not enough to repair l.versions. A
-// read shows whether a row exists, whichever columns it selects, so that must be repaired too. It sets l.rowIsDead.
-func (l *RepairDiff) checkUnselected(merged *Row) error {
-	l.rowIsDead = false
-	if len(l.filter.Elements) == 0 && !slices.Contains(l.filter.columns(merged.Static), false) {
+// checkUnselected returns an *UnselectedError if the selected cells of merged are not enough to repair rd.versions. A
+// read shows whether a row exists, whichever columns it selects, so that must be repaired too. It sets rd.rowIsDead.
+func (rd *RepairDiff) checkUnselected(merged *Row) error {
+	rd.rowIsDead = false
+	if len(rd.filter.Elements) == 0 && !slices.Contains(rd.filter.columns(merged.Static), false) {
 		return nil
 	}
 
 	if merged.Whole {
 		// A new marker with only some of its cells would erase the others.
 		lacksMarker := func(version *Row) bool { return version == nil || version.Liveness != merged.Liveness }
-		if merged.Liveness.TTL != DeadTTL && slices.ContainsFunc(l.versions, lacksMarker) {
+		if merged.Liveness.TTL != DeadTTL && slices.ContainsFunc(rd.versions, lacksMarker) {
 			return &UnselectedError{}
 		}
 		return nil
 	}
 
 	// The marker is always repaired, and a live one makes the row exist on every replica whatever its cells are.
-	if merged.Liveness.IsLive(l.Now) {
+	if merged.Liveness.IsLive(rd.Now) {
 		return nil
 	}
 
 	var live, expired *Cell // unselected cells that a source needs in order to see the row, or to stop seeing it
 	for i := range merged.Cells {
 		c := &merged.Cells[i]
-		isSelected := l.filter.selectsCell(merged.Static, c)
-		switch missing, hidesLive := l.compareVersions(c); {
-		case c.IsLive(l.Now) && (isSelected || !missing):
+		isSelected := rd.filter.selectsCell(merged.Static, c)
+		switch missing, hidesLive := rd.compareVersions(c); {
+		case c.IsLive(rd.Now) && (isSelected || !missing):
 			// Every source has this cell or gets it from the repair, so all of them will see the row.
 			return nil
-		case c.IsLive(l.Now):
+		case c.IsLive(rd.Now):
 			live = cmp.Or(live, c)
 		case hidesLive && !isSelected && c.Flags&Tombstone == 0:
 			// This expired cell overrides one that is still live on some source, where the row would stay visible.
@@ -109,23 +109,23 @@ func (l *RepairDiff) checkUnselected(merged *Row) error {
 		}
 	}
 	if c := cmp.Or(live, expired); c != nil {
-		return &UnselectedError{ColumnsOf(l.table, merged.Static)[c.Column], bytes.Clone(c.PathOrder)}
+		return &UnselectedError{ColumnsOf(rd.table, merged.Static)[c.Column], bytes.Clone(c.PathOrder)}
 	}
 
-	l.rowIsDead = true
+	rd.rowIsDead = true
 	return nil
 }
 
 // compareVersions reports whether some source lacks a live cell with the position and timestamp of c, and whether some
 // source has any live cell in that position.
-func (l *RepairDiff) compareVersions(c *Cell) (missing, live bool) {
-	for _, version := range l.versions {
+func (rd *RepairDiff) compareVersions(c *Cell) (missing, live bool) {
+	for _, version := range rd.versions {
 		if version == nil {
 			missing = true
 			continue
 		}
 		i, ok := slices.BinarySearchFunc(version.Cells, c, func(a Cell, b *Cell) int { return compareCells(&a, b) })
-		isLive := ok && version.Cells[i].IsLive(l.Now)
+		isLive := ok && version.Cells[i].IsLive(rd.Now)
 		missing = missing || !isLive || version.Cells[i].Timestamp != c.Timestamp
 		live = live || isLive
 	}

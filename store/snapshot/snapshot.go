@@ -75,8 +75,8 @@ func NewCatalog(opts Options) *Catalog {
 	return s
 }
 
-func (s *Catalog) lock(weight int64)   { _ = s.mutex.Acquire(context.Background(), weight) } // cannot fail
-func (s *Catalog) unlock(weight int64) { s.mutex.Release(weight) }
+func (c *Catalog) lock(weight int64)   { _ = c.mutex.Acquire(context.Background(), weight) } // cannot fail
+func (c *Catalog) unlock(weight int64) { c.mutex.Release(weight) }
 
 // Table is a table to snapshot.
 type Table struct {
@@ -185,11 +185,11 @@ type snapshotDir struct {
 }
 
 // scan returns all snapshots, including expired ones and those of dropped tables. The caller holds mutex.
-func (s *Catalog) scan() (out []snapshotDir, err error) {
-	for _, f := range s.opts.ListTables() {
+func (c *Catalog) scan() (out []snapshotDir, err error) {
+	for _, f := range c.opts.ListTables() {
 		var tags []string
 		for _, dir := range f.Dirs {
-			some, err := s.opts.FS.List(dir + "/" + DirName)
+			some, err := c.opts.FS.List(dir + "/" + DirName)
 			if err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return nil, err
 			}
@@ -202,10 +202,10 @@ func (s *Catalog) scan() (out []snapshotDir, err error) {
 				of:   f,
 				dirs: snapshotDirs(f.Dirs, tag),
 			}
-			if err := x.readManifest(s.opts.FS); err != nil {
-				s.opts.Log.Warn("cannot read snapshot manifest", "dirs", x.dirs, "error", err)
+			if err := x.readManifest(c.opts.FS); err != nil {
+				c.opts.Log.Warn("cannot read snapshot manifest", "dirs", x.dirs, "error", err)
 			}
-			x.held = s.holds(&x)
+			x.held = c.holds(&x)
 			out = append(out, x)
 		}
 	}
@@ -214,12 +214,12 @@ func (s *Catalog) scan() (out []snapshotDir, err error) {
 
 // holds reports whether a snapshot must not expire yet. Until the table has healed, the snapshot of a scrub may have
 // the only copy of the partitions that the scrub has dropped.
-func (s *Catalog) holds(x *snapshotDir) bool {
+func (c *Catalog) holds(x *snapshotDir) bool {
 	isComplete := x.Expires.Unix() > 0 // see link
 	if !isComplete || !strings.HasPrefix(x.Tag, scrubPrefix) {
 		return false
 	}
-	return s.opts.IsHealing != nil && s.opts.IsHealing(x.of.ID)
+	return c.opts.IsHealing != nil && c.opts.IsHealing(x.of.ID)
 }
 
 func snapshotDirs(tables []string, tag string) (out []string) {
@@ -229,9 +229,9 @@ func snapshotDirs(tables []string, tag string) (out []string) {
 	return out
 }
 
-func (x *snapshotDir) readManifest(fsys vfs.FS) error {
+func (d *snapshotDir) readManifest(fsys vfs.FS) error {
 	empty := true
-	for _, dir := range x.dirs {
+	for _, dir := range d.dirs {
 		text, err := vfs.ReadFile(fsys, dir+"/"+manifestName, manifestBytesMax)
 		if errors.Is(err, fs.ErrNotExist) {
 			names, err := fsys.List(dir)
@@ -249,29 +249,29 @@ func (x *snapshotDir) readManifest(fsys vfs.FS) error {
 		if err := json.Unmarshal(text, &m); err != nil {
 			return err
 		}
-		x.Ephemeral = m.Ephemeral
+		d.Ephemeral = m.Ephemeral
 		if m.CreatedAt != nil {
-			x.Created = *m.CreatedAt
+			d.Created = *m.CreatedAt
 		}
 		if m.ExpiresAt != nil {
-			x.Expires = *m.ExpiresAt
+			d.Expires = *m.ExpiresAt
 		}
 		return nil
 	}
 
 	if empty {
-		x.Expires = time.Unix(0, 0) // a crash left it empty while it was being created or removed
+		d.Expires = time.Unix(0, 0) // a crash left it empty while it was being created or removed
 	}
 	return nil
 }
 
-func (x *Info) expired(now time.Time) bool {
-	return !x.held && !x.Expires.IsZero() && !x.Expires.After(now)
+func (info *Info) expired(now time.Time) bool {
+	return !info.held && !info.Expires.IsZero() && !info.Expires.After(now)
 }
 
 // measure adds up the sizes of the files.
-func (x *snapshotDir) measure(fsys vfs.FS) error {
-	for i, dir := range x.dirs {
+func (d *snapshotDir) measure(fsys vfs.FS) error {
+	for i, dir := range d.dirs {
 		names, err := fsys.List(dir)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
@@ -280,15 +280,15 @@ func (x *snapshotDir) measure(fsys vfs.FS) error {
 			return err
 		}
 
-		live, err := fsys.List(x.of.Dirs[i])
+		live, err := fsys.List(d.of.Dirs[i])
 		if err != nil {
 			return err
 		}
 
-		x.Dirs = append(x.Dirs, dir)
+		d.Dirs = append(d.Dirs, dir)
 		for _, name := range names {
 			if sstable.IsData(name) {
-				x.SSTables++
+				d.SSTables++
 			}
 			info, err := fsys.Stat(dir + "/" + name)
 			if err != nil {
@@ -298,13 +298,13 @@ func (x *snapshotDir) measure(fsys vfs.FS) error {
 				continue
 			}
 
-			x.DiskBytes += info.Size
+			d.DiskBytes += info.Size
 			if _, there := slices.BinarySearch(live, name); there || isClusterFile(name) {
 				continue
 			}
-			x.TrueBytes += info.Size
+			d.TrueBytes += info.Size
 			if _, _, ok := sstable.ParseFile(name); ok {
-				x.TrueSSTableBytes += info.Size
+				d.TrueSSTableBytes += info.Size
 			}
 		}
 	}
@@ -312,20 +312,20 @@ func (x *snapshotDir) measure(fsys vfs.FS) error {
 }
 
 // List returns all unexpired snapshots, including those of dropped tables, in directory order.
-func (s *Catalog) List() ([]Info, error) {
-	s.lock(exclusive)
-	defer s.unlock(exclusive)
-	snapshots, err := s.scan()
+func (c *Catalog) List() ([]Info, error) {
+	c.lock(exclusive)
+	defer c.unlock(exclusive)
+	snapshots, err := c.scan()
 	if err != nil {
 		return nil, fmt.Errorf("store: list snapshots: %w", err)
 	}
 	var out []Info
 	for i := range snapshots {
 		x := &snapshots[i]
-		if x.expired(s.opts.ExpiryNow()) {
+		if x.expired(c.opts.ExpiryNow()) {
 			continue // about to be removed
 		}
-		if err := x.measure(s.opts.FS); err != nil {
+		if err := x.measure(c.opts.FS); err != nil {
 			return nil, fmt.Errorf("store: list snapshots: %w", err)
 		}
 		out = append(out, x.Info)
@@ -335,23 +335,23 @@ func (s *Catalog) List() ([]Info, error) {
 
 // Take snapshots the tables under a tag. If it fails for one table, it removes the snapshots of the others. A ttl of 0
 // keeps the snapshot until it is cleared.
-func (s *Catalog) Take(ctx context.Context, tag string, tables []Table, ttl time.Duration) error {
-	if err := s.mutex.Acquire(ctx, exclusive); err != nil {
+func (c *Catalog) Take(ctx context.Context, tag string, tables []Table, ttl time.Duration) error {
+	if err := c.mutex.Acquire(ctx, exclusive); err != nil {
 		return err
 	}
-	defer s.unlock(exclusive)
+	defer c.unlock(exclusive)
 	for _, t := range tables {
-		if s.exists(t, tag) {
+		if c.exists(t, tag) {
 			return helenus.Errorf(helenus.CodeAlreadyExists, "Snapshot %s already exists.", tag)
 		}
-		if err := t.checkFiles(s.opts.FS); err != nil {
+		if err := t.checkFiles(c.opts.FS); err != nil {
 			return err
 		}
 	}
 	for i, t := range tables {
-		if err := s.link(t, tag, ttl); err != nil {
+		if err := c.link(t, tag, ttl); err != nil {
 			for _, made := range tables[:i] {
-				err = errors.Join(err, s.removeSnapshot(snapshotDirs(made.Dirs, tag)))
+				err = errors.Join(err, c.removeSnapshot(snapshotDirs(made.Dirs, tag)))
 			}
 			return err
 		}
@@ -361,26 +361,26 @@ func (s *Catalog) Take(ctx context.Context, tag string, tables []Table, ttl time
 
 // AddFiles creates a snapshot without a manifest in one directory of a table, unless it exists, and calls add to put
 // files into it. The catalog is locked meanwhile, because Expire removes an empty snapshot.
-func (s *Catalog) AddFiles(tableDir, tag string, add func(dir string) error) error {
-	s.lock(exclusive)
-	defer s.unlock(exclusive)
+func (c *Catalog) AddFiles(tableDir, tag string, add func(dir string) error) error {
+	c.lock(exclusive)
+	defer c.unlock(exclusive)
 	dir := tableDir + "/" + DirName + "/" + tag
-	if err := s.opts.FS.MkdirAll(dir); err != nil {
+	if err := c.opts.FS.MkdirAll(dir); err != nil {
 		return err
 	}
 	return add(dir)
 }
 
 // exists reports whether the table has a snapshot with this tag.
-func (s *Catalog) exists(t Table, tag string) bool {
+func (c *Catalog) exists(t Table, tag string) bool {
 	return slices.ContainsFunc(snapshotDirs(t.Dirs, tag), func(dir string) bool {
-		_, err := s.opts.FS.Stat(dir)
+		_, err := c.opts.FS.Stat(dir)
 		return err == nil
 	})
 }
 
 // link takes the snapshot of one table. The caller holds mutex.
-func (s *Catalog) link(t Table, tag string, ttl time.Duration) (err error) {
+func (c *Catalog) link(t Table, tag string, ttl time.Duration) (err error) {
 	assert.That(len(t.Dirs) > 0 && t.Schema != nil, "snapshot: table without directories or schema")
 	dirs, def := snapshotDirs(t.Dirs, tag), t.Def
 	dir := dirs[0] // holds the manifest
@@ -390,25 +390,25 @@ func (s *Catalog) link(t Table, tag string, ttl time.Duration) (err error) {
 		}
 	}()
 
-	created := s.opts.Now().UTC().Truncate(time.Millisecond)
+	created := c.opts.Now().UTC().Truncate(time.Millisecond)
 	// Until the snapshot is complete, its manifest says that it expired in 1970. It then counts as expired after a
 	// crash, even if the clock has been set back.
 	longAgo := time.Unix(0, 0).UTC()
 	m := manifest{Files: []string{}, CreatedAt: &created, ExpiresAt: &longAgo}
-	if err := s.opts.FS.MkdirAll(dir); err != nil {
+	if err := c.opts.FS.MkdirAll(dir); err != nil {
 		return err
 	}
 
-	err = m.write(s.opts.FS, dir)
+	err = m.write(c.opts.FS, dir)
 	if err == nil {
-		m.Files, err = s.linkFiles(t, dirs)
+		m.Files, err = c.linkFiles(t, dirs)
 		m.Incomplete = t.HasLoss || len(m.Files) < len(t.Files)
 	}
 	if err == nil {
-		err = t.Cluster.addTo(s.opts.FS, dir, *s.described.Load())
+		err = t.Cluster.addTo(c.opts.FS, dir, *c.described.Load())
 	}
 	if err == nil { // this also syncs the directory
-		err = vfs.WriteFile(s.opts.FS, dir+"/"+schemaName, []byte(t.Schema.SnapshotStatements(def)))
+		err = vfs.WriteFile(c.opts.FS, dir+"/"+schemaName, []byte(t.Schema.SnapshotStatements(def)))
 	}
 
 	if err == nil {
@@ -416,24 +416,24 @@ func (s *Catalog) link(t Table, tag string, ttl time.Duration) (err error) {
 		if ttl > 0 {
 			expires := created.Add(ttl)
 			m.ExpiresAt = &expires
-			s.mayExpire.Store(true)
+			c.mayExpire.Store(true)
 		}
-		err = m.write(s.opts.FS, dir)
+		err = m.write(c.opts.FS, dir)
 	}
 
 	if err != nil {
-		return errors.Join(err, s.removeSnapshot(dirs))
+		return errors.Join(err, c.removeSnapshot(dirs))
 	}
 	if t.Cluster != nil {
-		s.described.Store(&dir)
+		c.described.Store(&dir)
 	}
 	return nil
 }
 
 // linkFiles durably links all components of the table's SSTables into the snapshot. It returns the names of the Data.db
 // files.
-func (s *Catalog) linkFiles(t Table, dirs []string) (sets []string, err error) {
-	fsys := s.opts.FS
+func (c *Catalog) linkFiles(t Table, dirs []string) (sets []string, err error) {
+	fsys := c.opts.FS
 	wanted := map[sstable.Descriptor]string{}
 	for _, f := range t.Files {
 		wanted[f.Descriptor()] = f.Dir()
@@ -481,10 +481,10 @@ func (s *Catalog) linkFiles(t Table, dirs []string) (sets []string, err error) {
 
 // TakeTimed takes an automatic snapshot. The tag is built from the format string, with the time at in Unix milliseconds
 // and the table's name as arguments. If that tag is taken, the next millisecond is used.
-func (s *Catalog) TakeTimed(t Table, format string, at time.Time, ttl time.Duration) error {
-	s.lock(exclusive)
-	defer s.unlock(exclusive)
-	return s.linkAtFreeTime(t, format, at, ttl)
+func (c *Catalog) TakeTimed(t Table, format string, at time.Time, ttl time.Duration) error {
+	c.lock(exclusive)
+	defer c.unlock(exclusive)
+	return c.linkAtFreeTime(t, format, at, ttl)
 }
 
 // The formats of the tags of automatic snapshots.
@@ -498,36 +498,36 @@ const scrubPrefix = "scrub-"
 
 // TakeDropped is like TakeTimed, for a table that was dropped or truncated at the given time. Calls for different
 // tables run concurrently.
-func (s *Catalog) TakeDropped(t Table, format string, at time.Time, ttl time.Duration) error {
-	s.lock(shared)
-	defer s.unlock(shared)
-	return s.linkAtFreeTime(t, format, at, ttl)
+func (c *Catalog) TakeDropped(t Table, format string, at time.Time, ttl time.Duration) error {
+	c.lock(shared)
+	defer c.unlock(shared)
+	return c.linkAtFreeTime(t, format, at, ttl)
 }
 
 // RecoverDropped reports whether TakeDropped completed before a crash. It removes an incomplete snapshot.
-func (s *Catalog) RecoverDropped(t Table, format string, at time.Time) (complete bool, err error) {
-	s.lock(shared)
-	defer s.unlock(shared)
+func (c *Catalog) RecoverDropped(t Table, format string, at time.Time) (complete bool, err error) {
+	c.lock(shared)
+	defer c.unlock(shared)
 	tag := fmt.Sprintf(format, at.UnixMilli(), t.Def.Name)
-	if !s.exists(t, tag) {
+	if !c.exists(t, tag) {
 		return false, nil
 	}
 	x := snapshotDir{dirs: snapshotDirs(t.Dirs, tag)}
-	if err := x.readManifest(s.opts.FS); err != nil {
+	if err := x.readManifest(c.opts.FS); err != nil {
 		return false, err
 	}
-	if x.expired(s.opts.ExpiryNow()) {
-		return false, s.removeSnapshot(x.dirs)
+	if x.expired(c.opts.ExpiryNow()) {
+		return false, c.removeSnapshot(x.dirs)
 	}
 	return true, nil
 }
 
-func (s *Catalog) linkAtFreeTime(t Table, format string, now time.Time, ttl time.Duration) error {
+func (c *Catalog) linkAtFreeTime(t Table, format string, now time.Time, ttl time.Duration) error {
 	for at := now.UnixMilli(); ; at++ {
-		if tag := fmt.Sprintf(format, at, t.Def.Name); !s.exists(t, tag) {
-			err := s.link(t, tag, ttl)
+		if tag := fmt.Sprintf(format, at, t.Def.Name); !c.exists(t, tag) {
+			err := c.link(t, tag, ttl)
 			if err == nil {
-				s.opts.Log.Info("took an automatic snapshot", "table", t.Def.QualifiedName(), "name", tag,
+				c.opts.Log.Info("took an automatic snapshot", "table", t.Def.QualifiedName(), "name", tag,
 					"dir", snapshotDirs(t.Dirs, tag)[0])
 			}
 			return err
@@ -536,17 +536,17 @@ func (s *Catalog) linkAtFreeTime(t Table, format string, now time.Time, ttl time
 }
 
 // Clear removes the snapshots that match.
-func (s *Catalog) Clear(match func(*Info) bool) error {
-	if _, err := s.clearSnapshots(match); err != nil {
+func (c *Catalog) Clear(match func(*Info) bool) error {
+	if _, err := c.clearSnapshots(match); err != nil {
 		return fmt.Errorf("store: clear snapshots: %w", err)
 	}
 	return nil
 }
 
 // clearSnapshots does the work of Clear. It reports whether any of the snapshots that are left has a TTL.
-func (s *Catalog) clearSnapshots(which func(*Info) bool) (more bool, err error) {
-	s.lock(exclusive)
-	snapshots, err := s.scan()
+func (c *Catalog) clearSnapshots(which func(*Info) bool) (more bool, err error) {
+	c.lock(exclusive)
+	snapshots, err := c.scan()
 	var emptied []TableDirs
 	for i := range snapshots {
 		x := &snapshots[i]
@@ -554,23 +554,23 @@ func (s *Catalog) clearSnapshots(which func(*Info) bool) (more bool, err error) 
 			more = more || !x.Expires.IsZero()
 			continue
 		}
-		if e := s.removeSnapshot(x.dirs); e != nil {
+		if e := c.removeSnapshot(x.dirs); e != nil {
 			err = errors.Join(err, e)
 			continue
 		}
 		emptied = append(emptied, x.of)
 	}
-	s.unlock(exclusive)
+	c.unlock(exclusive)
 	for _, of := range emptied {
-		err = errors.Join(err, s.removeEmptyDirs(of))
+		err = errors.Join(err, c.removeEmptyDirs(of))
 	}
 	return more, err
 }
 
 // removeSnapshot removes a snapshot's directories. It first marks the snapshot as expired, in case of a crash. The
 // caller holds mutex.
-func (s *Catalog) removeSnapshot(dirs []string) error {
-	fsys := s.opts.FS
+func (c *Catalog) removeSnapshot(dirs []string) error {
+	fsys := c.opts.FS
 	longAgo := time.Unix(0, 0).UTC()
 	if err := fsys.MkdirAll(dirs[0]); err != nil {
 		return err
@@ -620,25 +620,25 @@ func (s *Catalog) removeSnapshot(dirs []string) error {
 }
 
 // removeEmptyDirs removes a table's snapshot directory if it is empty, and likewise the directories of a dropped table.
-func (s *Catalog) removeEmptyDirs(of TableDirs) error {
+func (c *Catalog) removeEmptyDirs(of TableDirs) error {
 	// Block schema changes, so that the table cannot be created again with the same id while its directories are
 	// removed.
-	exists, release := s.opts.HoldSchema(of.ID)
+	exists, release := c.opts.HoldSchema(of.ID)
 	defer release()
-	s.lock(exclusive)
-	defer s.unlock(exclusive)
+	c.lock(exclusive)
+	defer c.unlock(exclusive)
 	var errs []error
 	for _, dir := range of.Dirs {
-		errs = append(errs, vfs.RemoveEmpty(s.opts.FS, dir+"/"+DirName))
+		errs = append(errs, vfs.RemoveEmpty(c.opts.FS, dir+"/"+DirName))
 		if !exists {
-			errs = append(errs, vfs.RemoveEmpty(s.opts.FS, dir))
+			errs = append(errs, vfs.RemoveEmpty(c.opts.FS, dir))
 		}
 	}
 	return errors.Join(errs...)
 }
 
 // Run removes expired snapshots periodically until ctx is done.
-func (s *Catalog) Run(ctx context.Context) {
+func (c *Catalog) Run(ctx context.Context) {
 	tick := time.NewTicker(expiryInterval)
 	defer tick.Stop()
 	for {
@@ -647,21 +647,21 @@ func (s *Catalog) Run(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		if err := s.Expire(); err != nil {
-			s.opts.Log.Error("cannot remove expired snapshots", "error", err)
+		if err := c.Expire(); err != nil {
+			c.opts.Log.Error("cannot remove expired snapshots", "error", err)
 		}
 	}
 }
 
 // Expire removes the snapshots whose TTL has passed.
-func (s *Catalog) Expire() error {
-	if !s.mayExpire.Swap(false) {
+func (c *Catalog) Expire() error {
+	if !c.mayExpire.Swap(false) {
 		return nil
 	}
-	now := s.opts.ExpiryNow()
-	more, err := s.clearSnapshots(func(x *Info) bool { return x.expired(now) })
+	now := c.opts.ExpiryNow()
+	more, err := c.clearSnapshots(func(x *Info) bool { return x.expired(now) })
 	if more || err != nil {
-		s.mayExpire.Store(true)
+		c.mayExpire.Store(true)
 	}
 	return err
 }

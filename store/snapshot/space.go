@@ -14,11 +14,11 @@ import (
 //
 // It reads all snapshot directories. It does not lock the Catalog, so it may count a part of a snapshot that is being
 // taken or removed.
-func (s *Catalog) ExclusiveBytes() (map[string]int64, error) {
+func (c *Catalog) ExclusiveBytes() (map[string]int64, error) {
 	out := map[string]int64{}
-	for _, table := range s.opts.ListTables() {
+	for _, table := range c.opts.ListTables() {
 		for _, dir := range table.Dirs {
-			bytes, err := exclusiveBytes(s.opts.FS, dir)
+			bytes, err := exclusiveBytes(c.opts.FS, dir)
 			if err != nil {
 				return nil, fmt.Errorf("store: measure snapshots: %w", err)
 			}

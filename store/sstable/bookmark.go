@@ -37,11 +37,11 @@ type bookmarks struct {
 }
 
 // find returns the furthest bookmark from which the cells that follow after can be read, or else a new one.
-func (s *bookmarks) find(start int64, table *schema.Table, after *row.Cell) (best bookmark, found bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (bo *bookmarks) find(start int64, table *schema.Table, after *row.Cell) (best bookmark, found bool) {
+	bo.mu.Lock()
+	defer bo.mu.Unlock()
 	best = bookmark{start: start, table: table}
-	for _, b := range s.recent {
+	for _, b := range bo.recent {
 		usable := b.start == start && b.table == table && len(row.CellsAfter([]row.Cell{b.after}, after)) == 0
 		if usable && b.at.pos > best.at.pos {
 			best, found = b, true
@@ -50,13 +50,13 @@ func (s *bookmarks) find(start int64, table *schema.Table, after *row.Cell) (bes
 	return best, found
 }
 
-func (s *bookmarks) add(b bookmark) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if len(s.recent) == bookmarksMax {
-		s.recent = slices.Delete(s.recent, 0, 1)
+func (bo *bookmarks) add(b bookmark) {
+	bo.mu.Lock()
+	defer bo.mu.Unlock()
+	if len(bo.recent) == bookmarksMax {
+		bo.recent = slices.Delete(bo.recent, 0, 1)
 	}
-	s.recent = append(s.recent, b)
+	bo.recent = append(bo.recent, b)
 }
 
 // resume completes d.row with Pieces that start with the first piece that has a cell beyond after.

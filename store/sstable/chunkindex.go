@@ -55,14 +55,17 @@ func (b *chunkIndexBuilder) encoded() []byte {
 }
 
 // openChunkIndex opens the chunk index that begins at an offset of Summary.db, if the file does not end there.
-func (t loader) openChunkIndex(file *blockFile, at int64) (samples, error) {
+func (l loader) openChunkIndex(file *blockFile, at int64) (samples, error) {
 	if at == file.size {
 		return samples{}, nil
 	}
 
 	start := at + int64(len(chunkIndexMagic))
 	d := file.decoderAt(at, start-at)
-	if magic := d.take(len(chunkIndexMagic)); string(magic) != chunkIndexMagic || (file.size-start)%chunkEntryBytes != 0 {
+	if magic := d.take(
+		len(chunkIndexMagic),
+	); string(magic) != chunkIndexMagic ||
+		(file.size-start)%chunkEntryBytes != 0 {
 		d.failf("%d trailing bytes", file.size-at)
 	}
 	if d.err != nil {
@@ -70,8 +73,8 @@ func (t loader) openChunkIndex(file *blockFile, at int64) (samples, error) {
 	}
 
 	count := int((file.size - start) / chunkEntryBytes)
-	return t.newSamples(file, count, func(page int, dst []byte) error {
-		return t.decodeChunkPage(file, start+int64(page)*pageSamples*chunkEntryBytes, dst)
+	return l.newSamples(file, count, func(page int, dst []byte) error {
+		return l.decodeChunkPage(file, start+int64(page)*pageSamples*chunkEntryBytes, dst)
 	}), nil
 }
 

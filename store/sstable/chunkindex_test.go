@@ -88,7 +88,17 @@ func TestChunkIndexFindsWhatIndexFinds(t *testing.T) {
 			filter := allRows()
 			filter.Reversed = r.IntN(2) == 0
 			clear(read)
-			got, want := w.get(tab, p.PartitionKey, filter, ReadOptions{}), w.get(plain, p.PartitionKey, filter, ReadOptions{})
+			got, want := w.get(
+				tab,
+				p.PartitionKey,
+				filter,
+				ReadOptions{},
+			), w.get(
+				plain,
+				p.PartitionKey,
+				filter,
+				ReadOptions{},
+			)
 			if got != want {
 				t.Fatalf("seed %d, key %x: got\n%s\nwant\n%s", seed, p.PartitionKey.Bytes, got, want)
 			}

@@ -60,9 +60,9 @@ func OpenUnreadable(o OpenOptions, span token.Range, cause error) *Table {
 
 // readSizes tries to read the partition sizes and the timestamp bases from the Statistics.db of an unreadable SSTable.
 // A scrub uses them to size the bloom filter of its output and to encode timestamps compactly.
-func (t loader) readSizes() {
-	if m, err := readStatistics(t.o.FS, t.o.Dir, t.o.Descriptor, t.o.Limits); err == nil {
-		t.meta.PartitionSizes, t.meta.header.bases = m.PartitionSizes, m.header.bases
+func (l loader) readSizes() {
+	if m, err := readStatistics(l.o.FS, l.o.Dir, l.o.Descriptor, l.o.Limits); err == nil {
+		l.meta.PartitionSizes, l.meta.header.bases = m.PartitionSizes, m.header.bases
 	}
 }
 

@@ -18,8 +18,8 @@ import (
 //
 // The schema settles it for the columns that it has. For dropped columns, or without a schema, the rows do: every row
 // states its length, so decoding fails at the first value that is read in the wrong way.
-func (t loader) freezeUDTs() {
-	def, h := t.o.Table, &t.meta.header
+func (l loader) freezeUDTs() {
+	def, h := l.o.Table, &l.meta.header
 	*h, _ = h.withFrozenUDTs(func(name string) bool {
 		return def != nil && def.Column(name) != nil && !def.Column(name).IsComplex()
 	})
@@ -27,7 +27,7 @@ func (t loader) freezeUDTs() {
 	if !differs {
 		return
 	}
-	if n := t.decodableBytes(h); n < t.data.size && t.decodableBytes(&frozen) > n {
+	if n := l.decodableBytes(h); n < l.data.size && l.decodableBytes(&frozen) > n {
 		*h = frozen
 	}
 }
@@ -47,7 +47,7 @@ func (h header) withFrozenUDTs(selected func(name string) bool) (_ header, diffe
 }
 
 // decodableBytes returns how much of Data can be decoded with a header, or -1 if the header contradicts itself.
-func (t loader) decodableBytes(h *header) (n int64) {
+func (l loader) decodableBytes(h *header) (n int64) {
 	def, err := h.schema()
 	if err != nil {
 		return -1
@@ -56,8 +56,8 @@ func (t loader) decodableBytes(h *header) (n int64) {
 	if err != nil {
 		return -1
 	}
-	t.view.Store(&schemaView{table: def, mapping: m})
-	_ = t.eachPartition(func(p *partition) error { // an error only ends the count
+	l.view.Store(&schemaView{table: def, mapping: m})
+	_ = l.eachPartition(func(p *partition) error { // an error only ends the count
 		err := p.drain(nil)
 		n = p.w.pos + 1
 		return err
@@ -162,19 +162,19 @@ type copiedCounters struct {
 }
 
 // StaticRow implements row.Partition.
-func (p *copiedCounters) StaticRow() *row.Row {
-	r := p.Partition.StaticRow()
-	if r != nil && p.statics == nil {
-		p.statics = copyCounters([]byte{}, r)
+func (c *copiedCounters) StaticRow() *row.Row {
+	r := c.Partition.StaticRow()
+	if r != nil && c.statics == nil {
+		c.statics = copyCounters([]byte{}, r)
 	}
 	return r
 }
 
 // Next implements row.Partition.
-func (p *copiedCounters) Next() (*row.Unfiltered, error) {
-	u, err := p.Partition.Next()
+func (c *copiedCounters) Next() (*row.Unfiltered, error) {
+	u, err := c.Partition.Next()
 	if u != nil && u.Row != nil {
-		p.contexts = copyCounters(p.contexts[:0], u.Row)
+		c.contexts = copyCounters(c.contexts[:0], u.Row)
 	}
 	return u, err
 }

@@ -73,80 +73,80 @@ func open(o OpenOptions) (*Table, error) {
 	return t.Table, nil
 }
 
-func (t loader) open() error {
-	if err := t.files.openChecksums(); err != nil {
+func (l loader) open() error {
+	if err := l.files.openChecksums(); err != nil {
 		return err
 	}
-	if err := t.openRows(); err != nil {
+	if err := l.openRows(); err != nil {
 		return err
 	}
-	if err := t.readLookup(); err != nil {
+	if err := l.readLookup(); err != nil {
 		return err
 	}
-	if t.foreign && t.o.Unverified {
+	if l.foreign && l.o.Unverified {
 		return nil
 	}
-	if t.foreign {
-		return t.adopt()
+	if l.foreign {
+		return l.adopt()
 	}
-	return t.files.forgetAbsent()
+	return l.files.forgetAbsent()
 }
 
 // openRows opens the components needed for a sequential scan. The SSTable is foreign if no checksums are loaded.
-func (t loader) openRows() (err error) {
-	v := t.o.Descriptor.Version
-	if t.o.ReadOnly {
-		t.layout, err = v.readOnlyLayout()
+func (l loader) openRows() (err error) {
+	v := l.o.Descriptor.Version
+	if l.o.ReadOnly {
+		l.layout, err = v.readOnlyLayout()
 	} else {
-		t.layout, err = v.layout()
+		l.layout, err = v.layout()
 	}
 	if err != nil {
 		return err
 	}
 
-	if err := t.readMeta(); err != nil {
+	if err := l.readMeta(); err != nil {
 		return err
 	}
-	if t.data, err = t.files.openFile(Data); err != nil {
-		return err
-	}
-
-	if t.layout.trie {
-		t.index = t.files.residentFile(Index, nil)
-	} else if t.index, err = t.files.openFile(Index); err != nil {
+	if l.data, err = l.files.openFile(Data); err != nil {
 		return err
 	}
 
-	if t.foreign = t.files.sums == nil; t.foreign {
-		if err := t.files.sumAll(); err != nil {
+	if l.layout.trie {
+		l.index = l.files.residentFile(Index, nil)
+	} else if l.index, err = l.files.openFile(Index); err != nil {
+		return err
+	}
+
+	if l.foreign = l.files.sums == nil; l.foreign {
+		if err := l.files.sumAll(); err != nil {
 			return err
 		}
 	}
 
-	if err := t.readCompression(); err != nil {
+	if err := l.readCompression(); err != nil {
 		return err
 	}
-	if t.foreign && t.o.Unverified {
-		err = t.useCRC()
+	if l.foreign && l.o.Unverified {
+		err = l.useCRC()
 	} else {
-		err = t.useChecksums()
+		err = l.useChecksums()
 	}
 
-	if err == nil && t.layout.cassandra3 {
-		t.freezeUDTs()
-		err = t.useSchema()
+	if err == nil && l.layout.cassandra3 {
+		l.freezeUDTs()
+		err = l.useSchema()
 	}
 	return err
 }
 
-// useChecksums makes reads of Data and Index use t.files.sums.
-func (t loader) useChecksums() error {
-	t.index.sums, t.data.sums = t.files.sums[Index], t.files.sums[Data]
-	t.index.blockSize = t.index.sums.block
-	if t.info == nil {
-		t.data.blockSize = t.data.sums.block
+// useChecksums makes reads of Data and Index use l.files.sums.
+func (l loader) useChecksums() error {
+	l.index.sums, l.data.sums = l.files.sums[Index], l.files.sums[Data]
+	l.index.blockSize = l.index.sums.block
+	if l.info == nil {
+		l.data.blockSize = l.data.sums.block
 	}
-	for _, f := range []*blockFile{t.data, t.index} {
+	for _, f := range []*blockFile{l.data, l.index} {
 		if c := f.sums.bytes; c != f.stored {
 			return f.corrupt(min(f.stored, c), fmt.Errorf("file is %d bytes, expected %d", f.stored, c))
 		}
@@ -156,120 +156,121 @@ func (t loader) useChecksums() error {
 
 // readMeta reads Statistics.db. It ignores a mismatch with Checksums.db and relies on the file's internal checksums,
 // because Cassandra's offline tools rewrite this file without updating Checksums.db.
-func (t loader) readMeta() error {
-	b, err := t.files.read(Statistics)
+func (l loader) readMeta() error {
+	b, err := l.files.read(Statistics)
 	if b == nil {
-		return cmp.Or(err, t.files.corrupt(Statistics, -1, errors.New("missing")))
+		return cmp.Or(err, l.files.corrupt(Statistics, -1, errors.New("missing")))
 	}
-	if t.meta, err = decodeMeta(b, t.o.Descriptor.Version, t.layout); err != nil {
-		return t.files.corrupt(Statistics, -1, err)
+	if l.meta, err = decodeMeta(b, l.o.Descriptor.Version, l.layout); err != nil {
+		return l.files.corrupt(Statistics, -1, err)
 	}
-	t.level.Store(t.meta.Level)
-	t.repaired.Store(t.meta.RepairedAt)
-	t.pending.Store(t.meta.PendingRepair != [16]byte{})
-	if strings.HasSuffix(t.meta.Partitioner, ".LocalPartitioner") {
+	l.level.Store(l.meta.Level)
+	l.repaired.Store(l.meta.RepairedAt)
+	l.pending.Store(l.meta.PendingRepair != [16]byte{})
+	if strings.HasSuffix(l.meta.Partitioner, ".LocalPartitioner") {
 		return errors.New("it belongs to a secondary index of Cassandra: leave it out, because Helenus builds " +
 			"indexes from the table's SSTables")
 	}
-	if t.o.Partitioner == nil {
-		if t.o.Partitioner, err = token.ByName(t.meta.Partitioner); err != nil {
+	if l.o.Partitioner == nil {
+		if l.o.Partitioner, err = token.ByName(l.meta.Partitioner); err != nil {
 			return err
 		}
 	}
-	if name := t.meta.Partitioner; name != t.o.Partitioner.Name() {
-		return fmt.Errorf("SSTable uses partitioner %s, expected %s", name, t.o.Partitioner.Name())
+	if name := l.meta.Partitioner; name != l.o.Partitioner.Name() {
+		return fmt.Errorf("SSTable uses partitioner %s, expected %s", name, l.o.Partitioner.Name())
 	}
-	if t.layout.cassandra3 {
+	if l.layout.cassandra3 {
 		return nil // The header may be wrong, so openRows first calls freezeUDTs.
 	}
-	return t.useSchema()
+	return l.useSchema()
 }
 
 // useSchema maps the file's columns to the schema of the options, or to the one that the header describes.
-func (t loader) useSchema() (err error) {
-	if t.o.Table == nil {
-		if t.o.Table, err = t.meta.header.schema(); err != nil {
-			return t.files.corrupt(Statistics, -1, err)
+func (l loader) useSchema() (err error) {
+	if l.o.Table == nil {
+		if l.o.Table, err = l.meta.header.schema(); err != nil {
+			return l.files.corrupt(Statistics, -1, err)
 		}
 	}
-	return t.SetSchema(t.o.Table)
+	return l.SetSchema(l.o.Table)
 }
 
-func (t loader) readCompression() error {
-	file, err := t.files.openPaged(CompressionInfo)
+func (l loader) readCompression() error {
+	file, err := l.files.openPaged(CompressionInfo)
 	if err != nil || file == nil {
 		return err
 	}
-	f, d := t.data, file.decoderAt(0, compressionHeadMax)
-	if t.info, err = decodeCompression(d, file.size, t.layout); err != nil {
+	f, d := l.data, file.decoderAt(0, compressionHeadMax)
+	if l.info, err = decodeCompression(d, file.size, l.layout); err != nil {
 		return file.invalid(int64(d.at), err)
 	}
-	t.info.file = file
-	if at := t.files.compressionCopy; at.to > 0 {
-		file.backup = io.NewSectionReader(t.files.reopened(Checksums), at.from, at.to-at.from)
+	l.info.file = file
+	if at := l.files.compressionCopy; at.to > 0 {
+		file.backup = io.NewSectionReader(l.files.reopened(Checksums), at.from, at.to-at.from)
 	}
-	if t.info.dataBytes == 0 {
-		return t.files.corrupt(CompressionInfo, -1, errShort)
+	if l.info.dataBytes == 0 {
+		return l.files.corrupt(CompressionInfo, -1, errShort)
 	}
-	f.info = t.info
-	f.size = t.info.dataBytes
-	f.blockSize = int64(t.info.ChunkBytes)
-	if f.codec, err = t.info.codec(); err != nil {
-		return t.files.corrupt(CompressionInfo, -1, err)
+	f.info = l.info
+	f.size = l.info.dataBytes
+	f.blockSize = int64(l.info.ChunkBytes)
+	if f.codec, err = l.info.codec(); err != nil {
+		return l.files.corrupt(CompressionInfo, -1, err)
 	}
 	return nil
 }
 
 // readLookup opens the summary and filter, and rebuilds them if they are missing or corrupt.
-func (t loader) readLookup() error {
-	t.files.countBytes()
-	if t.layout.trie {
-		t.summary = &summary{first: t.meta.FirstKey, last: t.meta.LastKey}
+func (l loader) readLookup() error {
+	l.files.countBytes()
+	if l.layout.trie {
+		l.summary = &summary{first: l.meta.FirstKey, last: l.meta.LastKey}
 		return nil
 	}
 	var missing []Component
 	for _, c := range []Component{Filter, Summary} {
-		if c == Filter && t.layout.cassandra3 {
+		if c == Filter && l.layout.cassandra3 {
 			continue
 		}
-		found, err := t.openLookup(c, nil)
+		found, err := l.openLookup(c, nil)
 		if err != nil && !errors.Is(err, ErrCorrupt) {
 			return err
 		}
-		if !found && (c == Summary || t.meta.FilterChance < 1) {
+		if !found && (c == Summary || l.meta.FilterChance < 1) {
 			missing = append(missing, c)
 		}
 	}
-	t.rebuilt = missing
+	l.rebuilt = missing
 
 	// Cassandra's summary has no chunk index.
-	isAdopted := t.foreign && !t.o.ReadOnly
-	if isAdopted && !slices.Contains(missing, Summary) && t.summary.chunks.count == 0 && t.data.size > t.data.blockSize {
+	isAdopted := l.foreign && !l.o.ReadOnly
+	if isAdopted && !slices.Contains(missing, Summary) && l.summary.chunks.count == 0 &&
+		l.data.size > l.data.blockSize {
 		missing = append(slices.Clip(missing), Summary)
 	}
 	if len(missing) == 0 {
 		return nil
 	}
 
-	if !t.foreign {
-		if _, err := t.files.readChecksums(); err != nil {
+	if !l.foreign {
+		if _, err := l.files.readChecksums(); err != nil {
 			return err
 		}
 	}
-	files, err := t.rebuildLookup(missing)
+	files, err := l.rebuildLookup(missing)
 	if err != nil {
 		return err
 	}
-	if !t.o.ReadOnly {
-		if err := t.replaceFiles(files); err != nil {
+	if !l.o.ReadOnly {
+		if err := l.replaceFiles(files); err != nil {
 			return err
 		}
 		files = nil
-		t.files.countBytes()
+		l.files.countBytes()
 	}
 
 	for _, c := range missing {
-		if _, err := t.openLookup(c, files[c]); err != nil {
+		if _, err := l.openLookup(c, files[c]); err != nil {
 			return err
 		}
 	}
@@ -277,33 +278,33 @@ func (t loader) readLookup() error {
 }
 
 // openLookup opens the filter or the summary, from content if that is not nil. It reports whether it succeeded.
-func (t loader) openLookup(c Component, content []byte) (found bool, err error) {
+func (l loader) openLookup(c Component, content []byte) (found bool, err error) {
 	var file *blockFile
 	if content != nil {
-		file = t.files.residentFile(c, content)
-	} else if file, err = t.files.openPaged(c); file == nil {
+		file = l.files.residentFile(c, content)
+	} else if file, err = l.files.openPaged(c); file == nil {
 		return false, err
 	}
 	if c == Filter {
-		t.filter, err = openFilter(file)
+		l.filter, err = openFilter(file)
 	} else {
-		t.summary, err = t.openSummary(file)
+		l.summary, err = l.openSummary(file)
 	}
 	return err == nil, err
 }
 
 // rebuildLookup returns new contents for the filter, the summary or both, from one pass over Index.
-func (t loader) rebuildLookup(wanted []Component) (map[Component][]byte, error) {
+func (l loader) rebuildLookup(wanted []Component) (map[Component][]byte, error) {
 	var keys filterBuilder
 	if slices.Contains(wanted, Filter) {
-		chance := t.meta.FilterChance
-		keys.f = newFilter(min(t.meta.Partitions(), t.o.Limits.filterKeys(chance)), chance)
+		chance := l.meta.FilterChance
+		keys.f = newFilter(min(l.meta.Partitions(), l.o.Limits.filterKeys(chance)), chance)
 	}
-	s := &summaryBuilder{chunks: chunkIndexBuilder{chunkBytes: t.data.blockSize}}
+	s := &summaryBuilder{chunks: chunkIndexBuilder{chunkBytes: l.data.blockSize}}
 	n := int64(0)
-	interval := intervalOf(t.o.Table)
-	err := t.eachEntry(func(at int64, e *indexEntry, prefix uint64) error {
-		s.sample(n, interval, t.o.Limits, row.Key{Prefix: prefix, Bytes: e.key}, at, e.dataPos)
+	interval := intervalOf(l.o.Table)
+	err := l.eachEntry(func(at int64, e *indexEntry, prefix uint64) error {
+		s.sample(n, interval, l.o.Limits, row.Key{Prefix: prefix, Bytes: e.key}, at, e.dataPos)
 		keys.add(e.key)
 		s.last = append(s.last[:0], e.key...)
 		n++
@@ -314,7 +315,7 @@ func (t loader) rebuildLookup(wanted []Component) (map[Component][]byte, error) 
 		files[Filter] = f.append(nil)
 	}
 	if slices.Contains(wanted, Summary) {
-		files[Summary] = s.encode(t.o.Table)
+		files[Summary] = s.encode(l.o.Table)
 	}
 	return files, err
 }

@@ -21,21 +21,21 @@ type indexSegment []byte
 
 const segmentEntrySize = 16
 
-func (p indexSegment) len() int { return len(p) / segmentEntrySize }
+func (s indexSegment) len() int { return len(s) / segmentEntrySize }
 
-func (p indexSegment) prefix(i int) uint64 { return binary.LittleEndian.Uint64(p[8*i:]) }
+func (s indexSegment) prefix(i int) uint64 { return binary.LittleEndian.Uint64(s[8*i:]) }
 
-func (p indexSegment) location(i int) (pos int64, inIndex bool) {
-	v := binary.LittleEndian.Uint64(p[len(p)/2+8*i:])
+func (s indexSegment) location(i int) (pos int64, inIndex bool) {
+	v := binary.LittleEndian.Uint64(s[len(s)/2+8*i:])
 	return int64(v >> 1), v&1 == 1
 }
 
 // find returns the index of the first entry whose prefix is at least prefix.
-func (p indexSegment) find(prefix uint64) int {
-	lo, n := 0, p.len()
+func (s indexSegment) find(prefix uint64) int {
+	lo, n := 0, s.len()
 	for n > 0 {
 		half := n / 2
-		if p.prefix(lo+half) < prefix {
+		if s.prefix(lo+half) < prefix {
 			lo += half + 1
 			n -= half + 1
 		} else {
@@ -88,22 +88,22 @@ func (t *Table) buildSegment(at int, nonBlocking bool) (cache.Handle, error) {
 	return t.o.Keys.Insert(k, h), nil
 }
 
-func (m *segmentBuilder) read(t *Table, at int) error {
-	m.prefixes, m.locations = m.prefixes[:0], m.locations[:0]
+func (s *segmentBuilder) read(t *Table, at int) error {
+	s.prefixes, s.locations = s.prefixes[:0], s.locations[:0]
 	from, end, err := t.summary.segment(at, false)
 	if err != nil {
 		return err
 	}
 	if end-from > segmentReadBytes {
-		return m.readLarge(t, from, end)
+		return s.readLarge(t, from, end)
 	}
-	b, err := m.index.read(t.index, from, end)
+	b, err := s.index.read(t.index, from, end)
 	if err != nil {
 		return err
 	}
 	c := byteCursor{b: b}
 	for c.at < len(b) {
-		if err := m.addNext(t, from, &c); err != nil {
+		if err := s.addNext(t, from, &c); err != nil {
 			return err
 		}
 	}
@@ -111,7 +111,7 @@ func (m *segmentBuilder) read(t *Table, at int) error {
 }
 
 // addNext adds the Index entry at cursor c. from is the Index offset of the start of c's buffer.
-func (m *segmentBuilder) addNext(t *Table, from int64, c *byteCursor) error {
+func (s *segmentBuilder) addNext(t *Table, from int64, c *byteCursor) error {
 	var key []byte
 	start := from + int64(c.at)
 	n := c.take(2)
@@ -123,35 +123,35 @@ func (m *segmentBuilder) addNext(t *Table, from int64, c *byteCursor) error {
 	if c.bad || pos >= uint64(t.data.size) {
 		return t.index.corrupt(from+int64(c.at), errEntry)
 	}
-	return m.add(t, start, key, int64(pos), size > 0)
+	return s.add(t, start, key, int64(pos), size > 0)
 }
 
 // readWanted is like read, but may omit the entries whose tokens lie outside the given ranges (see ReadOptions.Only).
 // It always keeps the segment's last entry. Index.db stores keys, and computing a key's token is expensive, so
 // readWanted finds the start of each range by binary search instead of computing the token of every entry.
-func (m *segmentBuilder) readWanted(t *Table, at int, ranges []token.Range) error {
+func (s *segmentBuilder) readWanted(t *Table, at int, ranges []token.Range) error {
 	from, end, err := t.summary.segment(at, false)
 	if err != nil {
 		return err
 	}
 	if end-from > segmentReadBytes {
-		return m.read(t, at)
+		return s.read(t, at)
 	}
 
-	m.prefixes, m.locations = m.prefixes[:0], m.locations[:0]
-	b, err := m.index.read(t.index, from, end)
+	s.prefixes, s.locations = s.prefixes[:0], s.locations[:0]
+	b, err := s.index.read(t.index, from, end)
 	if err != nil {
 		return err
 	}
-	if m.starts = appendEntryStarts(m.starts[:0], b); len(m.starts) == 0 {
-		return m.read(t, at) // malformed; let read report the error
+	if s.starts = appendEntryStarts(s.starts[:0], b); len(s.starts) == 0 {
+		return s.read(t, at) // malformed; let read report the error
 	}
 
-	for rest := m.starts; len(rest) > 0; rest = rest[1:] {
+	for rest := s.starts; len(rest) > 0; rest = rest[1:] {
 		skipped := len(rest) - 1
 		if len(ranges) > 0 {
 			left := ranges[0].Left.Prefix
-			if n := len(m.prefixes); n > 0 && m.prefixes[n-1] >= left {
+			if n := len(s.prefixes); n > 0 && s.prefixes[n-1] >= left {
 				skipped = 0
 			}
 			skipped = sort.Search(skipped, func(i int) bool {
@@ -161,10 +161,10 @@ func (m *segmentBuilder) readWanted(t *Table, at int, ranges []token.Range) erro
 		}
 
 		rest = rest[skipped:]
-		if err := m.addNext(t, from, &byteCursor{b: b, at: int(rest[0])}); err != nil {
+		if err := s.addNext(t, from, &byteCursor{b: b, at: int(rest[0])}); err != nil {
 			return err
 		}
-		ranges = rangesFrom(ranges, m.prefixes[len(m.prefixes)-1])
+		ranges = rangesFrom(ranges, s.prefixes[len(s.prefixes)-1])
 	}
 	return nil
 }
@@ -207,43 +207,43 @@ func appendEntryStarts(dst []int32, b []byte) []int32 {
 }
 
 // readLarge reads a large segment entry by entry, skipping the promoted indexes.
-func (m *segmentBuilder) readLarge(t *Table, from, end int64) error {
-	m.w.open(t.index, ReadOptions{Sequential: true})
+func (s *segmentBuilder) readLarge(t *Table, from, end int64) error {
+	s.w.open(t.index, ReadOptions{Sequential: true})
 	block := t.index.blockSize
-	m.w.ahead.limit((end+block-1)/block*block, segmentReadBytes)
-	m.w.seek(from)
+	s.w.ahead.limit((end+block-1)/block*block, segmentReadBytes)
+	s.w.seek(from)
 	var e indexEntry
-	for m.w.pos < end {
-		start := m.w.pos
-		if err := readEntry(&m.w, &e, t.data.size); err != nil {
+	for s.w.pos < end {
+		start := s.w.pos
+		if err := readEntry(&s.w, &e, t.data.size); err != nil {
 			return err
 		}
-		if err := m.add(t, start, e.key, e.dataPos, e.size > 0); err != nil {
+		if err := s.add(t, start, e.key, e.dataPos, e.size > 0); err != nil {
 			return err
 		}
-		m.w.seek(e.promoted + e.size)
+		s.w.seek(e.promoted + e.size)
 	}
 	return nil
 }
 
-func (m *segmentBuilder) add(t *Table, start int64, key []byte, dataPos int64, promoted bool) error {
+func (s *segmentBuilder) add(t *Table, start int64, key []byte, dataPos int64, promoted bool) error {
 	prefix := t.o.Partitioner.Prefix(key)
-	if n := len(m.prefixes); n > 0 && prefix < m.prefixes[n-1] {
+	if n := len(s.prefixes); n > 0 && prefix < s.prefixes[n-1] {
 		return t.index.corrupt(start, errIndexOrder)
 	}
 	place := uint64(dataPos) << 1
 	if promoted {
 		place = uint64(start)<<1 | 1
 	}
-	m.prefixes, m.locations = append(m.prefixes, prefix), append(m.locations, place)
+	s.prefixes, s.locations = append(s.prefixes, prefix), append(s.locations, place)
 	return nil
 }
 
-func (m *segmentBuilder) encode(dst indexSegment) {
-	for i, v := range m.prefixes {
+func (s *segmentBuilder) encode(dst indexSegment) {
+	for i, v := range s.prefixes {
 		binary.LittleEndian.PutUint64(dst[8*i:], v)
 	}
-	for i, v := range m.locations {
+	for i, v := range s.locations {
 		binary.LittleEndian.PutUint64(dst[len(dst)/2+8*i:], v)
 	}
 }

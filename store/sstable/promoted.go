@@ -82,72 +82,72 @@ type blockInfo struct {
 	open   row.Deletion // the range deletion open at the block's end
 }
 
-func (x *promotedIndex) set(e *indexEntry) {
-	x.entry, x.count = *e, 0
-	x.entry.key = nil
-	x.found = false
+func (pi *promotedIndex) set(e *indexEntry) {
+	pi.entry, pi.count = *e, 0
+	pi.entry.key = nil
+	pi.found = false
 	if e.size > 0 {
-		x.count = -1 // not read yet
+		pi.count = -1 // not read yet
 	}
 }
 
 var errPromoted = errors.New("corrupt promoted index")
 
 // parse reads the promoted index's header, if that has not been done yet.
-func (x *promotedIndex) parse(l layout) error {
-	if x.count >= 0 {
+func (pi *promotedIndex) parse(l layout) error {
+	if pi.count >= 0 {
 		return nil
 	}
 
 	const headMax = 9 + deletionSizeMax + 9
-	x.w.seek(x.entry.promoted)
-	b, err := x.w.peek(int(min(headMax, x.entry.size)))
+	pi.w.seek(pi.entry.promoted)
+	b, err := pi.w.peek(int(min(headMax, pi.entry.size)))
 	if err != nil {
 		return err
 	}
 
 	c := byteCursor{b: b}
-	x.headerBytes = c.uvint()
+	pi.headerBytes = c.uvint()
 	if !c.bad {
 		var n int
-		if x.deletion, n, err = l.deletion(b[c.at:]); err != nil || n == 0 {
-			return x.w.f.corrupt(x.entry.promoted, errPromoted)
+		if pi.deletion, n, err = l.deletion(b[c.at:]); err != nil || n == 0 {
+			return pi.w.f.corrupt(pi.entry.promoted, errPromoted)
 		}
 		c.at += n
 	}
 	count := c.uvint()
-	if c.bad || count == 0 || count > uint64(x.entry.size)/8 {
-		return x.w.f.corrupt(x.entry.promoted, errPromoted)
+	if c.bad || count == 0 || count > uint64(pi.entry.size)/8 {
+		return pi.w.f.corrupt(pi.entry.promoted, errPromoted)
 	}
 
-	x.count, x.infos = int(count), x.entry.promoted+int64(c.at)
-	x.offsets = x.entry.promoted + x.entry.size - 4*int64(count)
-	if x.offsets <= x.infos {
-		return x.w.f.corrupt(x.entry.promoted, errPromoted)
+	pi.count, pi.infos = int(count), pi.entry.promoted+int64(c.at)
+	pi.offsets = pi.entry.promoted + pi.entry.size - 4*int64(count)
+	if pi.offsets <= pi.infos {
+		return pi.w.f.corrupt(pi.entry.promoted, errPromoted)
 	}
 	return nil
 }
 
 // at returns the bytes of the i-th IndexInfo.
-func (x *promotedIndex) at(i int) ([]byte, error) {
-	x.w.seek(x.offsets + 4*int64(i))
+func (pi *promotedIndex) at(i int) ([]byte, error) {
+	pi.w.seek(pi.offsets + 4*int64(i))
 	n := 8
-	if i == x.count-1 {
+	if i == pi.count-1 {
 		n = 4
 	}
-	b, err := x.w.peek(n)
+	b, err := pi.w.peek(n)
 	if err != nil {
 		return nil, err
 	}
-	from, to := int64(binary.BigEndian.Uint32(b)), x.offsets-x.infos
+	from, to := int64(binary.BigEndian.Uint32(b)), pi.offsets-pi.infos
 	if n == 8 {
 		to = int64(binary.BigEndian.Uint32(b[4:]))
 	}
-	if from >= to || x.infos+to > x.offsets {
-		return nil, x.w.f.corrupt(x.offsets, errPromoted)
+	if from >= to || pi.infos+to > pi.offsets {
+		return nil, pi.w.f.corrupt(pi.offsets, errPromoted)
 	}
-	x.w.seek(x.infos + from)
-	b, err = x.w.peek(int(to - from))
+	pi.w.seek(pi.infos + from)
+	b, err = pi.w.peek(int(to - from))
 	if err != nil {
 		return nil, err
 	}
@@ -155,7 +155,7 @@ func (x *promotedIndex) at(i int) ([]byte, error) {
 }
 
 // prefix reads a clustering from an IndexInfo and returns its byte-comparable form.
-func (x *promotedIndex) prefix(c *byteCursor, p *partition) ([]byte, error) {
+func (pi *promotedIndex) prefix(c *byteCursor, p *partition) ([]byte, error) {
 	ts, reversed := p.d.table.ClusteringTypes(), p.d.table.ClusteringReversed()
 	kind, size := c.byte(), len(ts)
 	after, bound := boundAfter(kind)
@@ -169,36 +169,36 @@ func (x *promotedIndex) prefix(c *byteCursor, p *partition) ([]byte, error) {
 		return nil, errPromoted
 	}
 	vs := row.ReadValues(ts, size, c.b[c.at:])
-	x.values = x.values[:0]
+	pi.values = pi.values[:0]
 	for v, ok := vs.Next(); ok; v, ok = vs.Next() {
-		x.values = append(x.values, v)
+		pi.values = append(pi.values, v)
 	}
 	if vs.Err() != nil {
 		return nil, vs.Err()
 	}
 	c.at = len(c.b) - len(vs.Rest())
 	if bound {
-		x.order = types.AppendBound(x.order[:0], ts, reversed, x.values, after)
+		pi.order = types.AppendBound(pi.order[:0], ts, reversed, pi.values, after)
 	} else {
-		x.order = types.AppendClustering(x.order[:0], ts, reversed, x.values)
+		pi.order = types.AppendClustering(pi.order[:0], ts, reversed, pi.values)
 	}
-	return x.order, nil
+	return pi.order, nil
 }
 
 // info decodes the offset, width and open deletion of block i.
-func (x *promotedIndex) info(p *partition, i int) (blockInfo, error) {
-	if err := x.parse(p.t.layout); err != nil {
+func (pi *promotedIndex) info(p *partition, i int) (blockInfo, error) {
+	if err := pi.parse(p.t.layout); err != nil {
 		return blockInfo{}, err
 	}
-	b, err := x.at(i)
+	b, err := pi.at(i)
 	if err != nil {
 		return blockInfo{}, err
 	}
 
 	c := byteCursor{b: b}
 	for range 2 {
-		if _, err := x.prefix(&c, p); err != nil {
-			return blockInfo{}, x.w.f.corrupt(x.w.pos, err)
+		if _, err := pi.prefix(&c, p); err != nil {
+			return blockInfo{}, pi.w.f.corrupt(pi.w.pos, err)
 		}
 	}
 
@@ -209,7 +209,7 @@ func (x *promotedIndex) info(p *partition, i int) (blockInfo, error) {
 	if hasOpen == 1 {
 		var n int
 		if out.open, n, err = p.t.layout.deletion(b[c.at:]); err != nil || n == 0 {
-			return blockInfo{}, x.w.f.corrupt(x.w.pos, errPromoted)
+			return blockInfo{}, pi.w.f.corrupt(pi.w.pos, errPromoted)
 		}
 		c.at += n
 	}
@@ -217,63 +217,63 @@ func (x *promotedIndex) info(p *partition, i int) (blockInfo, error) {
 	left := p.w.f.size - p.start
 	if c.bad || c.at != len(b) || hasOpen > 1 || out.offset < 0 || out.offset > left ||
 		out.width <= 0 || out.width > left-out.offset {
-		return blockInfo{}, x.w.f.corrupt(x.w.pos, errPromoted)
+		return blockInfo{}, pi.w.f.corrupt(pi.w.pos, errPromoted)
 	}
 	return out, nil
 }
 
 // firstClustering returns the Order of the first row or marker of block i. It is valid until the index is read again.
-func (x *promotedIndex) firstClustering(p *partition, i int) ([]byte, error) {
-	b, err := x.at(i)
+func (pi *promotedIndex) firstClustering(p *partition, i int) ([]byte, error) {
+	b, err := pi.at(i)
 	if err != nil {
 		return nil, err
 	}
 
-	first, err := x.prefix(&byteCursor{b: b}, p)
+	first, err := pi.prefix(&byteCursor{b: b}, p)
 	if err != nil {
-		return nil, x.w.f.corrupt(x.w.pos, err)
+		return nil, pi.w.f.corrupt(pi.w.pos, err)
 	}
 	return first, nil
 }
 
 // blockFor returns the last block whose first clustering is at or before bound, or 0 if there is none.
-func (x *promotedIndex) blockFor(p *partition, bound []byte) (int, error) {
-	if err := x.parse(p.t.layout); err != nil {
+func (pi *promotedIndex) blockFor(p *partition, bound []byte) (int, error) {
+	if err := pi.parse(p.t.layout); err != nil {
 		return 0, err
 	}
 	var failed error
-	x.until = x.until[:0]
-	n := sort.Search(x.count, func(i int) bool {
+	pi.until = pi.until[:0]
+	n := sort.Search(pi.count, func(i int) bool {
 		if failed != nil {
 			return true
 		}
-		first, err := x.firstClustering(p, i)
+		first, err := pi.firstClustering(p, i)
 		if err != nil {
 			failed = err
 			return true
 		}
 		isAfter := bytes.Compare(first, bound) > 0
 		if isAfter {
-			x.until = append(x.until[:0], first...) // each such block precedes the previous one
+			pi.until = append(pi.until[:0], first...) // each such block precedes the previous one
 		}
 		return isAfter
 	})
-	x.found = failed == nil
+	pi.found = failed == nil
 	return max(n-1, 0), failed
 }
 
 // precedesNextBlock reports whether blockFor would return no later block for bound than it has last returned.
-func (x *promotedIndex) precedesNextBlock(bound []byte) bool {
-	return x.found && (len(x.until) == 0 || bytes.Compare(bound, x.until) < 0)
+func (pi *promotedIndex) precedesNextBlock(bound []byte) bool {
+	return pi.found && (len(pi.until) == 0 || bytes.Compare(bound, pi.until) < 0)
 }
 
 // blockStart returns the offset of block n and the range deletion open at its start.
-func (x *promotedIndex) blockStart(p *partition, n int) (int64, row.Deletion, error) {
-	info, err := x.info(p, n)
+func (pi *promotedIndex) blockStart(p *partition, n int) (int64, row.Deletion, error) {
+	info, err := pi.info(p, n)
 	if err != nil || n == 0 {
 		return info.offset, row.Live(), err
 	}
-	before, err := x.info(p, n-1)
+	before, err := pi.info(p, n-1)
 	return info.offset, before.open, err
 }
 

@@ -64,15 +64,15 @@ func rebuild(o OpenOptions) (rebuilt []Component, err error) {
 
 // rebuildForeign rebuilds Index and removes Filter and Summary, which Open regenerates. Without checksums there is no
 // way to tell which of the three is corrupt.
-func (t loader) rebuildForeign() error {
-	if err := t.files.sumAll(); err != nil {
+func (l loader) rebuildForeign() error {
+	if err := l.files.sumAll(); err != nil {
 		return err
 	}
-	if err := t.rebuildIndex(); err != nil {
+	if err := l.rebuildIndex(); err != nil {
 		return err
 	}
 	for _, c := range []Component{Filter, Summary} {
-		if err := t.o.FS.Remove(t.files.path(c)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := l.o.FS.Remove(l.files.path(c)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
@@ -97,18 +97,18 @@ func (t *Table) checkDataVerifiable() error {
 }
 
 // check verifies one component. Statistics is verified by its internal checksums, because Cassandra's tools rewrite it.
-func (t loader) check(c Component) error {
+func (l loader) check(c Component) error {
 	if c == Index { // may be too large to load whole
-		err := t.files.verifyFile(Index)
+		err := l.files.verifyFile(Index)
 		if errors.Is(err, fs.ErrNotExist) {
-			return t.files.corrupt(Index, -1, errors.New("missing"))
+			return l.files.corrupt(Index, -1, errors.New("missing"))
 		}
 		return err
 	}
-	b, err := t.files.read(c)
+	b, err := l.files.read(c)
 	if c == Statistics && b != nil {
-		if _, err := decodeMeta(b, t.o.Descriptor.Version, t.layout); err != nil {
-			return t.files.corrupt(Statistics, -1, err)
+		if _, err := decodeMeta(b, l.o.Descriptor.Version, l.layout); err != nil {
+			return l.files.corrupt(Statistics, -1, err)
 		}
 		return nil
 	}
@@ -116,56 +116,56 @@ func (t loader) check(c Component) error {
 }
 
 // rebuildIndex regenerates Index.db from Data, identical to what the original writer produced.
-func (t loader) rebuildIndex() (err error) {
-	if err := t.readMeta(); err != nil {
+func (l loader) rebuildIndex() (err error) {
+	if err := l.readMeta(); err != nil {
 		return err
 	}
-	if t.data, err = t.files.openFile(Data); err != nil {
+	if l.data, err = l.files.openFile(Data); err != nil {
 		return err
 	}
-	if err := t.readCompression(); err != nil {
-		return err
-	}
-
-	t.data.sums = t.files.sums[Data]
-	if t.info == nil {
-		t.data.blockSize = t.data.sums.block
-	}
-	if err := t.checkDataVerifiable(); err != nil {
+	if err := l.readCompression(); err != nil {
 		return err
 	}
 
-	name := t.files.path(Index)
-	out, err := createFile(t.o.FS, name+".tmp", t.o.Descriptor, Index)
+	l.data.sums = l.files.sums[Data]
+	if l.info == nil {
+		l.data.blockSize = l.data.sums.block
+	}
+	if err := l.checkDataVerifiable(); err != nil {
+		return err
+	}
+
+	name := l.files.path(Index)
+	out, err := createFile(l.o.FS, name+".tmp", l.o.Descriptor, Index)
 	if err != nil {
 		return err
 	}
-	if err = t.writeIndex(out); err == nil {
-		t.files.sums[Index], err = out.finish()
+	if err = l.writeIndex(out); err == nil {
+		l.files.sums[Index], err = out.finish()
 	}
 	out.close()
 	if err != nil {
-		return errors.Join(err, t.o.FS.Remove(name+".tmp"))
+		return errors.Join(err, l.o.FS.Remove(name+".tmp"))
 	}
 
-	if err := t.o.FS.Rename(name+".tmp", name); err != nil {
+	if err := l.o.FS.Rename(name+".tmp", name); err != nil {
 		return err
 	}
-	if err := t.o.FS.SyncDir(t.o.Dir); err != nil {
+	if err := l.o.FS.SyncDir(l.o.Dir); err != nil {
 		return err
 	}
-	return t.replaceFiles(nil)
+	return l.replaceFiles(nil)
 }
 
 // writeIndex writes the index entries of all partitions in Data.
-func (t loader) writeIndex(out *componentWriter) error {
+func (l loader) writeIndex(out *componentWriter) error {
 	w := &Writer{
-		o:      WriterOptions{ColumnIndexBytes: cmp.Or(t.o.ColumnIndexBytes, int(indexBlockWidthBase))},
-		layout: t.layout,
+		o:      WriterOptions{ColumnIndexBytes: cmp.Or(l.o.ColumnIndexBytes, int(indexBlockWidthBase))},
+		layout: l.layout,
 	}
 
 	count := int64(0)
-	err := t.eachPartition(func(p *partition) error {
+	err := l.eachPartition(func(p *partition) error {
 		count++
 		w.block.start(p.w.pos - p.start)
 		for {
@@ -181,7 +181,7 @@ func (t loader) writeIndex(out *componentWriter) error {
 
 		w.block.end(p.w.pos-p.start+1, w)
 		w.entry = appendUvint(appendBlock16(w.entry[:0], p.key), uint64(p.start))
-		w.entry = w.block.appendPromoted(w.entry, t.layout, p.deletion)
+		w.entry = w.block.appendPromoted(w.entry, l.layout, p.deletion)
 		out.write(w.entry)
 		return out.err
 	})
@@ -189,8 +189,8 @@ func (t loader) writeIndex(out *componentWriter) error {
 		return err
 	}
 
-	if want := t.meta.Partitions(); t.foreign && count != want {
-		return t.files.corrupt(Data, -1, fmt.Errorf("found %d partitions, expected %d", count, want))
+	if want := l.meta.Partitions(); l.foreign && count != want {
+		return l.files.corrupt(Data, -1, fmt.Errorf("found %d partitions, expected %d", count, want))
 	}
 	return nil
 }
@@ -213,28 +213,28 @@ func (t *Table) eachPartition(fn func(p *partition) error) error {
 }
 
 // replaceFiles atomically replaces each of the given components, and then updates Checksums.db.
-func (t loader) replaceFiles(files map[Component][]byte) error {
+func (l loader) replaceFiles(files map[Component][]byte) error {
 	for _, c := range slices.Sorted(maps.Keys(files)) {
-		if err := vfs.WriteFile(t.o.FS, t.files.path(c), files[c]); err != nil {
+		if err := vfs.WriteFile(l.o.FS, l.files.path(c), files[c]); err != nil {
 			return err
 		}
 		w := newSumWriter(c)
 		w.add(files[c])
-		t.files.sums[c] = w.finish()
+		l.files.sums[c] = w.finish()
 	}
-	if t.foreign {
+	if l.foreign {
 		return nil // adopt writes the checksums after it has verified the rest
 	}
-	return t.writeChecksums()
+	return l.writeChecksums()
 }
 
-func (t loader) writeChecksums() error {
+func (l loader) writeChecksums() error {
 	copied := componentCopies{}
-	for c := range t.files.sums {
+	for c := range l.files.sums {
 		if !isCopied(c) {
 			continue
 		}
-		b, err := vfs.ReadFile(t.o.FS, t.files.path(c), t.o.Limits.component())
+		b, err := vfs.ReadFile(l.o.FS, l.files.path(c), l.o.Limits.component())
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
@@ -243,17 +243,17 @@ func (t loader) writeChecksums() error {
 		}
 		copied[c] = b
 	}
-	b := t.files.sums.encode(copied)
-	if err := t.o.Limits.checkComponent(t.o.Descriptor, Checksums, int64(len(b))); err != nil {
+	b := l.files.sums.encode(copied)
+	if err := l.o.Limits.checkComponent(l.o.Descriptor, Checksums, int64(len(b))); err != nil {
 		// Report this as corruption, so that only this SSTable is unusable and the node still starts.
-		return t.files.corrupt(Checksums, -1, err)
+		return l.files.corrupt(Checksums, -1, err)
 	}
-	if err := vfs.WriteFile(t.o.FS, t.files.path(Checksums), b); err != nil || t.index == nil {
+	if err := vfs.WriteFile(l.o.FS, l.files.path(Checksums), b); err != nil || l.index == nil {
 		return err
 	}
 	// The SSTable is open, and its checksums were all loaded in order to write them. Page them from the new file.
-	if err := t.files.openChecksums(); err != nil {
+	if err := l.files.openChecksums(); err != nil {
 		return err
 	}
-	return t.useChecksums()
+	return l.useChecksums()
 }

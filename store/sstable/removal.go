@@ -99,27 +99,27 @@ type heldFile struct {
 // Close does nothing, because all readers share the file.
 func (heldFile) Close() error { return nil }
 
-func (s *tableFS) isDetached() bool { return s.held.Load() != nil }
+func (t *tableFS) isDetached() bool { return t.held.Load() != nil }
 
 // OpenRead implements vfs.FS.
-func (s *tableFS) OpenRead(name string) (vfs.File, error) {
-	f, err := s.FS.OpenRead(name)
-	if !s.isDetached() {
+func (t *tableFS) OpenRead(name string) (vfs.File, error) {
+	f, err := t.FS.OpenRead(name)
+	if !t.isDetached() {
 		return f, err
 	}
 	if err == nil {
 		_ = f.Close() // read-only, and possibly another SSTable's
 	}
-	return s.openHeld(name)
+	return t.openHeld(name)
 }
 
 // Stat implements vfs.FS.
-func (s *tableFS) Stat(name string) (vfs.Info, error) {
-	info, err := s.FS.Stat(name)
-	if !s.isDetached() {
+func (t *tableFS) Stat(name string) (vfs.Info, error) {
+	info, err := t.FS.Stat(name)
+	if !t.isDetached() {
 		return info, err
 	}
-	f, err := s.openHeld(name)
+	f, err := t.openHeld(name)
 	if err != nil {
 		return vfs.Info{}, err
 	}
@@ -127,8 +127,8 @@ func (s *tableFS) Stat(name string) (vfs.Info, error) {
 	return vfs.Info{Size: size}, err
 }
 
-func (s *tableFS) openHeld(name string) (vfs.File, error) {
-	f, ok := (*s.held.Load())[name]
+func (t *tableFS) openHeld(name string) (vfs.File, error) {
+	f, ok := (*t.held.Load())[name]
 	if !ok {
 		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
 	}
@@ -138,11 +138,11 @@ func (s *tableFS) openHeld(name string) (vfs.File, error) {
 	return f, nil
 }
 
-func (s *tableFS) closeHeld() (err error) {
-	if !s.isDetached() {
+func (t *tableFS) closeHeld() (err error) {
+	if !t.isDetached() {
 		return nil
 	}
-	for _, f := range *s.held.Load() {
+	for _, f := range *t.held.Load() {
 		if f.err == nil {
 			err = errors.Join(err, f.File.Close())
 		}

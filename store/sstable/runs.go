@@ -69,17 +69,17 @@ type runEnd struct {
 	run  int
 }
 
-func (h runEnds) Len() int           { return len(h) }
-func (h runEnds) Less(i, j int) bool { return h[i].last < h[j].last }
-func (h runEnds) Swap(i, j int)      { h[i], h[j] = h[j], h[i] }
+func (e runEnds) Len() int           { return len(e) }
+func (e runEnds) Less(i, j int) bool { return e[i].last < e[j].last }
+func (e runEnds) Swap(i, j int)      { e[i], e[j] = e[j], e[i] }
 
 // Push implements heap.Interface.
-func (h *runEnds) Push(x any) { *h = append(*h, x.(runEnd)) }
+func (e *runEnds) Push(x any) { *e = append(*e, x.(runEnd)) }
 
 // Pop implements heap.Interface.
-func (h *runEnds) Pop() any {
-	last := (*h)[len(*h)-1]
-	*h = (*h)[:len(*h)-1]
+func (e *runEnds) Pop() any {
+	last := (*e)[len(*e)-1]
+	*e = (*e)[:len(*e)-1]
 	return last
 }
 

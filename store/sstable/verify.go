@@ -35,31 +35,31 @@ func (t *Table) checkForeign() (coverage, error) {
 
 // adopt verifies a foreign SSTable, and records its coverage and its checksums, so that later calls of Open need not
 // read it again.
-func (t loader) adopt() (err error) {
-	stored := t.meta.coverage
-	if t.meta.coverage, err = t.checkForeign(); err != nil || t.o.ReadOnly {
+func (l loader) adopt() (err error) {
+	stored := l.meta.coverage
+	if l.meta.coverage, err = l.checkForeign(); err != nil || l.o.ReadOnly {
 		return err
 	}
 
 	// Checksums.db comes last. After a crash before it, the SSTable is foreign again.
-	if t.meta.coverage != stored {
-		statistics, err := t.currentStatistics()
+	if l.meta.coverage != stored {
+		statistics, err := l.currentStatistics()
 		if err != nil {
 			return err
 		}
-		if err := t.replaceFiles(map[Component][]byte{Statistics: statistics}); err != nil {
+		if err := l.replaceFiles(map[Component][]byte{Statistics: statistics}); err != nil {
 			return err
 		}
 	}
-	if err := t.writeChecksums(); err != nil {
+	if err := l.writeChecksums(); err != nil {
 		return err
 	}
 
-	toc, err := t.files.readTOC()
+	toc, err := l.files.readTOC()
 	if err != nil || len(toc) == 0 {
 		return err
 	}
-	return vfs.WriteFile(t.o.FS, t.files.path(TOC), tocText(append(toc, Checksums)))
+	return vfs.WriteFile(l.o.FS, l.files.path(TOC), tocText(append(toc, Checksums)))
 }
 
 // Verify checks every component against its checksums. If full is set, it also decodes all rows and checks that Data
@@ -245,16 +245,16 @@ func (t *Table) checkCRC() error {
 
 // useCRC is useChecksums for a foreign SSTable that is not verified in full. Compressed chunks have their own
 // checksums, and uncompressed blocks are checked against CRC.db. Without that file, only the digest can vouch for them.
-func (t loader) useCRC() (err error) {
-	t.index.blockSize = checksumBlock(Index)
-	if t.info != nil {
+func (l loader) useCRC() (err error) {
+	l.index.blockSize = checksumBlock(Index)
+	if l.info != nil {
 		return nil
 	}
-	if _, ok := t.files.sums[CRC]; !ok {
-		return t.checkDigest()
+	if _, ok := l.files.sums[CRC]; !ok {
+		return l.checkDigest()
 	}
-	t.data.sums, err = t.readCRC()
-	t.data.blockSize = t.data.sums.block
+	l.data.sums, err = l.readCRC()
+	l.data.blockSize = l.data.sums.block
 	return err
 }
 

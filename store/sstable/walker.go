@@ -28,43 +28,43 @@ type walker struct {
 }
 
 // begin initializes the walker from the source SSTable's metadata.
-func (k *walker) begin(w *Writer, m *Meta) error {
+func (wa *walker) begin(w *Writer, m *Meta) error {
 	table, err := m.header.schema()
 	if err != nil {
 		return err
 	}
-	k.w, k.statics = w, len(m.header.statics) > 0
-	k.d = rowDecoder{layout: w.layout, bases: m.header.bases, table: table, unordered: true, limits: w.o.Limits}
+	wa.w, wa.statics = w, len(m.header.statics) > 0
+	wa.d = rowDecoder{layout: w.layout, bases: m.header.bases, table: table, unordered: true, limits: w.o.Limits}
 	return nil
 }
 
 // feed consumes the next bytes of Data.
-func (k *walker) feed(b []byte) error {
-	if k.toSkip >= int64(len(b)) {
-		k.toSkip, k.at = k.toSkip-int64(len(b)), k.at+int64(len(b))
+func (wa *walker) feed(b []byte) error {
+	if wa.toSkip >= int64(len(b)) {
+		wa.toSkip, wa.at = wa.toSkip-int64(len(b)), wa.at+int64(len(b))
 		return nil
 	}
-	k.at += k.toSkip
-	b = b[k.toSkip:]
-	k.toSkip = 0
+	wa.at += wa.toSkip
+	b = b[wa.toSkip:]
+	wa.toSkip = 0
 
-	if len(k.rest) > 0 {
-		k.rest = append(k.rest, b...)
-		b = k.rest
+	if len(wa.rest) > 0 {
+		wa.rest = append(wa.rest, b...)
+		b = wa.rest
 	}
 
 	for len(b) > 0 {
-		n, err := k.next(b)
+		n, err := wa.next(b)
 		if err != nil {
-			return k.w.corrupt(k.at, err)
+			return wa.w.corrupt(wa.at, err)
 		}
 		if n == 0 {
 			break
 		}
 
-		k.at += min(n, int64(len(b)))
+		wa.at += min(n, int64(len(b)))
 		if n >= int64(len(b)) {
-			k.toSkip = n - int64(len(b))
+			wa.toSkip = n - int64(len(b))
 			b = nil
 			break
 		}
@@ -72,9 +72,9 @@ func (k *walker) feed(b []byte) error {
 	}
 
 	if len(b) > restMax {
-		return k.w.corrupt(k.at, errors.New("unterminated clustering"))
+		return wa.w.corrupt(wa.at, errors.New("unterminated clustering"))
 	}
-	k.rest = append(k.rest[:0], b...)
+	wa.rest = append(wa.rest[:0], b...)
 	return nil
 }
 
@@ -84,51 +84,51 @@ const restMax = 16 << 20
 
 // next parses the item at the start of b and returns its size, which may exceed len(b). It returns 0 if it needs more
 // input.
-func (k *walker) next(b []byte) (int64, error) {
-	if !k.inside {
-		return k.partition(b)
+func (wa *walker) next(b []byte) (int64, error) {
+	if !wa.inside {
+		return wa.partition(b)
 	}
 
 	var h head
-	ok, err := k.d.head(b, &h)
+	ok, err := wa.d.head(b, &h)
 	if !ok || err != nil {
 		return 0, err
 	}
-	if h.static != k.static {
+	if h.static != wa.static {
 		return 0, errFlags
 	}
 
-	w, end := k.w, k.at+int64(h.total)-k.start
+	w, end := wa.w, wa.at+int64(h.total)-wa.start
 	switch {
 	case h.end:
 		w.block.end(end, w)
 		w.stats.endPartition(end)
-		w.writeEntry(k.key, k.start, k.deletion)
-		k.inside = false
+		w.writeEntry(wa.key, wa.start, wa.deletion)
+		wa.inside = false
 	case h.static:
-		k.static = false
+		wa.static = false
 		w.stats.meta.Rows++
 		w.block.start(end)
 	case h.flags&flagMarker != 0:
 		if h.total > len(b) {
 			return 0, nil
 		}
-		u, err := k.d.body(b, &h)
+		u, err := wa.d.body(b, &h)
 		if err != nil {
 			return 0, err
 		}
 		w.block.add(u, end, w)
 	default:
 		w.stats.meta.Rows++
-		k.row.Clustering = h.clustering
-		k.u = row.Unfiltered{Row: &k.row}
-		w.block.add(&k.u, end, w)
+		wa.row.Clustering = h.clustering
+		wa.u = row.Unfiltered{Row: &wa.row}
+		w.block.add(&wa.u, end, w)
 	}
 	return int64(h.total), nil
 }
 
 // partition parses a partition header.
-func (k *walker) partition(b []byte) (int64, error) {
+func (wa *walker) partition(b []byte) (int64, error) {
 	if len(b) < 2 {
 		return 0, nil
 	}
@@ -136,29 +136,29 @@ func (k *walker) partition(b []byte) (int64, error) {
 	if len(b) < n {
 		return 0, nil
 	}
-	deletion, size, err := k.w.layout.deletion(b[n:])
+	deletion, size, err := wa.w.layout.deletion(b[n:])
 	if size == 0 || err != nil {
 		return 0, err
 	}
-	k.key.Bytes = append(k.key.Bytes[:0], b[2:n]...)
-	k.key.Prefix = k.w.o.Partitioner.Prefix(k.key.Bytes)
-	if err := k.w.startPartition(k.key, deletion); err != nil {
+	wa.key.Bytes = append(wa.key.Bytes[:0], b[2:n]...)
+	wa.key.Prefix = wa.w.o.Partitioner.Prefix(wa.key.Bytes)
+	if err := wa.w.startPartition(wa.key, deletion); err != nil {
 		return 0, err
 	}
-	k.inside = true
-	k.static = k.statics
-	k.start = k.at
-	k.deletion = deletion
-	if !k.statics {
-		k.w.block.start(int64(n + size))
+	wa.inside = true
+	wa.static = wa.statics
+	wa.start = wa.at
+	wa.deletion = deletion
+	if !wa.statics {
+		wa.w.block.start(int64(n + size))
 	}
 	return int64(n + size), nil
 }
 
 // end verifies that the input ended at a partition boundary.
-func (k *walker) end() error {
-	if k.inside || k.toSkip > 0 || len(k.rest) > 0 {
-		return k.w.corrupt(k.at, errShort)
+func (wa *walker) end() error {
+	if wa.inside || wa.toSkip > 0 || len(wa.rest) > 0 {
+		return wa.w.corrupt(wa.at, errShort)
 	}
 	return nil
 }

@@ -73,11 +73,11 @@ type teeWriter struct {
 	err       error
 }
 
-func (b *teeWriter) Write(p []byte) (int, error) {
-	if b.err == nil {
-		_, b.err = b.file.Write(p)
+func (w *teeWriter) Write(p []byte) (int, error) {
+	if w.err == nil {
+		_, w.err = w.file.Write(p)
 	}
-	return b.out.Write(p)
+	return w.out.Write(p)
 }
 
 // lockedWriter lets the load and the --during command print at the same time.

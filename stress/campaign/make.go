@@ -261,7 +261,7 @@ func (c *Campaign) sample(ctx context.Context, s *profile.Schema) ([]columnStats
 	return columns, len(rows), most, nil
 }
 
-func (v *columnStats) add(t *types.Type, cell []byte) {
+func (c *columnStats) add(t *types.Type, cell []byte) {
 	if cell == nil {
 		return
 	}
@@ -269,8 +269,8 @@ func (v *columnStats) add(t *types.Type, cell []byte) {
 	if t.IsCollection() {
 		size = types.CollectionLen(cell)
 	}
-	v.sizeLow, v.sizeHigh = min(v.sizeLow, size), max(v.sizeHigh, size)
-	v.values[string(cell)] = true
+	c.sizeLow, c.sizeHigh = min(c.sizeLow, size), max(c.sizeHigh, size)
+	c.values[string(cell)] = true
 	n := int64(0)
 	switch t.Kind {
 	case types.BigInt, types.Timestamp, types.Time:
@@ -281,7 +281,7 @@ func (v *columnStats) add(t *types.Type, cell []byte) {
 	default:
 		return
 	}
-	v.low, v.high = min(v.low, n), max(v.high, n)
+	c.low, c.high = min(c.low, n), max(c.high, n)
 }
 
 // lowCardinality is the largest number of distinct sampled values for which a column is assumed to have only those
@@ -289,20 +289,20 @@ func (v *columnStats) add(t *types.Type, cell []byte) {
 const lowCardinality = 100
 
 // shape returns the size and population of the column.
-func (v *columnStats) shape(t *types.Type) (s gen.Shape) {
+func (c *columnStats) shape(t *types.Type) (s gen.Shape) {
 	switch t.Kind {
 	case types.Text, types.ASCII, types.Blob, types.List, types.Set, types.Map:
-		if v.sizeHigh > 0 {
-			s.Size = uniform(v.sizeLow, v.sizeHigh)
+		if c.sizeHigh > 0 {
+			s.Size = uniform(c.sizeLow, c.sizeHigh)
 		}
 	}
 	switch {
-	case v.low <= v.high && uint64(v.high-v.low) >= 1<<62: // random bigints; no distribution may be that wide
-		s.Population = uniform(v.low/8, v.high/8)
-	case v.low <= v.high:
-		s.Population = uniform(v.low, v.high)
-	case len(v.values) > 0 && len(v.values) <= lowCardinality && t.Kind != types.Boolean:
-		s.Population = uniform(1, len(v.values))
+	case c.low <= c.high && uint64(c.high-c.low) >= 1<<62: // random bigints; no distribution may be that wide
+		s.Population = uniform(c.low/8, c.high/8)
+	case c.low <= c.high:
+		s.Population = uniform(c.low, c.high)
+	case len(c.values) > 0 && len(c.values) <= lowCardinality && t.Kind != types.Boolean:
+		s.Population = uniform(1, len(c.values))
 	}
 	return s
 }

@@ -192,14 +192,14 @@ func (s *Search) update(rate float64, kept bool) {
 func (s *Search) at(i int) float64 { return s.bottom + gridStep*float64(i) }
 
 // applyDrift accounts for the capacity changing between two trials. It moves a quarter of each cell's weight up by
-// w.drift cells, and another quarter down.
-func (w *model) applyDrift() {
-	if w.drift == 0 {
+// m.drift cells, and another quarter down.
+func (m *model) applyDrift() {
+	if m.drift == 0 {
 		return
 	}
-	old, last := slices.Clone(w.weights), len(w.weights)-1
-	for i := range w.weights {
-		w.weights[i] = old[i]/2 + old[max(i-w.drift, 0)]/4 + old[min(i+w.drift, last)]/4
+	old, last := slices.Clone(m.weights), len(m.weights)-1
+	for i := range m.weights {
+		m.weights[i] = old[i]/2 + old[max(i-m.drift, 0)]/4 + old[min(i+m.drift, last)]/4
 	}
 }
 

@@ -216,49 +216,49 @@ type shapeWords struct {
 	err   error
 }
 
-func (p *shapeWords) fail(format string, args ...any) {
-	if p.err == nil {
-		p.err = fmt.Errorf(format, args...)
+func (w *shapeWords) fail(format string, args ...any) {
+	if w.err == nil {
+		w.err = fmt.Errorf(format, args...)
 	}
 }
 
-func (p *shapeWords) next() string {
-	if len(p.parts) == 0 {
-		p.fail("missing argument")
+func (w *shapeWords) next() string {
+	if len(w.parts) == 0 {
+		w.fail("missing argument")
 		return ""
 	}
-	v := strings.TrimSpace(p.parts[0])
-	p.parts = p.parts[1:]
+	v := strings.TrimSpace(w.parts[0])
+	w.parts = w.parts[1:]
 	return v
 }
 
-func (p *shapeWords) rate() float64 { return p.number(p.next()) }
+func (w *shapeWords) rate() float64 { return w.number(w.next()) }
 
-func (p *shapeWords) number(v string) float64 {
+func (w *shapeWords) number(v string) float64 {
 	var f uint64
 	if err := rate(func(*Settings) *uint64 { return &f })(nil, v); err != nil {
-		p.fail("%w", err)
+		w.fail("%w", err)
 	}
 	return float64(f)
 }
 
-func (p *shapeWords) rates() (low, high float64) {
-	a, b, ok := strings.Cut(p.next(), "..")
+func (w *shapeWords) rates() (low, high float64) {
+	a, b, ok := strings.Cut(w.next(), "..")
 	if !ok {
-		p.fail("expected a range of rates such as 1000..20000")
+		w.fail("expected a range of rates such as 1000..20000")
 		return 0, 0
 	}
-	return p.number(a), p.number(b)
+	return w.number(a), w.number(b)
 }
 
-func (p *shapeWords) time() time.Duration {
-	v := p.next()
-	if p.err != nil {
+func (w *shapeWords) time() time.Duration {
+	v := w.next()
+	if w.err != nil {
 		return 0
 	}
 	d, err := span(v)
 	if err != nil {
-		p.fail("%w", err)
+		w.fail("%w", err)
 	}
 	return d
 }

@@ -217,6 +217,8 @@ type inverted struct {
 	low, high int64
 }
 
-func (v *inverted) Next() int64              { return v.high - (v.Dist.Next() - v.low) }
-func (v *inverted) Float() float64           { return float64(v.high) - (v.Dist.Float() - float64(v.low)) }
-func (v *inverted) Quantile(p float64) int64 { return v.high - (v.Dist.Quantile(p) - v.low) }
+func (inv *inverted) Next() int64 { return inv.high - (inv.Dist.Next() - inv.low) }
+func (inv *inverted) Float() float64 {
+	return float64(inv.high) - (inv.Dist.Float() - float64(inv.low))
+}
+func (inv *inverted) Quantile(p float64) int64 { return inv.high - (inv.Dist.Quantile(p) - inv.low) }

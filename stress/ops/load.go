@@ -343,26 +343,26 @@ type valueBuffer struct {
 	ends  []int // end offset of each value, or -1 for null
 }
 
-func (r *valueBuffer) reset() { r.bytes, r.ends = r.bytes[:0], r.ends[:0] }
+func (b *valueBuffer) reset() { b.bytes, b.ends = b.bytes[:0], b.ends[:0] }
 
-func (r *valueBuffer) add(v []byte) {
+func (b *valueBuffer) add(v []byte) {
 	if v == nil {
-		r.ends = append(r.ends, -1)
+		b.ends = append(b.ends, -1)
 		return
 	}
-	r.bytes = append(r.bytes, v...)
-	r.ends = append(r.ends, len(r.bytes))
+	b.bytes = append(b.bytes, v...)
+	b.ends = append(b.ends, len(b.bytes))
 }
 
 // values appends the buffered values to a request's values.
-func (r *valueBuffer) values(to []proto.Value) []proto.Value {
+func (b *valueBuffer) values(to []proto.Value) []proto.Value {
 	start := 0
-	for _, end := range r.ends {
+	for _, end := range b.ends {
 		if end < 0 {
 			to = append(to, proto.Value{})
 			continue
 		}
-		to = append(to, proto.Value{Bytes: r.bytes[start:end:end]})
+		to = append(to, proto.Value{Bytes: b.bytes[start:end:end]})
 		start = end
 	}
 	return to

@@ -19,35 +19,35 @@ type recheck struct {
 // handle takes a request and the result of checking its response. For a first mismatch, it returns the same read at ALL
 // as the next request. For the response to that read, it returns the final classification. Other results pass through
 // unchanged.
-func (d *recheck) handle(request *proto.Request, result stress.OpResult) stress.OpResult {
-	if d.found == nil && result.Err == nil {
+func (r *recheck) handle(request *proto.Request, result stress.OpResult) stress.OpResult {
+	if r.found == nil && result.Err == nil {
 		return result // before errors.As, which allocates
 	}
 	var wrong *stress.Mismatch
 	isWrong := errors.As(result.Err, &wrong)
 	switch {
-	case d.found == nil && (!isWrong || request.Params.Consistency == helenus.All):
+	case r.found == nil && (!isWrong || request.Params.Consistency == helenus.All):
 		return result
-	case d.found == nil:
-		d.found, d.again = wrong, *request
-		d.again.Params.Consistency = helenus.All
-		return stress.OpResult{Next: &d.again}
+	case r.found == nil:
+		r.found, r.again = wrong, *request
+		r.again.Params.Consistency = helenus.All
+		return stress.OpResult{Next: &r.again}
 	case result.Err == nil:
 		return stress.OpResult{Err: &stress.Mismatch{
 			Kind: stress.Stale,
-			Text: d.found.Text + "; a read at ALL was correct",
+			Text: r.found.Text + "; a read at ALL was correct",
 		}}
 	case isWrong:
 		return result
 	}
-	return stress.OpResult{Err: d.found}
+	return stress.OpResult{Err: r.found}
 }
 
 // failed returns the error to report when a request fails with err. If the request was the repeated read, the original
 // mismatch is more important than err and is returned instead.
-func (d *recheck) failed(err error) error {
-	if d.found != nil {
-		return d.found
+func (r *recheck) failed(err error) error {
+	if r.found != nil {
+		return r.found
 	}
 	return err
 }

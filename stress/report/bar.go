@@ -36,7 +36,7 @@ type beside struct {
 	w   io.Writer
 }
 
-func (s beside) Write(p []byte) (int, error) { return s.bar.above(s.w, p) }
+func (b beside) Write(p []byte) (int, error) { return b.bar.above(b.w, p) }
 
 func (b *Bar) above(w io.Writer, p []byte) (int, error) {
 	b.mu.Lock()

@@ -174,39 +174,39 @@ func (s *Series) halve() {
 }
 
 // with merges an interval with the next one.
-func (a Point) with(b Point) Point {
+func (p Point) with(b Point) Point {
 	m := Point{
 		Time:   b.Time,
-		Span:   a.Span + b.Span,
-		All:    a.All.with(b.All, a.Span, b.Span),
+		Span:   p.Span + b.Span,
+		All:    p.All.with(b.All, p.Span, b.Span),
 		Behind: b.Behind,
 		Heat:   b.Heat,
 	}
 	for k := range b.Kinds {
-		if k < len(a.Kinds) {
-			m.Kinds = append(m.Kinds, a.Kinds[k].with(b.Kinds[k], a.Span, b.Span))
+		if k < len(p.Kinds) {
+			m.Kinds = append(m.Kinds, p.Kinds[k].with(b.Kinds[k], p.Span, b.Span))
 		}
 	}
-	for h := range a.Heat {
-		m.Heat[h] += a.Heat[h]
+	for h := range p.Heat {
+		m.Heat[h] += p.Heat[h]
 	}
 	return m
 }
 
 // with merges two intervals. Percentiles cannot be averaged, so it keeps the worse of each.
-func (a KindPoint) with(b KindPoint, spanA, spanB float64) KindPoint {
+func (p KindPoint) with(b KindPoint, spanA, spanB float64) KindPoint {
 	average := func(x, y float64) float64 { return (x*spanA + y*spanB) / (spanA + spanB) }
 	return KindPoint{
-		Rate:       average(a.Rate, b.Rate),
-		Rows:       average(a.Rows, b.Rows),
-		Errors:     a.Errors + b.Errors,
-		Mean:       average(a.Mean, b.Mean),
-		P50:        max(a.P50, b.P50),
-		P95:        max(a.P95, b.P95),
-		P99:        max(a.P99, b.P99),
-		P999:       max(a.P999, b.P999),
-		Max:        max(a.Max, b.Max),
-		ServiceP99: max(a.ServiceP99, b.ServiceP99),
+		Rate:       average(p.Rate, b.Rate),
+		Rows:       average(p.Rows, b.Rows),
+		Errors:     p.Errors + b.Errors,
+		Mean:       average(p.Mean, b.Mean),
+		P50:        max(p.P50, b.P50),
+		P95:        max(p.P95, b.P95),
+		P99:        max(p.P99, b.P99),
+		P999:       max(p.P999, b.P999),
+		Max:        max(p.Max, b.Max),
+		ServiceP99: max(p.ServiceP99, b.ServiceP99),
 	}
 }
 

@@ -293,9 +293,9 @@ func (e *experiment) progress(format string, args ...any) {
 	e.progressSince(e.began, fmt.Sprintf(format, args...))
 }
 
-func (x *Experiment) progressSince(began time.Time, text string) {
-	elapsed := int(x.Env.Now().Sub(began).Seconds())
-	fmt.Fprintf(x.Env.Err, "%2d:%02d %s\n", elapsed/60, elapsed%60, escape.Line(text))
+func (e *Experiment) progressSince(began time.Time, text string) {
+	elapsed := int(e.Env.Now().Sub(began).Seconds())
+	fmt.Fprintf(e.Env.Err, "%2d:%02d %s\n", elapsed/60, elapsed%60, escape.Line(text))
 }
 
 func (m *Measurement) warn(text string) {

@@ -76,29 +76,29 @@ func sum[T any](tables []T, of func(*T) float64) (total float64) {
 func (m *model) rate() float64 { return sum(m.tables, func(t *local) float64 { return t.rate }) }
 
 // remote returns the operations per second of the other datacenters, whose writes this one applies too.
-func (t *local) remote() float64 { return t.total - t.rate }
+func (l *local) remote() float64 { return l.total - l.rate }
 
 // replicaScale scales the figures per operation to the needed replication. It assumes no savings from fewer replicas.
-func (t *local) replicaScale() float64 { return max(t.replicas/float64(t.Measurement.Replicas), 1) }
+func (l *local) replicaScale() float64 { return max(l.replicas/float64(l.Measurement.Replicas), 1) }
 
 // perPeer divides bytes between the nodes of the measurement by the replicas that they went to.
-func (t *local) perPeer(bytes float64) float64 {
-	return bytes / float64(max(t.Measurement.Replicas-1, 1))
+func (l *local) perPeer(bytes float64) float64 {
+	return bytes / float64(max(l.Measurement.Replicas-1, 1))
 }
 
 // internodeBytes returns the bytes per second between this datacenter's replicas.
-func (t *local) internodeBytes() float64 {
-	peers := max(t.replicas, float64(t.Measurement.Replicas)) - 1
-	return t.perPeer(t.rate*t.InternodeBytes+t.remote()*t.WriteInternodeBytes) * peers
+func (l *local) internodeBytes() float64 {
+	peers := max(l.replicas, float64(l.Measurement.Replicas)) - 1
+	return l.perPeer(l.rate*l.InternodeBytes+l.remote()*l.WriteInternodeBytes) * peers
 }
 
 // sentBytes returns the bytes per second that this datacenter's writes cause between datacenters. Each of the others
 // gets one copy, which it passes on.
-func (t *local) sentBytes() float64 { return t.perPeer(t.rate*t.WriteInternodeBytes) * (t.sites - 1) }
+func (l *local) sentBytes() float64 { return l.perPeer(l.rate*l.WriteInternodeBytes) * (l.sites - 1) }
 
 // networkBytes returns the bytes per second that this datacenter's nodes send and receive.
-func (t *local) networkBytes() float64 {
-	return t.internodeBytes() + t.rate*t.ClientBytes + t.sentBytes() + t.perPeer(t.remote()*t.WriteInternodeBytes)
+func (l *local) networkBytes() float64 {
+	return l.internodeBytes() + l.rate*l.ClientBytes + l.sentBytes() + l.perPeer(l.remote()*l.WriteInternodeBytes)
 }
 
 // Resource is what the busiest node needs and has of something, at the peak rate with all nodes up.

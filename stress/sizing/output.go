@@ -184,7 +184,14 @@ func (p *Plan) charts() []*chart {
 	cost := &chart{Title: "Monthly cost, " + p.Currency, Legend: []string{"nodes", "volumes", "traffic", "backups"}}
 	for _, a := range p.Answers {
 		if c := a.Cost; c != nil {
-			cost.add(a.Title(), estimate(c.Total), c.Machines+c.Overhead, c.Volumes, c.CrossZone+c.CrossRegion, c.Backups)
+			cost.add(
+				a.Title(),
+				estimate(c.Total),
+				c.Machines+c.Overhead,
+				c.Volumes,
+				c.CrossZone+c.CrossRegion,
+				c.Backups,
+			)
 		}
 	}
 	all := []*chart{cost}

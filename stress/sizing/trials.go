@@ -164,8 +164,8 @@ func clientSeconds(r *stress.Result) float64 {
 
 // busyMachines describes the load that other processes than the nodes and this client put on the nodes' machines. It
 // returns "" if that is negligible.
-func (x *Experiment) busyMachines(used *spent, clientSeconds float64) string {
-	own, _ := x.Env.Read("/proc/sys/kernel/random/boot_id") // as in report.Usage.Machine
+func (e *Experiment) busyMachines(used *spent, clientSeconds float64) string {
+	own, _ := e.Env.Read("/proc/sys/kernel/random/boot_id") // as in report.Usage.Machine
 	busy := 0.0
 	for machine, cpu := range used.machines {
 		if machine == strings.TrimSpace(string(own)) {

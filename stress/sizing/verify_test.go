@@ -319,7 +319,9 @@ func TestVerdictOnOtherMachines(t *testing.T) {
 	} {
 		for last, want := range map[*outcome]Verdict{{}: c.met, {reasons: []string{"too slow"}}: c.missed} {
 			v := verifierOf(t, tableOf(savedMeasurement(t), 1e5, 1e9), 10)
-			v.compareMachines([]host{{report.Host{MemoryBytes: int64(c.memoryGiB) * gib}, report.Usage{Cores: c.cores}}})
+			v.compareMachines(
+				[]host{{report.Host{MemoryBytes: int64(c.memoryGiB) * gib}, report.Usage{Cores: c.cores}}},
+			)
 			v.conclude(last, margin{load: 100, Estimate: capacity.Estimate{Rate: 200, High: 210}})
 			if v.result.Verdict != want {
 				t.Errorf("%+v, missed %q: %s", c, last.reasons, v.result.Verdict)

@@ -386,8 +386,14 @@ func (v *verifier) compareMachines(hosts []host) {
 		}
 
 		v.isSmaller = v.isSmaller || cores < m.VCPUs || memory < (1-sameWithin)*m.MemoryGiB
-		v.otherMachine = sentence("a node has %v vCPUs and %v GiB of memory, and %v has %v and %v", cores, memory, m.Name,
-			m.VCPUs, m.MemoryGiB)
+		v.otherMachine = sentence(
+			"a node has %v vCPUs and %v GiB of memory, and %v has %v and %v",
+			cores,
+			memory,
+			m.Name,
+			m.VCPUs,
+			m.MemoryGiB,
+		)
 	}
 
 	if v.otherMachine != "" {

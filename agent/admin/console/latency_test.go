@@ -44,7 +44,13 @@ func TestLatencyPage(t *testing.T) {
 		if !strings.Contains(page, "The network of 10.0.0.2 is slow: a round trip takes 48ms.") {
 			t.Errorf("%d nodes: the slow node is not named in\n%s", nodes, page)
 		}
-		if want := "<th>From, to</th><th>" + strings.Join(rows, "</th><th>") + "</th></tr>"; !strings.Contains(page, want) {
+		if want := "<th>From, to</th><th>" + strings.Join(
+			rows,
+			"</th><th>",
+		) + "</th></tr>"; !strings.Contains(
+			page,
+			want,
+		) {
 			t.Errorf("%d nodes: no %s in\n%s", nodes, want, page)
 		}
 		if marked := strings.Count(page, `<td class="high"`); marked != len(rows) {

@@ -63,8 +63,11 @@ func HostMetrics(dirs []string) []metrics.Metric {
 			processors(busySeconds)),
 		busy("host_processors_stolen", "CPU time stolen by the hypervisor, summed over all CPUs.",
 			processors(func(t cpu.TimesStat) float64 { return t.Steal })),
-		busy("host_processors_throttled", "Time for which a cgroup's CPU quota has suspended the node, summed over all CPUs.",
-			func(emit func(metrics.Value)) { emit(metrics.Value{Number: cgroup.Throttled(os.DirFS("/")).Seconds()}) }),
+		busy(
+			"host_processors_throttled",
+			"Time for which a cgroup's CPU quota has suspended the node, summed over all CPUs.",
+			func(emit func(metrics.Value)) { emit(metrics.Value{Number: cgroup.Throttled(os.DirFS("/")).Seconds()}) },
+		),
 		{Name: "host_tcp_segments", Help: "TCP segments that the machine has sent for the first time, and again.",
 			Kind: metrics.CounterKind, Labels: []string{"kind"}, Read: func(emit func(metrics.Value)) {
 				if sent, retransmitted, ok := tcpSegments(); ok {

@@ -98,16 +98,16 @@ type response struct {
 }
 
 // AppendTo implements wire.Message.
-func (m *request) AppendTo(dst []byte) []byte { return appendJSON(dst, m) }
+func (r *request) AppendTo(dst []byte) []byte { return appendJSON(dst, r) }
 
 // Decode implements wire.Message.
-func (m *request) Decode(b []byte) error { *m = request{}; return json.Unmarshal(b, m) }
+func (r *request) Decode(b []byte) error { *r = request{}; return json.Unmarshal(b, r) }
 
 // AppendTo implements wire.Message.
-func (m *response) AppendTo(dst []byte) []byte { return appendJSON(dst, m) }
+func (r *response) AppendTo(dst []byte) []byte { return appendJSON(dst, r) }
 
 // Decode implements wire.Message.
-func (m *response) Decode(b []byte) error { *m = response{}; return json.Unmarshal(b, m) }
+func (r *response) Decode(b []byte) error { *r = response{}; return json.Unmarshal(b, r) }
 
 func appendJSON(dst []byte, m any) []byte {
 	text, err := json.Marshal(m)

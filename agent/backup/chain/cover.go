@@ -129,38 +129,38 @@ func (s *source) cover(t *layoutTable, l *layout) *cover {
 	return nil
 }
 
-func (v *cover) knows(r token.Range) bool {
-	return v != nil && !slices.ContainsFunc(v.broken, r.Intersects)
+func (c *cover) knows(r token.Range) bool {
+	return c != nil && !slices.ContainsFunc(c.broken, r.Intersects)
 }
 
 // checkCovers returns why a cut cannot restore what q selects, or nil if it can.
-func (x *cut) checkCovers(q Query) error {
-	if x == nil {
+func (c *cut) checkCovers(q Query) error {
+	if c == nil {
 		return errors.New("the commit log archive does not cover that time")
 	}
-	if !q.foundIn(x.layout) {
+	if !q.foundIn(c.layout) {
 		return fmt.Errorf("the backup has no table in %s (give names without quotes, and a table instead of its view)",
 			q.target())
 	}
 	for _, dc := range q.Datacenters {
-		if !slices.ContainsFunc(x.layout.Nodes, func(n layoutNode) bool { return string(n.Datacenter) == dc }) {
+		if !slices.ContainsFunc(c.layout.Nodes, func(n layoutNode) bool { return string(n.Datacenter) == dc }) {
 			return fmt.Errorf("the cluster had no datacenter %q", dc)
 		}
 	}
 
 	// Tables of one placement mostly have the same coverage, which needs to be checked only once.
 	checked := map[string]bool{}
-	covers := make([]*cover, len(x.sources))
+	covers := make([]*cover, len(c.sources))
 	var signature []byte
-	for i := range x.layout.Tables {
-		t := &x.layout.Tables[i]
+	for i := range c.layout.Tables {
+		t := &c.layout.Tables[i]
 		if !q.selects(*t) {
 			continue
 		}
 
 		signature = append(signature[:0], byte(t.Placement), byte(t.Placement>>8))
-		for n, s := range x.sources {
-			if covers[n] = s.cover(t, x.layout); covers[n] == nil {
+		for n, s := range c.sources {
+			if covers[n] = s.cover(t, c.layout); covers[n] == nil {
 				signature = append(signature, '-')
 			} else {
 				signature = append(signature, '+')
@@ -174,7 +174,7 @@ func (x *cut) checkCovers(q Query) error {
 			continue
 		}
 		checked[string(signature)] = true
-		if err := x.checkMajority(q, &x.layout.Placements[t.Placement], covers); err != nil {
+		if err := c.checkMajority(q, &c.layout.Placements[t.Placement], covers); err != nil {
 			return fmt.Errorf("table %s: %w", t.Table, err)
 		}
 	}
@@ -183,20 +183,20 @@ func (x *cut) checkCovers(q Query) error {
 
 // checkMajority returns an error that describes the ranges for which no majority of the replicas is backed up, or nil
 // if there are none. A majority in each datacenter intersects every quorum, whether local or not.
-func (x *cut) checkMajority(q Query, p *placement, covers []*cover) error {
+func (c *cut) checkMajority(q Query, p *placement, covers []*cover) error {
 	short, missing := 0, map[string]bool{}
 	surplus := map[helenus.Datacenter]int{} // replicas that are backed up, less those that are not
 	for _, r := range p.Ranges {
 		clear(surplus)
 		group := func(n uint16) (dc helenus.Datacenter) {
 			if p.PerDatacenter {
-				dc = x.layout.Nodes[n].Datacenter
+				dc = c.layout.Nodes[n].Datacenter
 			}
 			return dc
 		}
 
 		for _, n := range r.Replicas {
-			if p.PerDatacenter && !x.layout.includes(q, group(n)) {
+			if p.PerDatacenter && !c.layout.includes(q, group(n)) {
 				continue
 			}
 			surplus[group(n)]--
@@ -208,7 +208,7 @@ func (x *cut) checkMajority(q Query, p *placement, covers []*cover) error {
 		lacks := false
 		for _, n := range r.Replicas {
 			if count, counted := surplus[group(n)]; counted && count <= 0 && !covers[n].knows(r.Range) {
-				lacks, missing[x.layout.Nodes[n].String()] = true, true
+				lacks, missing[c.layout.Nodes[n].String()] = true, true
 			}
 		}
 		if lacks {

@@ -172,19 +172,19 @@ func (c *Catalog) Plan(ctx context.Context, q Query) (*Plan, error) {
 }
 
 // describe lists the tables of a plan, and warns of what it may lack.
-func (x *cut) describe(q Query, plan *Plan) {
+func (c *cut) describe(q Query, plan *Plan) {
 	replicas := map[uint16]map[uint16]bool{} // by placement, its nodes in the datacenters of q
 	incomplete := map[uint16]bool{}          // the nodes whose chains do not cover all of a table
-	for _, t := range x.layout.Tables {
+	for _, t := range c.layout.Tables {
 		if !q.selects(t) {
 			continue
 		}
 
 		if replicas[t.Placement] == nil {
 			replicas[t.Placement] = map[uint16]bool{}
-			for _, r := range x.layout.Placements[t.Placement].Ranges {
+			for _, r := range c.layout.Placements[t.Placement].Ranges {
 				for _, n := range r.Replicas {
-					if x.layout.includes(q, x.layout.Nodes[n].Datacenter) {
+					if c.layout.includes(q, c.layout.Nodes[n].Datacenter) {
 						replicas[t.Placement][n] = true
 					}
 				}
@@ -192,7 +192,7 @@ func (x *cut) describe(q Query, plan *Plan) {
 		}
 
 		for n := range replicas[t.Placement] {
-			if v := x.sources[n].cover(&t, x.layout); v == nil || len(v.broken) > 0 {
+			if v := c.sources[n].cover(&t, c.layout); v == nil || len(v.broken) > 0 {
 				incomplete[n] = true
 			}
 		}
@@ -205,10 +205,10 @@ func (x *cut) describe(q Query, plan *Plan) {
 		}
 	}
 
-	for i, n := range x.layout.Nodes {
+	for i, n := range c.layout.Nodes {
 		switch {
 		case !incomplete[uint16(i)]:
-		case x.sources[i] != nil:
+		case c.sources[i] != nil:
 			plan.Warnings = append(
 				plan.Warnings,
 				fmt.Sprintf("node %s has no backup of some of its data at that time, "+
@@ -343,12 +343,12 @@ func (c *Catalog) chooseNewest(ctx context.Context, q Query) (*cut, error) {
 
 // part returns what node n of the layout contributes, or nil if its archive does not reach the time. A node that has
 // no rows of the selected tables still contributes, because it may store logged batches for them.
-func (x *cut) part(ctx context.Context, b bucket.Bucket, q Query, n int) (*Part, error) {
-	s := x.sources[n]
+func (c *cut) part(ctx context.Context, b bucket.Bucket, q Query, n int) (*Part, error) {
+	s := c.sources[n]
 	if s == nil {
 		return nil, nil
 	}
-	if s.applied.Paxos != x.layout.Paxos || s.applied.Batches != x.layout.Batches {
+	if s.applied.Paxos != c.layout.Paxos || s.applied.Batches != c.layout.Batches {
 		return nil, fmt.Errorf("the metadata in %s: %w", sequencePrefix(s.host), bucket.ErrCorrupt)
 	}
 
@@ -360,14 +360,14 @@ func (x *cut) part(ctx context.Context, b bucket.Bucket, q Query, n int) (*Part,
 	p := &Part{
 		Host:    s.host,
 		Epoch:   s.state.epoch,
-		Paxos:   whole(s.base(x.layout.Paxos)),
-		Batches: whole(s.base(x.layout.Batches)),
+		Paxos:   whole(s.base(c.layout.Paxos)),
+		Batches: whole(s.base(c.layout.Batches)),
 	}
 
-	owned := x.layout.rangesOf(n)
-	for i := range x.layout.Tables {
-		t := &x.layout.Tables[i]
-		if v := s.cover(t, x.layout); q.selects(*t) && v != nil && v.base != nil {
+	owned := c.layout.rangesOf(n)
+	for i := range c.layout.Tables {
+		t := &c.layout.Tables[i]
+		if v := s.cover(t, c.layout); q.selects(*t) && v != nil && v.base != nil {
 			ranges := slices.DeleteFunc(slices.Clone(owned[t.Placement]),
 				func(r token.Range) bool { return !v.knows(r) })
 			if len(ranges) > 0 {

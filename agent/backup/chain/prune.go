@@ -112,11 +112,11 @@ type untilResumed struct {
 }
 
 // Delete implements bucket.Bucket.
-func (b untilResumed) Delete(ctx context.Context, name string) error {
-	if b.resumed() {
+func (r untilResumed) Delete(ctx context.Context, name string) error {
+	if r.resumed() {
 		return errResumed
 	}
-	return b.Bucket.Delete(ctx, name)
+	return r.Bucket.Delete(ctx, name)
 }
 
 // Relist reads the chain from the bucket again, so that HasFile and Base no longer report objects that were lost.

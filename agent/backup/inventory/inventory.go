@@ -27,8 +27,8 @@ type Request struct {
 }
 
 // Describe returns the ring of the restore point. The text and the error are safe to print on a terminal.
-func (q *Request) Describe(ctx context.Context, b bucket.Bucket) (string, error) {
-	s, second, err := q.read(ctx, b)
+func (r *Request) Describe(ctx context.Context, b bucket.Bucket) (string, error) {
+	s, second, err := r.read(ctx, b)
 	if errors.Is(err, bucket.ErrNoKey) {
 		return "", errors.New("the backup is encrypted; pass its private key with --key FILE")
 	}
@@ -36,7 +36,7 @@ func (q *Request) Describe(ctx context.Context, b bucket.Bucket) (string, error)
 		return "", errors.New(escape.Line(err.Error()))
 	}
 
-	text, err := Format(s, q.Ansible)
+	text, err := Format(s, r.Ansible)
 	if err != nil {
 		return "", err
 	}
@@ -44,8 +44,8 @@ func (q *Request) Describe(ctx context.Context, b bucket.Bucket) (string, error)
 }
 
 // read returns the metadata and the Unix second of the restore point that ctl restore would choose.
-func (q *Request) read(ctx context.Context, b bucket.Bucket) (*meta.State, int64, error) {
-	keys, err := bucket.ParseKeys(q.Keys)
+func (r *Request) read(ctx context.Context, b bucket.Bucket) (*meta.State, int64, error) {
+	keys, err := bucket.ParseKeys(r.Keys)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -54,11 +54,11 @@ func (q *Request) read(ctx context.Context, b bucket.Bucket) (*meta.State, int64
 	if err != nil {
 		return nil, 0, err
 	}
-	catalog, err = catalog.ChooseHistory(ctx, q.History, q.Query, chain.Viewer{})
+	catalog, err = catalog.ChooseHistory(ctx, r.History, r.Query, chain.Viewer{})
 	if err != nil {
 		return nil, 0, err
 	}
-	plan, err := catalog.Plan(ctx, q.Query)
+	plan, err := catalog.Plan(ctx, r.Query)
 	if err != nil {
 		return nil, 0, err
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 // assign divides the work of a run among the nodes of s. parts is parallel to Point.Chains.
-func (q *request) assign(
+func (r *request) assign(
 	s *meta.State, src *source, keyspaces []*schema.Keyspace, parts []*chain.Part, m mask,
 ) (attempt, estimate) {
 	byName := map[string]*schema.Keyspace{}
@@ -22,7 +22,7 @@ func (q *request) assign(
 		byName[ks.Name] = ks
 	}
 	a := attempt{Mask: m}
-	all := q.divide(s, byName, src.ownerships, m)
+	all := r.divide(s, byName, src.ownerships, m)
 	distinct := all.distinct()
 	for _, n := range s.Nodes {
 		if slices.ContainsFunc(distinct, func(d *division) bool { return d.byReplica[n.HostID] != nil }) {
@@ -31,7 +31,7 @@ func (q *request) assign(
 	}
 	used := make([]*chain.Part, len(parts))
 	for c, part := range parts {
-		used[c] = q.Sample.restrictPart(part)
+		used[c] = r.Sample.restrictPart(part)
 	}
 	a.chooseReaders(used, overlaps(s.Partitioner, distinct))
 	all.chooseTakers(&a)
@@ -51,7 +51,7 @@ func (q *request) assign(
 		e.peak[host] = peakSpace(files)
 	}
 	a.Steps = []step{{report.RestoreDownload, e.downloaded}, {report.RestoreCollect, e.collected}}
-	if q.Sample != nil {
+	if r.Sample != nil {
 		a.Steps = append(a.Steps, step{report.RestoreCheck, e.restored})
 	} else {
 		a.Steps = append(a.Steps, step{report.RestoreRepair, e.restored}, step{Phase: report.RestoreBuild})
@@ -119,7 +119,7 @@ type size struct {
 }
 
 // whole returns the size of one copy of the whole ring.
-func (z size) whole() float64 { return z.all / cmp.Or(z.copies, 1) }
+func (s size) whole() float64 { return s.all / cmp.Or(s.copies, 1) }
 
 // estimate holds the expected sizes of a run, in bytes.
 type estimate struct {

@@ -37,7 +37,7 @@ type division struct {
 type divisions map[schema.TableID]*division
 
 // divide divides the tables of some staged keyspaces into pieces, which have no takers yet.
-func (q *request) divide(
+func (r *request) divide(
 	s *meta.State, keyspaces map[string]*schema.Keyspace, ownerships map[schema.TableID]*chain.Ownership, m mask,
 ) divisions {
 	type key struct {
@@ -50,7 +50,7 @@ func (q *request) divide(
 		ks := keyspaces[t.Keyspace]
 		k := key{ks.Replication.Key(), ownerships[m.apply(t.ID)]}
 		if known[k] == nil {
-			known[k] = newDivision(s.StagedPlacement(ks), cmp.Or(k.ownership, &chain.Ownership{}), q.Sample)
+			known[k] = newDivision(s.StagedPlacement(ks), cmp.Or(k.ownership, &chain.Ownership{}), r.Sample)
 		}
 		out[t.ID] = known[k]
 	}
@@ -91,19 +91,19 @@ func newDivision(placement *ring.Placement, owned *chain.Ownership, x *sample) *
 }
 
 // distinct returns each division once, in an order that all nodes agree on.
-func (all divisions) distinct() (out []*division) {
+func (di divisions) distinct() (out []*division) {
 	byID := func(a, b schema.TableID) int { return slices.Compare(a[:], b[:]) }
-	for _, id := range slices.SortedFunc(maps.Keys(all), byID) {
-		if !slices.Contains(out, all[id]) {
-			out = append(out, all[id])
+	for _, id := range slices.SortedFunc(maps.Keys(di), byID) {
+		if !slices.Contains(out, di[id]) {
+			out = append(out, di[id])
 		}
 	}
 	return out
 }
 
 // chooseTakers completes the pieces, once the attempt has its readers.
-func (all divisions) chooseTakers(a *attempt) {
-	for _, d := range all.distinct() {
+func (di divisions) chooseTakers(a *attempt) {
+	for _, d := range di.distinct() {
 		latest := map[int]helenus.HostID{}
 		for _, p := range d.pieces {
 			p.chooseTakers(a, latest)
@@ -240,8 +240,8 @@ func (s space) peak() int64 { return s.kept + s.temporary }
 
 // space returns what an SSTable needs. It may have to be trimmed even if all of the chain's ranges are wanted, because
 // its node may have owned more when it wrote the SSTable.
-func (x *portion) space(p token.Partitioner, f chain.File) space {
-	wanted, all := within(x.ranges, f.Span), within(x.table.Ranges, f.Span)
+func (po *portion) space(p token.Partitioner, f chain.File) space {
+	wanted, all := within(po.ranges, f.Span), within(po.table.Ranges, f.Span)
 	if slices.Equal(wanted, []token.Range{f.Span}) {
 		return space{kept: f.Size}
 	}

@@ -35,25 +35,25 @@ type sample struct {
 
 // workers returns those of a range's replicas that take part in a run. A drill uses only the first that is up,
 // which then takes all chains.
-func (x *sample) workers(replicas []*ring.Node) []*ring.Node {
-	if x == nil {
+func (s *sample) workers(replicas []*ring.Node) []*ring.Node {
+	if s == nil {
 		return replicas
 	}
-	isDown := func(n *ring.Node) bool { return slices.Contains(x.Down, n.HostID) }
+	isDown := func(n *ring.Node) bool { return slices.Contains(s.Down, n.HostID) }
 	up := slices.DeleteFunc(slices.Clone(replicas), isDown)
 	return up[:min(1, len(up))]
 }
 
 // available returns the ranges of a placement that have a replica which is up.
-func (x *sample) available(p *ring.Placement) []ring.RangeReplicas {
+func (s *sample) available(p *ring.Placement) []ring.RangeReplicas {
 	return slices.DeleteFunc(slices.Clone(p.Ranges()),
-		func(r ring.RangeReplicas) bool { return len(x.workers(r.Replicas)) == 0 })
+		func(r ring.RangeReplicas) bool { return len(s.workers(r.Replicas)) == 0 })
 }
 
 // isAvailable reports whether each of the sample's ranges has a replica in a placement which is up.
-func (x *sample) isAvailable(p *ring.Placement) bool {
+func (s *sample) isAvailable(p *ring.Placement) bool {
 	return !slices.ContainsFunc(p.Ranges(), func(r ring.RangeReplicas) bool {
-		return len(x.workers(r.Replicas)) == 0 && slices.ContainsFunc(x.Ranges, r.Range.Intersects)
+		return len(s.workers(r.Replicas)) == 0 && slices.ContainsFunc(s.Ranges, r.Range.Intersects)
 	})
 }
 
@@ -142,22 +142,22 @@ func whereKeyspace(tables []chain.Table, keep func(keyspace string) bool) (out [
 }
 
 // restrict returns those of the normalized ranges that are in the sample.
-func (x *sample) restrict(in []token.Range) []token.Range {
-	if x == nil {
+func (s *sample) restrict(in []token.Range) []token.Range {
+	if s == nil {
 		return in
 	}
-	return token.Intersection(in, x.Ranges)
+	return token.Intersection(in, s.Ranges)
 }
 
 // restrictPart returns what a chain contributes to the sample, or nil if that is nothing.
-func (x *sample) restrictPart(whole *chain.Part) *chain.Part {
-	if x == nil {
+func (s *sample) restrictPart(whole *chain.Part) *chain.Part {
+	if s == nil {
 		return whole
 	}
 	part := *whole
 	part.Tables = nil
 	for _, t := range whole.Tables {
-		if t.Ranges = x.restrict(t.Ranges); len(t.Ranges) > 0 && slices.Contains(x.Tables, t.ID) {
+		if t.Ranges = s.restrict(t.Ranges); len(t.Ranges) > 0 && slices.Contains(s.Tables, t.ID) {
 			part.Tables = append(part.Tables, t)
 		}
 	}
@@ -167,9 +167,9 @@ func (x *sample) restrictPart(whole *chain.Part) *chain.Part {
 	return &part
 }
 
-func (x *sample) describe(backup *meta.State) *report.Drill {
-	d := &report.Drill{Share: share(backup.Partitioner, x.Ranges)}
-	for _, id := range x.Tables {
+func (s *sample) describe(backup *meta.State) *report.Drill {
+	d := &report.Drill{Share: share(backup.Partitioner, s.Ranges)}
+	for _, id := range s.Tables {
 		d.Tables = append(d.Tables, backup.Schema.Table(id).QualifiedName())
 	}
 	slices.Sort(d.Tables)

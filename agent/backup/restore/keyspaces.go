@@ -18,10 +18,10 @@ import (
 
 // keyspaces returns the keyspaces that a run adds to the schema in live: the selected parts of the backup's schema,
 // with their new names, IDs and replication.
-func (q *request) keyspaces(backup, live *meta.State, m mask) (out []*schema.Keyspace, warnings []string, err error) {
+func (r *request) keyspaces(backup, live *meta.State, m mask) (out []*schema.Keyspace, warnings []string, err error) {
 	for _, from := range backup.Schema.Sorted() {
-		if meta.IsSystemKeyspace(from.Name) || slices.Contains(q.Skipped, from.Name) ||
-			(q.Asked.Keyspace != "" && q.Asked.Keyspace != from.Name) {
+		if meta.IsSystemKeyspace(from.Name) || slices.Contains(r.Skipped, from.Name) ||
+			(r.Asked.Keyspace != "" && r.Asked.Keyspace != from.Name) {
 			continue
 		}
 
@@ -32,15 +32,15 @@ func (q *request) keyspaces(backup, live *meta.State, m mask) (out []*schema.Key
 			}
 		}
 
-		ks := q.renamed(q.selected(backup.Schema, from), m)
-		if q.Sample != nil && len(ks.Tables) == 0 {
+		ks := r.renamed(r.selected(backup.Schema, from), m)
+		if r.Sample != nil && len(ks.Tables) == 0 {
 			continue
 		}
 		for _, t := range ks.SortedTables() {
 			if err := checkStoredNames(t); err != nil {
 				return nil, nil, err
 			}
-			if q.Asked.As != "" && t.View == nil && live.Schema.Find(ks.Name, t.Name) != nil {
+			if r.Asked.As != "" && t.View == nil && live.Schema.Find(ks.Name, t.Name) != nil {
 				return nil, nil, fmt.Errorf("%s.%s exists, and --as never replaces a table; choose another name, or "+
 					"drop it", ks.Name, t.Name)
 			}
@@ -74,18 +74,18 @@ func checkStoredNames(t *schema.Table) error {
 }
 
 // selected returns the part of a keyspace that is restored.
-func (q *request) selected(all *schema.Schema, from *schema.Keyspace) *schema.Keyspace {
+func (r *request) selected(all *schema.Schema, from *schema.Keyspace) *schema.Keyspace {
 	ks := *from
 	ks.Tables = maps.Clone(from.Tables)
 	maps.DeleteFunc(ks.Tables, func(_ string, t *schema.Table) bool {
 		if t.View != nil {
 			t = all.Table(t.View.Base)
 		}
-		return (q.Asked.Table != "" && t.Name != q.Asked.Table) ||
-			(q.Sample != nil && !slices.Contains(q.Sample.Tables, t.ID))
+		return (r.Asked.Table != "" && t.Name != r.Asked.Table) ||
+			(r.Sample != nil && !slices.Contains(r.Sample.Tables, t.ID))
 	})
 
-	t := ks.Tables[q.Asked.Table]
+	t := ks.Tables[r.Asked.Table]
 	if t == nil {
 		return &ks
 	}
@@ -114,23 +114,23 @@ func (q *request) selected(all *schema.Schema, from *schema.Keyspace) *schema.Ke
 }
 
 // target returns the name under which a table or view of the backup is restored.
-func (q *request) target(keyspace, table string) (newKeyspace, newTable string) {
-	as := q.Asked.As
-	if q.Asked.Table == "" {
+func (r *request) target(keyspace, table string) (newKeyspace, newTable string) {
+	as := r.Asked.As
+	if r.Asked.Table == "" {
 		return cmp.Or(as, keyspace), table
 	}
 	if before, after, qualified := strings.Cut(as, "."); qualified {
 		keyspace, as = before, after
 	}
-	if table == q.Asked.Table {
+	if table == r.Asked.Table {
 		table = cmp.Or(as, table)
 	}
 	return keyspace, table
 }
 
 // renamed returns a deep copy of a keyspace with the new names and table IDs.
-func (q *request) renamed(from *schema.Keyspace, m mask) *schema.Keyspace {
-	name, _ := q.target(from.Name, "")
+func (r *request) renamed(from *schema.Keyspace, m mask) *schema.Keyspace {
+	name, _ := r.target(from.Name, "")
 	to := rename{from.Name, name}
 	ks := &schema.Keyspace{Name: name, Replication: from.Replication, DurableWrites: from.DurableWrites,
 		Tables: map[string]*schema.Table{}, Types: map[string]*types.Type{}, Notes: map[string]schema.Note{}}
@@ -138,11 +138,11 @@ func (q *request) renamed(from *schema.Keyspace, m mask) *schema.Keyspace {
 	for _, def := range from.Tables {
 		t := to.table(def)
 		t.SetID(m.apply(def.ID))
-		_, t.Name = q.target(from.Name, def.Name)
+		_, t.Name = r.target(from.Name, def.Name)
 		if def.View != nil {
 			view := *def.View
 			view.Base, t.View = m.apply(view.Base), &view
-			if _, base := q.target(from.Name, q.Asked.Table); base == t.Name { // the table takes the name of its view
+			if _, base := r.target(from.Name, r.Asked.Table); base == t.Name { // the table takes the name of its view
 				t.Name += "_1"
 			}
 		}
@@ -174,7 +174,7 @@ func (q *request) renamed(from *schema.Keyspace, m mask) *schema.Keyspace {
 			if from.Tables[p[1]] == nil {
 				continue
 			}
-			_, p[1] = q.target(from.Name, p[1])
+			_, p[1] = r.target(from.Name, p[1])
 		}
 		ks.Notes[schema.NoteKey(p[0], p[1], p[2])] = note
 	}

@@ -249,11 +249,11 @@ func (r *Restorer) finish(ctx context.Context, j *run, state report.JobState, wh
 }
 
 // mayRestoreInto reports whether a run may publish tables in a keyspace. It does not need the backup.
-func (q *request) mayRestoreInto(keyspace string) bool {
-	if q.Asked.Keyspace == "" {
-		return !slices.Contains(q.Skipped, keyspace)
+func (r *request) mayRestoreInto(keyspace string) bool {
+	if r.Asked.Keyspace == "" {
+		return !slices.Contains(r.Skipped, keyspace)
 	}
-	target, _ := q.target(q.Asked.Keyspace, "")
+	target, _ := r.target(r.Asked.Keyspace, "")
 	return keyspace == target
 }
 

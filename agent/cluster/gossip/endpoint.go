@@ -118,32 +118,32 @@ type LocalState struct {
 }
 
 // texts returns the non-empty fields as gossip values, sorted by key.
-func (o *LocalState) texts() []value {
-	list := []value{{key: KeyStatus, text: o.Status},
-		{key: KeyLoad, text: strconv.FormatFloat(float64(o.LoadBytes), 'f', 1, 64)}}
-	if o.Schema != ([16]byte{}) {
-		list = append(list, value{key: KeySchema, text: helenus.HostID(o.Schema).String()})
+func (s *LocalState) texts() []value {
+	list := []value{{key: KeyStatus, text: s.Status},
+		{key: KeyLoad, text: strconv.FormatFloat(float64(s.LoadBytes), 'f', 1, 64)}}
+	if s.Schema != ([16]byte{}) {
+		list = append(list, value{key: KeySchema, text: helenus.HostID(s.Schema).String()})
 	}
-	list = append(list, value{key: KeyDatacenter, text: string(o.Datacenter)},
-		value{key: KeyRack, text: string(o.Rack)},
-		value{key: KeyRelease, text: o.Release}, value{key: KeyRPCReady, text: strconv.FormatBool(o.RPCReady)})
-	if o.Native.IsValid() {
-		list = append(list, value{key: KeyNative, text: o.Native.String()})
+	list = append(list, value{key: KeyDatacenter, text: string(s.Datacenter)},
+		value{key: KeyRack, text: string(s.Rack)},
+		value{key: KeyRelease, text: s.Release}, value{key: KeyRPCReady, text: strconv.FormatBool(s.RPCReady)})
+	if s.Native.IsValid() {
+		list = append(list, value{key: KeyNative, text: s.Native.String()})
 	}
-	list = append(list, value{key: KeySeverity, text: strconv.FormatFloat(o.Severity, 'f', -1, 64)},
-		value{key: KeyTrouble, text: o.Trouble},
-		value{key: KeyDiskUsage, text: string(o.DiskUsage)})
-	if o.Applied != 0 {
-		list = append(list, value{key: KeyApplied, text: strconv.FormatUint(uint64(o.Applied), 10)})
+	list = append(list, value{key: KeySeverity, text: strconv.FormatFloat(s.Severity, 'f', -1, 64)},
+		value{key: KeyTrouble, text: s.Trouble},
+		value{key: KeyDiskUsage, text: string(s.DiskUsage)})
+	if s.Applied != 0 {
+		list = append(list, value{key: KeyApplied, text: strconv.FormatUint(uint64(s.Applied), 10)})
 	}
-	list = append(list, value{key: KeyNotice, text: o.Notice})
-	if o.Trouble != "" {
-		list = append(list, value{key: KeyImpaired, text: strconv.FormatBool(o.Impaired)})
+	list = append(list, value{key: KeyNotice, text: s.Notice})
+	if s.Trouble != "" {
+		list = append(list, value{key: KeyImpaired, text: strconv.FormatBool(s.Impaired)})
 	}
-	if o.DiskFill != nil {
-		list = append(list, value{key: KeyDiskFill, text: o.DiskFill.text()})
+	if s.DiskFill != nil {
+		list = append(list, value{key: KeyDiskFill, text: s.DiskFill.text()})
 	}
-	list = append(list, value{key: KeyVitals, text: o.Vitals})
+	list = append(list, value{key: KeyVitals, text: s.Vitals})
 	return slices.DeleteFunc(list, func(v value) bool { return v.text == "" })
 }
 

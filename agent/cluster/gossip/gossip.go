@@ -335,10 +335,10 @@ type exchange struct {
 	syn, ack packet
 }
 
-func (x *exchange) send(v wire.VerbID, p *packet) {
-	x.g.counts.out(p.size())
-	x.call = wire.Call{Verb: v, Request: p, Owner: x}
-	x.w.Call(x.to, &x.call)
+func (e *exchange) send(v wire.VerbID, p *packet) {
+	e.g.counts.out(p.size())
+	e.call = wire.Call{Verb: v, Request: p, Owner: e}
+	e.w.Call(e.to, &e.call)
 }
 
 func (c *counts) out(n int) {
@@ -351,20 +351,20 @@ func (c *counts) out(n int) {
 }
 
 // CallDone implements wire.CallOwner.
-func (x *exchange) CallDone(c *wire.Call) {
+func (e *exchange) CallDone(c *wire.Call) {
 	if c.Err != nil {
-		x.g.counts.failed.Add(1)
-		x.g.opts.Log.Debug("gossip failed", "address", x.to.Addr.String(), "error", c.Err)
+		e.g.counts.failed.Add(1)
+		e.g.opts.Log.Debug("gossip failed", "address", e.to.Addr.String(), "error", c.Err)
 		return
 	}
 	answer, ok := c.Response.(*packet)
 	if !ok || c.Verb != verbSyn {
 		return
 	}
-	x.g.counts.bytesIn.Add(uint64(answer.size()))
-	x.g.mergePacket(answer, x.to.ID, &x.ack)
-	if len(x.ack.deltas) > 0 {
-		x.send(verbAck2, &x.ack)
+	e.g.counts.bytesIn.Add(uint64(answer.size()))
+	e.g.mergePacket(answer, e.to.ID, &e.ack)
+	if len(e.ack.deltas) > 0 {
+		e.send(verbAck2, &e.ack)
 	}
 }
 

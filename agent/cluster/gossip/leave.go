@@ -14,11 +14,11 @@ type announcement struct {
 }
 
 // CallDone implements wire.CallOwner.
-func (f *announcement) CallDone(*wire.Call) { f.finishOne() }
+func (a *announcement) CallDone(*wire.Call) { a.finishOne() }
 
-func (f *announcement) finishOne() {
-	if f.missing.Add(-1) == 0 {
-		close(f.done)
+func (a *announcement) finishOne() {
+	if a.missing.Add(-1) == 0 {
+		close(a.done)
 	}
 }
 

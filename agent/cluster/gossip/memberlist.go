@@ -69,28 +69,28 @@ func newMemberlist(o *Options) (*swim, error) {
 const joinInterval = 10 * time.Second
 
 // Run implements Members.
-func (p *swim) Run(ctx context.Context, env MembersEnv) error {
-	t := newPort(p.net, env.Packets, p.self.Addr)
+func (s *swim) Run(ctx context.Context, env MembersEnv) error {
+	t := newPort(s.net, env.Packets, s.self.Addr)
 	// Shut the transport down first, so that an attempt to join does not delay the exit.
 	stop := context.AfterFunc(ctx, func() { _ = t.Shutdown() }) // the socket is no longer needed
 	defer stop()
-	p.mu.Lock()
-	p.reports, p.port = env.Reports, t
-	p.mu.Unlock()
-	list, err := memberlist.Create(p.config(env.Cluster, t))
+	s.mu.Lock()
+	s.reports, s.port = env.Reports, t
+	s.mu.Unlock()
+	list, err := memberlist.Create(s.config(env.Cluster, t))
 	if err != nil {
 		return errors.Join(fmt.Errorf("gossip: start memberlist: %w", err), t.Shutdown())
 	}
-	p.mu.Lock()
-	p.queue = &memberlist.TransmitLimitedQueue{NumNodes: p.size, RetransmitMult: retransmits}
-	epoch := p.epoch
-	p.epoch = 0
-	p.mu.Unlock()
-	p.Spread(epoch)
-	p.joinUntilDone(ctx, list)
-	p.mu.Lock()
-	p.queue, p.port = nil, nil
-	p.mu.Unlock()
+	s.mu.Lock()
+	s.queue = &memberlist.TransmitLimitedQueue{NumNodes: s.size, RetransmitMult: retransmits}
+	epoch := s.epoch
+	s.epoch = 0
+	s.mu.Unlock()
+	s.Spread(epoch)
+	s.joinUntilDone(ctx, list)
+	s.mu.Lock()
+	s.queue, s.port = nil, nil
+	s.mu.Unlock()
 	if err := list.Shutdown(); err != nil {
 		return fmt.Errorf("gossip: stop memberlist: %w", err)
 	}
@@ -98,39 +98,39 @@ func (p *swim) Run(ctx context.Context, env MembersEnv) error {
 }
 
 // size returns the cluster size, which determines how often a broadcast is retransmitted.
-func (p *swim) size() int {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return len(p.members) + 1
+func (s *swim) size() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.members) + 1
 }
 
 // retransmits is memberlist's retransmit multiplier: each broadcast is sent retransmits * log(cluster size) times.
 const retransmits = 4
 
-func (p *swim) config(cluster wire.ClusterID, t *port) *memberlist.Config {
+func (s *swim) config(cluster wire.ClusterID, t *port) *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
-	c.Name = p.self.ID.String()
+	c.Name = s.self.ID.String()
 	c.Label = cluster.String()
 	c.Transport = t
-	c.BindPort, c.AdvertisePort = int(p.self.Addr.Port()), int(p.self.Addr.Port())
-	c.Keyring = p.keys
+	c.BindPort, c.AdvertisePort = int(s.self.Addr.Port()), int(s.self.Addr.Port())
+	c.Keyring = s.keys
 	c.RetransmitMult = retransmits
 	// Disable compression. memberlist would decompress input before it knows the sender, which invites abuse, and
 	// packets this small gain little from it.
 	c.EnableCompression = false
 	c.DeadNodeReclaimTime = time.Second // a node may come back at another address
 	c.TCPTimeout = 2 * time.Second
-	c.Delegate = (*delegate)(p)
-	c.Events = (*delegate)(p)
-	c.Alive = (*delegate)(p)
-	c.Ping = (*delegate)(p)
+	c.Delegate = (*delegate)(s)
+	c.Events = (*delegate)(s)
+	c.Alive = (*delegate)(s)
+	c.Ping = (*delegate)(s)
 	// memberlist's log is for debugging. This package logs what operators need.
-	c.Logger = slog.NewLogLogger(p.log.Handler(), slog.LevelDebug)
+	c.Logger = slog.NewLogLogger(s.log.Handler(), slog.LevelDebug)
 	return c
 }
 
 // joinUntilDone periodically joins a member that memberlist does not know, until ctx ends.
-func (p *swim) joinUntilDone(ctx context.Context, list *memberlist.Memberlist) {
+func (s *swim) joinUntilDone(ctx context.Context, list *memberlist.Memberlist) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -139,11 +139,11 @@ func (p *swim) joinUntilDone(ctx context.Context, list *memberlist.Memberlist) {
 			return
 		case <-timer.C:
 		}
-		if p.keys != nil {
-			stepTowards(p.keys, p.key())
+		if s.keys != nil {
+			stepTowards(s.keys, s.key())
 		}
 		wait := joinInterval
-		if to, ok := p.unknownMember(list.Members()); ok {
+		if to, ok := s.unknownMember(list.Members()); ok {
 			n, _ := list.Join([]string{to.ID.String() + "/" + to.Addr.String()}) // its error was logged
 			if n == 0 && list.NumMembers() == 1 {
 				wait = interval // alone: the others may just be starting
@@ -171,15 +171,15 @@ func stepTowards(ring *memberlist.Keyring, key []byte) {
 }
 
 // unknownMember returns a random member that is not in memberlist's list.
-func (p *swim) unknownMember(list []*memberlist.Node) (wire.Target, bool) {
+func (s *swim) unknownMember(list []*memberlist.Node) (wire.Target, bool) {
 	met := make(map[string]bool, len(list))
 	for _, n := range list {
 		met[n.Name] = true
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	var unknown []wire.Target
-	for _, m := range p.members {
+	for _, m := range s.members {
 		if !met[m.ID.String()] {
 			unknown = append(unknown, m)
 		}
@@ -187,41 +187,41 @@ func (p *swim) unknownMember(list []*memberlist.Node) (wire.Target, bool) {
 	if len(unknown) == 0 {
 		return wire.Target{}, false
 	}
-	return unknown[p.rng.IntN(len(unknown))], true
+	return unknown[s.rng.IntN(len(unknown))], true
 }
 
 // SetMembers implements Members.
-func (p *swim) SetMembers(members []wire.Target) {
+func (s *swim) SetMembers(members []wire.Target) {
 	byName := make(map[string]helenus.HostID, len(members))
 	for _, m := range members {
 		byName[m.ID.String()] = m.ID
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.members, p.byName = members, byName
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.members, s.byName = members, byName
 }
 
 // Spread implements Members. A node broadcasts only its own epoch and never relays another node's, so a forged epoch
 // travels only one hop.
-func (p *swim) Spread(e meta.Epoch) {
-	p.mu.Lock()
-	if e <= p.epoch {
-		p.mu.Unlock()
+func (s *swim) Spread(e meta.Epoch) {
+	s.mu.Lock()
+	if e <= s.epoch {
+		s.mu.Unlock()
 		return
 	}
-	p.epoch = e
-	queue := p.queue
-	p.mu.Unlock()
+	s.epoch = e
+	queue := s.queue
+	s.mu.Unlock()
 	if queue != nil {
-		queue.QueueBroadcast(epochBroadcast(p.encodeEpoch(e)))
+		queue.QueueBroadcast(epochBroadcast(s.encodeEpoch(e)))
 	}
 }
 
 // Accept implements Members.
-func (p *swim) Accept(first byte, nc net.Conn) bool {
-	p.mu.Lock()
-	t := p.port
-	p.mu.Unlock()
+func (s *swim) Accept(first byte, nc net.Conn) bool {
+	s.mu.Lock()
+	t := s.port
+	s.mu.Unlock()
 	if first != firstMemberlist {
 		return false
 	}
@@ -233,8 +233,8 @@ func (p *swim) Accept(first byte, nc net.Conn) bool {
 }
 
 // encodeEpoch encodes the only kind of broadcast message: an epoch, followed by the id of the host that has it.
-func (p *swim) encodeEpoch(e meta.Epoch) []byte {
-	return append(binary.BigEndian.AppendUint64(nil, uint64(e)), p.self.ID[:]...)
+func (s *swim) encodeEpoch(e meta.Epoch) []byte {
+	return append(binary.BigEndian.AppendUint64(nil, uint64(e)), s.self.ID[:]...)
 }
 
 // epochMessageBytes is the length of a message from encodeEpoch.

@@ -163,9 +163,9 @@ type probe struct {
 }
 
 // CallDone implements wire.CallOwner.
-func (x *probe) CallDone(c *wire.Call) {
-	x.reports.Failed(x.to, c.Err != nil)
+func (p *probe) CallDone(c *wire.Call) {
+	p.reports.Failed(p.to, c.Err != nil)
 	if c.Err == nil {
-		x.reports.RoundTrip(x.to, time.Since(x.began))
+		p.reports.RoundTrip(p.to, time.Since(p.began))
 	}
 }

@@ -54,10 +54,10 @@ func newPort(n Net, pc net.PacketConn, self netip.AddrPort) *port {
 	return t
 }
 
-func (t *port) read() {
+func (po *port) read() {
 	buf := make([]byte, packetReadBytes)
 	for {
-		n, from, err := t.pc.ReadFrom(buf)
+		n, from, err := po.pc.ReadFrom(buf)
 		switch {
 		case errors.Is(err, net.ErrClosed):
 			return
@@ -66,7 +66,7 @@ func (t *port) read() {
 			// from causing a busy loop.
 			pause := time.NewTimer(readPause)
 			select {
-			case <-t.closed:
+			case <-po.closed:
 				pause.Stop()
 				return
 			case <-pause.C:
@@ -75,34 +75,34 @@ func (t *port) read() {
 		}
 		p := &memberlist.Packet{Buf: append([]byte(nil), buf[:n]...), From: from, Timestamp: time.Now()}
 		select {
-		case t.packets <- p:
-		case <-t.closed:
+		case po.packets <- p:
+		case <-po.closed:
 			return
 		}
 	}
 }
 
 // accept queues an inbound connection for memberlist, or closes it if there are too many.
-func (t *port) accept(nc net.Conn) bool {
-	s := &stream{Conn: nc, port: t, left: streamBytesMax}
-	if t.open.Add(1) > streamsMax {
+func (po *port) accept(nc net.Conn) bool {
+	s := &stream{Conn: nc, port: po, left: streamBytesMax}
+	if po.open.Add(1) > streamsMax {
 		_ = s.Close() // the peer will retry
 		return true
 	}
-	t.streams <- s // never blocks: the capacity is streamsMax
+	po.streams <- s // never blocks: the capacity is streamsMax
 	select {
-	case <-t.closed:
-		t.discard()
+	case <-po.closed:
+		po.discard()
 	default:
 	}
 	return true
 }
 
 // discard closes the queued connections after a shutdown.
-func (t *port) discard() {
+func (po *port) discard() {
 	for {
 		select {
-		case nc := <-t.streams:
+		case nc := <-po.streams:
 			_ = nc.Close() // it has not been served
 		default:
 			return
@@ -133,59 +133,59 @@ func (s *stream) Close() error {
 }
 
 // FinalAdvertiseAddr implements memberlist.Transport.
-func (t *port) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
-	return t.self.Addr().Unmap().AsSlice(), int(t.self.Port()), nil
+func (po *port) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
+	return po.self.Addr().Unmap().AsSlice(), int(po.self.Port()), nil
 }
 
 // WriteTo implements memberlist.Transport.
-func (t *port) WriteTo(b []byte, addr string) (time.Time, error) {
+func (po *port) WriteTo(b []byte, addr string) (time.Time, error) {
 	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
 		return time.Time{}, err
 	}
 	now := time.Now()
-	_, err = t.pc.WriteTo(b, net.UDPAddrFromAddrPort(to))
+	_, err = po.pc.WriteTo(b, net.UDPAddrFromAddrPort(to))
 	return now, err
 }
 
 // WriteToAddress implements memberlist.NodeAwareTransport.
-func (t *port) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
-	return t.WriteTo(b, a.Addr)
+func (po *port) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
+	return po.WriteTo(b, a.Addr)
 }
 
 // PacketCh implements memberlist.Transport.
-func (t *port) PacketCh() <-chan *memberlist.Packet { return t.packets }
+func (po *port) PacketCh() <-chan *memberlist.Packet { return po.packets }
 
 // StreamCh implements memberlist.Transport.
-func (t *port) StreamCh() <-chan net.Conn { return t.streams }
+func (po *port) StreamCh() <-chan net.Conn { return po.streams }
 
 // DialTimeout implements memberlist.Transport.
-func (t *port) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
+func (po *port) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), min(timeout, dialTimeout))
 	defer cancel()
 	go func() {
 		select {
-		case <-t.closed:
+		case <-po.closed:
 			cancel()
 		case <-ctx.Done():
 		}
 	}()
-	return t.net.Dial(ctx, addr)
+	return po.net.Dial(ctx, addr)
 }
 
 // DialAddressTimeout implements memberlist.NodeAwareTransport.
-func (t *port) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
-	return t.DialTimeout(a.Addr, timeout)
+func (po *port) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
+	return po.DialTimeout(a.Addr, timeout)
 }
 
 // Shutdown implements memberlist.Transport.
-func (t *port) Shutdown() error {
+func (po *port) Shutdown() error {
 	var err error
-	t.once.Do(func() {
-		close(t.closed)
-		err = t.pc.Close()
-		t.reader.Wait()
-		t.discard()
+	po.once.Do(func() {
+		close(po.closed)
+		err = po.pc.Close()
+		po.reader.Wait()
+		po.discard()
 	})
 	return err
 }

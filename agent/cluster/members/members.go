@@ -142,11 +142,11 @@ func (d *Directory) Direct() operation.Members { return direct{d} }
 type direct struct{ d *Directory }
 
 // Node implements operation.Members.
-func (m direct) Node(name string) (operation.Node, error) {
-	if name == m.d.Self().String() {
-		return m.d.opts.Own, nil
+func (d direct) Node(name string) (operation.Node, error) {
+	if name == d.d.Self().String() {
+		return d.d.opts.Own, nil
 	}
-	return m.d.Node(name)
+	return d.d.Node(name)
 }
 
 // Unresponsive contacts the given members directly, and returns those that do not respond within two seconds.

@@ -58,43 +58,43 @@ const (
 )
 
 // followGroup starts or stops this node's raft group to match the voters in the latest State.
-func (p *loop) followGroup() {
-	s := p.l.State()
-	want := len(s.Voters) > 1 && s.IsVoter(p.l.self)
-	if p.group != nil && (!want || p.group.id != s.Group || p.abstains) {
-		p.group.close()
-		p.group = nil
-		if err := p.l.dropRaft(s.Group); err != nil {
-			p.l.cfg.Log.Warn("cannot remove the files of a former raft group", "error", err)
+func (lo *loop) followGroup() {
+	s := lo.l.State()
+	want := len(s.Voters) > 1 && s.IsVoter(lo.l.self)
+	if lo.group != nil && (!want || lo.group.id != s.Group || lo.abstains) {
+		lo.group.close()
+		lo.group = nil
+		if err := lo.l.dropRaft(s.Group); err != nil {
+			lo.l.cfg.Log.Warn("cannot remove the files of a former raft group", "error", err)
 		}
 	}
 
-	if want && p.abstains {
-		p.lostVotesIn = s.Group
+	if want && lo.abstains {
+		lo.lostVotesIn = s.Group
 	}
-	if p.group != nil || !want || p.halted != nil || p.lostVotesIn == s.Group {
+	if lo.group != nil || !want || lo.halted != nil || lo.lostVotesIn == s.Group {
 		return
 	}
 
-	g, err := newGroup(p, s)
+	g, err := newGroup(lo, s)
 	if errors.Is(err, ErrCorrupt) {
-		p.lostVotesIn = s.Group
-		p.l.cfg.Log.Error("both copies of a raft file are corrupt; not voting until the voters form a new raft group",
-			"file", p.l.path(raftName(s.Group)))
+		lo.lostVotesIn = s.Group
+		lo.l.cfg.Log.Error("both copies of a raft file are corrupt; not voting until the voters form a new raft group",
+			"file", lo.l.path(raftName(s.Group)))
 		return
 	}
 	if err != nil {
-		p.halt(err)
+		lo.halt(err)
 		return
 	}
 
-	if p.lostVotesIn != (meta.GroupID{}) {
-		p.lostVotesIn = meta.GroupID{}
-		p.l.cfg.Log.Info("resumed voting on metadata")
+	if lo.lostVotesIn != (meta.GroupID{}) {
+		lo.lostVotesIn = meta.GroupID{}
+		lo.l.cfg.Log.Info("resumed voting on metadata")
 	}
-	p.group = g
-	early := p.early
-	p.early = nil
+	lo.group = g
+	early := lo.early
+	lo.early = nil
 	for _, m := range early {
 		if m.Group == g.id {
 			g.step(m)
@@ -105,18 +105,18 @@ func (p *loop) followGroup() {
 // halt stops this node from voting after an error, because raft's state in memory may now differ from what is on disk.
 // The node still follows the log by pulling entries from other nodes. If the cause was a full disk, retryWrites resumes
 // voting once there is space. Any other cause needs a restart.
-func (p *loop) halt(err error) {
-	if p.halted != nil {
+func (lo *loop) halt(err error) {
+	if lo.halted != nil {
 		return
 	}
-	p.halted = err
+	lo.halted = err
 	if !vfs.ResourceExhausted(err) {
-		p.l.reportHalt(fmt.Errorf("does not vote on the metadata until a restart: %w", err))
-		p.l.cfg.Log.Error("stopped voting on metadata until restart", "error", err)
+		lo.l.reportHalt(fmt.Errorf("does not vote on the metadata until a restart: %w", err))
+		lo.l.cfg.Log.Error("stopped voting on metadata until restart", "error", err)
 		return
 	}
-	p.l.reportHalt(fmt.Errorf("does not vote on the metadata until there is free space: %w", err))
-	p.l.cfg.Log.Error("stopped voting on metadata until there is free space", "error", err)
+	lo.l.reportHalt(fmt.Errorf("does not vote on the metadata until there is free space: %w", err))
+	lo.l.cfg.Log.Error("stopped voting on metadata until there is free space", "error", err)
 }
 
 func newGroup(p *loop, s *meta.State) (*group, error) {
@@ -398,25 +398,25 @@ func (c *raftCall) CallDone(*wire.Call) {
 }
 
 // answerRaft handles a message from another voter. It runs on the loop.
-func (p *loop) answerRaft(from helenus.HostID, m *raftMessage) *raftResponse {
-	p.followGroup()
-	s := p.l.State()
+func (lo *loop) answerRaft(from helenus.HostID, m *raftMessage) *raftResponse {
+	lo.followGroup()
+	s := lo.l.State()
 	out := &raftResponse{Epoch: s.Epoch}
-	g := p.group
+	g := lo.group
 	if g == nil || m.Group != g.id {
-		if m.Epoch > s.Epoch && len(p.early) < earlyMax && len(m.Body.GetEntries()) == 0 {
-			p.early = append(p.early, m) // keep it until this node has learned of that group
+		if m.Epoch > s.Epoch && len(lo.early) < earlyMax && len(m.Body.GetEntries()) == 0 {
+			lo.early = append(lo.early, m) // keep it until this node has learned of that group
 		}
-		p.pull.noteEpoch(p, p.l.target(from), m.Epoch)
+		lo.pull.noteEpoch(lo, lo.l.target(from), m.Epoch)
 		return out
 	}
-	if g.host(m.Body.GetFrom()) != from || m.Body.GetTo() != g.self || from == p.l.self {
-		p.l.cfg.Log.Warn("ignoring raft message from an unexpected sender", "from", from)
+	if g.host(m.Body.GetFrom()) != from || m.Body.GetTo() != g.self || from == lo.l.self {
+		lo.l.cfg.Log.Warn("ignoring raft message from an unexpected sender", "from", from)
 		return out
 	}
 	if m.Body.Snapshot != nil {
 		if at := pointOf(m.Body.Snapshot); at.Epoch > s.Epoch {
-			p.pull.noteEpoch(p, p.l.target(from), m.Epoch)
+			lo.pull.noteEpoch(lo, lo.l.target(from), m.Epoch)
 			// A raft snapshot carries only a position, so this node must pull the State first. Raft will resend the
 			// message.
 			return out

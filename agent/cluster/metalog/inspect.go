@@ -107,25 +107,25 @@ func (l *Log) Survey(ctx context.Context, w wire.Caller) *Survey {
 }
 
 // Failures names the nodes that have not responded, in parentheses for the end of a sentence. It may be empty.
-func (v *Survey) Failures() string { return v.found.explain() }
+func (survey *Survey) Failures() string { return survey.found.explain() }
 
 // Responds reports whether a process serves as a member at the address that State has for it.
-func (v *Survey) Responds(ctx context.Context, host helenus.HostID) bool {
-	n := cmp.Or(v.State, v.l.State()).Node(host)
-	return n != nil && v.l.answersAt(ctx, n)
+func (survey *Survey) Responds(ctx context.Context, host helenus.HostID) bool {
+	n := cmp.Or(survey.State, survey.l.State()).Node(host)
+	return n != nil && survey.l.answersAt(ctx, n)
 }
 
 // CheckRejoin returns why the cluster would not admit a new node with this one's configuration in the place of host.
 // If host is no member, the node would replace none. State must not be nil.
-func (v *Survey) CheckRejoin(ctx context.Context, host helenus.HostID) error {
-	l, s := v.l, v.State
+func (survey *Survey) CheckRejoin(ctx context.Context, host helenus.HostID) error {
+	l, s := survey.l, survey.State
 	c, err := l.takeCensus(ctx, s)
 	if err != nil {
 		return errors.New("the metadata has just changed; run the command again")
 	}
 	if !s.HasLiveMajority(c.canVote) {
 		return fmt.Errorf("without this node, no majority of the metadata voters is up%s; start them, or see ctl "+
-			"metadata status on a member", v.Failures())
+			"metadata status on a member", survey.Failures())
 	}
 	if s.Node(host) == nil {
 		return nil
@@ -140,16 +140,16 @@ func (v *Survey) CheckRejoin(ctx context.Context, host helenus.HostID) error {
 }
 
 // CheckRestore returns why a start would not replace this node's corrupt metadata with that of the other members.
-func (v *Survey) CheckRestore() error {
-	return v.l.checkFound(v.found, max(v.l.reached(), v.l.State().Epoch), restoreWait)
+func (survey *Survey) CheckRestore() error {
+	return survey.l.checkFound(survey.found, max(survey.l.reached(), survey.l.State().Epoch), restoreWait)
 }
 
 // CheckForgetReached returns why the node would not start after ForgetReached, given that its metadata is corrupt.
-func (v *Survey) CheckForgetReached() error {
-	if errors.Is(v.l.corruption, errOlder) {
+func (survey *Survey) CheckForgetReached() error {
+	if errors.Is(survey.l.corruption, errOlder) {
 		return nil
 	}
-	return v.l.checkFound(v.found, v.l.State().Epoch, restoreWait)
+	return survey.l.checkFound(survey.found, survey.l.State().Epoch, restoreWait)
 }
 
 // ForgetReached lets an inspected node start with metadata that is older than it once had. The next start discards the

@@ -70,21 +70,21 @@ const (
 	earlyMax     = 64
 )
 
-func (p *loop) init(l *Log) {
-	p.l, p.wake = l, make(chan struct{}, 1)
+func (lo *loop) init(l *Log) {
+	lo.l, lo.wake = l, make(chan struct{}, 1)
 }
 
 // post queues a function for the loop. It returns false if the loop is not running.
-func (p *loop) post(f func()) bool {
-	p.mu.Lock()
-	running := p.running
+func (lo *loop) post(f func()) bool {
+	lo.mu.Lock()
+	running := lo.running
 	if running {
-		p.queue = append(p.queue, f)
+		lo.queue = append(lo.queue, f)
 	}
-	p.mu.Unlock()
+	lo.mu.Unlock()
 	if running {
 		select {
-		case p.wake <- struct{}{}:
+		case lo.wake <- struct{}{}:
 		default:
 		}
 	}
@@ -92,9 +92,9 @@ func (p *loop) post(f func()) bool {
 }
 
 // do runs a function on the loop and waits for it to return.
-func (p *loop) do(ctx context.Context, f func()) error {
+func (lo *loop) do(ctx context.Context, f func()) error {
 	done := make(chan struct{})
-	if !p.post(func() { f(); close(done) }) {
+	if !lo.post(func() { f(); close(done) }) {
 		return ErrClosed
 	}
 	select {
@@ -130,109 +130,109 @@ func (l *Log) Run(ctx context.Context, w wire.Caller, live meta.Liveness) error 
 	return errors.Join(<-ends, <-ends)
 }
 
-func (p *loop) begin() (err error) {
-	p.dead = make(map[helenus.HostID]time.Time)
+func (lo *loop) begin() (err error) {
+	lo.dead = make(map[helenus.HostID]time.Time)
 	// Start from the clock, so that round numbers keep increasing across restarts.
-	p.entry.round = uint64(time.Now().UnixNano())
-	if p.entry.promise, err = p.l.readPromise(); err != nil {
+	lo.entry.round = uint64(time.Now().UnixNano())
+	if lo.entry.promise, err = lo.l.readPromise(); err != nil {
 		return err
 	}
-	if p.abstains, err = p.l.abstains(); err != nil {
+	if lo.abstains, err = lo.l.abstains(); err != nil {
 		return err
 	}
-	p.mu.Lock()
-	p.queue, p.running = nil, true
-	p.mu.Unlock()
+	lo.mu.Lock()
+	lo.queue, lo.running = nil, true
+	lo.mu.Unlock()
 	return nil
 }
 
 // run processes events until ctx ends or the metadata diverges.
-func (p *loop) run(ctx context.Context) error {
+func (lo *loop) run(ctx context.Context) error {
 	var random [8]byte
-	if err := p.l.random(random[:]); err != nil {
+	if err := lo.l.random(random[:]); err != nil {
 		return err
 	}
-	if err := p.l.dropRaft(p.l.State().Group); err != nil {
+	if err := lo.l.dropRaft(lo.l.State().Group); err != nil {
 		return err
 	}
 
 	// Start the tick counter at a random value, so that the nodes do not all run their periodic tasks at the same time.
-	p.ticks = uint64(random[0])
+	lo.ticks = uint64(random[0])
 	phase := time.Duration(binary.BigEndian.Uint64(random[:]) % uint64(tickInterval))
-	stop := context.AfterFunc(ctx, func() { p.post(func() {}) })
+	stop := context.AfterFunc(ctx, func() { lo.post(func() {}) })
 	defer stop()
-	p.timer = time.AfterFunc(phase, func() { p.post(p.tick) })
-	defer p.timer.Stop()
+	lo.timer = time.AfterFunc(phase, func() { lo.post(lo.tick) })
+	defer lo.timer.Stop()
 
-	for ctx.Err() == nil && p.diverged == nil {
-		<-p.wake
-		for _, f := range p.take(true) {
+	for ctx.Err() == nil && lo.diverged == nil {
+		<-lo.wake
+		for _, f := range lo.take(true) {
 			f()
-			p.settle()
+			lo.settle()
 		}
 	}
 
-	p.ended = true
-	for _, f := range p.take(false) {
+	lo.ended = true
+	for _, f := range lo.take(false) {
 		f()
 	}
-	if p.group != nil {
-		p.group.close()
-		p.group = nil
+	if lo.group != nil {
+		lo.group.close()
+		lo.group = nil
 	}
-	return p.diverged
+	return lo.diverged
 }
 
 // take removes and returns the queued functions. If goOn is false, it also makes post reject further ones.
-func (p *loop) take(goOn bool) []func() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	queue := p.queue
-	p.queue, p.running = nil, goOn
+func (lo *loop) take(goOn bool) []func() {
+	lo.mu.Lock()
+	defer lo.mu.Unlock()
+	queue := lo.queue
+	lo.queue, lo.running = nil, goOn
 	return queue
 }
 
 // settle runs after each event: it lets raft make progress and publishes the status.
-func (p *loop) settle() {
-	for p.followGroup(); p.group != nil; p.followGroup() {
-		g := p.group
+func (lo *loop) settle() {
+	for lo.followGroup(); lo.group != nil; lo.followGroup() {
+		g := lo.group
 		g.process()
-		if p.halted != nil {
+		if lo.halted != nil {
 			g.close()
-			p.group = nil
-		} else if g.id == p.l.State().Group {
+			lo.group = nil
+		} else if g.id == lo.l.State().Group {
 			break
 		}
 	}
-	p.publishStatus()
+	lo.publishStatus()
 }
 
-func (p *loop) tick() {
-	p.timer.Reset(tickInterval)
-	p.ticks++
-	if p.group != nil {
-		p.group.tick()
+func (lo *loop) tick() {
+	lo.timer.Reset(tickInterval)
+	lo.ticks++
+	if lo.group != nil {
+		lo.group.tick()
 	}
-	if p.lacksLeader() {
-		p.ticksWithoutLeader++
+	if lo.lacksLeader() {
+		lo.ticksWithoutLeader++
 	} else {
-		p.ticksWithoutLeader = 0
+		lo.ticksWithoutLeader = 0
 	}
-	if p.ticks%slowTicks != 0 {
+	if lo.ticks%slowTicks != 0 {
 		return
 	}
-	p.retryWrites()
-	p.chooseVoters()
-	p.pull.tick(p)
+	lo.retryWrites()
+	lo.chooseVoters()
+	lo.pull.tick(lo)
 }
 
 // lacksLeader reports whether this node is one of several voters and knows no leader. It may be unable to vote.
-func (p *loop) lacksLeader() bool {
-	if p.group != nil {
-		return p.group.leader() == (helenus.HostID{})
+func (lo *loop) lacksLeader() bool {
+	if lo.group != nil {
+		return lo.group.leader() == (helenus.HostID{})
 	}
-	s := p.l.State()
-	return len(s.Voters) > 1 && s.IsVoter(p.l.self)
+	s := lo.l.State()
+	return len(s.Voters) > 1 && s.IsVoter(lo.l.self)
 }
 
 // target returns the address of a member.
@@ -246,53 +246,53 @@ func targetIn(s *meta.State, id helenus.HostID) wire.Target {
 	return wire.Target{ID: id}
 }
 
-func (p *loop) alive(id helenus.HostID) bool {
-	o := p.transport.Load()
-	return id == p.l.self || o == nil || o.live == nil || o.live.Alive(id)
+func (lo *loop) alive(id helenus.HostID) bool {
+	o := lo.transport.Load()
+	return id == lo.l.self || o == nil || o.live == nil || o.live.Alive(id)
 }
 
 // chooseVoters replaces voters that are dead, leaving or badly spread. Only the leader or sole voter acts.
-func (p *loop) chooseVoters() {
-	l, s := p.l, p.l.State()
+func (lo *loop) chooseVoters() {
+	l, s := lo.l, lo.l.State()
 	alone := l.isSoleVoter()
-	if p.choosing {
+	if lo.choosing {
 		return
 	}
-	if !alone && (p.group == nil || !p.group.leads()) {
-		clear(p.dead)
+	if !alone && (lo.group == nil || !lo.group.leads()) {
+		clear(lo.dead)
 		return
 	}
 	now := time.Now()
 	for _, id := range s.Voters {
-		if p.alive(id) {
-			delete(p.dead, id)
-		} else if p.dead[id].IsZero() {
-			p.dead[id] = now
+		if lo.alive(id) {
+			delete(lo.dead, id)
+		} else if lo.dead[id].IsZero() {
+			lo.dead[id] = now
 		}
 	}
 	lost := func(id helenus.HostID) bool {
-		since, dead := p.dead[id]
+		since, dead := lo.dead[id]
 		return dead && now.Sub(since) >= l.cfg.VoterTimeout
 	}
-	p.handOver(lost, nil)
+	lo.handOver(lost, nil)
 }
 
 // handOver plans the voters as if the nodes in unfit were down, and proposes them if they can take over.
-func (p *loop) handOver(lost func(helenus.HostID) bool, unfit []helenus.HostID) {
-	usable := func(id helenus.HostID) bool { return p.alive(id) && !slices.Contains(unfit, id) }
-	want := planVotersAroundLeases(p.l.State(), usable, lost)
+func (lo *loop) handOver(lost func(helenus.HostID) bool, unfit []helenus.HostID) {
+	usable := func(id helenus.HostID) bool { return lo.alive(id) && !slices.Contains(unfit, id) }
+	want := planVotersAroundLeases(lo.l.State(), usable, lost)
 	if want == nil {
 		return
 	}
 
 	// Gossip takes some seconds to notice that a node is dead. If a majority of the new group were dead, it could
 	// commit nothing, not even its own replacement. So probe the candidates first.
-	p.choosing = true
+	lo.choosing = true
 	answers := probeAnswers{}
-	p.probe(want, answers, func() {
-		p.choosing = false
-		s := p.l.State()
-		if p.ended || !slices.Equal(want, planVotersAroundLeases(s, usable, lost)) {
+	lo.probe(want, answers, func() {
+		lo.choosing = false
+		s := lo.l.State()
+		if lo.ended || !slices.Equal(want, planVotersAroundLeases(s, usable, lost)) {
 			return
 		}
 
@@ -303,44 +303,44 @@ func (p *loop) handOver(lost func(helenus.HostID) bool, unfit []helenus.HostID) 
 		// The plan relied on the failed nodes to make up for the leased ones.
 		needsLeased := len(failed) > 0 && !hasMajority(want, withoutLeased(s, canVote))
 		if canTakeOver(s, want, answers) && !needsLeased {
-			p.proposeVoters(s, want)
+			lo.proposeVoters(s, want)
 			return
 		}
 
 		// The plan is deterministic, so the same nodes would block every later attempt too.
 		if len(failed) > 0 {
-			p.handOver(lost, append(unfit, failed...))
+			lo.handOver(lost, append(unfit, failed...))
 		}
 	})
 }
 
 // probe contacts the nodes one after the other, and adds their responses to answers. It then runs the callback end on
 // the loop's goroutine.
-func (p *loop) probe(nodes []helenus.HostID, answers probeAnswers, end func()) {
+func (lo *loop) probe(nodes []helenus.HostID, answers probeAnswers, end func()) {
 	switch {
-	case len(nodes) == 0 || p.ended:
+	case len(nodes) == 0 || lo.ended:
 		end()
-	case nodes[0] == p.l.self:
-		answers[nodes[0]] = p.standing(p.l.State())
-		p.probe(nodes[1:], answers, end)
-	case !p.alive(nodes[0]):
-		p.probe(nodes[1:], answers, end)
+	case nodes[0] == lo.l.self:
+		answers[nodes[0]] = lo.standing(lo.l.State())
+		lo.probe(nodes[1:], answers, end)
+	case !lo.alive(nodes[0]):
+		lo.probe(nodes[1:], answers, end)
 	default:
-		ask(p.l, p.l.target(nodes[0]), verbPull, &pullRequest{Have: p.l.published.Load().history.end()},
+		ask(lo.l, lo.l.target(nodes[0]), verbPull, &pullRequest{Have: lo.l.published.Load().history.end()},
 			func(a response[pullResponse]) {
 				// A new node that has not stored the metadata yet counts as down. It needs a leader to finish its
 				// registration, so a group that depended on its vote would never have one.
 				if a.err == nil && a.value.Epoch > 0 {
 					answers[nodes[0]] = &a.value
 				}
-				p.post(func() { p.probe(nodes[1:], answers, end) })
+				lo.post(func() { lo.probe(nodes[1:], answers, end) })
 			})
 	}
 }
 
 // proposeVoters proposes the voters that were planned in s.
-func (p *loop) proposeVoters(s *meta.State, want []helenus.HostID) {
-	l := p.l
+func (lo *loop) proposeVoters(s *meta.State, want []helenus.HostID) {
+	l := lo.l
 	change := meta.SetVoters{Voters: want}
 	if err := l.random(change.Group[:]); err != nil {
 		l.cfg.Log.Error("cannot change the metadata voters", "error", err)
@@ -349,10 +349,10 @@ func (p *loop) proposeVoters(s *meta.State, want []helenus.HostID) {
 	l.cfg.Log.Info("changing the metadata voters", "epoch", s.Epoch, "to", want)
 	encoded := meta.EncodeChange(nil, s.LeasesChecked(change))
 	prop := &proposal{ID: proposalID(change.Group), Base: s.Epoch, Change: encoded}
-	p.choosing = true
-	p.submit(prop, func(out *outcome) {
-		p.choosing = false
-		p.leadsNext = out.Verdict == decided
+	lo.choosing = true
+	lo.submit(prop, func(out *outcome) {
+		lo.choosing = false
+		lo.leadsNext = out.Verdict == decided
 		if out.Verdict != decided {
 			l.cfg.Log.Info("metadata voter change was rejected", "reason", out.Message)
 		}
@@ -361,45 +361,45 @@ func (p *loop) proposeVoters(s *meta.State, want []helenus.HostID) {
 
 // submit commits a proposal, or redirects it if this node is not the leader. The callback is called exactly once with
 // the outcome.
-func (p *loop) submit(prop *proposal, answer func(*outcome)) {
-	l := p.l
+func (lo *loop) submit(prop *proposal, answer func(*outcome)) {
+	l := lo.l
 	l.writeMu.Lock()
 	if l.isSoleVoter() {
 		_, err := l.decide(prop)
 		l.unlockWrites()
-		answer(p.outcomeOf(err))
+		answer(lo.outcomeOf(err))
 		return
 	}
 	l.unlockWrites()
-	p.followGroup()
-	if p.group == nil {
-		answer(p.redirect())
+	lo.followGroup()
+	if lo.group == nil {
+		answer(lo.redirect())
 		return
 	}
-	p.group.submit(prop, answer)
+	lo.group.submit(prop, answer)
 }
 
 // redirect returns the outcome that tells a proposer to try the leader.
-func (p *loop) redirect() *outcome {
-	out := &outcome{Verdict: elsewhere, Epoch: p.l.State().Epoch}
-	out.Leaderless = p.lacksLeader() && p.ticksWithoutLeader >= leaderlessTicksMin
-	if p.group != nil {
-		out.Leader = p.group.leader()
+func (lo *loop) redirect() *outcome {
+	out := &outcome{Verdict: elsewhere, Epoch: lo.l.State().Epoch}
+	out.Leaderless = lo.lacksLeader() && lo.ticksWithoutLeader >= leaderlessTicksMin
+	if lo.group != nil {
+		out.Leader = lo.group.leader()
 	}
 	return out
 }
 
 // mustForward reports whether a proposal that has had the given outcome here is passed on to the leader.
-func (p *loop) mustForward(prop *proposal, out *outcome) bool {
-	knowsLeader := out.Leader != (helenus.HostID{}) && out.Leader != p.l.self
-	return prop.Forward && out.Verdict == elsewhere && knowsLeader && !p.ended
+func (lo *loop) mustForward(prop *proposal, out *outcome) bool {
+	knowsLeader := out.Leader != (helenus.HostID{}) && out.Leader != lo.l.self
+	return prop.Forward && out.Verdict == elsewhere && knowsLeader && !lo.ended
 }
 
 // forward passes a proposal on to the leader that redirect names, for a proposer that cannot reach it. It replies with
 // the leader's outcome, or with redirect if there is none.
-func (p *loop) forward(prop proposal, redirect *outcome, reply func(wire.Message, error)) {
+func (lo *loop) forward(prop proposal, redirect *outcome, reply func(wire.Message, error)) {
 	prop.Forward = false // or two voters that each take the other for the leader would pass it back and forth
-	ask(p.l, p.l.target(redirect.Leader), verbPropose, &prop, func(a response[outcome]) {
+	ask(lo.l, lo.l.target(redirect.Leader), verbPropose, &prop, func(a response[outcome]) {
 		out := &a.value
 		if a.err != nil {
 			out = redirect
@@ -409,8 +409,8 @@ func (p *loop) forward(prop proposal, redirect *outcome, reply func(wire.Message
 }
 
 // outcomeOf returns the outcome of a proposal that was committed, or refused with err.
-func (p *loop) outcomeOf(err error) *outcome {
-	out := &outcome{Verdict: decided, Epoch: p.l.State().Epoch}
+func (lo *loop) outcomeOf(err error) *outcome {
+	out := &outcome{Verdict: decided, Epoch: lo.l.State().Epoch}
 	if err == nil {
 		return out
 	}
@@ -425,9 +425,9 @@ func (p *loop) outcomeOf(err error) *outcome {
 	return out
 }
 
-func (m *outcome) err() error {
-	if m.Coded {
-		return &helenus.Error{Code: m.Code, Message: m.Message, Keyspace: m.Keyspace, Table: m.Table}
+func (o *outcome) err() error {
+	if o.Coded {
+		return &helenus.Error{Code: o.Code, Message: o.Message, Keyspace: o.Keyspace, Table: o.Table}
 	}
-	return errors.New(m.Message)
+	return errors.New(o.Message)
 }

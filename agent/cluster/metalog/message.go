@@ -96,62 +96,62 @@ type pullResponse struct {
 }
 
 // AppendTo implements wire.Message.
-func (m *nodeInfo) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+func (n *nodeInfo) AppendTo(dst []byte) []byte { return codec.Append(dst, n) }
 
 // Decode implements wire.Message.
-func (m *nodeInfo) Decode(b []byte) error {
-	if err := codec.Decode(b, m); err != nil {
+func (n *nodeInfo) Decode(b []byte) error {
+	if err := codec.Decode(b, n); err != nil {
 		return err
 	}
-	if len(m.Seeds) > seedsMax {
-		return fmt.Errorf("cluster: %d seeds; the limit is %d", len(m.Seeds), seedsMax)
+	if len(n.Seeds) > seedsMax {
+		return fmt.Errorf("cluster: %d seeds; the limit is %d", len(n.Seeds), seedsMax)
 	}
 	return nil
 }
 
 // AppendTo implements wire.Message.
-func (m *proposal) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+func (p *proposal) AppendTo(dst []byte) []byte { return codec.Append(dst, p) }
 
 // Decode implements wire.Message.
-func (m *proposal) Decode(b []byte) error {
-	if err := codec.Decode(b, m); err != nil {
+func (p *proposal) Decode(b []byte) error {
+	if err := codec.Decode(b, p); err != nil {
 		return err
 	}
-	if len(m.Change) > changeBytesMax {
-		return fmt.Errorf("cluster: proposal of %d bytes; the limit is %d", len(m.Change), changeBytesMax)
+	if len(p.Change) > changeBytesMax {
+		return fmt.Errorf("cluster: proposal of %d bytes; the limit is %d", len(p.Change), changeBytesMax)
 	}
 	return nil
 }
 
 // AppendTo implements wire.Message.
-func (m *outcome) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+func (o *outcome) AppendTo(dst []byte) []byte { return codec.Append(dst, o) }
 
 // Decode implements wire.Message.
-func (m *outcome) Decode(b []byte) error {
-	if err := codec.Decode(b, m); err != nil {
+func (o *outcome) Decode(b []byte) error {
+	if err := codec.Decode(b, o); err != nil {
 		return err
 	}
-	if m.Verdict < decided || m.Verdict > refused {
-		return fmt.Errorf("cluster: unknown verdict %d", m.Verdict)
+	if o.Verdict < decided || o.Verdict > refused {
+		return fmt.Errorf("cluster: unknown verdict %d", o.Verdict)
 	}
 	return nil
 }
 
 // AppendTo implements wire.Message.
-func (m *pullRequest) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+func (r *pullRequest) AppendTo(dst []byte) []byte { return codec.Append(dst, r) }
 
 // Decode implements wire.Message.
-func (m *pullRequest) Decode(b []byte) error { return codec.Decode(b, m) }
+func (r *pullRequest) Decode(b []byte) error { return codec.Decode(b, r) }
 
 // AppendTo implements wire.Message.
-func (m *pullResponse) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+func (r *pullResponse) AppendTo(dst []byte) []byte { return codec.Append(dst, r) }
 
 // Decode implements wire.Message.
-func (m *pullResponse) Decode(b []byte) error {
-	if err := codec.Decode(b, m); err != nil {
+func (r *pullResponse) Decode(b []byte) error {
+	if err := codec.Decode(b, r); err != nil {
 		return err
 	}
-	if slices.ContainsFunc(m.Entries, func(e entry) bool { return len(e.Payload) < proposalBytes }) {
+	if slices.ContainsFunc(r.Entries, func(e entry) bool { return len(e.Payload) < proposalBytes }) {
 		return errTruncatedEntry
 	}
 	return nil

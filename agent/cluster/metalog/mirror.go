@@ -93,23 +93,23 @@ type mirroredFile struct {
 }
 
 // Write implements vfs.File.
-func (t *mirroredFile) Write(b []byte) (int, error) {
-	if n, err := t.File.Write(b); err != nil {
+func (f *mirroredFile) Write(b []byte) (int, error) {
+	if n, err := f.File.Write(b); err != nil {
 		return n, err
 	}
-	return t.second.Write(b)
+	return f.second.Write(b)
 }
 
 // Sync implements vfs.File.
-func (t *mirroredFile) Sync() error {
-	if err := t.File.Sync(); err != nil {
+func (f *mirroredFile) Sync() error {
+	if err := f.File.Sync(); err != nil {
 		return err
 	}
-	return t.second.Sync()
+	return f.second.Sync()
 }
 
 // Close implements vfs.File.
-func (t *mirroredFile) Close() error { return errors.Join(t.File.Close(), t.second.Close()) }
+func (f *mirroredFile) Close() error { return errors.Join(f.File.Close(), f.second.Close()) }
 
 // reconcile makes the two copies of each file equal, keeping the one with the longer valid prefix. A file that is
 // corrupt in both is left for its reader to report.

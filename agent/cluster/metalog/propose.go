@@ -190,9 +190,9 @@ func noMajority(s *meta.State, t *attempt) error {
 }
 
 // refusal returns the error for an attempt that has failed because of the state of the voters, which cause describes.
-func (t *attempt) refusal(s *meta.State, cause string) *helenus.Error {
+func (a *attempt) refusal(s *meta.State, cause string) *helenus.Error {
 	after := "nothing was changed"
-	if t.mayCommit {
+	if a.mayCommit {
 		after = "the change may still commit when they return, so check before retrying"
 	}
 	return helenus.Errorf(helenus.CodeServer,

@@ -41,50 +41,50 @@ func (l *Log) NotifyEpoch(from wire.Target, e meta.Epoch) {
 
 // noteEpoch records that another node has epoch e, and pulls from that node if e is newer. Of the pulls in progress,
 // only a routine one gives way.
-func (u *puller) noteEpoch(p *loop, from wire.Target, e meta.Epoch) {
+func (pu *puller) noteEpoch(p *loop, from wire.Target, e meta.Epoch) {
 	s := p.l.State()
 	if e <= s.Epoch || from.ID == p.l.self || s.Node(p.l.self) == nil {
 		return // a new node stores nothing until it is a member
 	}
-	if e >= u.best {
-		u.best, u.from = e, from
+	if e >= pu.best {
+		pu.best, pu.from = e, from
 	}
 	// A routine pull may have gone to a node that is paused, or waits for its disk. Until it timed out, this node would
 	// delay all requests of the new epoch.
-	if u.pending == nil || u.routine {
-		u.ask(p, from)
+	if pu.pending == nil || pu.routine {
+		pu.ask(p, from)
 	}
 }
 
 // tick pulls from a random member if the node with the newest epoch did not respond. It also pulls once every
 // PollInterval, so that metadata spreads even without gossip.
-func (u *puller) tick(p *loop) {
+func (pu *puller) tick(p *loop) {
 	s := p.l.State()
-	if u.pending != nil || s.Node(p.l.self) == nil ||
-		(u.best <= s.Epoch && time.Since(u.polled) < p.l.cfg.PollInterval) {
+	if pu.pending != nil || s.Node(p.l.self) == nil ||
+		(pu.best <= s.Epoch && time.Since(pu.polled) < p.l.cfg.PollInterval) {
 		return
 	}
-	u.polled = time.Now()
+	pu.polled = time.Now()
 	if to, ok := p.randomMember(s); ok {
-		u.ask(p, to)
-		u.routine = u.best <= s.Epoch
+		pu.ask(p, to)
+		pu.routine = pu.best <= s.Epoch
 	}
 }
 
 // randomMember returns another member, a live one if possible.
-func (p *loop) randomMember(s *meta.State) (wire.Target, bool) {
+func (lo *loop) randomMember(s *meta.State) (wire.Target, bool) {
 	var b [8]byte
-	if len(s.Nodes) < 2 || p.l.random(b[:]) != nil {
+	if len(s.Nodes) < 2 || lo.l.random(b[:]) != nil {
 		return wire.Target{}, false
 	}
 	start := int(binary.BigEndian.Uint64(b[:]) % uint64(len(s.Nodes)))
 	var other *meta.Node
 	for i := range s.Nodes {
 		n := s.Nodes[(start+i)%len(s.Nodes)]
-		if n.HostID == p.l.self {
+		if n.HostID == lo.l.self {
 			continue
 		}
-		if p.alive(n.HostID) {
+		if lo.alive(n.HostID) {
 			return wire.Target{ID: n.HostID, Addr: n.Broadcast}, true
 		}
 		if other == nil {
@@ -94,16 +94,16 @@ func (p *loop) randomMember(s *meta.State) (wire.Target, bool) {
 	return wire.Target{ID: other.HostID, Addr: other.Broadcast}, true
 }
 
-func (u *puller) ask(p *loop, to wire.Target) {
+func (pu *puller) ask(p *loop, to wire.Target) {
 	req := pullRequest{Have: p.l.published.Load().history.end()}
-	u.pending = &req
-	u.routine = false
-	u.download.next(&req)
+	pu.pending = &req
+	pu.routine = false
+	pu.download.next(&req)
 	ask(p.l, to, verbPull, &req, func(a response[pullResponse]) {
 		p.post(func() {
-			if u.pending == &req {
-				u.pending = nil
-				u.answered(p, to, &req, a)
+			if pu.pending == &req {
+				pu.pending = nil
+				pu.answered(p, to, &req, a)
 			}
 		})
 	})
@@ -115,34 +115,34 @@ func (d *download) next(req *pullRequest) {
 	}
 }
 
-func (u *puller) answered(p *loop, to wire.Target, req *pullRequest, a response[pullResponse]) {
+func (pu *puller) answered(p *loop, to wire.Target, req *pullRequest, a response[pullResponse]) {
 	err := a.err
 	before := p.l.State().Epoch
 	if err == nil && p.diverged == nil {
-		err = u.use(p, req, &a.value)
+		err = pu.use(p, req, &a.value)
 	}
 	if err != nil {
-		u.download = nil
+		pu.download = nil
 		if kind := wire.KindOf(err); kind == wire.Unreachable || kind == wire.Timeout {
 			return // the next tick tries another node
 		}
-		u.best = 0
-		if u.problem == nil || u.problem.Error() != err.Error() {
+		pu.best = 0
+		if pu.problem == nil || pu.problem.Error() != err.Error() {
 			p.l.cfg.Log.Warn("cannot apply metadata from peer", "node", to.String(), "error", err)
 		}
-		u.problem = err
+		pu.problem = err
 		return
 	}
-	u.problem = nil
-	if a.value.Epoch > p.l.State().Epoch && (u.download != nil || p.l.State().Epoch > before) {
-		u.ask(p, to)
+	pu.problem = nil
+	if a.value.Epoch > p.l.State().Epoch && (pu.download != nil || p.l.State().Epoch > before) {
+		pu.ask(p, to)
 	}
 }
 
 // use applies a response. If it fails, nothing has changed.
-func (u *puller) use(p *loop, req *pullRequest, a *pullResponse) error {
+func (pu *puller) use(p *loop, req *pullRequest, a *pullResponse) error {
 	l := p.l
-	entries, whole, err := l.read(req, a, &u.download)
+	entries, whole, err := l.read(req, a, &pu.download)
 	if err != nil || (len(entries) == 0 && whole == nil) {
 		return err
 	}
@@ -243,24 +243,24 @@ type server struct {
 }
 
 // standing returns a pull response without entries, which shows whether this node can vote. It runs on the loop.
-func (p *loop) standing(s *meta.State) *pullResponse {
+func (lo *loop) standing(s *meta.State) *pullResponse {
 	return &pullResponse{
 		Epoch:    s.Epoch,
-		Abstains: p.forgotVotes(),
-		Halted:   p.l.StorageError() != nil,
+		Abstains: lo.forgotVotes(),
+		Halted:   lo.l.StorageError() != nil,
 	}
 }
 
 // answerPull responds with entries, or with a snapshot if the history does not reach back far enough. It runs on the
 // loop.
-func (p *loop) answerPull(req *pullRequest) (*pullResponse, error) {
-	pub := p.l.published.Load()
-	out := p.standing(pub.state)
+func (lo *loop) answerPull(req *pullRequest) (*pullResponse, error) {
+	pub := lo.l.published.Load()
+	out := lo.standing(pub.state)
 	entries, hash, known := pub.history.after(req.Have.Epoch)
 	isPrefix := known && hash == req.Have.Hash
 
-	if req.Snapshot != 0 && req.Snapshot == p.serve.at.Epoch && req.Offset < uint64(len(p.serve.b)) {
-		p.serve.piece(out, req.Offset)
+	if req.Snapshot != 0 && req.Snapshot == lo.serve.at.Epoch && req.Offset < uint64(len(lo.serve.b)) {
+		lo.serve.piece(out, req.Offset)
 		return out, nil
 	}
 	if req.Have.Epoch > pub.state.Epoch {
@@ -286,11 +286,11 @@ func (p *loop) answerPull(req *pullRequest) (*pullResponse, error) {
 
 	// The requester is too far behind for the history, or on another branch, and needs a snapshot. Reuse the cached one
 	// if it is newer than what the requester has, and if the history still has the entries that follow it.
-	if _, _, known := pub.history.after(p.serve.at.Epoch); !known || p.serve.at.Epoch <= req.Have.Epoch {
+	if _, _, known := pub.history.after(lo.serve.at.Epoch); !known || lo.serve.at.Epoch <= req.Have.Epoch {
 		h := pub.history.withoutEntries()
-		p.serve = server{h.base, h.earlier, meta.EncodeState(nil, pub.state)}
+		lo.serve = server{h.base, h.earlier, meta.EncodeState(nil, pub.state)}
 	}
-	p.serve.piece(out, 0)
+	lo.serve.piece(out, 0)
 	return out, nil
 }
 

@@ -61,7 +61,7 @@ func validateRaft(snapshot *raftpb.Snapshot, entries []*raftpb.Entry) error {
 }
 
 // AppendTo implements wire.Message.
-func (m *raftResponse) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+func (r *raftResponse) AppendTo(dst []byte) []byte { return codec.Append(dst, r) }
 
 // Decode implements wire.Message.
-func (m *raftResponse) Decode(b []byte) error { return codec.Decode(b, m) }
+func (r *raftResponse) Decode(b []byte) error { return codec.Decode(b, r) }

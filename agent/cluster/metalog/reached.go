@@ -48,8 +48,13 @@ var errOlder = fmt.Errorf("an older copy, or %w", ErrCorrupt)
 // checkReached returns an error if s, the result of replay, lacks changes that were durable.
 func (l *Log) checkReached(s *meta.State) error {
 	if reached := l.reached(); s.Epoch < reached {
-		return fmt.Errorf("cluster: this node had epoch %d, but %s ends at %d, so it is %w", reached, l.cfg.Dir, s.Epoch,
-			errOlder)
+		return fmt.Errorf(
+			"cluster: this node had epoch %d, but %s ends at %d, so it is %w",
+			reached,
+			l.cfg.Dir,
+			s.Epoch,
+			errOlder,
+		)
 	}
 	return nil
 }

@@ -109,11 +109,20 @@ func (l *Log) replacing(ctx context.Context, s *meta.State, named Replacement, n
 			continue
 		}
 		if s.Replaced(n) != nil {
-			return meta.Join{}, fmt.Errorf("cluster: node %s is already replacing %s, and responds at %s; stop one of the two "+
-				"new nodes permanently", n.HostID, n.Replaces, n.Broadcast)
+			return meta.Join{}, fmt.Errorf(
+				"cluster: node %s is already replacing %s, and responds at %s; stop one of the two "+
+					"new nodes permanently",
+				n.HostID,
+				n.Replaces,
+				n.Broadcast,
+			)
 		}
-		return meta.Join{}, fmt.Errorf("cluster: cannot replace a live node: %s responds at %s; stop it permanently, or "+
-			"decommission it (ctl decommission)", n.HostID, n.Broadcast)
+		return meta.Join{}, fmt.Errorf(
+			"cluster: cannot replace a live node: %s responds at %s; stop it permanently, or "+
+				"decommission it (ctl decommission)",
+			n.HostID,
+			n.Broadcast,
+		)
 	}
 
 	node.Tokens = dead.Tokens

@@ -169,8 +169,8 @@ func (l *Log) removeMarker(name string) error {
 }
 
 // forgotVotes reports whether this node must not vote in the current raft group.
-func (p *loop) forgotVotes() bool {
-	return p.abstains || (p.lostVotesIn != (meta.GroupID{}) && p.lostVotesIn == p.l.State().Group)
+func (lo *loop) forgotVotes() bool {
+	return lo.abstains || (lo.lostVotesIn != (meta.GroupID{}) && lo.lostVotesIn == lo.l.State().Group)
 }
 
 // revote makes the voters form a new group if this node has lost its votes, and retries until that succeeds.

@@ -732,7 +732,12 @@ func TestMajorityAbstains(t *testing.T) {
 			b.restartAbstaining(t, slices.Delete(all(3), first, first+1)...)
 			pass(time.Minute)
 			abstainer := &Admin{Log: b.nodes[(first+1)%3].log}
-			if problem := abstainer.reportMetadata(context.Background()).Waiting; !strings.Contains(problem, "metadata recover") {
+			if problem := abstainer.reportMetadata(
+				context.Background(),
+			).Waiting; !strings.Contains(
+				problem,
+				"metadata recover",
+			) {
 				t.Errorf("the status shows the problem %q", problem)
 			}
 

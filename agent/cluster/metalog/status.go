@@ -52,23 +52,23 @@ func (l *Log) CanVote() bool {
 }
 
 // publishStatus is called by the loop when something may have changed.
-func (p *loop) publishStatus() {
-	p.statusMu.Lock()
-	defer p.statusMu.Unlock()
-	st := &p.status
+func (lo *loop) publishStatus() {
+	lo.statusMu.Lock()
+	defer lo.statusMu.Unlock()
+	st := &lo.status
 	st.Leader = helenus.HostID{}
 	st.Term = 0
 	st.Applied = 0
 	st.Problem = ""
-	p.pullError = p.pull.problem
-	p.withholdsVote = p.forgotVotes()
-	if p.pullError != nil {
-		st.Problem = p.pullError.Error()
+	lo.pullError = lo.pull.problem
+	lo.withholdsVote = lo.forgotVotes()
+	if lo.pullError != nil {
+		st.Problem = lo.pullError.Error()
 	}
-	if p.halted != nil {
-		st.Problem = p.halted.Error()
+	if lo.halted != nil {
+		st.Problem = lo.halted.Error()
 	}
-	if g := p.group; g != nil {
+	if g := lo.group; g != nil {
 		st.Leader = g.leader()
 		st.Term = g.node.BasicStatus().GetTerm()
 		st.Applied = g.applied
@@ -77,12 +77,12 @@ func (p *loop) publishStatus() {
 
 // waiting publishes the reason why a new node cannot join or found a cluster yet. It logs the reason whenever it
 // changes.
-func (p *loop) waiting(why string) {
-	p.statusMu.Lock()
-	changed := p.status.Waiting != why
-	p.status.Waiting = why
-	p.statusMu.Unlock()
+func (lo *loop) waiting(why string) {
+	lo.statusMu.Lock()
+	changed := lo.status.Waiting != why
+	lo.status.Waiting = why
+	lo.statusMu.Unlock()
 	if changed && why != "" {
-		p.l.cfg.Log.Info("waiting to join a cluster", "reason", why)
+		lo.l.cfg.Log.Info("waiting to join a cluster", "reason", why)
 	}
 }

@@ -78,8 +78,8 @@ func (l *Log) reportHalt(err error) {
 // retryWrites recovers from writes that failed for lack of space, without waiting for the next change. A voter that was
 // halted resumes from its raft file, as it would after a restart. That is safe because it has sent no message that
 // depends on the failed write.
-func (p *loop) retryWrites() {
-	l := p.l
+func (lo *loop) retryWrites() {
+	l := lo.l
 	if l.unwritable.Load() != nil {
 		l.writeMu.Lock()
 		err := l.writable()
@@ -88,13 +88,13 @@ func (p *loop) retryWrites() {
 			return
 		}
 	}
-	if !vfs.ResourceExhausted(p.halted) {
+	if !vfs.ResourceExhausted(lo.halted) {
 		return
 	}
 	if err := l.rewriteRaft(l.State().Group); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return
 	}
-	p.halted = nil
+	lo.halted = nil
 	l.halted.Store(nil)
 	l.cfg.Log.Info("resumed voting on metadata")
 	l.cfg.OnStorageError()

@@ -158,12 +158,12 @@ type pendingCall[T any] struct {
 }
 
 // CallDone implements wire.CallOwner.
-func (q *pendingCall[T]) CallDone(*wire.Call) {
+func (c *pendingCall[T]) CallDone(*wire.Call) {
 	var a response[T]
-	if a.err = q.Err; a.err == nil {
-		a.value = *any(q.Response).(*T)
+	if a.err = c.Err; a.err == nil {
+		a.value = *any(c.Response).(*T)
 	}
-	q.end(a)
+	c.end(a)
 }
 
 // ask calls a node. end is called exactly once, possibly before ask returns.

@@ -45,31 +45,31 @@ type leveled struct {
 }
 
 // Enabled implements slog.Handler.
-func (h *leveled) Enabled(ctx context.Context, level slog.Level) bool {
-	for _, i := range []int{h.component, 0} {
-		if set := h.levels.byNum[i].Load(); set != nil {
+func (l *leveled) Enabled(ctx context.Context, level slog.Level) bool {
+	for _, i := range []int{l.component, 0} {
+		if set := l.levels.byNum[i].Load(); set != nil {
 			return level >= *set
 		}
 	}
-	return h.Handler.Enabled(ctx, level)
+	return l.Handler.Enabled(ctx, level)
 }
 
 // Handle implements slog.Handler.
-func (h *leveled) Handle(ctx context.Context, r slog.Record) error {
+func (l *leveled) Handle(ctx context.Context, r slog.Record) error {
 	if r.Level >= slog.LevelError {
-		h.levels.errors.Add(1)
+		l.levels.errors.Add(1)
 	}
-	return h.Handler.Handle(ctx, r)
+	return l.Handler.Handle(ctx, r)
 }
 
 // WithAttrs implements slog.Handler.
-func (h *leveled) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return &leveled{h.Handler.WithAttrs(attrs), h.levels, h.component}
+func (l *leveled) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return &leveled{l.Handler.WithAttrs(attrs), l.levels, l.component}
 }
 
 // WithGroup implements slog.Handler.
-func (h *leveled) WithGroup(name string) slog.Handler {
-	return &leveled{h.Handler.WithGroup(name), h.levels, h.component}
+func (l *leveled) WithGroup(name string) slog.Handler {
+	return &leveled{l.Handler.WithGroup(name), l.levels, l.component}
 }
 
 // logOff is higher than any level that is logged.

@@ -136,26 +136,26 @@ type batchlogNode struct {
 // partly applied, although its coordinator is alive. If only one of the given nodes has stored the batch when all have
 // responded, or after half the write timeout, this node therefore stores the second copy. One copy is enough only if
 // this node is the only one given.
-func (c *Log) Store(b *Entry, s *meta.State, nodes []*ring.Node, id [16]byte, mutation []byte, owner EntryOwner) {
+func (l *Log) Store(b *Entry, s *meta.State, nodes []*ring.Node, id [16]byte, mutation []byte, owner EntryOwner) {
 	assert.That(len(nodes) > 0 && b.c == nil, "batchlog: Store needs nodes and an unused Entry")
 	entry := replica.AppendBatch(nil, s.Schema.Find("system", "batches"), id, replica.BatchStart(s, id).Epoch, mutation)
-	b.c = c
+	b.c = l
 	b.owner = owner
 	b.id = id
 	b.epoch = s.Epoch
 	b.mutation = entry
 	b.nodes, b.open = make([]batchlogNode, len(nodes)), len(nodes)
 	for i, n := range nodes {
-		b.nodes[i] = batchlogNode{c: c, node: n, done: func(err error) { b.responded(n, err) }}
+		b.nodes[i] = batchlogNode{c: l, node: n, done: func(err error) { b.responded(n, err) }}
 	}
 	b.required = batchlogNodesMax
-	if len(nodes) == 1 && nodes[0].HostID == c.opts.Self {
+	if len(nodes) == 1 && nodes[0].HostID == l.opts.Self {
 		b.required = 1
 	}
-	timeout := c.cluster.WriteTimeout()
+	timeout := l.cluster.WriteTimeout()
 	b.mu.Lock()
 	b.timer = time.AfterFunc(timeout/2, func() {
-		defer c.opts.Panics.Contain("coord")
+		defer l.opts.Panics.Contain("coord")
 		b.halfTimeoutPassed(timeout / 2)
 	})
 	b.mu.Unlock()
@@ -170,21 +170,21 @@ func (c *Log) Store(b *Entry, s *meta.State, nodes []*ring.Node, id [16]byte, mu
 //
 // A joining node is removed without a handoff of its batches and hints. It is therefore chosen only if all others are
 // down, and then alone, so that this node stores the second copy.
-func (c *Log) ChooseNodes(s *meta.State, id [16]byte) (chosen []*ring.Node) {
+func (l *Log) ChooseNodes(s *meta.State, id [16]byte) (chosen []*ring.Node) {
 	var own, joining *ring.Node
 	var others, live []*ring.Node
 	for _, n := range s.Topology.Nodes() {
 		switch {
-		case n.HostID == c.opts.Self:
+		case n.HostID == l.opts.Self:
 			own = n
-		case n.Datacenter != c.opts.Datacenter:
+		case n.Datacenter != l.opts.Datacenter:
 		case n.State == ring.Joining:
-			if c.cluster.Alive(n) {
+			if l.cluster.Alive(n) {
 				joining = n
 			}
 		default:
 			others = append(others, n)
-			if c.cluster.Alive(n) {
+			if l.cluster.Alive(n) {
 				live = append(live, n)
 			}
 		}
@@ -235,117 +235,117 @@ func appendBatchRemoval(dst []byte, t *schema.Table, now time.Time, micros int64
 }
 
 // sendMutation sends a mutation of system.batches to the node.
-func (k *batchlogNode) sendMutation(e meta.Epoch, mutation []byte, timeout time.Duration) {
-	c := k.c
-	if k.node.HostID == c.opts.Self {
-		k.local = replica.LocalWrite{Epoch: e, Mutation: mutation, Owner: k}
-		c.opts.Replica.Write(&k.local)
+func (n *batchlogNode) sendMutation(e meta.Epoch, mutation []byte, timeout time.Duration) {
+	c := n.c
+	if n.node.HostID == c.opts.Self {
+		n.local = replica.LocalWrite{Epoch: e, Mutation: mutation, Owner: n}
+		c.opts.Replica.Write(&n.local)
 		return
 	}
-	k.message.Epoch, k.message.Bytes = e, mutation
-	k.call = wire.Call{Verb: replica.VerbMutation, Request: &k.message, Timeout: timeout, Owner: k}
-	c.cluster.Call(k.node, &k.call)
+	n.message.Epoch, n.message.Bytes = e, mutation
+	n.call = wire.Call{Verb: replica.VerbMutation, Request: &n.message, Timeout: timeout, Owner: n}
+	c.cluster.Call(n.node, &n.call)
 }
 
 // CallDone implements wire.CallOwner.
-func (k *batchlogNode) CallDone(call *wire.Call) {
-	if s := k.c.opts.States.State(); call.Err != nil && s.Epoch == k.message.Epoch {
-		k.c.cluster.NoteStale(replica.ReasonOf(call.Err), k.node, s)
+func (n *batchlogNode) CallDone(call *wire.Call) {
+	if s := n.c.opts.States.State(); call.Err != nil && s.Epoch == n.message.Epoch {
+		n.c.cluster.NoteStale(replica.ReasonOf(call.Err), n.node, s)
 	}
-	if k.done != nil {
-		k.done(call.Err)
+	if n.done != nil {
+		n.done(call.Err)
 	}
 }
 
 // WriteDone implements replica.WriteOwner. It continues on a new goroutine, because WriteDone must not start a write.
-func (k *batchlogNode) WriteDone(w *replica.LocalWrite) {
-	if k.done != nil {
+func (n *batchlogNode) WriteDone(w *replica.LocalWrite) {
+	if n.done != nil {
 		err := w.Err
-		k.c.opts.Go(func() {
-			defer k.c.opts.Panics.Contain("coord")
-			k.done(err)
+		n.c.opts.Go(func() {
+			defer n.c.opts.Panics.Contain("coord")
+			n.done(err)
 		})
 	}
 }
 
-func (b *Entry) responded(from *ring.Node, err error) {
-	b.mu.Lock()
-	b.open--
+func (e *Entry) responded(from *ring.Node, err error) {
+	e.mu.Lock()
+	e.open--
 	if err == nil {
-		b.stored++
+		e.stored++
 	}
 	if replica.ReasonOf(err) == replica.ReasonStale {
-		b.stale = err
+		e.stale = err
 	}
 	if replica.ReasonOf(err) == replica.ReasonDiskFull && from.Endpoint.IsValid() {
-		b.full = append(b.full, helenus.Failure{From: from.Endpoint, Reason: replica.ReasonDiskFull})
+		e.full = append(e.full, helenus.Failure{From: from.Endpoint, Reason: replica.ReasonDiskFull})
 	}
-	b.advanceLocked()
+	e.advanceLocked()
 }
 
 // FullDisks returns those of the nodes given to Store that have refused the entry for lack of space.
-func (b *Entry) FullDisks() []helenus.Failure {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return slices.Clone(b.full)
+func (e *Entry) FullDisks() []helenus.Failure {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return slices.Clone(e.full)
 }
 
 // halfTimeoutPassed runs after each half of the write timeout. The second half ends the wait for this node's own
 // batchlog: unlike a call, a local write has no timeout.
-func (b *Entry) halfTimeoutPassed(half time.Duration) {
-	b.mu.Lock()
-	if b.late {
-		b.expired = true
-	} else if b.mutation != nil {
-		b.late = true
-		b.timer.Reset(half)
+func (e *Entry) halfTimeoutPassed(half time.Duration) {
+	e.mu.Lock()
+	if e.late {
+		e.expired = true
+	} else if e.mutation != nil {
+		e.late = true
+		e.timer.Reset(half)
 	}
-	b.advanceLocked()
+	e.advanceLocked()
 }
 
 // advanceLocked releases mu. It then stores this node's own copy or notifies the owner, if one of those is due.
-func (b *Entry) advanceLocked() {
-	mutation := b.mutation
-	lacksOne := b.stored > 0 && b.stored < b.required
-	hasWaited := b.open == 0 || b.late
+func (e *Entry) advanceLocked() {
+	mutation := e.mutation
+	lacksOne := e.stored > 0 && e.stored < e.required
+	hasWaited := e.open == 0 || e.late
 	switch {
 	case mutation == nil:
-		b.mu.Unlock()
-	case lacksOne && hasWaited && !b.askedOwn && !b.expired:
-		b.askedOwn = true
-		b.open++
-		b.mu.Unlock()
-		own := &batchlogNode{c: b.c, node: &ring.Node{HostID: b.c.opts.Self}}
-		own.done = func(err error) { b.responded(own.node, err) }
-		own.sendMutation(b.epoch, mutation, 0)
-	case b.stored >= b.required:
-		b.finishLocked(nil)
-	case b.open == 0 || b.expired:
-		b.finishLocked(cmp.Or(b.stale, ErrNotStored))
+		e.mu.Unlock()
+	case lacksOne && hasWaited && !e.askedOwn && !e.expired:
+		e.askedOwn = true
+		e.open++
+		e.mu.Unlock()
+		own := &batchlogNode{c: e.c, node: &ring.Node{HostID: e.c.opts.Self}}
+		own.done = func(err error) { e.responded(own.node, err) }
+		own.sendMutation(e.epoch, mutation, 0)
+	case e.stored >= e.required:
+		e.finishLocked(nil)
+	case e.open == 0 || e.expired:
+		e.finishLocked(cmp.Or(e.stale, ErrNotStored))
 	default:
-		b.mu.Unlock()
+		e.mu.Unlock()
 	}
 }
 
 // finishLocked releases mu and notifies the owner.
-func (b *Entry) finishLocked(err error) {
-	b.mutation = nil
-	b.timer.Stop()
-	b.mu.Unlock()
-	b.owner.EntryDone(err)
+func (e *Entry) finishLocked(err error) {
+	e.mutation = nil
+	e.timer.Stop()
+	e.mu.Unlock()
+	e.owner.EntryDone(err)
 }
 
 // Remove schedules the removal of the entry from all nodes that it was sent to. The owner must have been notified.
-func (b *Entry) Remove() {
-	for i := range b.nodes {
-		n := b.nodes[i].node
-		if n.HostID == b.c.opts.Self {
+func (e *Entry) Remove() {
+	for i := range e.nodes {
+		n := e.nodes[i].node
+		if n.HostID == e.c.opts.Self {
 			n = nil
 		}
-		b.c.finishedBatches.add(b.c, n, b.id)
+		e.c.finishedBatches.add(e.c, n, e.id)
 	}
-	if b.askedOwn {
-		b.c.RemoveLocal(b.id)
+	if e.askedOwn {
+		e.c.RemoveLocal(e.id)
 	}
 }
 
@@ -367,32 +367,32 @@ const (
 	RemovalIDsMax = 1024 // in one mutation
 )
 
-func (x *finishedBatches) add(c *Log, node *ring.Node, id [16]byte) {
-	x.mu.Lock()
-	first := len(x.removals) == 0
-	i := slices.IndexFunc(x.removals, func(r batchRemoval) bool { return r.node == node })
+func (b *finishedBatches) add(c *Log, node *ring.Node, id [16]byte) {
+	b.mu.Lock()
+	first := len(b.removals) == 0
+	i := slices.IndexFunc(b.removals, func(r batchRemoval) bool { return r.node == node })
 	if i < 0 {
-		i, x.removals = len(x.removals), append(x.removals, batchRemoval{node: node})
+		i, b.removals = len(b.removals), append(b.removals, batchRemoval{node: node})
 	}
-	x.removals[i].ids = append(x.removals[i].ids, id)
-	x.mu.Unlock()
+	b.removals[i].ids = append(b.removals[i].ids, id)
+	b.mu.Unlock()
 	if first {
 		c.opts.Go(func() { // the caller may be inside WriteDone, which must not start a write
 			select {
 			case <-time.After(removalDelay):
 			case <-c.opts.Closed:
 			}
-			x.remove(c)
+			b.remove(c)
 		})
 	}
 }
 
-func (x *finishedBatches) remove(c *Log) {
+func (b *finishedBatches) remove(c *Log) {
 	defer c.opts.Panics.Contain("coord")
-	x.mu.Lock()
-	removals := x.removals
-	x.removals = nil
-	x.mu.Unlock()
+	b.mu.Lock()
+	removals := b.removals
+	b.removals = nil
+	b.mu.Unlock()
 	s := c.opts.States.State()
 	for _, r := range removals {
 		for ids := range slices.Chunk(r.ids, RemovalIDsMax) {
@@ -413,15 +413,15 @@ func (x *finishedBatches) remove(c *Log) {
 }
 
 // RemoveLocal schedules the removal of a batch from this node's batchlog.
-func (c *Log) RemoveLocal(id [16]byte) { c.finishedBatches.add(c, nil, id) }
+func (l *Log) RemoveLocal(id [16]byte) { l.finishedBatches.add(l, nil, id) }
 
 // Relay sends a batch to one live node of b.RelayTo, preferably in this datacenter, and then removes it from this
 // node's batchlog. After an error it is left to the replay. done must not block.
-func (c *Log) Relay(b replica.ViewBatch, done func(error)) {
+func (l *Log) Relay(b replica.ViewBatch, done func(error)) {
 	var to *ring.Node
 	for _, n := range b.RelayTo {
-		better := to == nil || n.Datacenter == c.opts.Datacenter
-		if better && c.cluster.Alive(n) {
+		better := to == nil || n.Datacenter == l.opts.Datacenter
+		if better && l.cluster.Alive(n) {
 			to = n
 		}
 	}
@@ -429,12 +429,12 @@ func (c *Log) Relay(b replica.ViewBatch, done func(error)) {
 		done(errors.New("batchlog: no replica is alive to relay a write to"))
 		return
 	}
-	k := &batchlogNode{c: c, node: to, done: func(err error) {
+	k := &batchlogNode{c: l, node: to, done: func(err error) {
 		if err == nil {
-			c.RemoveLocal(b.ID)
+			l.RemoveLocal(b.ID)
 		}
 		done(err)
 	}}
-	k.message.Began = replica.BatchStart(c.opts.States.State(), b.ID) // as in a replay
-	k.sendMutation(b.Epoch, b.Mutation, c.cluster.WriteTimeout())
+	k.message.Began = replica.BatchStart(l.opts.States.State(), b.ID) // as in a replay
+	k.sendMutation(b.Epoch, b.Mutation, l.cluster.WriteTimeout())
 }

@@ -19,13 +19,13 @@ import (
 // HandOver passes on a hint or batch that is stored on this node, which is leaving the cluster or has left it. Members
 // that stay store the mutation in their batchlog, and replay it like the batch of a failed coordinator. done is called
 // with nil if at least one member has stored the mutation. It must not block.
-func (c *Log) HandOver(mutation []byte, began meta.WriteStart, done func(error)) {
-	s := c.opts.States.State()
+func (l *Log) HandOver(mutation []byte, began meta.WriteStart, done func(error)) {
+	s := l.opts.States.State()
 	var unique [8]byte
-	binary.BigEndian.PutUint64(unique[:], c.handedOver.Add(1))
-	copy(unique[1:4], c.opts.Self[:]) // keep the ids of two leaving nodes distinct
+	binary.BigEndian.PutUint64(unique[:], l.handedOver.Add(1))
+	copy(unique[1:4], l.opts.Self[:]) // keep the ids of two leaving nodes distinct
 	id := types.TimeUUIDFromMicros(began.Millis*1000, unique)
-	e := &handingOver{c: c, epoch: s.Epoch, keepers: c.keepers(s, id), done: done,
+	e := &handingOver{c: l, epoch: s.Epoch, keepers: l.keepers(s, id), done: done,
 		entry: replica.AppendBatch(nil, s.Schema.Find("system", "batches"), id, began.Epoch, mutation),
 		err:   errors.New("batchlog: no other node is alive to store it")}
 	e.next()
@@ -33,15 +33,15 @@ func (c *Log) HandOver(mutation []byte, began meta.WriteStart, done func(error))
 
 // HandOverAll moves the batches in this node's batchlog to other members, however young they are. Staged view updates
 // remain, because their base write has not been applied here.
-func (c *Log) HandOverAll(ctx context.Context) error {
+func (l *Log) HandOverAll(ctx context.Context) error {
 	var first error
-	_, err := c.eachPage(ctx, func(_ *meta.State, page []storedBatch) time.Duration {
+	_, err := l.eachPage(ctx, func(_ *meta.State, page []storedBatch) time.Duration {
 		ends := make([]chan error, len(page))
 		for i := range page {
 			if b := &page[i]; b.version != 0 {
-				if updates, ok := c.updatesOf(b); ok && len(updates) > 0 {
+				if updates, ok := l.updatesOf(b); ok && len(updates) > 0 {
 					ends[i] = make(chan error, 1)
-					c.HandOver(row.AppendMutation(nil, updates...), b.start(),
+					l.HandOver(row.AppendMutation(nil, updates...), b.start(),
 						func(err error) { ends[i] <- err })
 				}
 			}
@@ -52,7 +52,7 @@ func (c *Log) HandOverAll(ctx context.Context) error {
 			}
 			err := <-end // bounded by the write timeout of each keeper
 			if err == nil {
-				err = c.removeBatch(page[i].id)
+				err = l.removeBatch(page[i].id)
 			}
 			first = cmp.Or(first, err)
 		}
@@ -62,11 +62,11 @@ func (c *Log) HandOverAll(ctx context.Context) error {
 }
 
 // keepers returns the live members that stay in the cluster, with those first that would store an ordinary batch.
-func (c *Log) keepers(s *meta.State, id [16]byte) (out []*ring.Node) {
-	chosen := c.ChooseNodes(s, id)
+func (l *Log) keepers(s *meta.State, id [16]byte) (out []*ring.Node) {
+	chosen := l.ChooseNodes(s, id)
 	for i, n := range slices.Concat(chosen, s.Topology.Nodes()) {
 		repeated := i >= len(chosen) && slices.Contains(chosen, n)
-		if !repeated && n.HostID != c.opts.Self && s.Stays(n.HostID) && c.cluster.Alive(n) {
+		if !repeated && n.HostID != l.opts.Self && s.Stays(n.HostID) && l.cluster.Alive(n) {
 			out = append(out, n)
 		}
 	}
@@ -88,28 +88,28 @@ type handingOver struct {
 }
 
 // next is called when no request is in flight.
-func (e *handingOver) next() {
-	if e.err == nil || len(e.keepers) == 0 {
-		e.done(e.err)
+func (o *handingOver) next() {
+	if o.err == nil || len(o.keepers) == 0 {
+		o.done(o.err)
 		return
 	}
-	asked := e.keepers[:min(batchlogNodesMax, len(e.keepers))]
-	e.keepers, e.open = e.keepers[len(asked):], len(asked)
+	asked := o.keepers[:min(batchlogNodesMax, len(o.keepers))]
+	o.keepers, o.open = o.keepers[len(asked):], len(asked)
 	for _, n := range asked {
-		k := &batchlogNode{c: e.c, node: n, done: e.responded}
-		k.sendMutation(e.epoch, e.entry, e.c.cluster.WriteTimeout())
+		k := &batchlogNode{c: o.c, node: n, done: o.responded}
+		k.sendMutation(o.epoch, o.entry, o.c.cluster.WriteTimeout())
 	}
 }
 
-func (e *handingOver) responded(err error) {
-	e.mu.Lock()
-	e.open--
-	if e.err != nil {
-		e.err = err
+func (o *handingOver) responded(err error) {
+	o.mu.Lock()
+	o.open--
+	if o.err != nil {
+		o.err = err
 	}
-	over := e.open == 0
-	e.mu.Unlock()
+	over := o.open == 0
+	o.mu.Unlock()
 	if over {
-		e.next()
+		o.next()
 	}
 }

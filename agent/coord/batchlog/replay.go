@@ -49,17 +49,17 @@ func (b *storedBatch) start() meta.WriteStart {
 
 // Run periodically replays the batches of failed coordinators, which are those older than twice the write timeout,
 // until ctx is done.
-func (c *Log) Run(ctx context.Context) error {
+func (l *Log) Run(ctx context.Context) error {
 	// This node lowers all repairs until it has read its batchlog once, and a replay could take hours to do that.
-	_, err := c.eachPage(ctx, func(*meta.State, []storedBatch) time.Duration { return 0 })
+	_, err := l.eachPage(ctx, func(*meta.State, []storedBatch) time.Duration { return 0 })
 	if err != nil && ctx.Err() == nil {
-		c.opts.Log.Warn("cannot read the batchlog; repairs release no tombstones until a replay has read it",
+		l.opts.Log.Warn("cannot read the batchlog; repairs release no tombstones until a replay has read it",
 			"error", err)
 	}
 	for wait := replayEvery; pause.For(ctx, wait); {
-		scanTime, err := c.replayAll(ctx, 2*c.cluster.WriteTimeout())
+		scanTime, err := l.replayAll(ctx, 2*l.cluster.WriteTimeout())
 		if err != nil && ctx.Err() == nil {
-			c.opts.Log.Warn("batchlog replay failed, will retry", "error", err)
+			l.opts.Log.Warn("batchlog replay failed, will retry", "error", err)
 		}
 		wait = pauseAfter(scanTime)
 	}
@@ -72,15 +72,15 @@ func pauseAfter(scanTime time.Duration) time.Duration {
 }
 
 // Replay replays all batches in this node's batchlog that are at least ageMin old.
-func (c *Log) Replay(ctx context.Context, ageMin time.Duration) error {
-	_, err := c.replayAll(ctx, ageMin)
+func (l *Log) Replay(ctx context.Context, ageMin time.Duration) error {
+	_, err := l.replayAll(ctx, ageMin)
 	return err
 }
 
 // replayAll is Replay, and also returns the scan time of eachPage.
-func (c *Log) replayAll(ctx context.Context, ageMin time.Duration) (scanTime time.Duration, err error) {
+func (l *Log) replayAll(ctx context.Context, ageMin time.Duration) (scanTime time.Duration, err error) {
 	var first error
-	scanTime, err = c.eachPage(ctx, func(s *meta.State, page []storedBatch) time.Duration {
+	scanTime, err = l.eachPage(ctx, func(s *meta.State, page []storedBatch) time.Duration {
 		bytes := 0
 		ends := make(chan error, len(page))
 		waiting := 0
@@ -88,16 +88,16 @@ func (c *Log) replayAll(ctx context.Context, ageMin time.Duration) (scanTime tim
 			b := &page[i]
 			// Take the absolute age. A batch whose start is in the future was written before a clock was corrected, and
 			// must not wait until that time comes.
-			if c.opts.Clock.Now().Sub(b.began()).Abs() < ageMin {
+			if l.opts.Clock.Now().Sub(b.began()).Abs() < ageMin {
 				continue // its coordinator may still be writing it
 			}
 			if b.version == 0 {
-				first = cmp.Or(first, c.removeIfAbandoned(s, b.id))
+				first = cmp.Or(first, l.removeIfAbandoned(s, b.id))
 				continue
 			}
 			waiting++
 			bytes += b.size()
-			c.replay(s, b, ends)
+			l.replay(s, b, ends)
 		}
 
 		for range waiting {
@@ -106,7 +106,7 @@ func (c *Log) replayAll(ctx context.Context, ageMin time.Duration) (scanTime tim
 			}
 		}
 
-		if rate := c.cluster.ReplayBytesPerSec(); rate > 0 {
+		if rate := l.cluster.ReplayBytesPerSec(); rate > 0 {
 			share := max(1, rate/int64(max(1, len(s.Nodes))))
 			return time.Duration(float64(bytes) / float64(share) * float64(time.Second))
 		}
@@ -117,22 +117,22 @@ func (c *Log) replayAll(ctx context.Context, ageMin time.Duration) (scanTime tim
 
 // removeIfAbandoned removes a staged batch if its base write has failed. Such a batch holds view updates that were
 // stored ahead of that write, and has no version until the write is applied.
-func (c *Log) removeIfAbandoned(s *meta.State, id [16]byte) error {
-	if c.opts.Replica.IsStaging(id) {
+func (l *Log) removeIfAbandoned(s *meta.State, id [16]byte) error {
+	if l.opts.Replica.IsStaging(id) {
 		return nil
 	}
 	// The write may have succeeded since the caller has read the batch.
-	b, err := c.read(s, id)
+	b, err := l.read(s, id)
 	if b == nil || b.version != 0 {
 		return err
 	}
-	return c.removeBatch(id)
+	return l.removeBatch(id)
 }
 
 // LowerRepairs is replica.StoredBatches.LowerRepairs. When a repair completes, replicas reject replayed writes that
 // started before it. A batch that is still waiting here would then stay partly applied forever.
-func (c *Log) LowerRepairs(repairs []meta.Repair) []meta.LowerRepair {
-	return c.opts.Replica.StoredBatches().LowerRepairs(repairs)
+func (l *Log) LowerRepairs(repairs []meta.Repair) []meta.LowerRepair {
+	return l.opts.Replica.StoredBatches().LowerRepairs(repairs)
 }
 
 func (b *storedBatch) size() (n int) {
@@ -148,30 +148,30 @@ func (b *storedBatch) size() (n int) {
 //
 // f sends all batches of a page concurrently, so the page size grows only while f takes less than half the write
 // timeout.
-func (c *Log) eachPage(
+func (l *Log) eachPage(
 	ctx context.Context, f func(*meta.State, []storedBatch) (delay time.Duration),
 ) (scanTime time.Duration, err error) {
 	var window replica.Window
-	stored := c.opts.Replica.StoredBatches()
+	stored := l.opts.Replica.StoredBatches()
 	completeScan := stored.BeginScan()
 	for from := (row.Bound{Open: true}); ctx.Err() == nil; {
-		if err := c.replayMutex.LockContext(ctx); err != nil {
+		if err := l.replayMutex.LockContext(ctx); err != nil {
 			return scanTime, err
 		}
 
 		var delay, inCallback time.Duration
 		began := time.Now()
-		next, err := c.page(from, window.Size(), func(s *meta.State, page []storedBatch) {
+		next, err := l.page(from, window.Size(), func(s *meta.State, page []storedBatch) {
 			for _, b := range page {
 				stored.Found(s, b.id, b.start(), b.parts)
 			}
 			called := time.Now()
 			delay = f(s, page)
 			inCallback = time.Since(called)
-			window.Adjust(len(page), inCallback, c.cluster.WriteTimeout()/2, replayBatchesMax)
+			window.Adjust(len(page), inCallback, l.cluster.WriteTimeout()/2, replayBatchesMax)
 		})
 		scanTime += time.Since(began) - inCallback
-		c.replayMutex.Unlock()
+		l.replayMutex.Unlock()
 
 		if err == nil && next.Open {
 			completeScan()
@@ -185,21 +185,21 @@ func (c *Log) eachPage(
 	return scanTime, ctx.Err()
 }
 
-func (c *Log) page(from row.Bound, countMax int, f func(*meta.State, []storedBatch)) (next row.Bound, err error) {
-	s := c.opts.States.State()
+func (l *Log) page(from row.Bound, countMax int, f func(*meta.State, []storedBatch)) (next row.Bound, err error) {
+	s := l.opts.States.State()
 	t := s.Schema.Find("system", "batches")
 	if t == nil || !s.Founded() {
 		return row.Bound{Open: true}, nil
 	}
 	r := &batchReader{command: row.Command{
 		Table:  t,
-		Now:    c.opts.Clock.Now().Unix(),
+		Now:    l.opts.Clock.Now().Unix(),
 		Start:  from,
 		End:    row.Bound{Open: true},
 		Filter: row.Filter{Slices: row.AllRows()},
 	},
 		countMax: countMax, done: make(chan error, 1)}
-	c.opts.Replica.Read(s.Epoch, &r.command, r)
+	l.opts.Replica.Read(s.Epoch, &r.command, r)
 	if err := <-r.done; err != nil {
 		return from, err
 	}
@@ -210,12 +210,12 @@ func (c *Log) page(from row.Bound, countMax int, f func(*meta.State, []storedBat
 }
 
 // Load returns the updates of a batch in this node's batchlog, or none if it has been removed. It waits for the disk.
-func (c *Log) Load(s *meta.State, id [16]byte) ([][]byte, error) {
-	b, err := c.read(s, id)
+func (l *Log) Load(s *meta.State, id [16]byte) ([][]byte, error) {
+	b, err := l.read(s, id)
 	if b == nil {
 		return nil, err
 	}
-	updates, ok := c.updatesOf(b)
+	updates, ok := l.updatesOf(b)
 	if !ok {
 		return nil, errors.New("batchlog: cannot decode a batch")
 	}
@@ -223,14 +223,14 @@ func (c *Log) Load(s *meta.State, id [16]byte) ([][]byte, error) {
 }
 
 // read returns a batch in this node's batchlog, or nil if it has been removed or cannot be read.
-func (c *Log) read(s *meta.State, id [16]byte) (*storedBatch, error) {
+func (l *Log) read(s *meta.State, id [16]byte) (*storedBatch, error) {
 	r := &batchReader{countMax: 1, done: make(chan error, 1), command: row.Command{
 		Table:  s.Schema.Find("system", "batches"),
-		Now:    c.opts.Clock.Now().Unix(),
+		Now:    l.opts.Clock.Now().Unix(),
 		Keys:   []row.Key{{Prefix: s.Partitioner.Prefix(id[:]), Bytes: id[:]}},
 		Filter: row.Filter{Slices: row.AllRows()},
 	}}
-	c.opts.Replica.Read(s.Epoch, &r.command, r)
+	l.opts.Replica.Read(s.Epoch, &r.command, r)
 	if err := <-r.done; err != nil || len(r.found) == 0 {
 		return nil, err
 	}
@@ -318,30 +318,30 @@ func (r *batchReader) ReadDone(err error) { r.done <- err }
 
 // replay writes one batch and then removes it from this node's batchlog. It sends the outcome on the channel ends. The
 // other node that stores the batch does the same independently.
-func (c *Log) replay(s *meta.State, b *storedBatch, ends chan<- error) {
-	updates, ok := c.updatesOf(b)
+func (l *Log) replay(s *meta.State, b *storedBatch, ends chan<- error) {
+	updates, ok := l.updatesOf(b)
 	if !ok {
 		ends <- nil
 		return
 	}
-	c.opts.Replayed.Add(1)
-	c.cluster.WriteLate(s, updates, b.start(), func(err error) {
+	l.opts.Replayed.Add(1)
+	l.cluster.WriteLate(s, updates, b.start(), func(err error) {
 		if err != nil {
 			ends <- err
 			return
 		}
 		// the caller may be inside WriteDone, which must not start a write
-		c.opts.Go(func() { ends <- c.removeBatch(b.id) })
+		l.opts.Go(func() { ends <- l.removeBatch(b.id) })
 	})
 }
 
 // updatesOf returns the updates of a batch. It logs a batch that cannot be decoded, and reports false for it.
-func (c *Log) updatesOf(b *storedBatch) (updates [][]byte, ok bool) {
+func (l *Log) updatesOf(b *storedBatch) (updates [][]byte, ok bool) {
 	for _, p := range b.parts {
 		m := row.ReadMutation(p)
 		update, ok := m.Next()
 		if _, _, err := row.PeekUpdate(update); b.version != replica.BatchVersion || !ok || err != nil {
-			c.opts.Log.Error("cannot decode a batch in system.batches, skipping it",
+			l.opts.Log.Error("cannot decode a batch in system.batches, skipping it",
 				"id", helenus.HostID(b.id).String(), "version", b.version, "error", err)
 			return nil, false
 		}
@@ -351,13 +351,13 @@ func (c *Log) updatesOf(b *storedBatch) (updates [][]byte, ok bool) {
 }
 
 // removeBatch removes a batch from this node's batchlog.
-func (c *Log) removeBatch(id [16]byte) error {
-	s := c.opts.States.State()
+func (l *Log) removeBatch(id [16]byte) error {
+	s := l.opts.States.State()
 	t := s.Schema.Find("system", "batches")
-	now, micros := c.opts.Clock.Now(), c.opts.Clock.Micros()
+	now, micros := l.opts.Clock.Now(), l.opts.Clock.Micros()
 	mutation := appendBatchRemoval(nil, t, now, micros, id)
 	done := make(replica.WriteResult, 1)
-	c.opts.Replica.Write(&replica.LocalWrite{Epoch: s.Epoch, Mutation: mutation, Priority: store.Essential,
+	l.opts.Replica.Write(&replica.LocalWrite{Epoch: s.Epoch, Mutation: mutation, Priority: store.Essential,
 		Owner: done})
 	return <-done
 }

@@ -19,16 +19,16 @@ import (
 
 // CAS runs a conditional write to the end. The error is meant for the client, except for budget.ErrNoMemory and
 // row.NeedsLaterDefinition, after which the statement has had no effect.
-func (c *Proposer) CAS(q Request, op Write) (err error) {
+func (pr *Proposer) CAS(q Request, op Write) (err error) {
 	defer assert.Recover(&err)
 	assert.That(len(q.Command.Keys) == 1, "lwt: a conditional write must name exactly one partition")
-	r := c.newPaxosRun(q)
+	r := pr.newPaxosRun(q)
 	r.written = op.Written
 	// Check now, so that a statement that cannot succeed fails without waiting in the partition's queue.
 	if err := r.findParticipants(); err != nil {
 		return err
 	}
-	if err := c.checkAvailable(r.state, q.Command.Table.Keyspace, q.Command.Keys[0], op.Consistency); err != nil {
+	if err := pr.checkAvailable(r.state, q.Command.Table.Keyspace, q.Command.Keys[0], op.Consistency); err != nil {
 		return err
 	}
 	waited, err := r.enterQueue()

@@ -13,13 +13,13 @@ import (
 // Finish makes all replicas of a partition apply the partition's newest Paxos round. Repair calls it before comparing
 // data. Otherwise an update that was accepted but not applied everywhere could be completed after the tombstone of a
 // later delete has been purged, and would resurrect the row.
-func (c *Proposer) Finish(state *meta.State, t *schema.Table, key []byte) (err error) {
+func (pr *Proposer) Finish(state *meta.State, t *schema.Table, key []byte) (err error) {
 	defer assert.Recover(&err)
-	k := row.Key{Prefix: c.opts.Partitioner.Prefix(key), Bytes: slices.Clone(key)}
-	r := c.newPaxosRun(Request{
+	k := row.Key{Prefix: pr.opts.Partitioner.Prefix(key), Bytes: slices.Clone(key)}
+	r := pr.newPaxosRun(Request{
 		State:   state,
 		Serial:  helenus.Serial,
-		Command: &row.Command{Table: t, Now: c.opts.Clock.Now().Unix(), Keys: []row.Key{k}},
+		Command: &row.Command{Table: t, Now: pr.opts.Clock.Now().Unix(), Keys: []row.Key{k}},
 	})
 	// A majority is not enough here. It could miss a round that only one replica has accepted, which would then stay
 	// open beyond the repair.

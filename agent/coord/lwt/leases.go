@@ -35,16 +35,16 @@ const (
 )
 
 // AppendTo implements wire.Message.
-func (m *LeaseRequest) AppendTo(dst []byte) []byte {
-	return append(append(append(dst, byte(m.Action)), m.Table[:]...), m.Key...)
+func (r *LeaseRequest) AppendTo(dst []byte) []byte {
+	return append(append(append(dst, byte(r.Action)), r.Table[:]...), r.Key...)
 }
 
 // Decode implements wire.Message.
-func (m *LeaseRequest) Decode(b []byte) error {
-	if len(b) <= 1+len(m.Table) || LeaseAction(b[0]) > LeaseProbe {
+func (r *LeaseRequest) Decode(b []byte) error {
+	if len(b) <= 1+len(r.Table) || LeaseAction(b[0]) > LeaseProbe {
 		return fmt.Errorf("lwt: cannot decode lease request (%d bytes)", len(b))
 	}
-	*m = LeaseRequest{Action: LeaseAction(b[0]), Table: schema.TableID(b[1:]), Key: b[1+len(m.Table):]}
+	*r = LeaseRequest{Action: LeaseAction(b[0]), Table: schema.TableID(b[1:]), Key: b[1+len(r.Table):]}
 	return nil
 }
 
@@ -52,19 +52,19 @@ func (m *LeaseRequest) Decode(b []byte) error {
 type LeaseResponse struct{ Waited bool } // another node held it first
 
 // AppendTo implements wire.Message.
-func (m *LeaseResponse) AppendTo(dst []byte) []byte {
-	if m.Waited {
+func (r *LeaseResponse) AppendTo(dst []byte) []byte {
+	if r.Waited {
 		return append(dst, 1)
 	}
 	return append(dst, 0)
 }
 
 // Decode implements wire.Message.
-func (m *LeaseResponse) Decode(b []byte) error {
+func (r *LeaseResponse) Decode(b []byte) error {
 	if len(b) != 1 || b[0] > 1 {
 		return fmt.Errorf("lwt: cannot decode lease response (%d bytes)", len(b))
 	}
-	m.Waited = b[0] == 1
+	r.Waited = b[0] == 1
 	return nil
 }
 

@@ -133,7 +133,7 @@ type Proposer struct {
 func New(cluster Cluster, opts Options) *Proposer { return &Proposer{cluster: cluster, opts: opts} }
 
 // Verb returns the request that the Proposer serves for other nodes.
-func (c *Proposer) Verb() wire.Verb {
+func (pr *Proposer) Verb() wire.Verb {
 	return wire.Verb{
 		ID:          VerbLease,
 		Name:        "PAXOS_LEASE",
@@ -141,7 +141,7 @@ func (c *Proposer) Verb() wire.Verb {
 		Timeout:     leaseWaitMax,
 		NewRequest:  func() wire.Message { return new(LeaseRequest) },
 		NewResponse: func() wire.Message { return new(LeaseResponse) },
-		Handle:      c.leases.handle,
+		Handle:      pr.leases.handle,
 	}
 }
 

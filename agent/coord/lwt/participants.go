@@ -34,8 +34,8 @@ func (v votes) minus(o votes) votes { return votes{v[0] - o[0], v[1] - o[1]} }
 func (v votes) reach(need votes) bool { return v[0] >= need[0] && v[1] >= need[1] }
 
 // votesOf returns how a node's response counts: one vote in each set that contains the node.
-func (e *participants) votesOf(node *ring.Node) (v votes) {
-	for i, set := range e.sets {
+func (p *participants) votesOf(node *ring.Node) (v votes) {
+	for i, set := range p.sets {
 		if slices.ContainsFunc(set, func(n *ring.Node) bool { return n.HostID == node.HostID }) {
 			v[i] = 1
 		}
@@ -45,9 +45,9 @@ func (e *participants) votesOf(node *ring.Node) (v votes) {
 
 // grantor returns the replica that grants the partition's lease (see VerbLease), or nil. It is the first live one that
 // is not in skip, so all coordinators that see the same nodes respond choose the same one.
-func (e *participants) grantor(skip []helenus.HostID) *ring.Node {
-	for _, n := range e.sets[0] {
-		if slices.Contains(e.nodes, n) && !slices.Contains(skip, n.HostID) {
+func (p *participants) grantor(skip []helenus.HostID) *ring.Node {
+	for _, n := range p.sets[0] {
+		if slices.Contains(p.nodes, n) && !slices.Contains(skip, n.HostID) {
 			return n
 		}
 	}
@@ -55,7 +55,7 @@ func (e *participants) grantor(skip []helenus.HostID) *ring.Node {
 }
 
 // findParticipants returns the participants for a key, or Unavailable if too few are alive.
-func (c *Proposer) findParticipants(
+func (pr *Proposer) findParticipants(
 	state *meta.State, keyspace string, key row.Key, serial helenus.Consistency,
 ) (e participants, err error) {
 	p := state.Placement(keyspace)
@@ -63,9 +63,9 @@ func (c *Proposer) findParticipants(
 		return e, helenus.Invalid("keyspace %s does not exist", keyspace)
 	}
 
-	local := c.opts.Datacenter
+	local := pr.opts.Datacenter
 	takesPart := func(n *ring.Node) bool { return serial != helenus.LocalSerial || n.Datacenter == local }
-	tok := c.opts.Partitioner.Token(key.Bytes)
+	tok := pr.opts.Partitioner.Token(key.Bytes)
 	e.sets = [2][]*ring.Node{p.Replicas(tok), p.SecondWriteSet(tok)}
 	for i, of := range [...]*ring.Placement{p, p.OtherRing()} {
 		if i > 0 && !slices.ContainsFunc(e.sets[i], takesPart) {
@@ -77,21 +77,21 @@ func (c *Proposer) findParticipants(
 		// Each set needs its own majority. The old replicas alone could decide a round after they have handed over
 		// their state, and the new ones alone could miss a round that they have not copied yet.
 		e.need[i] = ring.BlockFor(serial, of.Strategy, local)
-		if err := ring.CheckLive(serial, of.Strategy, local, e.sets[i], e.need[i], c.cluster.Alive); err != nil {
-			c.opts.Unavailable.Add(1)
+		if err := ring.CheckLive(serial, of.Strategy, local, e.sets[i], e.need[i], pr.cluster.Alive); err != nil {
+			pr.opts.Unavailable.Add(1)
 			return e, err
 		}
 
 		for _, n := range e.sets[i] {
 			// A node that is in both sets is listed once, because its one response counts in both. Asking it twice
 			// could count its vote twice.
-			if c.cluster.Alive(n) && takesPart(n) && (i == 0 || e.votesOf(n)[0] == 0) {
+			if pr.cluster.Alive(n) && takesPart(n) && (i == 0 || e.votesOf(n)[0] == 0) {
 				e.nodes = append(e.nodes, n)
 			}
 		}
 	}
 
-	c.cluster.SortByProximity(e.nodes)
+	pr.cluster.SortByProximity(e.nodes)
 	// A sole replica applies a proposal as soon as it accepts it. During a movement the other set must vote too, so
 	// that would put an update into the table that may never be decided.
 	e.onlyOne = p.Strategy.Factor() == 1 && len(e.sets[0]) == 1 && e.sets[1] == nil
@@ -113,39 +113,39 @@ type paxosCall struct {
 }
 
 // step describes a participant's response for a trace.
-func (v *paxosCall) step() string {
+func (c *paxosCall) step() string {
 	switch {
-	case v.call.Verb == paxos.VerbProposal && v.vote.Accepted:
+	case c.call.Verb == paxos.VerbProposal && c.vote.Accepted:
 		return "Accepted the Paxos proposal"
-	case v.call.Verb == paxos.VerbProposal:
-		return "Rejected the Paxos proposal because of ballot " + v.vote.Ballot.String()
-	case v.response.Refused:
-		return "Rejected the Paxos ballot because of ballot " + v.response.Ballot.String()
+	case c.call.Verb == paxos.VerbProposal:
+		return "Rejected the Paxos proposal because of ballot " + c.vote.Ballot.String()
+	case c.response.Refused:
+		return "Rejected the Paxos ballot because of ballot " + c.response.Ballot.String()
 	}
 	step := "Promised the Paxos ballot"
-	if v.request.Ballot == (paxos.Ballot{}) {
+	if c.request.Ballot == (paxos.Ballot{}) {
 		step = "Reported its newest Paxos round"
 	}
-	if v.response.Open {
+	if c.response.Open {
 		step += "; the partition has an uncommitted round"
 	}
-	return fmt.Sprintf("%s; read %d bytes of rows and %d tombstone cells", step, len(v.response.Data),
-		v.response.Tombstones)
+	return fmt.Sprintf("%s; read %d bytes of rows and %d tombstone cells", step, len(c.response.Data),
+		c.response.Tombstones)
 }
 
 // CallDone implements wire.CallOwner.
-func (v *paxosCall) CallDone(call *wire.Call) {
-	v.err = call.Err
+func (c *paxosCall) CallDone(call *wire.Call) {
+	c.err = call.Err
 	switch m := call.Response.(type) {
 	case *paxos.PrepareResponse:
-		v.response = *m
+		c.response = *m
 	case *paxos.Vote:
-		v.vote = *m
+		c.vote = *m
 	}
-	if v.trace != nil {
-		v.trace.Responded(v.node.Endpoint, call.Served, v.err, v.step())
+	if c.trace != nil {
+		c.trace.Responded(c.node.Endpoint, call.Served, c.err, c.step())
 	}
-	v.to <- v
+	c.to <- c
 }
 
 // poll is one request that is sent to several participants.
@@ -257,16 +257,22 @@ func quorumOf(serial helenus.Consistency) helenus.Consistency {
 }
 
 // checkAvailable checks that enough replicas of a key are alive for a consistency level.
-func (c *Proposer) checkAvailable(state *meta.State, keyspace string, key row.Key, cl helenus.Consistency) error {
+func (pr *Proposer) checkAvailable(state *meta.State, keyspace string, key row.Key, cl helenus.Consistency) error {
 	p := state.Placement(keyspace)
 	if p == nil {
 		return helenus.Invalid("keyspace %s does not exist", keyspace)
 	}
-	replicas := p.Replicas(c.opts.Partitioner.Token(key.Bytes))
-	err := ring.CheckLive(cl, p.Strategy, c.opts.Datacenter, replicas, ring.BlockFor(cl, p.Strategy, c.opts.Datacenter),
-		c.cluster.Alive)
+	replicas := p.Replicas(pr.opts.Partitioner.Token(key.Bytes))
+	err := ring.CheckLive(
+		cl,
+		p.Strategy,
+		pr.opts.Datacenter,
+		replicas,
+		ring.BlockFor(cl, p.Strategy, pr.opts.Datacenter),
+		pr.cluster.Alive,
+	)
 	if err != nil {
-		c.opts.Unavailable.Add(1)
+		pr.opts.Unavailable.Add(1)
 	}
 	return err
 }

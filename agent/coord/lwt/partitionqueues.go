@@ -60,17 +60,17 @@ func (r *paxosRun) leaveQueue() { r.c.releaseLease(r.c.partitionQueues.leave(r.q
 
 // enter blocks until the partition is free. It returns nil if that has not happened by end, and reports
 // whether it has waited.
-func (l *partitionQueues) enter(name string, end time.Time) (_ *partitionQueue, waited bool) {
-	l.mu.Lock()
-	at := l.findLocked(name)
+func (q *partitionQueues) enter(name string, end time.Time) (_ *partitionQueue, waited bool) {
+	q.mu.Lock()
+	at := q.findLocked(name)
 	if !at.busy {
 		at.busy = true
-		l.mu.Unlock()
+		q.mu.Unlock()
 		return at, false
 	}
 	ready := make(chan struct{})
 	at.waiting = append(at.waiting, ready)
-	l.mu.Unlock()
+	q.mu.Unlock()
 	timer := time.NewTimer(time.Until(end))
 	defer timer.Stop()
 	select {
@@ -78,8 +78,8 @@ func (l *partitionQueues) enter(name string, end time.Time) (_ *partitionQueue, 
 		return at, true
 	case <-timer.C:
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	i := slices.Index(at.waiting, ready)
 	if i < 0 {
 		return at, true // it was granted just as the timer fired
@@ -88,31 +88,31 @@ func (l *partitionQueues) enter(name string, end time.Time) (_ *partitionQueue, 
 	return nil, true
 }
 
-func (l *partitionQueues) findLocked(name string) *partitionQueue {
-	if at := l.of[name]; at != nil {
+func (q *partitionQueues) findLocked(name string) *partitionQueue {
+	if at := q.of[name]; at != nil {
 		return at
 	}
-	if len(l.of) >= partitionQueuesMax {
+	if len(q.of) >= partitionQueuesMax {
 		now := time.Now()
-		for name, at := range l.of {
+		for name, at := range q.of {
 			if !at.busy && now.After(at.contendedUntil) {
-				delete(l.of, name)
+				delete(q.of, name)
 			}
 		}
 	}
-	if l.of == nil {
-		l.of = make(map[string]*partitionQueue)
+	if q.of == nil {
+		q.of = make(map[string]*partitionQueue)
 	}
 	at := &partitionQueue{name: name}
-	l.of[name] = at
+	q.of[name] = at
 	return at
 }
 
 // leave lets the next queued statement run. If this node holds the partition's lease, and either no statement is
 // waiting or the lease has been held for leaseHoldMax, leave returns the lease, and the caller must release it.
-func (l *partitionQueues) leave(at *partitionQueue) (over *lease) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (q *partitionQueues) leave(at *partitionQueue) (over *lease) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	if t := at.lease; t != nil && (len(at.waiting) == 0 || time.Since(t.began) > leaseHoldMax) {
 		over, at.lease = t, nil
 	}
@@ -123,7 +123,7 @@ func (l *partitionQueues) leave(at *partitionQueue) (over *lease) {
 	}
 	at.busy, at.waiting = false, nil
 	if !time.Now().Before(at.contendedUntil) {
-		delete(l.of, at.name)
+		delete(q.of, at.name)
 	}
 	return over
 }
@@ -139,11 +139,11 @@ type lease struct {
 }
 
 // CallDone implements wire.CallOwner.
-func (t *lease) CallDone(c *wire.Call) {
+func (l *lease) CallDone(c *wire.Call) {
 	if c.Err == nil && c.Response != nil {
-		t.response = *c.Response.(*LeaseResponse)
+		l.response = *c.Response.(*LeaseResponse)
 	}
-	t.done <- c.Err
+	l.done <- c.Err
 }
 
 // acquireLease acquires the partition's lease (see VerbLease) if the partition was recently contended. If that fails,
@@ -216,25 +216,25 @@ func (r *paxosRun) awaitLease(t *lease, end time.Time) error {
 	}
 }
 
-func (l *partitionQueue) leaseRequest(action LeaseAction) LeaseRequest {
+func (q *partitionQueue) leaseRequest(action LeaseAction) LeaseRequest {
 	const id = len(schema.TableID{})
-	return LeaseRequest{Action: action, Table: schema.TableID([]byte(l.name[:id])), Key: []byte(l.name[id:])}
+	return LeaseRequest{Action: action, Table: schema.TableID([]byte(q.name[:id])), Key: []byte(q.name[id:])}
 }
 
 // sendLease sends a request to a grantor. The result's channel receives the outcome.
-func (c *Proposer) sendLease(to *ring.Node, request LeaseRequest, timeout time.Duration) *lease {
+func (pr *Proposer) sendLease(to *ring.Node, request LeaseRequest, timeout time.Duration) *lease {
 	t := &lease{to: to, request: request, done: make(chan error, 1)}
 	t.call = wire.Call{Verb: VerbLease, Request: &t.request, Timeout: max(timeout, time.Millisecond), Owner: t}
-	c.cluster.Call(to, &t.call)
+	pr.cluster.Call(to, &t.call)
 	return t
 }
 
 // releaseLease releases a lease without waiting for the response. t may be nil.
-func (c *Proposer) releaseLease(t *lease) {
+func (pr *Proposer) releaseLease(t *lease) {
 	if t == nil {
 		return
 	}
 	request := t.request
 	request.Action = LeaseRelease
-	c.sendLease(t.to, request, leaseWaitMax)
+	pr.sendLease(t.to, request, leaseWaitMax)
 }

@@ -42,16 +42,16 @@ type roundRepair struct {
 	diff  row.RepairDiff
 }
 
-// compare reads the one partition of merged, which fills x.diff, and closes it.
-func (x *roundRepair) compare(merged row.Partitions) error {
+// compare reads the one partition of merged, which fills rr.diff, and closes it.
+func (rr *roundRepair) compare(merged row.Partitions) error {
 	defer func() { _ = merged.Close() }() // its sources are in memory, so closing cannot fail
 	p, err := merged.Next()
 	if p == nil || err != nil {
 		return err
 	}
 	for {
-		if limit := x.diff.SplitBytes; limit > 0 && x.diff.SizeBytes() > limit {
-			if err := x.TakeDiff(); err != nil {
+		if limit := rr.diff.SplitBytes; limit > 0 && rr.diff.SizeBytes() > limit {
+			if err := rr.TakeDiff(); err != nil {
 				return err
 			}
 		}
@@ -62,21 +62,21 @@ func (x *roundRepair) compare(merged row.Partitions) error {
 }
 
 // TakeDiff implements row.DiffSink.
-func (x *roundRepair) TakeDiff() error {
-	if err := x.diff.Refused(); err != nil {
+func (rr *roundRepair) TakeDiff() error {
+	if err := rr.diff.Refused(); err != nil {
 		return err
 	}
-	r := x.r
+	r := rr.r
 	q := Request{State: r.state, Command: r.command, Trace: r.trace}
-	for i := range x.found.rows {
-		for _, mutation := range x.diff.TakeAll(i) {
-			x.found.repaired = true
+	for i := range rr.found.rows {
+		for _, mutation := range rr.diff.TakeAll(i) {
+			rr.found.repaired = true
 			if !time.Now().Before(r.end) || r.c.cluster.Repair(q, mutation, quorumOf(r.serial)) != nil {
 				return r.errTimeout()
 			}
 		}
 	}
-	x.diff.ReleaseMemory()
+	rr.diff.ReleaseMemory()
 	return nil
 }
 

@@ -90,16 +90,16 @@ func summarize(answers []*paxos.PrepareResponse) *roundSummary {
 	return f
 }
 
-// checkReceived returns an error if an update in f needs a later definition than t. The proposer would evaluate its
+// checkReceived returns an error if an update in r needs a later definition than t. The proposer would evaluate its
 // conditions on a part of that update, and commit it in an epoch in which replicas would store only that part.
-// row.ResponseReader checks f.rows.
-func (f *roundSummary) checkReceived(t *schema.Table) error {
-	updates, err := row.Updates(f.future...)
+// row.ResponseReader checks r.rows.
+func (r *roundSummary) checkReceived(t *schema.Table) error {
+	updates, err := row.Updates(r.future...)
 	if err != nil {
 		return err
 	}
-	if len(f.update) > 0 {
-		updates = append(updates, f.update)
+	if len(r.update) > 0 {
+		updates = append(updates, r.update)
 	}
 	for _, update := range updates {
 		if err := row.CheckReceived(update, t); err != nil {
@@ -109,23 +109,23 @@ func (f *roundSummary) checkReceived(t *schema.Table) error {
 	return nil
 }
 
-// isAmbiguous reports whether f.update has cells of a column that t has dropped, but that may have been added again.
+// isAmbiguous reports whether r.update has cells of a column that t has dropped, but that may have been added again.
 // The proposer would overlook them, and remove them when it merges the update. It cannot fail either, because without
 // an ADD that would block the partition. So the replicas apply the update first, and their rows then show whether the
 // column exists.
-func (f *roundSummary) isAmbiguous(t *schema.Table) bool {
-	return len(f.update) > 0 && row.HasDataAfterDrop(f.update, t)
+func (r *roundSummary) isAmbiguous(t *schema.Table) bool {
+	return len(r.update) > 0 && row.HasDataAfterDrop(r.update, t)
 }
 
 // decision returns the commit of the newest round, which must be decided.
-func (f *roundSummary) decision() paxos.Decision {
-	return paxos.NewDecision(f.ballot, f.newest, f.update)
+func (r *roundSummary) decision() paxos.Decision {
+	return paxos.NewDecision(r.ballot, r.newest, r.update)
 }
 
 // sizeBytes returns the size of the rows and the update.
-func (f *roundSummary) sizeBytes() int {
-	n := len(f.update)
-	for _, data := range f.rows {
+func (r *roundSummary) sizeBytes() int {
+	n := len(r.update)
+	for _, data := range r.rows {
 		n += len(data)
 	}
 	return n
@@ -134,33 +134,33 @@ func (f *roundSummary) sizeBytes() int {
 // outcomeOf reports whether the earlier round with ballot b took effect, or will take effect once the newest round is
 // decided. Replicas remember only a few past rounds. If b is older than those, the outcome is unknown, and the result
 // named sure is false.
-func (f *roundSummary) outcomeOf(b paxos.Ballot) (took, sure bool) {
-	if f.ballot == b || slices.Contains(f.past, b) {
+func (r *roundSummary) outcomeOf(b paxos.Ballot) (took, sure bool) {
+	if r.ballot == b || slices.Contains(r.past, b) {
 		return true, true
 	}
-	return false, !f.past.Full() || b.After(f.past[0])
+	return false, !r.past.Full() || b.After(r.past[0])
 }
 
 // partitions returns a new iterator over the rows, with the newest round's update applied. It fails with errMoreNeeded
 // where a replica's response was truncated.
-func (f *roundSummary) partitions(c *row.Command, by token.Partitioner) (row.Partitions, error) {
-	merged, err := f.withUpdate(f.rows, c, by)
-	if err != nil || (len(f.rows) == 1 && len(f.update) == 0) {
+func (r *roundSummary) partitions(c *row.Command, by token.Partitioner) (row.Partitions, error) {
+	merged, err := r.withUpdate(r.rows, c, by)
+	if err != nil || (len(r.rows) == 1 && len(r.update) == 0) {
 		return merged, err // the replicas agree, so their samples are conclusive
 	}
 	return row.CheckSamples(merged, c), nil
 }
 
-// withUpdate merges some elements of f.rows with the newest round's update.
-func (f *roundSummary) withUpdate(rows [][]byte, c *row.Command, by token.Partitioner) (row.Partitions, error) {
+// withUpdate merges some elements of r.rows with the newest round's update.
+func (r *roundSummary) withUpdate(rows [][]byte, c *row.Command, by token.Partitioner) (row.Partitions, error) {
 	from := make([]row.Partitions, 0, len(rows)+1)
 	for _, data := range rows {
 		s := &replicaResponse{}
 		s.answers.Reset(data, c, by)
 		from = append(from, s)
 	}
-	if len(f.update) > 0 {
-		kept, err := keepUpdate(f.update, c.Table, by)
+	if len(r.update) > 0 {
+		kept, err := keepUpdate(r.update, c.Table, by)
 		if err != nil {
 			return nil, err
 		}
@@ -172,15 +172,15 @@ func (f *roundSummary) withUpdate(rows [][]byte, c *row.Command, by token.Partit
 // supersede makes sure that an update wins over the data that it replaces (rule 10). The update's timestamp, micros, is
 // later than all ordinary timestamps in the partition. But a client may have written a cell with a timestamp far in the
 // future. supersede raises the timestamps of just those parts of the update that would lose to such a cell.
-func (f *roundSummary) supersede(update []byte, micros int64, t *schema.Table, by token.Partitioner) ([]byte, error) {
-	updates, err := row.Updates(f.future...)
+func (r *roundSummary) supersede(update []byte, micros int64, t *schema.Table, by token.Partitioner) ([]byte, error) {
+	updates, err := row.Updates(r.future...)
 	if err != nil {
 		return nil, err
 	}
-	// The previous round's update may be in no replica's rows yet, so f.future need not cover it. If it has timestamps
+	// The previous round's update may be in no replica's rows yet, so r.future need not cover it. If it has timestamps
 	// in the future, the new update would lose to them.
-	if len(f.update) > 0 {
-		updates = append(updates, f.update)
+	if len(r.update) > 0 {
+		updates = append(updates, r.update)
 	}
 	if len(updates) == 0 {
 		return update, nil
@@ -232,17 +232,17 @@ type replicaResponse struct {
 }
 
 // Next implements row.Partitions.
-func (s *replicaResponse) Next() (row.Partition, error) {
-	p, err := s.answers.Next()
+func (r *replicaResponse) Next() (row.Partition, error) {
+	p, err := r.answers.Next()
 	if p == nil || err != nil {
 		return nil, err
 	}
-	s.part = replicaPartition{p, &s.answers}
-	return &s.part, nil
+	r.part = replicaPartition{p, &r.answers}
+	return &r.part, nil
 }
 
 // Close implements row.Partitions.
-func (s *replicaResponse) Close() error { return nil }
+func (r *replicaResponse) Close() error { return nil }
 
 type replicaPartition struct {
 	row.Partition

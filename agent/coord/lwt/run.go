@@ -57,10 +57,10 @@ type paxosRun struct {
 	failure  error // the last error from a replica
 }
 
-func (c *Proposer) newPaxosRun(q Request) *paxosRun {
+func (pr *Proposer) newPaxosRun(q Request) *paxosRun {
 	now := time.Now()
-	timeout, contention := c.cluster.Timeouts()
-	return &paxosRun{c: c, state: q.State, serial: q.Serial, command: q.Command, trace: q.Trace,
+	timeout, contention := pr.cluster.Timeouts()
+	return &paxosRun{c: pr, state: q.State, serial: q.Serial, command: q.Command, trace: q.Trace,
 		end: now.Add(timeout), giveUp: now.Add(min(timeout, contention))}
 }
 

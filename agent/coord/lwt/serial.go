@@ -15,11 +15,11 @@ import (
 // Read runs a serial read, which sees every conditional write that was decided before it. q.Command may have several
 // keys. consume is called with the partitions. If consume returns an iterator's error unchanged, it may be called again
 // from the start. *tombstones is raised to the highest number of tombstones that any replica scanned.
-func (c *Proposer) Read(
+func (pr *Proposer) Read(
 	q Request, deadline time.Time, tombstones *int, consume func(row.Partitions) error,
 ) (err error) {
 	defer assert.Recover(&err)
-	s := &serialRows{c: c, r: q, end: deadline, tombstones: tombstones}
+	s := &serialRows{c: pr, r: q, end: deadline, tombstones: tombstones}
 	for {
 		s.next, s.at = 0, nil
 		if err = consume(s); !errors.Is(err, errMoreNeeded) {
@@ -212,48 +212,48 @@ func (r *paxosRun) newMajorityRead() *majorityRead {
 }
 
 // askMore asks up to n further replicas.
-func (x *majorityRead) askMore(n int) {
-	n = min(n, len(x.r.participants.nodes)-x.asked)
-	x.poll.ask(x.r.participants.nodes[x.asked:x.asked+n], paxos.VerbPrepare, x.fillRequest)
-	x.asked += n
+func (r *majorityRead) askMore(n int) {
+	n = min(n, len(r.r.participants.nodes)-r.asked)
+	r.poll.ask(r.r.participants.nodes[r.asked:r.asked+n], paxos.VerbPrepare, r.fillRequest)
+	r.asked += n
 }
 
 // agreement waits until a majority reports the same ballot as its newest round, and returns those responses. It returns
 // nil if that becomes impossible or takes too long. stale is true if the replicas have changed.
-func (x *majorityRead) agreement() (same []*paxos.PrepareResponse, stale bool) {
-	need := x.r.participants.need
-	x.askMore(need[0])
+func (r *majorityRead) agreement() (same []*paxos.PrepareResponse, stale bool) {
+	need := r.r.participants.need
+	r.askMore(need[0])
 	for {
-		if same = sameBallot(x.answers, need); same != nil {
-			x.latencies.Record(time.Since(x.began))
+		if same = sameBallot(r.answers, need); same != nil {
+			r.latencies.Record(time.Since(r.began))
 			return same, false
 		}
 
-		if x.asked < len(x.r.participants.nodes) && !canAgree(x.answers, x.poll.open, need) {
-			x.askMore(1)
+		if r.asked < len(r.r.participants.nodes) && !canAgree(r.answers, r.poll.open, need) {
+			r.askMore(1)
 			continue
 		}
 		// Stop if nobody is left to respond, or if a majority has responded without agreeing and the rest are slow.
 		// A full Paxos round is faster than waiting for slow replicas.
-		if x.poll.open == (votes{}) || (x.late && x.r.hasMajority()) {
+		if r.poll.open == (votes{}) || (r.late && r.r.hasMajority()) {
 			return nil, false
 		}
 
-		x.poll.limitWait(x.r.received) // a table without speculative retries is never late
-		v := x.poll.next(x.askMoreAt)
+		r.poll.limitWait(r.r.received) // a table without speculative retries is never late
+		v := r.poll.next(r.askMoreAt)
 		switch {
-		case v == nil && !time.Now().Before(x.poll.end):
+		case v == nil && !time.Now().Before(r.poll.end):
 			return nil, false
 		case v == nil:
-			x.askMoreAt, x.late = x.r.end, true
-			x.askMore(1 + need[1]) // during a movement, a slow replica may be needed in both sets
+			r.askMoreAt, r.late = r.r.end, true
+			r.askMore(1 + need[1]) // during a movement, a slow replica may be needed in both sets
 		case v.err != nil:
-			if x.r.noteFailure(v) {
+			if r.r.noteFailure(v) {
 				return nil, true
 			}
 		default:
-			x.answers = append(x.answers, v)
-			x.r.countResponse(v)
+			r.answers = append(r.answers, v)
+			r.r.countResponse(v)
 		}
 	}
 }

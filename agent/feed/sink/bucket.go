@@ -42,11 +42,11 @@ func (e Env) prepareBucket(o Options) (opener, error) {
 }
 
 // Send implements Sink.
-func (s *objects) Send(ctx context.Context, events []Event) error {
-	if !s.opts.ByTable {
-		return s.put(
+func (o *objects) Send(ctx context.Context, events []Event) error {
+	if !o.opts.ByTable {
+		return o.put(
 			ctx,
-			fmt.Sprintf("%s/%02d/%s%s", s.opts.Feed, s.opts.Lane, events[0].Version, objectSuffix),
+			fmt.Sprintf("%s/%02d/%s%s", o.opts.Feed, o.opts.Lane, events[0].Version, objectSuffix),
 			events,
 		)
 	}
@@ -58,9 +58,9 @@ func (s *objects) Send(ctx context.Context, events []Event) error {
 		for n < len(left) && left[n].Topic == first.Topic {
 			n++
 		}
-		name := fmt.Sprintf("%s/%s/date=%s/%02d-%s%s", s.opts.Feed, first.Topic, first.Time.UTC().Format(time.DateOnly),
-			s.opts.Lane, first.Version, objectSuffix)
-		if err := s.put(ctx, name, left[:n]); err != nil {
+		name := fmt.Sprintf("%s/%s/date=%s/%02d-%s%s", o.opts.Feed, first.Topic, first.Time.UTC().Format(time.DateOnly),
+			o.opts.Lane, first.Version, objectSuffix)
+		if err := o.put(ctx, name, left[:n]); err != nil {
 			return err
 		}
 		left = left[n:]
@@ -68,18 +68,18 @@ func (s *objects) Send(ctx context.Context, events []Event) error {
 	return nil
 }
 
-func (s *objects) put(ctx context.Context, name string, events []Event) error {
+func (o *objects) put(ctx context.Context, name string, events []Event) error {
 	var body bytes.Buffer
-	s.zip.Reset(&body)
+	o.zip.Reset(&body)
 	for _, e := range events {
-		_, _ = s.zip.Write(e.Value) // Close repeats any error
-		_, _ = s.zip.Write([]byte{'\n'})
+		_, _ = o.zip.Write(e.Value) // Close repeats any error
+		_, _ = o.zip.Write([]byte{'\n'})
 	}
-	if err := s.zip.Close(); err != nil {
+	if err := o.zip.Close(); err != nil {
 		return err
 	}
 	return WithDeadline(ctx, func(ctx context.Context) error {
-		return s.to.Put(ctx, name, &body)
+		return o.to.Put(ctx, name, &body)
 	})
 }
 

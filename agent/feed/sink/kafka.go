@@ -132,39 +132,39 @@ func openKafka(ctx context.Context, o Options, prefix string, options []kgo.Opt)
 }
 
 // Send implements Sink. A failed transaction is aborted by the lane's next producer.
-func (s *kafka) Send(ctx context.Context, events []Event) error {
-	return WithDeadline(ctx, func(ctx context.Context) error { return s.transact(ctx, events) })
+func (k *kafka) Send(ctx context.Context, events []Event) error {
+	return WithDeadline(ctx, func(ctx context.Context) error { return k.transact(ctx, events) })
 }
 
-func (s *kafka) transact(ctx context.Context, events []Event) error {
+func (k *kafka) transact(ctx context.Context, events []Event) error {
 	// The client does not give up on records that a broker may have received, unless it is closed.
-	defer context.AfterFunc(ctx, s.Close)()
-	if err := s.claimTopics(ctx, events); err != nil {
+	defer context.AfterFunc(ctx, k.Close)()
+	if err := k.claimTopics(ctx, events); err != nil {
 		return err
 	}
-	if err := s.producer.BeginTransaction(); err != nil {
+	if err := k.producer.BeginTransaction(); err != nil {
 		return explain("begin a Kafka transaction", err)
 	}
 	rows, control := splitControl(events)
-	if err := s.produceAll(ctx, rows); err != nil {
+	if err := k.produceAll(ctx, rows); err != nil {
 		return err
 	}
-	control, err := s.withOffsets(ctx, control)
+	control, err := k.withOffsets(ctx, control)
 	if err != nil {
 		return err
 	}
-	if err := s.produceAll(ctx, control); err != nil {
+	if err := k.produceAll(ctx, control); err != nil {
 		return err
 	}
-	if err := s.producer.EndTransaction(ctx, kgo.TryCommit); err != nil {
+	if err := k.producer.EndTransaction(ctx, kgo.TryCommit); err != nil {
 		return explain("commit a Kafka transaction", cmp.Or(ctx.Err(), err))
 	}
 	return nil
 }
 
-func (s *kafka) produceAll(ctx context.Context, events []Event) error {
-	for records := s.recordsOf(events); len(records) > 0; {
-		n, err := s.produce(ctx, records)
+func (k *kafka) produceAll(ctx context.Context, events []Event) error {
+	for records := k.recordsOf(events); len(records) > 0; {
+		n, err := k.produce(ctx, records)
 		if err != nil {
 			return err
 		}
@@ -179,15 +179,15 @@ type record struct {
 	version string
 }
 
-func (s *kafka) recordsOf(events []Event) []record {
+func (k *kafka) recordsOf(events []Event) []record {
 	records := make([]record, 0, len(events))
 	for _, e := range events {
-		t := s.topics[s.prefix+e.Topic]
+		t := k.topics[k.prefix+e.Topic]
 		r := &kgo.Record{
 			Topic:     t.Name,
 			Key:       e.Key,
 			Value:     e.Value,
-			Partition: partitionOf(e, t.partitions, s.standard),
+			Partition: partitionOf(e, t.partitions, k.standard),
 		}
 		records = append(records, record{r, e.Version})
 		if e.Deletes {
@@ -213,8 +213,8 @@ type recordBatch struct {
 }
 
 // produce writes the first records, up to BatchBytesMax for any partition, and returns their number.
-func (s *kafka) produce(ctx context.Context, records []record) (int, error) {
-	batches, limit := map[partition]recordBatch{}, cmp.Or(s.opts.BatchBytesMax, math.MaxInt)
+func (k *kafka) produce(ctx context.Context, records []record) (int, error) {
+	batches, limit := map[partition]recordBatch{}, cmp.Or(k.opts.BatchBytesMax, math.MaxInt)
 	taken := make([]*kgo.Record, 0, len(records))
 	for _, r := range records {
 		to := partition{r.Topic, r.Partition}
@@ -225,7 +225,7 @@ func (s *kafka) produce(ctx context.Context, records []record) (int, error) {
 		}
 		batches[to], taken = b, append(taken, r.Record)
 	}
-	for _, result := range s.producer.ProduceSync(ctx, taken...) {
+	for _, result := range k.producer.ProduceSync(ctx, taken...) {
 		r, err := result.Record, result.Err
 		if errors.Is(err, kerr.MessageTooLarge) || errors.Is(err, kerr.RecordListTooLarge) {
 			err = batches[partition{r.Topic, r.Partition}].errTooLarge()
@@ -245,7 +245,7 @@ func (b recordBatch) errTooLarge() error {
 }
 
 // Close implements Sink.
-func (s *kafka) Close() { s.producer.Close() }
+func (k *kafka) Close() { k.producer.Close() }
 
 // explain adds the operation and the remedy to an error of the Kafka client.
 func explain(what string, err error) error {

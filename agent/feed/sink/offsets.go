@@ -16,16 +16,16 @@ import (
 // withOffsets returns control events with the member "offsets", which has the current end of each partition of the topics
 // that they cover. Kafka keeps no order between topics, so a consumer needs that to apply them after their rows. It must
 // be called when those rows have been produced.
-func (s *kafka) withOffsets(ctx context.Context, events []Event) ([]Event, error) {
+func (k *kafka) withOffsets(ctx context.Context, events []Event) ([]Event, error) {
 	covered := map[string]bool{}
 	for _, e := range events {
 		for _, topic := range e.Covers {
-			covered[s.prefix+topic] = true
+			covered[k.prefix+topic] = true
 		}
 	}
 	var ends map[string][]int64
 	err := retry(ctx, func() (err error) {
-		ends, err = s.endOffsets(ctx, slices.Sorted(maps.Keys(covered)))
+		ends, err = k.endOffsets(ctx, slices.Sorted(maps.Keys(covered)))
 		return err
 	})
 	if err != nil {
@@ -35,8 +35,8 @@ func (s *kafka) withOffsets(ctx context.Context, events []Event) ([]Event, error
 	for i, e := range events {
 		own := map[string][]int64{}
 		for _, topic := range e.Covers {
-			if offsets, exists := ends[s.prefix+topic]; exists {
-				own[s.prefix+topic] = offsets
+			if offsets, exists := ends[k.prefix+topic]; exists {
+				own[k.prefix+topic] = offsets
 			}
 		}
 		text, _ := json.Marshal(own) // the type cannot fail to encode
@@ -47,20 +47,20 @@ func (s *kafka) withOffsets(ctx context.Context, events []Event) ([]Event, error
 
 // endOffsets returns the high watermarks of the named topics, skipping any that do not exist. The watermarks lie beyond
 // every record that has been acknowledged to any lane or former publisher.
-func (s *kafka) endOffsets(ctx context.Context, names []string) (map[string][]int64, error) {
+func (k *kafka) endOffsets(ctx context.Context, names []string) (map[string][]int64, error) {
 	counts := map[string]int{}
 	var unclaimed []string
 	for _, name := range names {
-		if t, ok := s.topics[name]; ok {
+		if t, ok := k.topics[name]; ok {
 			counts[name] = t.partitions
 		} else {
 			unclaimed = append(unclaimed, name)
 		}
 	}
 
-	others, err := s.describe(ctx, unclaimed, false)
+	others, err := k.describe(ctx, unclaimed, false)
 	if failed, ok := errors.AsType[*topicError](err); ok {
-		err = s.checkAbsent(failed.causes)
+		err = k.checkAbsent(failed.causes)
 	}
 	if err != nil {
 		return nil, err
@@ -83,7 +83,7 @@ func (s *kafka) endOffsets(ctx context.Context, names []string) (map[string][]in
 		}
 		request.Topics = append(request.Topics, topic)
 	}
-	response, err := request.RequestWith(ctx, s.producer)
+	response, err := request.RequestWith(ctx, k.producer)
 	if err != nil {
 		return nil, err
 	}
@@ -109,8 +109,8 @@ func (s *kafka) endOffsets(ctx context.Context, names []string) (map[string][]in
 
 // checkAbsent returns an error if any of the topics that the brokers cannot describe may have rows. With ACLs for single
 // topics, the brokers deny access to those that the feed has never needed, whether they exist or not.
-func (s *kafka) checkAbsent(causes map[string]error) error {
-	claimed := s.opts.Claims.Claimed()
+func (k *kafka) checkAbsent(causes map[string]error) error {
+	claimed := k.opts.Claims.Claimed()
 	for _, name := range slices.Sorted(maps.Keys(causes)) {
 		switch err := causes[name]; {
 		case errors.Is(err, kerr.UnknownTopicOrPartition), errors.Is(err, kerr.InvalidTopicException):

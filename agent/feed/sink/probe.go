@@ -38,8 +38,8 @@ func (e Env) Probe(ctx context.Context, o Options) (warnings []string, _ error) 
 }
 
 // probe posts an empty array. A server that rejects only that content has been reached.
-func (s *webhook) probe(ctx context.Context) ([]string, error) {
-	status, err := s.post(ctx, nil)
+func (w *webhook) probe(ctx context.Context) ([]string, error) {
+	status, err := w.post(ctx, nil)
 	if err != nil || status == http.StatusBadRequest || status == http.StatusUnprocessableEntity {
 		return nil, err
 	}
@@ -47,27 +47,27 @@ func (s *webhook) probe(ctx context.Context) ([]string, error) {
 }
 
 // probe writes an object without events.
-func (s *objects) probe(ctx context.Context) ([]string, error) {
-	name := s.opts.Feed + "/probe" + objectSuffix
-	if err := s.put(ctx, name, nil); err != nil && !errors.Is(err, bucket.ErrExists) {
+func (o *objects) probe(ctx context.Context) ([]string, error) {
+	name := o.opts.Feed + "/probe" + objectSuffix
+	if err := o.put(ctx, name, nil); err != nil && !errors.Is(err, bucket.ErrExists) {
 		return nil, err
 	}
-	_ = s.to.Delete(ctx, name) // a feed needs no permission for that, and readers accept the object
+	_ = o.to.Delete(ctx, name) // a feed needs no permission for that, and readers accept the object
 	return nil, nil
 }
 
 // probe creates the control topic if it may, and warns if that topic loses records.
-func (s *kafka) probe(ctx context.Context) ([]string, error) {
-	name := s.prefix + ControlTopic
+func (k *kafka) probe(ctx context.Context) ([]string, error) {
+	name := k.prefix + ControlTopic
 	create := kmsg.NewPtrCreateTopicsRequest()
 	create.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: name, NumPartitions: 1, ReplicationFactor: -1,
 		Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: "cleanup.policy", Value: new("compact")}}}}
-	_, _ = create.RequestWith(ctx, s.producer) // it may exist, or be left to an administrator
+	_, _ = create.RequestWith(ctx, k.producer) // it may exist, or be left to an administrator
 	err := retry(ctx, func() error {
-		_, err := s.describe(ctx, []string{name}, true)
+		_, err := k.describe(ctx, []string{name}, true)
 		return err
 	})
-	if err != nil || !s.losesRecords(ctx, name) {
+	if err != nil || !k.losesRecords(ctx, name) {
 		return nil, err
 	}
 	return []string{fmt.Sprintf("topic %s deletes old records, so a consumer that starts later can keep deleted rows; "+
@@ -75,11 +75,11 @@ func (s *kafka) probe(ctx context.Context) ([]string, error) {
 }
 
 // losesRecords reports whether a topic is known to have a retention.
-func (s *kafka) losesRecords(ctx context.Context, topic string) bool {
+func (k *kafka) losesRecords(ctx context.Context, topic string) bool {
 	request := kmsg.NewPtrDescribeConfigsRequest()
 	request.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic,
 		ResourceName: topic, ConfigNames: []string{"cleanup.policy", "retention.ms", "retention.bytes"}}}
-	response, err := request.RequestWith(ctx, s.producer)
+	response, err := request.RequestWith(ctx, k.producer)
 	if err != nil || len(response.Resources) != 1 {
 		return false
 	}

@@ -80,36 +80,36 @@ func retry(ctx context.Context, request func() error) error {
 
 // claimTopics claims the topics of the given events, if the topics are new or have changed. If the events include a
 // control event, which even an idle feed sends, it also checks the feed's other topics.
-func (s *kafka) claimTopics(ctx context.Context, events []Event) error {
+func (k *kafka) claimTopics(ctx context.Context, events []Event) error {
 	var names, others []string
 	for _, e := range events {
-		if !slices.Contains(names, s.prefix+e.Topic) {
-			names = append(names, s.prefix+e.Topic)
+		if !slices.Contains(names, k.prefix+e.Topic) {
+			names = append(names, k.prefix+e.Topic)
 		}
 	}
 	var topics []Topic
-	if err := retry(ctx, func() (err error) { topics, err = s.describe(ctx, names, true); return err }); err != nil {
+	if err := retry(ctx, func() (err error) { topics, err = k.describe(ctx, names, true); return err }); err != nil {
 		return err
 	}
 
-	if slices.Contains(names, s.prefix+ControlTopic) {
-		others = slices.DeleteFunc(s.opts.Claims.Claimed(), func(n string) bool { return slices.Contains(names, n) })
+	if slices.Contains(names, k.prefix+ControlTopic) {
+		others = slices.DeleteFunc(k.opts.Claims.Claimed(), func(n string) bool { return slices.Contains(names, n) })
 	}
-	idle, _ := s.describe(ctx, others, false) // a topic may be missing while it has no events
-	topics = slices.DeleteFunc(append(topics, idle...), func(t Topic) bool { return s.topics[t.Name].Topic == t })
+	idle, _ := k.describe(ctx, others, false) // a topic may be missing while it has no events
+	topics = slices.DeleteFunc(append(topics, idle...), func(t Topic) bool { return k.topics[t.Name].Topic == t })
 	if len(topics) == 0 {
 		return nil
 	}
 
-	used, err := s.opts.Claims.Claim(ctx, topics, s)
+	used, err := k.opts.Claims.Claim(ctx, topics, k)
 	if err != nil {
 		return err
 	}
 	for _, t := range topics {
-		if before, ok := s.topics[t.Name]; ok && before.ID != t.ID {
-			s.producer.PurgeTopicsFromProducing(t.Name) // or the client keeps the former ID
+		if before, ok := k.topics[t.Name]; ok && before.ID != t.ID {
+			k.producer.PurgeTopicsFromProducing(t.Name) // or the client keeps the former ID
 		}
-		s.topics[t.Name] = claimedTopic{t, used[t.Name]}
+		k.topics[t.Name] = claimedTopic{t, used[t.Name]}
 	}
 	return nil
 }
@@ -123,7 +123,7 @@ type topicError struct {
 func (e *topicError) Unwrap() error { return e.error }
 
 // describe returns the named topics that are available, and a *topicError for the others.
-func (s *kafka) describe(ctx context.Context, names []string, create bool) (topics []Topic, _ error) {
+func (k *kafka) describe(ctx context.Context, names []string, create bool) (topics []Topic, _ error) {
 	if len(names) == 0 {
 		return nil, nil
 	}
@@ -133,7 +133,7 @@ func (s *kafka) describe(ctx context.Context, names []string, create bool) (topi
 	for _, name := range names {
 		request.Topics = append(request.Topics, kmsg.MetadataRequestTopic{Topic: &name})
 	}
-	response, err := request.RequestWith(ctx, s.producer)
+	response, err := request.RequestWith(ctx, k.producer)
 	if err != nil {
 		return nil, explain("describe Kafka topics", cmp.Or(ctx.Err(), err))
 	}
@@ -162,13 +162,13 @@ func (s *kafka) describe(ctx context.Context, names []string, create bool) (topi
 }
 
 // Fence implements Fencer.
-func (s *kafka) Fence(ctx context.Context, p Producers) error {
+func (k *kafka) Fence(ctx context.Context, p Producers) error {
 	for lane := range p.Lanes {
 		request := kmsg.NewPtrInitProducerIDRequest()
 		request.TransactionalID = new(p.transactionalID(lane))
 		request.TransactionTimeoutMillis = int32(connectTimeout.Milliseconds())
 		err := retry(ctx, func() error {
-			response, err := request.RequestWith(ctx, s.producer)
+			response, err := request.RequestWith(ctx, k.producer)
 			if err != nil {
 				return err
 			}

@@ -42,10 +42,10 @@ func (e Env) prepareWebhook(o Options) (opener, error) {
 }
 
 // Send implements Sink. It splits a batch that the server finds too large.
-func (s *webhook) Send(ctx context.Context, events []Event) error {
+func (w *webhook) Send(ctx context.Context, events []Event) error {
 	var status int
 	err := WithDeadline(ctx, func(ctx context.Context) (err error) {
-		status, err = s.post(ctx, events)
+		status, err = w.post(ctx, events)
 		return err
 	})
 	switch half := len(events) / 2; {
@@ -54,10 +54,10 @@ func (s *webhook) Send(ctx context.Context, events []Event) error {
 	case status == http.StatusRequestEntityTooLarge && half == 0:
 		return &EventSizeError{events[0].Version}
 	case status == http.StatusRequestEntityTooLarge:
-		if err := s.Send(ctx, events[:half]); err != nil {
+		if err := w.Send(ctx, events[:half]); err != nil {
 			return err
 		}
-		return s.Send(ctx, events[half:])
+		return w.Send(ctx, events[half:])
 	}
 	return errOfStatus(status)
 }
@@ -74,7 +74,7 @@ func errOfStatus(status int) error {
 	return fmt.Errorf("the webhook responds with %d %s", status, http.StatusText(status))
 }
 
-func (s *webhook) post(ctx context.Context, events []Event) (status int, _ error) {
+func (w *webhook) post(ctx context.Context, events []Event) (status int, _ error) {
 	size := 2
 	for _, e := range events {
 		size += len(e.Value) + 1
@@ -84,18 +84,18 @@ func (s *webhook) post(ctx context.Context, events []Event) (status int, _ error
 		body = append(append(body, e.Value...), ',')
 	}
 	body = append(bytes.TrimSuffix(body, []byte{','}), ']')
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, s.address, bytes.NewReader(body))
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, w.address, bytes.NewReader(body))
 	if err != nil {
 		return 0, err
 	}
 	request.Header.Set("Content-Type", "application/json")
 	request.Header["Idempotency-Key"] = nil // not sent, but lets the transport retry if an idle connection was closed
-	if value := s.login["authorization"]; value != "" {
+	if value := w.login["authorization"]; value != "" {
 		request.Header.Set("Authorization", value)
-	} else if name := s.login["username"]; name != "" {
-		request.SetBasicAuth(name, s.login["password"])
+	} else if name := w.login["username"]; name != "" {
+		request.SetBasicAuth(name, w.login["password"])
 	}
-	response, err := s.transport.RoundTrip(request)
+	response, err := w.transport.RoundTrip(request)
 	if err != nil {
 		return 0, err
 	}
@@ -105,4 +105,4 @@ func (s *webhook) post(ctx context.Context, events []Event) (status int, _ error
 }
 
 // Close implements Sink.
-func (s *webhook) Close() { s.transport.CloseIdleConnections() }
+func (w *webhook) Close() { w.transport.CloseIdleConnections() }

@@ -59,7 +59,10 @@ func (d *decision) verdict() report.MaintenanceVerdict {
 	if v := worst(found); v.Obstacle != "" {
 		return v
 	}
-	return report.MaintenanceVerdict{Warning: d.warning(ranges, checked), Slow: d.slowWarning(ranges, checked, replicas)}
+	return report.MaintenanceVerdict{
+		Warning: d.warning(ranges, checked),
+		Slow:    d.slowWarning(ranges, checked, replicas),
+	}
 }
 
 // slowWarning names a slow replica without which some range would not meet the level once the nodes have stopped.
@@ -77,8 +80,15 @@ func (d *decision) slowWarning(ranges []keyspaceRange, checked []helenus.HostID,
 			})
 			if len(slow) > 0 && len(remaining) >= need && len(remaining)-len(slow) < need {
 				why := d.speeds[slow[0]].Slow[0]
-				return fmt.Sprintf("while %s is stopped, requests at %s in keyspace %s must wait for %s, whose %s is slow: %s",
-					d.address(n.HostID), d.level, r.keyspace, d.address(slow[0]), why.Resource, why.Evidence)
+				return fmt.Sprintf(
+					"while %s is stopped, requests at %s in keyspace %s must wait for %s, whose %s is slow: %s",
+					d.address(n.HostID),
+					d.level,
+					r.keyspace,
+					d.address(slow[0]),
+					why.Resource,
+					why.Evidence,
+				)
 			}
 		}
 	}

@@ -228,10 +228,13 @@ func TestWarningAboutSlowNode(t *testing.T) {
 	} {
 		w := newWorld(t)
 		w.stopping, w.level = hosts(3), tt.level
-		w.speeds = map[helenus.HostID]slowness.Verdict{host(tt.slow): {Slow: []report.Slowness{{Resource: report.SlowCPU}}}}
+		w.speeds = map[helenus.HostID]slowness.Verdict{
+			host(tt.slow): {Slow: []report.Slowness{{Resource: report.SlowCPU}}},
+		}
 
 		v := w.verdict()
-		if v.Obstacle != "" || strings.Contains(v.Slow, "10.0.0.5, whose CPU is slow") != tt.want || (v.Slow != "") != tt.want {
+		if v.Obstacle != "" || strings.Contains(v.Slow, "10.0.0.5, whose CPU is slow") != tt.want ||
+			(v.Slow != "") != tt.want {
 			t.Errorf("%+v: got %+v", tt, v)
 		}
 	}

@@ -56,7 +56,11 @@ func findings(count, faultyWindows int, fault func([]node)) string {
 			for peer := range nodes {
 				if peer != i {
 					neighbors[i] = append(neighbors[i], id(peer))
-					next.peers[id(peer)] = wire.Latency{Responses: 10, Network: 10 * n.network[peer], Fastest: n.fastest[peer]}
+					next.peers[id(peer)] = wire.Latency{
+						Responses: 10,
+						Network:   10 * n.network[peer],
+						Fastest:   n.fastest[peer],
+					}
 				}
 			}
 			next.values[roundTripMicros], next.values[fastestMicros] = networkTimes(next.peers, neighbors[i])

@@ -65,9 +65,9 @@ func isDeferred(run *report.Balancing, host helenus.HostID) bool {
 }
 
 // isCleaning reports whether the run has to wait for the cleanup of a live node.
-func (b *Rebalancer) isCleaning(s *meta.State, run *report.Balancing) bool {
+func (re *Rebalancer) isCleaning(s *meta.State, run *report.Balancing) bool {
 	return slices.ContainsFunc(s.Leftovers, func(l meta.Leftover) bool {
-		return !isDeferred(run, l.Host) && b.opts.Members.Alive(l.Host)
+		return !isDeferred(run, l.Host) && re.opts.Members.Alive(l.Host)
 	})
 }
 
@@ -84,15 +84,15 @@ func blockers(s *meta.State, step *report.BalanceMove) []helenus.HostID {
 }
 
 // finish ends a run. If live nodes have put off their cleanup, it requests that instead, and a later step ends the run.
-func (b *Rebalancer) finish(ctx context.Context, s *meta.State, state report.BalanceState, reason string) error {
+func (re *Rebalancer) finish(ctx context.Context, s *meta.State, state report.BalanceState, reason string) error {
 	var hosts []helenus.HostID
 	for _, l := range s.Leftovers {
-		if b.opts.Members.Alive(l.Host) {
+		if re.opts.Members.Alive(l.Host) {
 			hosts = append(hosts, l.Host)
 		}
 	}
 	if len(hosts) > 0 {
-		return requestCleanup(ctx, b.record, hosts)
+		return requestCleanup(ctx, re.record, hosts)
 	}
-	return b.change(ctx, func(run *report.Balancing) bool { return b.end(run, state, reason) })
+	return re.change(ctx, func(run *report.Balancing) bool { return re.end(run, state, reason) })
 }

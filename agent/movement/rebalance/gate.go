@@ -18,15 +18,15 @@ const judgeTime = 30 * time.Second
 
 // checkMayMove returns the reason why no move may start now, or nil if one may. The text avoids numbers that keep
 // changing, such as the current load, because every new text is committed to the metadata.
-func (b *Rebalancer) checkMayMove(ctx context.Context, s *meta.State, run *report.Balancing) error {
-	if err := b.checkStable(s); err != nil {
+func (re *Rebalancer) checkMayMove(ctx context.Context, s *meta.State, run *report.Balancing) error {
+	if err := re.checkStable(s); err != nil {
 		return err
 	}
 
-	now := b.opts.Now()
+	now := re.opts.Now()
 	windows := run.Request.Windows
 	if len(windows) == 0 {
-		goal, _, _ := b.goal.Load(s) // planning reports a goal that cannot be decoded
+		goal, _, _ := re.goal.Load(s) // planning reports a goal that cannot be decoded
 		windows = goal.Windows
 	}
 	open := len(windows) == 0 || slices.ContainsFunc(windows, func(text string) bool {
@@ -53,21 +53,21 @@ func (b *Rebalancer) checkMayMove(ctx context.Context, s *meta.State, run *repor
 	}
 
 	if run.Request.LoadMax > 0 {
-		return b.checkLoad(ctx, s, run.Request.LoadMax)
+		return re.checkLoad(ctx, s, run.Request.LoadMax)
 	}
 	return nil
 }
 
 // checkLoad returns an error if some node's load average per CPU is above loadMax or unknown, and nil otherwise.
-func (b *Rebalancer) checkLoad(ctx context.Context, s *meta.State, loadMax float64) error {
+func (re *Rebalancer) checkLoad(ctx context.Context, s *meta.State, loadMax float64) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	for _, n := range s.Nodes {
-		if !b.opts.Members.Alive(n.HostID) {
+		if !re.opts.Members.Alive(n.HostID) {
 			continue
 		}
 		address := n.Broadcast.Addr().String()
-		node, err := b.opts.Members.Node(n.HostID.String())
+		node, err := re.opts.Members.Node(n.HostID.String())
 		if err != nil {
 			return err
 		}

@@ -26,9 +26,9 @@ func SkewOf(s *meta.State) *report.Skew {
 	return nil
 }
 
-func (b *Rebalancer) showGoal(context.Context, report.Empty) (out report.BalanceGoalStatus, err error) {
-	s := b.opts.Metadata.State()
-	out.Goal, out.Watch, err = b.goal.Load(s)
+func (re *Rebalancer) showGoal(context.Context, report.Empty) (out report.BalanceGoalStatus, err error) {
+	s := re.opts.Metadata.State()
+	out.Goal, out.Watch, err = re.goal.Load(s)
 	if out.Watch.Skew != nil && out.Watch.Skew.Epoch != int64(s.WritersEpoch) {
 		out.Watch.Skew, out.Watch.Waiting = nil, ""
 	}
@@ -41,8 +41,8 @@ func (b *Rebalancer) showGoal(context.Context, report.Empty) (out report.Balance
 	return out, err
 }
 
-func (b *Rebalancer) changeGoal(ctx context.Context, c report.BalanceGoalChange) (report.BalanceGoalStatus, error) {
-	s, latest := b.opts.Metadata.State(), b.goal
+func (re *Rebalancer) changeGoal(ctx context.Context, c report.BalanceGoalChange) (report.BalanceGoalStatus, error) {
+	s, latest := re.opts.Metadata.State(), re.goal
 	if err := checkFounded(s); err != nil {
 		return report.BalanceGoalStatus{}, err
 	}
@@ -67,7 +67,7 @@ func (b *Rebalancer) changeGoal(ctx context.Context, c report.BalanceGoalChange)
 	if err != nil {
 		return report.BalanceGoalStatus{}, report.AsConflict(err)
 	}
-	return b.showGoal(ctx, report.Empty{})
+	return re.showGoal(ctx, report.Empty{})
 }
 
 func set[T any](field, value *T) {

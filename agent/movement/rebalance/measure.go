@@ -105,17 +105,17 @@ func checkCaller(ctx context.Context, s *meta.State) error {
 }
 
 // measureNode returns this node's load.
-func (b *Rebalancer) measureNode(ctx context.Context, q report.NodeLoadRequest) (out report.RingLoad, err error) {
-	s, err := meta.Await(ctx, b.opts.Metadata, meta.AtLeast(meta.Epoch(q.Epoch)))
+func (re *Rebalancer) measureNode(ctx context.Context, q report.NodeLoadRequest) (out report.RingLoad, err error) {
+	s, err := meta.Await(ctx, re.opts.Metadata, meta.AtLeast(meta.Epoch(q.Epoch)))
 	if err != nil {
 		return out, err
 	}
-	me, meter := s.Node(b.opts.Self), b.opts.Store.LoadMeter
+	me, meter := s.Node(re.opts.Self), re.opts.Store.LoadMeter
 	if changed := q.Epoch != 0 && s.ReadersEpoch > meta.Epoch(q.Epoch); me == nil || changed {
 		return out, report.Errorf(report.Conflict, "the ring has changed since epoch %d; try again", q.Epoch)
 	}
-	machine := report.MachineLoad{HostID: me.HostID.String(), Cores: b.opts.Cores}
-	free, reserve, spaceErr := b.opts.Store.Space()
+	machine := report.MachineLoad{HostID: me.HostID.String(), Cores: re.opts.Cores}
+	free, reserve, spaceErr := re.opts.Store.Space()
 	machine.CapacityBytes, err = meter.Capacity()
 	if err = cmp.Or(checkCaller(ctx, s), spaceErr, err); err != nil {
 		return out, err
@@ -180,17 +180,17 @@ func (g *group) addFile(self helenus.HostID, keyspace string, samples []token.Sa
 }
 
 // restartRate makes the node's actual traffic that of the current ring.
-func (b *Rebalancer) restartRate(_ context.Context, s *meta.State) error {
-	if b.rateEpoch != s.WritersEpoch {
-		b.rateEpoch = s.WritersEpoch
-		b.opts.Store.LoadMeter.RestartRate()
+func (re *Rebalancer) restartRate(_ context.Context, s *meta.State) error {
+	if re.rateEpoch != s.WritersEpoch {
+		re.rateEpoch = s.WritersEpoch
+		re.opts.Store.LoadMeter.RestartRate()
 	}
 	return nil
 }
 
 // explain returns the actual and the expected load of all nodes.
-func (b *Rebalancer) explain(ctx context.Context, _ report.Empty) (report.NodeLoads, error) {
-	v, err := b.viewWithoutTokens(ctx, balance.Goal{})
+func (re *Rebalancer) explain(ctx context.Context, _ report.Empty) (report.NodeLoads, error) {
+	v, err := re.viewWithoutTokens(ctx, balance.Goal{})
 	if err != nil {
 		return report.NodeLoads{}, err
 	}
@@ -357,17 +357,17 @@ func medianPart(sizes []float64, replicas int) float64 {
 }
 
 // measure merges the loads of all nodes that are up. They are taken on request, so none is stale.
-func (b *Rebalancer) measure(ctx context.Context, q report.RingLoadRequest) (out report.RingLoad, err error) {
-	s := b.opts.Metadata.State()
-	out.Goal, _, err = b.goal.Load(s)
+func (re *Rebalancer) measure(ctx context.Context, q report.RingLoadRequest) (out report.RingLoad, err error) {
+	s := re.opts.Metadata.State()
+	out.Goal, _, err = re.goal.Load(s)
 	if err = cmp.Or(checkFounded(s), checkCaller(ctx, s), err); err != nil {
 		return out, err
 	}
 	down := map[helenus.HostID]bool{}
 	for _, n := range s.Nodes {
-		down[n.HostID] = !b.opts.Members.Alive(n.HostID)
+		down[n.HostID] = !re.opts.Members.Alive(n.HostID)
 	}
-	parts, err := b.collect(ctx, s, down, q.Traffic || out.Goal.By == balance.MeasureTraffic)
+	parts, err := re.collect(ctx, s, down, q.Traffic || out.Goal.By == balance.MeasureTraffic)
 	if err != nil {
 		out.Problem = err.Error()
 		return out, ctx.Err()
@@ -387,7 +387,7 @@ func (b *Rebalancer) measure(ctx context.Context, q report.RingLoadRequest) (out
 }
 
 // collect asks the nodes that are not down for their loads. It adds those that it cannot reach to down.
-func (b *Rebalancer) collect(
+func (re *Rebalancer) collect(
 	ctx context.Context, s *meta.State, down map[helenus.HostID]bool, traffic bool,
 ) ([]report.RingLoad, error) {
 	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
@@ -402,7 +402,7 @@ func (b *Rebalancer) collect(
 			continue
 		}
 		g.Go(func() error {
-			node, err := b.opts.Members.Node(n.HostID.String())
+			node, err := re.opts.Members.Node(n.HostID.String())
 			if err == nil {
 				parts[i], err = operation.BalanceNodeLoad.Ask(ctx, node,
 					report.NodeLoadRequest{Epoch: int64(s.Epoch), Traffic: traffic})
@@ -432,14 +432,14 @@ const viewRowAgeMax = 5 * time.Second
 
 // Views returns system_views.ring_load, through which ctl balance --contact reads the load. A query must not wait for
 // other nodes, so the first one starts a measurement and gets no row, and a later one takes the result.
-func (b *Rebalancer) Views() map[string]func() []system.Record {
+func (re *Rebalancer) Views() map[string]func() []system.Record {
 	return map[string]func() []system.Record{"system_views.ring_load": func() []system.Record {
-		if row := b.viewRow.Swap(nil); row != nil && time.Since(row.taken) < viewRowAgeMax {
+		if row := re.viewRow.Swap(nil); row != nil && time.Since(row.taken) < viewRowAgeMax {
 			return []system.Record{{"key": "cluster", "json": row.text}}
 		}
-		if !b.viewWanted.Swap(true) {
+		if !re.viewWanted.Swap(true) {
 			select {
-			case b.viewWake <- struct{}{}:
+			case re.viewWake <- struct{}{}:
 			default:
 			}
 		}
@@ -447,20 +447,20 @@ func (b *Rebalancer) Views() map[string]func() []system.Record {
 	}}
 }
 
-func (b *Rebalancer) measureForView(ctx context.Context, _ *meta.State) error {
-	if !b.viewWanted.Load() {
+func (re *Rebalancer) measureForView(ctx context.Context, _ *meta.State) error {
+	if !re.viewWanted.Load() {
 		return nil
 	}
-	defer b.viewWanted.Store(false)
+	defer re.viewWanted.Store(false)
 	reader := operation.CallerOf(ctx)
-	if b.opts.Authenticates { // otherwise every client can read all keys anyway
+	if re.opts.Authenticates { // otherwise every client can read all keys anyway
 		reader.Level = operation.View // the row goes to any role that may read the table; see checkCaller
 	}
-	load, err := live.Measure(operation.WithCaller(ctx, reader), b.opts.Node, balance.MeasureTraffic)
+	load, err := live.Measure(operation.WithCaller(ctx, reader), re.opts.Node, balance.MeasureTraffic)
 	if err != nil {
 		load = &report.RingLoad{Problem: err.Error()}
 	}
 	text, err := json.Marshal(load)
-	b.viewRow.Store(&viewRow{string(text), time.Now()})
+	re.viewRow.Store(&viewRow{string(text), time.Now()})
 	return err
 }

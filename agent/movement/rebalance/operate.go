@@ -12,16 +12,16 @@ import (
 )
 
 // Handlers returns the operations on runs, the goal and the load.
-func (b *Rebalancer) Handlers() operation.Handlers {
-	return operation.Handlers{operation.BalanceRun.By(b.begin), operation.BalanceStatus.By(b.status),
-		operation.BalanceOrder.By(b.order), operation.BalanceGoal.By(b.showGoal),
-		operation.SetBalanceGoal.By(b.changeGoal), operation.BalanceLoad.By(b.measure),
-		operation.BalanceNodeLoad.By(b.measureNode), operation.BalanceNodes.By(b.explain),
-		operation.BalanceRelief.By(b.relief)}
+func (re *Rebalancer) Handlers() operation.Handlers {
+	return operation.Handlers{operation.BalanceRun.By(re.begin), operation.BalanceStatus.By(re.status),
+		operation.BalanceOrder.By(re.order), operation.BalanceGoal.By(re.showGoal),
+		operation.SetBalanceGoal.By(re.changeGoal), operation.BalanceLoad.By(re.measure),
+		operation.BalanceNodeLoad.By(re.measureNode), operation.BalanceNodes.By(re.explain),
+		operation.BalanceRelief.By(re.relief)}
 }
 
 // begin validates a request and stores it as a new run in the metadata, where the leader picks it up.
-func (b *Rebalancer) begin(ctx context.Context, r report.BalanceRequest) (report.Balancing, error) {
+func (re *Rebalancer) begin(ctx context.Context, r report.BalanceRequest) (report.Balancing, error) {
 	goal, err := decodeGoal(r)
 	if err = cmp.Or(err, checkWindows(r.Windows)); err != nil {
 		return report.Balancing{}, err
@@ -29,7 +29,7 @@ func (b *Rebalancer) begin(ctx context.Context, r report.BalanceRequest) (report
 	if r.LoadMax < 0 || r.DelaySeconds < 0 {
 		return report.Balancing{}, report.Errorf(report.Invalid, "load and delay must not be negative")
 	}
-	if previous, err := read(b.opts.Metadata.State()); err == nil { // store replaces a run that cannot be decoded
+	if previous, err := read(re.opts.Metadata.State()); err == nil { // store replaces a run that cannot be decoded
 		if err := checkOver(&previous); err != nil {
 			return report.Balancing{}, err
 		}
@@ -37,7 +37,7 @@ func (b *Rebalancer) begin(ctx context.Context, r report.BalanceRequest) (report
 
 	run := report.Balancing{Request: r}
 	var steps []balance.Step
-	v, err := b.view(ctx, goal)
+	v, err := re.view(ctx, goal)
 	if err == nil {
 		if err := live.CheckGoal(goal); err != nil {
 			return report.Balancing{}, err
@@ -45,26 +45,26 @@ func (b *Rebalancer) begin(ctx context.Context, r report.BalanceRequest) (report
 		steps, err = v.firstSteps(r)
 	}
 	if err == nil {
-		err = b.prepare(v, &run, steps)
+		err = re.prepare(v, &run, steps)
 	}
 	if err != nil {
 		return report.Balancing{}, report.Errorf(report.Conflict, "%v", err)
 	}
 
 	if v.ring.Sampled() { // so that the doctor does not object to the token shares that the run leaves
-		_ = b.goal.Update(ctx, func(_ *report.BalanceGoal, seen *report.BalanceWatch) error { // or watch does it later
+		_ = re.goal.Update(ctx, func(_ *report.BalanceGoal, seen *report.BalanceWatch) error { // or watch does it later
 			seen.Measured = true
 			return nil
 		})
 	}
 
-	return run, report.AsConflict(b.store(ctx, run))
+	return run, report.AsConflict(re.store(ctx, run))
 }
 
 // store makes run the latest run, unless another one is in progress. A run that cannot be decoded is replaced,
 // because it can be neither advanced nor aborted.
-func (b *Rebalancer) store(ctx context.Context, run report.Balancing) error {
-	latest := b.record
+func (re *Rebalancer) store(ctx context.Context, run report.Balancing) error {
+	latest := re.record
 	latest.Overwrite = true
 	return latest.Update(ctx, func(request *report.BalanceRequest, cursor *report.Balancing) error {
 		if err := checkOver(cursor); err != nil { // another run may have started during planning
@@ -87,8 +87,8 @@ func checkOver(run *report.Balancing) error {
 }
 
 // status returns the progress of the latest run.
-func (b *Rebalancer) status(context.Context, report.Empty) (report.Balancing, error) {
-	s := b.opts.Metadata.State()
+func (re *Rebalancer) status(context.Context, report.Empty) (report.Balancing, error) {
+	s := re.opts.Metadata.State()
 	run, err := read(s)
 	if err != nil {
 		return run, fmt.Errorf("%w; start a new run with ctl balance run", err)
@@ -107,7 +107,7 @@ func (b *Rebalancer) status(context.Context, report.Empty) (report.Balancing, er
 	if run.Step == nil {
 		return run, nil
 	}
-	if n := nodeOf(s, run.Step.Host); n != nil && !b.opts.Members.Alive(n.HostID) {
+	if n := nodeOf(s, run.Step.Host); n != nil && !re.opts.Members.Alive(n.HostID) {
 		run.Reason = run.Step.Node + " is down while its data is moving: start it, or abort the move with ctl " +
 			"movement abort"
 	}
@@ -116,7 +116,7 @@ func (b *Rebalancer) status(context.Context, report.Empty) (report.Balancing, er
 
 // order pauses, resumes or aborts a run. A move in progress finishes, unless abandonMove rolls it back. A second abort
 // ends the run at once, because a full disk or a corrupt SSTable can hold up a move or a cleanup forever.
-func (b *Rebalancer) order(ctx context.Context, r report.BalanceOrder) (report.Balancing, error) {
+func (re *Rebalancer) order(ctx context.Context, r report.BalanceOrder) (report.Balancing, error) {
 	state, known := map[string]report.BalanceState{
 		"pause":  report.BalancePaused,
 		"resume": report.BalanceRunning,
@@ -127,7 +127,7 @@ func (b *Rebalancer) order(ctx context.Context, r report.BalanceOrder) (report.B
 			r.Order)
 	}
 
-	now, err := b.status(ctx, report.Empty{})
+	now, err := re.status(ctx, report.Empty{})
 	switch {
 	case err != nil:
 		return now, err
@@ -137,9 +137,9 @@ func (b *Rebalancer) order(ctx context.Context, r report.BalanceOrder) (report.B
 		return now, report.Errorf(report.Conflict, "the run is being aborted and will stop after the current move")
 	}
 
-	err = b.change(ctx, func(run *report.Balancing) bool {
+	err = re.change(ctx, func(run *report.Balancing) bool {
 		if now.State == report.BalanceAborting && run.State == report.BalanceAborting {
-			return b.end(run, report.BalanceAborted,
+			return re.end(run, report.BalanceAborted,
 				"the abort was repeated: ctl movement shows what is still moving, and which nodes must clean up")
 		}
 		changes := !run.State.Over() && run.State != state && run.State != report.BalanceAborting
@@ -152,5 +152,5 @@ func (b *Rebalancer) order(ctx context.Context, r report.BalanceOrder) (report.B
 		return now, report.AsConflict(err)
 	}
 
-	return b.status(ctx, report.Empty{})
+	return re.status(ctx, report.Empty{})
 }

@@ -25,12 +25,12 @@ type view struct {
 	load *report.RingLoad
 }
 
-func (b *Rebalancer) view(ctx context.Context, goal balance.Goal) (_ *view, err error) {
+func (re *Rebalancer) view(ctx context.Context, goal balance.Goal) (_ *view, err error) {
 	v := &view{goal: goal}
-	if v.ring, err = live.Ring(ctx, b.opts.Node); err != nil {
+	if v.ring, err = live.Ring(ctx, re.opts.Node); err != nil {
 		return nil, err
 	}
-	if v.load, err = live.Measure(ctx, b.opts.Node, goal.By); err == nil && v.load != nil {
+	if v.load, err = live.Measure(ctx, re.opts.Node, goal.By); err == nil && v.load != nil {
 		err = live.Apply(v.ring, v.load, &v.goal)
 	}
 	if !v.ring.Sampled() {
@@ -69,10 +69,10 @@ func (v *view) firstSteps(r report.BalanceRequest) ([]balance.Step, error) {
 }
 
 // prepare gives a run its first plan, and fixes its goal.
-func (b *Rebalancer) prepare(v *view, run *report.Balancing, steps []balance.Step) error {
+func (re *Rebalancer) prepare(v *view, run *report.Balancing, steps []balance.Step) error {
 	run.Request.Moves = nil
 	goal, err := json.Marshal(v.goal)
-	run.State, run.Started = report.BalanceRunning, b.opts.Now().UTC().Truncate(time.Second)
+	run.State, run.Started = report.BalanceRunning, re.opts.Now().UTC().Truncate(time.Second)
 	run.Request.Goal = string(goal)
 	run.DefersCleanup = v.goal.Cleanup == balance.CleanupDeferred
 	run.Planned = len(steps)
@@ -96,12 +96,12 @@ func (v *view) resume(moves []report.PlannedMove) []balance.Step {
 }
 
 // viewFor measures the ring for the next move of a run.
-func (b *Rebalancer) viewFor(ctx context.Context, run *report.Balancing) (*view, error) {
+func (re *Rebalancer) viewFor(ctx context.Context, run *report.Balancing) (*view, error) {
 	goal, err := decodeGoal(run.Request)
 	if err != nil {
 		return nil, err
 	}
-	v, err := b.view(ctx, goal)
+	v, err := re.view(ctx, goal)
 	if err == nil && goal.By != "" && v.goal.By != goal.By {
 		err = fmt.Errorf("there is no longer enough data to balance by %s", goal.By)
 	}

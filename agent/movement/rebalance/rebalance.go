@@ -121,52 +121,52 @@ func read(s *meta.State) (report.Balancing, error) {
 }
 
 // Controllers returns the cluster jobs: the leader advances the run and watches the ring.
-func (b *Rebalancer) Controllers() []job.Controller {
+func (re *Rebalancer) Controllers() []job.Controller {
 	return []job.Controller{
-		{Kind: Kind, OnLeader: b.step, Interval: pollInterval, Idle: func(s *meta.State) bool { return !Active(s) }},
-		{Kind: "balance_abort", OnLeader: b.abandonMove, Interval: pollInterval,
+		{Kind: Kind, OnLeader: re.step, Interval: pollInterval, Idle: func(s *meta.State) bool { return !Active(s) }},
+		{Kind: "balance_abort", OnLeader: re.abandonMove, Interval: pollInterval,
 			Idle: func(s *meta.State) bool { return !isAbortWaiting(s) }},
-		{Kind: goalKind, OnLeader: b.watch, Interval: watchPoll, Idle: isUnwatched},
-		{Kind: "balance_rate", OnNode: b.restartRate},
-		{Kind: "balance_view", OnNode: b.measureForView, Wake: b.viewWake},
+		{Kind: goalKind, OnLeader: re.watch, Interval: watchPoll, Idle: isUnwatched},
+		{Kind: "balance_rate", OnNode: re.restartRate},
+		{Kind: "balance_view", OnNode: re.measureForView, Wake: re.viewWake},
 	}
 }
 
 // step records the outcome of the last move, or starts the next one once the cleanups that are due have finished.
-func (b *Rebalancer) step(ctx context.Context, s *meta.State) error {
+func (re *Rebalancer) step(ctx context.Context, s *meta.State) error {
 	run, err := read(s)
-	goal, _, _ := b.goal.Load(s)
+	goal, _, _ := re.goal.Load(s)
 	switch {
 	case err != nil:
 		return err
 	case run.State.Over(), s.Movement != nil:
 		return nil
 	case run.Step != nil:
-		return b.settle(ctx, s, run.Step)
-	case b.isCleaning(s, &run):
+		return re.settle(ctx, s, run.Step)
+	case re.isCleaning(s, &run):
 		return nil
 	case run.State == report.BalanceAborting, run.Automatic() && !goal.Automatic:
-		return b.finish(ctx, s, report.BalanceAborted, "")
+		return re.finish(ctx, s, report.BalanceAborted, "")
 	case run.Tries >= triesMax:
-		return b.finish(ctx, s, report.BalanceFailed, run.Reason)
+		return re.finish(ctx, s, report.BalanceFailed, run.Reason)
 	case run.State == report.BalancePaused:
 		return nil
 	}
-	if err := b.checkMayMove(ctx, s, &run); err != nil {
-		return b.showWaiting(ctx, err)
+	if err := re.checkMayMove(ctx, s, &run); err != nil {
+		return re.showWaiting(ctx, err)
 	}
-	if p := b.postponed; p.step != nil && p.started.Equal(run.Started) && p.moves == run.Moves {
-		if err := b.checkNodesUp(s, p.step); err != nil {
-			return b.showWaiting(ctx, err)
+	if p := re.postponed; p.step != nil && p.started.Equal(run.Started) && p.moves == run.Moves {
+		if err := re.checkNodesUp(s, p.step); err != nil {
+			return re.showWaiting(ctx, err)
 		}
 	}
-	return b.next(ctx, s, &run)
+	return re.next(ctx, s, &run)
 }
 
 // showWaiting records why the run makes no move now.
-func (b *Rebalancer) showWaiting(ctx context.Context, why error) error {
+func (re *Rebalancer) showWaiting(ctx context.Context, why error) error {
 	reason := why.Error()
-	return b.change(ctx, func(run *report.Balancing) bool {
+	return re.change(ctx, func(run *report.Balancing) bool {
 		same := run.Reason == reason
 		run.Reason = reason
 		return !same
@@ -174,17 +174,17 @@ func (b *Rebalancer) showWaiting(ctx context.Context, why error) error {
 }
 
 // checkNodesUp returns an error if a move needs a node that is down, or that may stop under a maintenance lease.
-func (b *Rebalancer) checkNodesUp(s *meta.State, step *report.BalanceMove) error {
+func (re *Rebalancer) checkNodesUp(s *meta.State, step *report.BalanceMove) error {
 	to, err := relocation(s, step)
 	if err != nil {
 		return nil //nolint:nilerr // the move itself reports any other error
 	}
 	move := meta.BeginMovement{Moving: []meta.Relocation{to}}
-	if down := b.opts.Mover.NeededDown(s, move); len(down) > 0 {
+	if down := re.opts.Mover.NeededDown(s, move); len(down) > 0 {
 		return fmt.Errorf("%s is down, and the next move needs it: start or replace it, or end the run with "+
 			"ctl balance abort", s.Node(down[0]).Broadcast.Addr())
 	}
-	return b.opts.Mover.BlockedByLease(s, move)
+	return re.opts.Mover.BlockedByLease(s, move)
 }
 
 // isAbortWaiting reports whether a run is being aborted, and waits for a movement to end.
@@ -195,22 +195,22 @@ func isAbortWaiting(s *meta.State) bool {
 
 // abandonMove keeps an abort from waiting for a dead node. It rolls back the run's move if that is still copying, and
 // otherwise ends the run and leaves the movement to the operator. It is not a part of step, which blocks during a move.
-func (b *Rebalancer) abandonMove(ctx context.Context, s *meta.State) error {
-	dead := slices.IndexFunc(s.Nodes, func(n *meta.Node) bool { return !b.opts.Members.Alive(n.HostID) })
+func (re *Rebalancer) abandonMove(ctx context.Context, s *meta.State) error {
+	dead := slices.IndexFunc(s.Nodes, func(n *meta.Node) bool { return !re.opts.Members.Alive(n.HostID) })
 	if !isAbortWaiting(s) || dead < 0 {
 		return nil
 	}
 	if run, _ := read(s); s.Movement.Phase == meta.Copying && isMakingMove(s, run.Step) {
-		err := b.opts.Mover.AbortMove(ctx)
+		err := re.opts.Mover.AbortMove(ctx)
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
-		b.opts.Log.Warn("cannot roll back the move of an aborted balancing run", "error", err)
+		re.opts.Log.Warn("cannot roll back the move of an aborted balancing run", "error", err)
 	}
 	reason := fmt.Sprintf("%s is down, and data is still moving: ctl movement shows what it waits for",
 		s.Nodes[dead].Broadcast.Addr())
-	return b.change(ctx, func(run *report.Balancing) bool {
-		return run.State == report.BalanceAborting && b.end(run, report.BalanceAborted, reason)
+	return re.change(ctx, func(run *report.Balancing) bool {
+		return run.State == report.BalanceAborting && re.end(run, report.BalanceAborted, reason)
 	})
 }
 
@@ -226,21 +226,21 @@ func isMakingMove(s *meta.State, step *report.BalanceMove) bool {
 
 // end marks a run as finished. It always returns true, so that the edit callback of Rebalancer.change can finish with
 // "return end(...)".
-func (b *Rebalancer) end(run *report.Balancing, state report.BalanceState, reason string) bool {
-	now := b.opts.Now().UTC().Truncate(time.Second)
+func (re *Rebalancer) end(run *report.Balancing, state report.BalanceState, reason string) bool {
+	now := re.opts.Now().UTC().Truncate(time.Second)
 	run.State = state
 	run.Reason = reason
 	run.Ended = &now
 	run.Step = nil
 	run.Next = nil
 	run.Due = nil
-	b.opts.Log.Info("ring balancing finished", "state", state, "moves", run.Moves, "reason", reason)
+	re.opts.Log.Info("ring balancing finished", "state", state, "moves", run.Moves, "reason", reason)
 	return true
 }
 
 // change updates the run's cursor. edit may be called more than once; it returns false to write nothing.
-func (b *Rebalancer) change(ctx context.Context, edit func(*report.Balancing) bool) error {
-	return b.record.Update(ctx, func(_ *report.BalanceRequest, run *report.Balancing) error {
+func (re *Rebalancer) change(ctx context.Context, edit func(*report.Balancing) bool) error {
+	return re.record.Update(ctx, func(_ *report.BalanceRequest, run *report.Balancing) error {
 		if !edit(run) {
 			return job.ErrUnchanged
 		}
@@ -250,8 +250,8 @@ func (b *Rebalancer) change(ctx context.Context, edit func(*report.Balancing) bo
 
 // settle records the outcome of a move once no movement is in progress. It determines the outcome from the ring,
 // because the leader that recorded the move may have died before or while making it.
-func (b *Rebalancer) settle(ctx context.Context, s *meta.State, step *report.BalanceMove) error {
-	goal, _, _ := b.goal.Load(s) // the default serves if the goal cannot be decoded
+func (re *Rebalancer) settle(ctx context.Context, s *meta.State, step *report.BalanceMove) error {
+	goal, _, _ := re.goal.Load(s) // the default serves if the goal cannot be decoded
 	var failure error
 	switch {
 	case owns(s, step.Host, step.To):
@@ -261,15 +261,15 @@ func (b *Rebalancer) settle(ctx context.Context, s *meta.State, step *report.Bal
 		failure = fmt.Errorf("%s did not get token %s", step.Node, step.To)
 	}
 
-	return b.change(ctx, func(run *report.Balancing) bool {
+	return re.change(ctx, func(run *report.Balancing) bool {
 		if run.Step == nil || run.Step.N != step.N {
 			return false
 		}
 		if failure != nil {
-			return b.moveFailed(run, failure)
+			return re.moveFailed(run, failure)
 		}
 
-		now := b.opts.Now().UTC().Truncate(time.Second)
+		now := re.opts.Now().UTC().Truncate(time.Second)
 		ended := *run.Step
 		ended.Ended = &now
 		run.Moves++
@@ -292,13 +292,13 @@ func (b *Rebalancer) settle(ctx context.Context, s *meta.State, step *report.Bal
 }
 
 // moveFailed records that the current move has not taken effect. Like end, it always returns true.
-func (b *Rebalancer) moveFailed(run *report.Balancing, err error) bool {
+func (re *Rebalancer) moveFailed(run *report.Balancing, err error) bool {
 	if run.State == report.BalanceAborting { // the next step ends the run
 		run.Step = nil
 		return true
 	}
-	if errors.Is(err, movement.ErrAborted) && nodeOf(b.opts.Metadata.State(), run.Step.Host) == nil {
-		return b.failed(run, fmt.Sprintf("%s was replaced or removed during its move", run.Step.Node))
+	if errors.Is(err, movement.ErrAborted) && nodeOf(re.opts.Metadata.State(), run.Step.Host) == nil {
+		return re.failed(run, fmt.Sprintf("%s was replaced or removed during its move", run.Step.Node))
 	}
 	if errors.Is(err, movement.ErrAborted) {
 		run.Step = nil
@@ -306,11 +306,11 @@ func (b *Rebalancer) moveFailed(run *report.Balancing, err error) bool {
 		run.Reason = "an operator aborted the move: continue with ctl balance resume, or stop with ctl balance abort"
 		return true
 	}
-	return b.failed(run, err.Error())
+	return re.failed(run, err.Error())
 }
 
 // failed counts a failed attempt. After triesMax, the next step ends the run.
-func (b *Rebalancer) failed(run *report.Balancing, reason string) bool {
+func (re *Rebalancer) failed(run *report.Balancing, reason string) bool {
 	run.Step, run.Reason = nil, reason
 	run.Tries++
 	return true
@@ -332,8 +332,8 @@ func nodeOf(s *meta.State, host string) *meta.Node {
 }
 
 // recordEffect logs and stores the effect of the last move on a node's token ranges, unless that has been done.
-func (b *Rebalancer) recordEffect(ctx context.Context, deviations map[string]float64) error {
-	return b.change(ctx, func(run *report.Balancing) bool {
+func (re *Rebalancer) recordEffect(ctx context.Context, deviations map[string]float64) error {
+	return re.change(ctx, func(run *report.Balancing) bool {
 		if len(run.Done) == 0 {
 			return false
 		}
@@ -343,7 +343,7 @@ func (b *Rebalancer) recordEffect(ctx context.Context, deviations map[string]flo
 			return false
 		}
 		e.Actual = new(1 + deviations[e.Node])
-		b.opts.Log.Info("moved token to balance the ring", "move", m.N, "reason", cmp.Or(run.Cause, "operator"),
+		re.opts.Log.Info("moved token to balance the ring", "move", m.N, "reason", cmp.Or(run.Cause, "operator"),
 			"bytes", m.Bytes, "node", e.Node, "load_before", fmt.Sprintf("%.3f", e.Before),
 			"load_predicted", fmt.Sprintf("%.3f", e.Predicted), "load_actual", fmt.Sprintf("%.3f", *e.Actual))
 		return true
@@ -351,13 +351,13 @@ func (b *Rebalancer) recordEffect(ctx context.Context, deviations map[string]flo
 }
 
 // plan returns the next move with all that remain. The move is nil if there is none.
-func (b *Rebalancer) plan(
+func (re *Rebalancer) plan(
 	ctx context.Context, v *view, run *report.Balancing,
 ) (*report.BalanceMove, []report.PlannedMove, error) {
 	var steps []balance.Step
 	deviations, err := live.Deviations(v.ring, v.goal)
 	if err == nil {
-		err = b.recordEffect(ctx, deviations)
+		err = re.recordEffect(ctx, deviations)
 	}
 	if err == nil {
 		steps, err = v.remaining(run)
@@ -370,43 +370,43 @@ func (b *Rebalancer) plan(
 }
 
 // next records the next move in the cursor, and makes it.
-func (b *Rebalancer) next(ctx context.Context, s *meta.State, run *report.Balancing) error {
+func (re *Rebalancer) next(ctx context.Context, s *meta.State, run *report.Balancing) error {
 	var step *report.BalanceMove
 	var remaining []report.PlannedMove
-	v, err := b.viewFor(ctx, run)
+	v, err := re.viewFor(ctx, run)
 	if err == nil {
-		step, remaining, err = b.plan(ctx, v, run)
+		step, remaining, err = re.plan(ctx, v, run)
 	}
 	switch {
-	case b.opts.Metadata.State().WritersEpoch != s.WritersEpoch, b.checkStable(s) != nil:
+	case re.opts.Metadata.State().WritersEpoch != s.WritersEpoch, re.checkStable(s) != nil:
 		return nil //nolint:nilerr // the ring has changed during the measurement, and the next step waits
 	case err != nil:
-		return errors.Join(err, b.change(ctx, func(run *report.Balancing) bool { return b.failed(run, err.Error()) }))
+		return errors.Join(err, re.change(ctx, func(run *report.Balancing) bool { return re.failed(run, err.Error()) }))
 	case step == nil:
-		return b.finish(ctx, s, report.BalanceDone, v.withDown(v.verdict()))
+		return re.finish(ctx, s, report.BalanceDone, v.withDown(v.verdict()))
 	case run.Moves >= 2*run.Planned+triesMax:
-		return b.finish(ctx, s, report.BalanceFailed,
+		return re.finish(ctx, s, report.BalanceFailed,
 			fmt.Sprintf("the ring is still unbalanced after %d moves, although %d were planned: the "+
 				"data is growing unevenly, or the membership is changing", run.Moves, run.Planned))
 	}
 
-	if err := b.checkNodesUp(s, step); err != nil {
-		b.postponed = postponedMove{step: step, started: run.Started, moves: run.Moves}
-		return b.showWaiting(ctx, err)
+	if err := re.checkNodesUp(s, step); err != nil {
+		re.postponed = postponedMove{step: step, started: run.Started, moves: run.Moves}
+		return re.showWaiting(ctx, err)
 	}
 	if hosts := blockers(s, step); len(hosts) > 0 {
-		return requestCleanup(ctx, b.record, hosts)
+		return requestCleanup(ctx, re.record, hosts)
 	}
 
-	step.N, step.Began = run.Moves+1, b.opts.Now().UTC().Truncate(time.Second)
-	if me := s.Node(b.opts.Self); me != nil {
+	step.N, step.Began = run.Moves+1, re.opts.Now().UTC().Truncate(time.Second)
+	if me := s.Node(re.opts.Self); me != nil {
 		step.By = me.Broadcast.Addr().String()
 	}
 
 	// The move is recorded before it is made, so that settle can determine its outcome even if this node dies
 	// meanwhile.
 	begun := false
-	err = b.change(ctx, func(run *report.Balancing) bool {
+	err = re.change(ctx, func(run *report.Balancing) bool {
 		begun = run.State == report.BalanceRunning && run.Step == nil && run.Moves+1 == step.N
 		run.Step = step
 		run.By = step.By
@@ -419,29 +419,29 @@ func (b *Rebalancer) next(ctx context.Context, s *meta.State, run *report.Balanc
 		return err
 	}
 
-	return b.move(ctx, step)
+	return re.move(ctx, step)
 }
 
 // move makes a move that is recorded in the cursor.
-func (b *Rebalancer) move(ctx context.Context, step *report.BalanceMove) error {
-	s := b.opts.Metadata.State()
+func (re *Rebalancer) move(ctx context.Context, step *report.BalanceMove) error {
+	s := re.opts.Metadata.State()
 	to, err := relocation(s, step)
 	if err == nil {
-		b.opts.Log.Info("moving token to balance the ring", "move", step.N, "node", step.Node, "from", step.From,
+		re.opts.Log.Info("moving token to balance the ring", "move", step.N, "node", step.Node, "from", step.From,
 			"to", step.To)
-		err = b.opts.Mover.MoveTokens(ctx, []meta.Relocation{to})
+		err = re.opts.Mover.MoveTokens(ctx, []meta.Relocation{to})
 	}
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err() // The move is recorded in the metadata, so the next leader will settle it.
 	case err == nil:
-		return b.settle(ctx, b.opts.Metadata.State(), step)
+		return re.settle(ctx, re.opts.Metadata.State(), step)
 	}
-	written := b.change(ctx, func(run *report.Balancing) bool {
+	written := re.change(ctx, func(run *report.Balancing) bool {
 		if run.Step == nil || run.Step.N != step.N {
 			return false
 		}
-		return b.moveFailed(run, err)
+		return re.moveFailed(run, err)
 	})
 	return errors.Join(err, written) // returning an error makes the job runner wait before the next attempt
 }
@@ -466,7 +466,7 @@ func relocation(s *meta.State, step *report.BalanceMove) (meta.Relocation, error
 }
 
 // checkStable returns an error if the cluster is not stable enough for a move, and nil otherwise.
-func (b *Rebalancer) checkStable(s *meta.State) error {
+func (re *Rebalancer) checkStable(s *meta.State) error {
 	if len(s.Altered) > 0 {
 		return errors.New("waiting for a replication change to finish")
 	}

@@ -10,8 +10,8 @@ import (
 )
 
 // relief estimates how many bytes a run by bytes would take from each node, now and after the racks have grown.
-func (b *Rebalancer) relief(ctx context.Context, _ report.Empty) (report.Relief, error) {
-	v, err := b.viewWithoutTokens(ctx, balance.Goal{By: balance.MeasureBytes})
+func (re *Rebalancer) relief(ctx context.Context, _ report.Empty) (report.Relief, error) {
+	v, err := re.viewWithoutTokens(ctx, balance.Goal{By: balance.MeasureBytes})
 	if err != nil {
 		return report.Relief{}, err
 	}
@@ -57,11 +57,11 @@ func (v *view) staysMeasurable(joins int) bool {
 
 // viewWithoutTokens measures the ring for a report that has no tokens, and that any caller may therefore read. See
 // checkCaller.
-func (b *Rebalancer) viewWithoutTokens(ctx context.Context, goal balance.Goal) (*view, error) {
+func (re *Rebalancer) viewWithoutTokens(ctx context.Context, goal balance.Goal) (*view, error) {
 	reader := operation.CallerOf(ctx)
 	reader.Level = operation.Administer
 
-	v, err := b.view(operation.WithCaller(ctx, reader), goal)
+	v, err := re.view(operation.WithCaller(ctx, reader), goal)
 	if err != nil {
 		return nil, report.Errorf(report.Conflict, "%v", err)
 	}

@@ -49,41 +49,41 @@ func isUnwatched(s *meta.State) bool {
 	return len(s.Nodes) < 2 || s.UserTable() == "" || s.Movement != nil || Active(s)
 }
 
-func (b *Rebalancer) watch(ctx context.Context, s *meta.State) error {
+func (re *Rebalancer) watch(ctx context.Context, s *meta.State) error {
 	if isUnwatched(s) {
 		return nil
 	}
 
-	goal, before, err := b.goal.Load(s)
-	now, after := b.opts.Now(), time.Duration(goal.WithDefaults().AfterSeconds)*time.Second
-	if b.watched.measured.IsZero() {
-		b.watched.measured = now
+	goal, before, err := re.goal.Load(s)
+	now, after := re.opts.Now(), time.Duration(goal.WithDefaults().AfterSeconds)*time.Second
+	if re.watched.measured.IsZero() {
+		re.watched.measured = now
 	}
 	interval := min(time.Duration(max(len(s.Nodes), 6))*watchPoll, after)
-	if err != nil || now.Sub(b.watched.measured).Abs() < interval {
+	if err != nil || now.Sub(re.watched.measured).Abs() < interval {
 		return err
 	}
-	b.watched.measured = now
+	re.watched.measured = now
 
 	seen := report.BalanceWatch{Measured: before.Measured, Skew: before.Skew}
-	v, err := b.view(ctx, balance.Goal{})
+	v, err := re.view(ctx, balance.Goal{})
 	if err == nil {
 		seen.Measured = v.ring.Sampled()
-		seen.Skew, err = b.findSkew(s, v, before.Skew)
-		if down := v.ring.Down(); !slices.Equal(down, b.watched.down) {
-			b.watched.down = down
-			b.watched.planned = time.Time{} // other moves are possible now
+		seen.Skew, err = re.findSkew(s, v, before.Skew)
+		if down := v.ring.Down(); !slices.Equal(down, re.watched.down) {
+			re.watched.down = down
+			re.watched.planned = time.Time{} // other moves are possible now
 		}
 	}
 
 	if err == nil && goal.Automatic {
-		err = b.startAutomatic(ctx, s, v, seen.Skew)
+		err = re.startAutomatic(ctx, s, v, seen.Skew)
 	}
 	if err != nil && goal.Automatic {
 		seen.Waiting = err.Error()
 	}
 
-	return b.goal.Update(ctx, func(latest *report.BalanceGoal, stored *report.BalanceWatch) error {
+	return re.goal.Update(ctx, func(latest *report.BalanceGoal, stored *report.BalanceWatch) error {
 		if reflect.DeepEqual(*stored, seen) || !reflect.DeepEqual(*latest, goal) {
 			return job.ErrUnchanged
 		}
@@ -104,7 +104,7 @@ func mostSkewed(r *balance.Ring, deviations map[string]float64, tolerance float6
 
 // findSkew returns the most skewed node, or nil if all nodes are close enough to balance. The skew counts as continuing
 // if the node of the previous skew, or a node in watchState.skewed, still deviates too far in the same direction.
-func (b *Rebalancer) findSkew(s *meta.State, v *view, previous *report.Skew) (*report.Skew, error) {
+func (re *Rebalancer) findSkew(s *meta.State, v *view, previous *report.Skew) (*report.Skew, error) {
 	if !v.ring.Sampled() {
 		return nil, nil
 	}
@@ -121,18 +121,18 @@ func (b *Rebalancer) findSkew(s *meta.State, v *view, previous *report.Skew) (*r
 		return nil, err
 	}
 
-	k := report.Skew{Node: node, By: v.goal.By, Ratio: 1 + worst, Since: b.opts.Now().UTC().Truncate(time.Second),
+	k := report.Skew{Node: node, By: v.goal.By, Ratio: 1 + worst, Since: re.opts.Now().UTC().Truncate(time.Second),
 		Epoch: int64(s.WritersEpoch), Exceeds: math.Abs(worst) > tolerance}
 	hasRecovered := func(node string, before float64) bool {
 		return deviations[node]*math.Copysign(1, before) <= triggerPart*tolerance
 	}
-	maps.DeleteFunc(b.watched.skewed, hasRecovered)
+	maps.DeleteFunc(re.watched.skewed, hasRecovered)
 	hasPrevious := previous != nil && !previous.Since.After(k.Since)
 	nodeLasts := hasPrevious && !hasRecovered(previous.Node, previous.Ratio-1)
-	otherLasts := hasPrevious && len(b.watched.skewed) > 0
+	otherLasts := hasPrevious && len(re.watched.skewed) > 0
 	if !otherLasts {
-		b.watched.skewed = maps.Clone(deviations)
-		maps.DeleteFunc(b.watched.skewed, hasRecovered)
+		re.watched.skewed = maps.Clone(deviations)
+		maps.DeleteFunc(re.watched.skewed, hasRecovered)
 	}
 
 	same := false
@@ -147,7 +147,7 @@ func (b *Rebalancer) findSkew(s *meta.State, v *view, previous *report.Skew) (*r
 	}
 
 	known := same || (k.Fixable && k.Epoch == previous.Epoch)
-	if !slices.Equal(v.ring.Down(), b.watched.down) {
+	if !slices.Equal(v.ring.Down(), re.watched.down) {
 		known = false // a plan avoids the nodes that are down
 	}
 	if k.Exceeds && !known {
@@ -161,7 +161,7 @@ func (b *Rebalancer) findSkew(s *meta.State, v *view, previous *report.Skew) (*r
 }
 
 // startAutomatic starts a run to correct a skew, which may be nil, or returns the reason why it does not start one.
-func (b *Rebalancer) startAutomatic(ctx context.Context, s *meta.State, v *view, skew *report.Skew) error {
+func (re *Rebalancer) startAutomatic(ctx context.Context, s *meta.State, v *view, skew *report.Skew) error {
 	if !v.ring.Sampled() {
 		return errors.New("there is too little data to measure")
 	}
@@ -170,7 +170,7 @@ func (b *Rebalancer) startAutomatic(ctx context.Context, s *meta.State, v *view,
 		return err
 	}
 
-	goal, now := v.load.Goal.WithDefaults(), b.opts.Now()
+	goal, now := v.load.Goal.WithDefaults(), re.opts.Now()
 	within := func(since *time.Time, d time.Duration) bool { return since != nil && now.Sub(*since).Abs() < d }
 	switch after := time.Duration(goal.AfterSeconds) * time.Second; {
 	case within(&skew.Since, after):
@@ -180,30 +180,30 @@ func (b *Rebalancer) startAutomatic(ctx context.Context, s *meta.State, v *view,
 			last.LastMoved.Add(restTime).Format(time.RFC3339))
 	case within(last.Ended, retryTime):
 		return errors.New("the last run ended less than an hour ago")
-	case within(&b.watched.planned, retryTime):
-		return b.watched.noPlan
+	case within(&re.watched.planned, retryTime):
+		return re.watched.noPlan
 	}
 
 	run := report.Balancing{Cause: skew.String(), Request: report.BalanceRequest{DelaySeconds: automaticDelaySeconds}}
-	if err := b.checkMayMove(ctx, s, &run); err != nil {
+	if err := re.checkMayMove(ctx, s, &run); err != nil {
 		return err
 	}
 
 	steps, err := v.planAutomatic(goal)
 	if errors.Is(err, errNoMove) || errors.Is(err, errUnreachable) {
-		b.watched.planned = now
-		b.watched.noPlan = errors.New(v.withDown(err.Error()))
-		return b.watched.noPlan
+		re.watched.planned = now
+		re.watched.noPlan = errors.New(v.withDown(err.Error()))
+		return re.watched.noPlan
 	}
 	if err == nil {
-		err = b.prepare(v, &run, steps)
+		err = re.prepare(v, &run, steps)
 	}
 	if err != nil {
 		return err
 	}
 
-	b.opts.Log.Info("automatic balancing started", "reason", run.Cause, "since", skew.Since, "moves", run.Planned)
-	return b.store(ctx, run)
+	re.opts.Log.Info("automatic balancing started", "reason", run.Cause, "since", skew.Since, "moves", run.Planned)
+	return re.store(ctx, run)
 }
 
 // The reasons why a skew gets no automatic run.

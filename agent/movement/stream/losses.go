@@ -15,24 +15,24 @@ import (
 type lossesRequest struct{ Tables []schema.TableID }
 
 // AppendTo implements wire.Message.
-func (m *lossesRequest) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+func (r *lossesRequest) AppendTo(dst []byte) []byte { return codec.Append(dst, r) }
 
 // Decode implements wire.Message.
-func (m *lossesRequest) Decode(b []byte) error { return codec.Decode(b, m) }
+func (r *lossesRequest) Decode(b []byte) error { return codec.Decode(b, r) }
 
 // lossesResponse has one element for each table of the request.
 type lossesResponse struct{ Losses []store.Loss }
 
 // AppendTo implements wire.Message.
-func (m *lossesResponse) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+func (r *lossesResponse) AppendTo(dst []byte) []byte { return codec.Append(dst, r) }
 
 // Decode implements wire.Message.
-func (m *lossesResponse) Decode(b []byte) error {
-	if err := codec.Decode(b, m); err != nil {
+func (r *lossesResponse) Decode(b []byte) error {
+	if err := codec.Decode(b, r); err != nil {
 		return err
 	}
-	for i, l := range m.Losses {
-		m.Losses[i] = store.Loss{Missing: token.Normalize(l.Missing), Stale: token.Normalize(l.Stale)}
+	for i, l := range r.Losses {
+		r.Losses[i] = store.Loss{Missing: token.Normalize(l.Missing), Stale: token.Normalize(l.Stale)}
 	}
 	return nil
 }

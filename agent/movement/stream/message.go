@@ -47,14 +47,14 @@ type openRequest struct {
 }
 
 // AppendTo implements wire.Message.
-func (m *openRequest) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+func (r *openRequest) AppendTo(dst []byte) []byte { return codec.Append(dst, r) }
 
 // Decode implements wire.Message.
-func (m *openRequest) Decode(b []byte) error {
-	if err := codec.Decode(b, m); err != nil {
+func (r *openRequest) Decode(b []byte) error {
+	if err := codec.Decode(b, r); err != nil {
 		return err
 	}
-	if slices.ContainsFunc(slices.Concat(m.Ranges, m.Later), token.Range.TrulyWraps) {
+	if slices.ContainsFunc(slices.Concat(r.Ranges, r.Later), token.Range.TrulyWraps) {
 		return errors.New("stream: open request has a range that wraps around the ring")
 	}
 	return nil
@@ -78,14 +78,14 @@ type openResponse struct {
 }
 
 // AppendTo implements wire.Message.
-func (m *openResponse) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+func (r *openResponse) AppendTo(dst []byte) []byte { return codec.Append(dst, r) }
 
 // Decode implements wire.Message.
-func (m *openResponse) Decode(b []byte) error {
-	if err := codec.Decode(b, m); err != nil {
+func (r *openResponse) Decode(b []byte) error {
+	if err := codec.Decode(b, r); err != nil {
 		return err
 	}
-	if m.RestBytes < 0 || slices.ContainsFunc(m.Files, func(f file) bool { return f.Size < 0 }) {
+	if r.RestBytes < 0 || slices.ContainsFunc(r.Files, func(f file) bool { return f.Size < 0 }) {
 		return errors.New("stream: open response has a negative size")
 	}
 	return nil
@@ -97,14 +97,14 @@ type readRequest struct {
 }
 
 // AppendTo implements wire.Message.
-func (m *readRequest) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+func (r *readRequest) AppendTo(dst []byte) []byte { return codec.Append(dst, r) }
 
 // Decode implements wire.Message.
-func (m *readRequest) Decode(b []byte) error {
-	if err := codec.Decode(b, m); err != nil {
+func (r *readRequest) Decode(b []byte) error {
+	if err := codec.Decode(b, r); err != nil {
 		return err
 	}
-	if m.File > 1<<31 || m.Offset > 1<<62 || m.Length > 1<<31 {
+	if r.File > 1<<31 || r.Offset > 1<<62 || r.Length > 1<<31 {
 		return errors.New("stream: read request is out of bounds")
 	}
 	return nil
@@ -114,7 +114,7 @@ func (m *readRequest) Decode(b []byte) error {
 type closeRequest struct{ Session uint64 }
 
 // AppendTo implements wire.Message.
-func (m *closeRequest) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+func (r *closeRequest) AppendTo(dst []byte) []byte { return codec.Append(dst, r) }
 
 // Decode implements wire.Message.
-func (m *closeRequest) Decode(b []byte) error { return codec.Decode(b, m) }
+func (r *closeRequest) Decode(b []byte) error { return codec.Decode(b, r) }

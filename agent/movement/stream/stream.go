@@ -332,9 +332,9 @@ func (s *Stream) addLocked(one *session) {
 	s.sessions[one.id] = one
 }
 
-func (o *session) describe() *openResponse {
-	response := &openResponse{Session: o.id, Through: o.export.Through, RestBytes: o.export.RestBytes}
-	for _, f := range o.export.Files {
+func (s *session) describe() *openResponse {
+	response := &openResponse{Session: s.id, Through: s.export.Through, RestBytes: s.export.RestBytes}
+	for _, f := range s.export.Files {
 		response.Files = append(response.Files, file{ID: f.ID(), Size: f.Size()})
 	}
 	return response
@@ -413,36 +413,36 @@ func (s *Stream) read(ctx context.Context, q *wire.Request) (wire.Message, error
 
 // begin registers a read request with the session. The session's files are not closed until the request has called end.
 // begin returns false if the session has already ended.
-func (o *session) begin() bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.ended {
+func (s *session) begin() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ended {
 		return false
 	}
-	o.active++
-	o.used = time.Now()
+	s.active++
+	s.used = time.Now()
 	return true
 }
 
-func (o *session) end() {
-	o.mu.Lock()
-	o.active--
-	last := o.ended && o.active == 0
-	o.mu.Unlock()
+func (s *session) end() {
+	s.mu.Lock()
+	s.active--
+	last := s.ended && s.active == 0
+	s.mu.Unlock()
 	if last {
-		o.export.Close()
+		s.export.Close()
 	}
 }
 
 // close releases the files as soon as no read is active.
-func (o *session) close() {
-	o.mu.Lock()
-	first := !o.ended
-	o.ended = true
-	idle := o.active == 0
-	o.mu.Unlock()
+func (s *session) close() {
+	s.mu.Lock()
+	first := !s.ended
+	s.ended = true
+	idle := s.active == 0
+	s.mu.Unlock()
 	if first && idle {
-		o.export.Close()
+		s.export.Close()
 	}
 }
 
@@ -487,10 +487,10 @@ func (s *Stream) Run(ctx context.Context) error {
 	}
 }
 
-func (o *session) idle(now time.Time) bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.active == 0 && now.Sub(o.used) > idleMax
+func (s *session) idle(now time.Time) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.active == 0 && now.Sub(s.used) > idleMax
 }
 
 // Status is the progress of one incoming or outgoing stream.

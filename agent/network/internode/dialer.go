@@ -31,30 +31,30 @@ type recentFailures struct {
 	until map[netip.AddrPort]time.Time // by broadcast address, so at most one entry per member
 }
 
-func (l *recentFailures) has(broadcast netip.AddrPort) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	until, ok := l.until[broadcast]
+func (f *recentFailures) has(broadcast netip.AddrPort) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	until, ok := f.until[broadcast]
 	if ok && !time.Now().Before(until) {
-		delete(l.until, broadcast)
+		delete(f.until, broadcast)
 		return false
 	}
 	return ok
 }
 
-func (l *recentFailures) add(broadcast netip.AddrPort) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.until == nil {
-		l.until = make(map[netip.AddrPort]time.Time)
+func (f *recentFailures) add(broadcast netip.AddrPort) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.until == nil {
+		f.until = make(map[netip.AddrPort]time.Time)
 	}
-	l.until[broadcast] = time.Now().Add(failureTTL)
+	f.until[broadcast] = time.Now().Add(failureTTL)
 }
 
-func (l *recentFailures) remove(broadcast netip.AddrPort) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	delete(l.until, broadcast)
+func (f *recentFailures) remove(broadcast netip.AddrPort) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	delete(f.until, broadcast)
 }
 
 // Dialer opens connections to other nodes. Callers always pass the broadcast address. If the snitch has prefer_local,

@@ -18,16 +18,16 @@ import (
 type Resolver func(ctx context.Context, host string) ([]netip.Addr, error)
 
 // Resolve returns the address of a host, which may be an IP literal. It prefers IPv4, as Cassandra does for localhost.
-func (lookup Resolver) Resolve(ctx context.Context, host string) (netip.Addr, error) {
+func (re Resolver) Resolve(ctx context.Context, host string) (netip.Addr, error) {
 	if at, err := netip.ParseAddr(host); err == nil {
 		return at, nil
 	}
-	if lookup == nil {
-		lookup = func(ctx context.Context, host string) ([]netip.Addr, error) {
+	if re == nil {
+		re = func(ctx context.Context, host string) ([]netip.Addr, error) {
 			return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 		}
 	}
-	all, err := lookup(ctx, host)
+	all, err := re(ctx, host)
 	if err != nil {
 		return netip.Addr{}, err
 	}
@@ -44,7 +44,7 @@ func (lookup Resolver) Resolve(ctx context.Context, host string) (netip.Addr, er
 
 // Replaced returns the member that replace_address_first_boot names. An error is returned in Problem, because it
 // matters only if this node is new.
-func (lookup Resolver) Replaced(cfg *config.Config) (r metalog.Replacement) {
+func (re Resolver) Replaced(cfg *config.Config) (r metalog.Replacement) {
 	text := cfg.ReplaceAddress
 	if text == "" {
 		return r
@@ -61,7 +61,7 @@ func (lookup Resolver) Replaced(cfg *config.Config) (r metalog.Replacement) {
 	names, err := parseSeeds([]string{text}, 0)
 	if err == nil {
 		var at netip.Addr
-		at, err = lookup.Resolve(context.Background(), names[0].host)
+		at, err = re.Resolve(context.Background(), names[0].host)
 		r.Address = netip.AddrPortFrom(at, names[0].port)
 	}
 	r.Problem = err

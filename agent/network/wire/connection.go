@@ -399,10 +399,10 @@ func (l *link) finishCall(o endedCall, h *header, body []byte, r *frameReader, s
 	return nil
 }
 
-func (o endedCall) succeed(m Message) {
-	defer o.verb.panics.Contain(o.verb.Name)
-	o.call.Response, o.call.Err = m, nil
-	o.call.Owner.CallDone(o.call)
+func (c endedCall) succeed(m Message) {
+	defer c.verb.panics.Contain(c.verb.Name)
+	c.call.Response, c.call.Err = m, nil
+	c.call.Owner.CallDone(c.call)
 }
 
 // down fails the calls of a lost connection. It returns true if calls are waiting for a new connection instead.

@@ -92,7 +92,7 @@ func failed(to Target, code helenus.ErrorCode, reason string) *Error {
 // protocolError means that a peer has violated the wire format.
 type protocolError struct{ reason string }
 
-func (g *protocolError) Error() string { return g.reason }
+func (e *protocolError) Error() string { return e.reason }
 
 func garbagef(format string, args ...any) error {
 	return &protocolError{fmt.Sprintf(format, args...)}

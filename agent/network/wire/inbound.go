@@ -191,10 +191,10 @@ func (w *Wire) readHello(socket net.Conn) (_ *inbound, err error) {
 
 // greet decides whether to accept a hello, and fills in what it negotiates. It consults the Gate before all other
 // checks, so that an unauthorized peer learns nothing about this node.
-func (c *inbound) greet(h *hello) welcome {
-	w := c.w
+func (inb *inbound) greet(h *hello) welcome {
+	w := inb.w
 	var err error
-	switch c.access, err = w.opts.Gate.Admit(c.peer); {
+	switch inb.access, err = w.opts.Gate.Admit(inb.peer); {
 	case errors.Is(err, ErrRemoved):
 		return refusal(statusRemoved, err.Error())
 	case err != nil:
@@ -205,7 +205,7 @@ func (c *inbound) greet(h *hello) welcome {
 	if err := w.opts.CheckFeature("the connecting node", h.feature); err != nil {
 		return versionRefusal(&me, err.Error())
 	}
-	answer := answerHello(&me, h, c.peer.Encrypted)
+	answer := answerHello(&me, h, inb.peer.Encrypted)
 	if answer.status == statusCluster && h.to != (helenus.HostID{}) && h.to != me.from && h.cluster != (ClusterID{}) &&
 		w.opts.Refusals != nil {
 		w.opts.Refusals.WrongCluster(h.to)
@@ -222,12 +222,12 @@ func (c *inbound) greet(h *hello) welcome {
 	answer.claim = string(w.opts.LineageCheck.Claim(h.from)) // lets a stale peer find out that it is stale
 
 	if err == nil && h.zstd {
-		c.streamed = w.reserveStream(h.lane, h.from)
+		inb.streamed = w.reserveStream(h.lane, h.from)
 	}
-	if c.streamed {
+	if inb.streamed {
 		answer.zstd, answer.lz4 = true, false
 	}
-	c.generation, c.lz4 = from.generation, answer.lz4
+	inb.generation, inb.lz4 = from.generation, answer.lz4
 	return answer
 }
 
@@ -271,26 +271,26 @@ func (w *Wire) removeInbound(c *inbound) {
 }
 
 // readLoop reads requests and starts their handlers until the connection ends.
-func (c *inbound) readLoop() error {
-	r := frameReader{bodyMax: c.w.opts.FrameBytesMax + rawBytes, budget: c.w.opts.Budget}
+func (inb *inbound) readLoop() error {
+	r := frameReader{bodyMax: inb.w.opts.FrameBytesMax + rawBytes, budget: inb.w.opts.Budget}
 	defer r.release()
 	for {
-		n, err := c.frames.Read(r.buffer())
-		now := c.w.now()
-		c.moved.Store(int64(now))
+		n, err := inb.frames.Read(r.buffer())
+		now := inb.w.now()
+		inb.moved.Store(int64(now))
 		r.fill(n)
-		if revoked := c.checkAccess(); revoked != nil {
+		if revoked := inb.checkAccess(); revoked != nil {
 			return revoked
 		}
-		c.setDraining()
-		broken := c.drain(&r, now)
-		c.flush()
+		inb.setDraining()
+		broken := inb.drain(&r, now)
+		inb.flush()
 		switch {
 		case broken != nil:
 			return broken
 		case err != nil:
 			return err
-		case !c.waitForRoom():
+		case !inb.waitForRoom():
 			return net.ErrClosed
 		}
 	}
@@ -298,32 +298,40 @@ func (c *inbound) readLoop() error {
 
 // checkAccess asks the Gate again if its answer may have changed, so that a removed node also loses the connections
 // that it already has.
-func (c *inbound) checkAccess() (err error) {
-	if version := c.w.opts.Gate.Version(); version != c.accessAt {
-		c.accessAt = version
-		c.access, err = c.w.opts.Gate.Admit(c.peer)
+func (inb *inbound) checkAccess() (err error) {
+	if version := inb.w.opts.Gate.Version(); version != inb.accessAt {
+		inb.accessAt = version
+		inb.access, err = inb.w.opts.Gate.Admit(inb.peer)
 	}
 	return err
 }
 
-func (c *inbound) logEnd(err error) {
-	log := c.w.opts.Log.With("host", c.from.String(), "address", c.nc.RemoteAddr().String(), "lane", c.lane.String(),
-		"reason", err.Error())
+func (inb *inbound) logEnd(err error) {
+	log := inb.w.opts.Log.With(
+		"host",
+		inb.from.String(),
+		"address",
+		inb.nc.RemoteAddr().String(),
+		"lane",
+		inb.lane.String(),
+		"reason",
+		err.Error(),
+	)
 	if isGarbage(err) {
-		c.w.stats.garbage.Add(1)
+		inb.w.stats.garbage.Add(1)
 		log.Warn("closed connection after a protocol error")
 		return
 	}
 	log.Debug("inbound connection closed")
 }
 
-func (c *inbound) setDraining() {
-	c.mu.Lock()
-	c.draining = true
-	c.mu.Unlock()
+func (inb *inbound) setDraining() {
+	inb.mu.Lock()
+	inb.draining = true
+	inb.mu.Unlock()
 }
 
-func (c *inbound) drain(r *frameReader, came time.Duration) error {
+func (inb *inbound) drain(r *frameReader, came time.Duration) error {
 	for {
 		h, body, denied, ok, err := r.next()
 		switch {
@@ -332,76 +340,76 @@ func (c *inbound) drain(r *frameReader, came time.Duration) error {
 		case !ok:
 			return nil
 		case h.kind == kindPing && h.id != 0: // see withSecond
-			if c.access >= MemberAccess {
-				c.w.opts.Seconds.Hear(int64(h.id))
+			if inb.access >= MemberAccess {
+				inb.w.opts.Seconds.Hear(int64(h.id))
 			}
 			continue
 		case h.kind == kindPing:
-			c.append(header{kind: kindPong}, nil)
+			inb.append(header{kind: kindPong}, nil)
 			continue
 		case h.kind != kindRequest:
 			return garbagef("unexpected frame kind %d for a request", h.kind)
 		}
 
-		if err := c.startHandler(&h, body, denied, came); err != nil {
+		if err := inb.startHandler(&h, body, denied, came); err != nil {
 			return err
 		}
 
-		if c.pressed {
-			c.pressed = false
-			c.flush()
-			if !c.waitForRoom() {
+		if inb.pressed {
+			inb.pressed = false
+			inb.flush()
+			if !inb.waitForRoom() {
 				return net.ErrClosed
 			}
-			c.setDraining()
+			inb.setDraining()
 		}
 	}
 }
 
 // startHandler passes a request to its handler, unless it has expired or there is no memory for it. When the handler
 // returns, the Request may already have ended and been reused.
-func (c *inbound) startHandler(h *header, body []byte, denied bool, came time.Duration) error {
+func (inb *inbound) startHandler(h *header, body []byte, denied bool, came time.Duration) error {
 	deadline := came + time.Duration(h.arg)*time.Microsecond
-	v := c.w.verb(h.verb)
+	v := inb.w.verb(h.verb)
 	if v == nil || v.Handle == nil {
-		c.refuse(h, helenus.CodeProtocol, fmt.Sprintf("this node does not know verb %d", h.verb))
+		inb.refuse(h, helenus.CodeProtocol, fmt.Sprintf("this node does not know verb %d", h.verb))
 		return nil
 	}
-	if c.access < v.Access {
+	if inb.access < v.Access {
 		v.stats.refused.Add(1)
 		reason := fmt.Sprintf("%s is accepted only from %s", v.Name, v.Access)
-		c.w.logRefusal("refused request", c.peer.Address, errors.New(reason))
-		c.refuse(h, helenus.CodeUnauthorized, reason)
+		inb.w.logRefusal("refused request", inb.peer.Address, errors.New(reason))
+		inb.refuse(h, helenus.CodeUnauthorized, reason)
 		return nil
 	}
 
-	if c.w.now() >= deadline {
+	if inb.w.now() >= deadline {
 		v.stats.expired.Add(1)
 		return nil
 	}
 
-	n, err := h.rawLen(body, c.w.opts.FrameBytesMax)
+	n, err := h.rawLen(body, inb.w.opts.FrameBytesMax)
 	if err != nil && !denied { // the body of a denied frame was skipped
 		return err
 	}
-	if cost := requestBytes + n; denied || !c.charge(cost) {
+	if cost := requestBytes + n; denied || !inb.charge(cost) {
 		v.stats.refused.Add(1)
-		c.refuse(h, helenus.CodeOverloaded, "too many requests in flight on this node")
+		inb.refuse(h, helenus.CodeOverloaded, "too many requests in flight on this node")
 		return nil
 	}
 
-	r := c.w.newRequest(v)
-	r.conn = c
+	r := inb.w.newRequest(v)
+	r.conn = inb
 	r.id = h.id
 	r.cost = requestBytes + n
 	r.came = came
 	r.deadline = deadline
-	r.From = c.from
+	r.From = inb.from
 	if h.flags&frameLZ4 == 0 {
 		r.body = append(r.body[:0], body...)
 	} else if r.body, err = h.unpack(r.body, body, n); err != nil {
 		r.open = false
-		c.dropRequest(r)
+		inb.dropRequest(r)
 		return err
 	}
 
@@ -416,38 +424,38 @@ func (c *inbound) startHandler(h *header, body []byte, denied bool, came time.Du
 	return nil
 }
 
-func (c *inbound) refuse(h *header, code helenus.ErrorCode, reason string) {
-	c.enc.encodeText(reason)
-	c.append(c.enc.header(kindFailure, h.verb, h.id, uint32(code)), c.enc.payload)
+func (inb *inbound) refuse(h *header, code helenus.ErrorCode, reason string) {
+	inb.enc.encodeText(reason)
+	inb.append(inb.enc.header(kindFailure, h.verb, h.id, uint32(code)), inb.enc.payload)
 }
 
 // charge reserves memory for a request. It returns false if the connection or the node has
 // reached its limit.
-func (c *inbound) charge(cost int) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	o := &c.w.opts
-	if c.inFlight >= o.InFlightMax || c.bodies+cost > o.PeerBytes || !c.coverLocked(cost) {
+func (inb *inbound) charge(cost int) bool {
+	inb.mu.Lock()
+	defer inb.mu.Unlock()
+	o := &inb.w.opts
+	if inb.inFlight >= o.InFlightMax || inb.bodies+cost > o.PeerBytes || !inb.coverLocked(cost) {
 		return false
 	}
-	c.inFlight++
-	c.bodies += cost
-	c.received++
-	c.receivedBytes += int64(cost - requestBytes)
-	c.pressed = len(c.out) >= flushBytes || len(c.blocks) > 0
+	inb.inFlight++
+	inb.bodies += cost
+	inb.received++
+	inb.receivedBytes += int64(cost - requestBytes)
+	inb.pressed = len(inb.out) >= flushBytes || len(inb.blocks) > 0
 	return true
 }
 
 // coverLocked increases the connection's memory charge, if necessary, to cover n more bytes.
-func (c *inbound) coverLocked(n int) bool {
-	need := c.owedLocked() + n - c.charged
+func (inb *inbound) coverLocked(n int) bool {
+	need := inb.owedLocked() + n - inb.charged
 	if need <= 0 {
 		return true
 	}
-	b := c.w.opts.Budget
+	b := inb.w.opts.Budget
 	for _, n := range [...]int{max(need, chargeBytes), need} {
 		if b.Charge(int64(n)) {
-			c.charged += n
+			inb.charged += n
 			return true
 		}
 	}
@@ -456,50 +464,52 @@ func (c *inbound) coverLocked(n int) bool {
 
 // owedLocked returns the memory that this connection's requests use. It is computed on each call, because a running
 // total could accumulate errors.
-func (c *inbound) owedLocked() int { return c.bodies + max(0, len(c.out)+c.unwritten-c.prepaid) }
+func (inb *inbound) owedLocked() int {
+	return inb.bodies + max(0, len(inb.out)+inb.unwritten-inb.prepaid)
+}
 
-func (c *inbound) settleLocked() {
-	if c.closed {
-		c.queued.Release()
+func (inb *inbound) settleLocked() {
+	if inb.closed {
+		inb.queued.Release()
 	}
-	if d := c.charged - c.owedLocked(); d > 0 {
-		c.w.opts.Budget.Release(int64(d))
-		c.charged -= d
+	if d := inb.charged - inb.owedLocked(); d > 0 {
+		inb.w.opts.Budget.Release(int64(d))
+		inb.charged -= d
 	}
 }
 
 // append queues a short response that the reader itself generates. Its memory is charged even over the limit.
-func (c *inbound) append(h header, body []byte) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.appendLocked(h, body)
-	c.pressed = len(c.out) >= flushBytes
+func (inb *inbound) append(h header, body []byte) {
+	inb.mu.Lock()
+	defer inb.mu.Unlock()
+	inb.appendLocked(h, body)
+	inb.pressed = len(inb.out) >= flushBytes
 }
 
-func (c *inbound) appendLocked(h header, body []byte) {
-	if c.closed {
+func (inb *inbound) appendLocked(h header, body []byte) {
+	if inb.closed {
 		return
 	}
-	c.out = appendFrame(c.out, h, body)
-	if d := c.owedLocked() - c.charged; d > 0 {
-		c.w.opts.Budget.Force(int64(d))
-		c.charged += d
+	inb.out = appendFrame(inb.out, h, body)
+	if d := inb.owedLocked() - inb.charged; d > 0 {
+		inb.w.opts.Budget.Force(int64(d))
+		inb.charged += d
 	}
 }
 
 // respond queues the response to a request and ends the request. The response is the frame in b or, if b is nil, the
 // contents of the request's encoder. If too much is queued already, a short error is sent instead.
-func (c *inbound) respond(r *Request, h header, b *Block) {
+func (inb *inbound) respond(r *Request, h header, b *Block) {
 	const reason = "this node has no memory for the response"
-	c.mu.Lock()
-	c.dropLocked(r)
+	inb.mu.Lock()
+	inb.dropLocked(r)
 
 	size := headerBytes + int(h.length)
-	waiting := len(c.out) + c.unwritten
-	queueFull := waiting > 0 && waiting+size > 2*c.w.opts.PeerBytes
-	if prepaid := r.ReplyBytesMax > 0 && isOversized(size, c.w.opts.Budget); prepaid && !queueFull {
-		c.prepaid += size
-	} else if queueFull || !c.coverLocked(size) {
+	waiting := len(inb.out) + inb.unwritten
+	queueFull := waiting > 0 && waiting+size > 2*inb.w.opts.PeerBytes
+	if prepaid := r.ReplyBytesMax > 0 && isOversized(size, inb.w.opts.Budget); prepaid && !queueFull {
+		inb.prepaid += size
+	} else if queueFull || !inb.coverLocked(size) {
 		r.enc.encodeText(reason)
 		h = r.enc.header(kindFailure, h.verb, h.id, uint32(helenus.CodeOverloaded))
 		r.verb.stats.refused.Add(1)
@@ -508,157 +518,157 @@ func (c *inbound) respond(r *Request, h header, b *Block) {
 	}
 
 	if b == nil {
-		c.appendLocked(h, r.enc.payload)
-	} else if !c.closed {
-		c.blocks, c.unwritten = append(c.blocks, b), c.unwritten+size
+		inb.appendLocked(h, r.enc.payload)
+	} else if !inb.closed {
+		inb.blocks, inb.unwritten = append(inb.blocks, b), inb.unwritten+size
 	}
-	c.queued.Add(r.Memory.Take())
-	if !c.draining && !c.writing {
-		c.work.Signal()
+	inb.queued.Add(r.Memory.Take())
+	if !inb.draining && !inb.writing {
+		inb.work.Signal()
 	}
-	if c.closed {
-		c.settleLocked()
+	if inb.closed {
+		inb.settleLocked()
 	}
-	c.mu.Unlock()
+	inb.mu.Unlock()
 
 	r.release()
 }
 
 // dropRequest ends a request without a response.
-func (c *inbound) dropRequest(r *Request) {
-	c.mu.Lock()
-	c.dropLocked(r)
-	c.settleLocked()
-	c.mu.Unlock()
+func (inb *inbound) dropRequest(r *Request) {
+	inb.mu.Lock()
+	inb.dropLocked(r)
+	inb.settleLocked()
+	inb.mu.Unlock()
 	r.release()
 }
 
-func (c *inbound) dropLocked(r *Request) {
-	c.inFlight--
-	c.bodies -= r.cost
+func (inb *inbound) dropLocked(r *Request) {
+	inb.inFlight--
+	inb.bodies -= r.cost
 }
 
-func (c *inbound) isClosed() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.closed
+func (inb *inbound) isClosed() bool {
+	inb.mu.Lock()
+	defer inb.mu.Unlock()
+	return inb.closed
 }
 
 // flush sends, in one write, the responses that handlers produced while the reader was dispatching, unless the writer
 // is already writing.
-func (c *inbound) flush() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.draining = false
-	if !c.writing {
-		c.writeLocked()
+func (inb *inbound) flush() {
+	inb.mu.Lock()
+	defer inb.mu.Unlock()
+	inb.draining = false
+	if !inb.writing {
+		inb.writeLocked()
 	}
-	c.settleLocked()
+	inb.settleLocked()
 }
 
 // writeLocked writes until the queue is empty. It releases mu during each write.
-func (c *inbound) writeLocked() {
-	c.writing = true
-	for !c.closed && len(c.out)+len(c.blocks) > 0 {
-		dated := len(c.blocks) > 0 // a block that is queued during the next write may need a later second
-		if dated || !isHeartbeat(c.out) {
-			c.out = c.w.withSecond(c.out, kindPong, &c.second)
+func (inb *inbound) writeLocked() {
+	inb.writing = true
+	for !inb.closed && len(inb.out)+len(inb.blocks) > 0 {
+		dated := len(inb.blocks) > 0 // a block that is queued during the next write may need a later second
+		if dated || !isHeartbeat(inb.out) {
+			inb.out = inb.w.withSecond(inb.out, kindPong, &inb.second)
 		}
-		if b := c.out; len(b) > 0 {
-			c.out = c.spare[:0]
-			c.spare = nil
-			c.unwritten += len(b)
-			held, prepaid := c.queued.Take(), c.prepaid
-			c.sendLocked(b)
-			c.prepaid -= prepaid
+		if b := inb.out; len(b) > 0 {
+			inb.out = inb.spare[:0]
+			inb.spare = nil
+			inb.unwritten += len(b)
+			held, prepaid := inb.queued.Take(), inb.prepaid
+			inb.sendLocked(b)
+			inb.prepaid -= prepaid
 			held.Release()
 			if cap(b) <= 2*keepBytes {
-				c.spare = b
+				inb.spare = b
 			}
 		}
-		if dated && !c.closed {
-			b := c.blocks[0]
-			c.blocks = slices.Delete(c.blocks, 0, 1)
-			c.sendLocked(b.frame)
+		if dated && !inb.closed {
+			b := inb.blocks[0]
+			inb.blocks = slices.Delete(inb.blocks, 0, 1)
+			inb.sendLocked(b.frame)
 			b.Release()
 		}
 	}
-	c.writing = false
-	c.settleLocked()
+	inb.writing = false
+	inb.settleLocked()
 }
 
-func (c *inbound) sendLocked(b []byte) {
-	c.mu.Unlock()
-	if err := c.write(b); err != nil {
-		c.close()
+func (inb *inbound) sendLocked(b []byte) {
+	inb.mu.Unlock()
+	if err := inb.write(b); err != nil {
+		inb.close()
 	}
-	c.mu.Lock()
-	c.unwritten -= len(b)
-	c.room.Signal()
+	inb.mu.Lock()
+	inb.unwritten -= len(b)
+	inb.room.Signal()
 }
 
-func (c *inbound) write(b []byte) error {
+func (inb *inbound) write(b []byte) error {
 	for len(b) > 0 {
-		n, err := c.frames.Write(b[:min(len(b), writeBytesMax)])
+		n, err := inb.frames.Write(b[:min(len(b), writeBytesMax)])
 		if err != nil {
 			return err
 		}
-		c.moved.Store(int64(c.w.now()))
+		inb.moved.Store(int64(inb.w.now()))
 		b = b[n:]
 	}
 	return nil
 }
 
 // writeLoop writes the responses that handlers produce asynchronously.
-func (c *inbound) writeLoop() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for !c.closed {
-		if len(c.out)+len(c.blocks) > 0 && !c.writing && !c.draining {
-			c.writeLocked()
+func (inb *inbound) writeLoop() {
+	inb.mu.Lock()
+	defer inb.mu.Unlock()
+	for !inb.closed {
+		if len(inb.out)+len(inb.blocks) > 0 && !inb.writing && !inb.draining {
+			inb.writeLocked()
 			continue
 		}
-		c.work.Wait()
+		inb.work.Wait()
 	}
 }
 
 // waitForRoom applies backpressure: it blocks the reader while the peer is not reading its responses. It returns false
 // if the connection was closed.
-func (c *inbound) waitForRoom() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for len(c.out)+c.unwritten > c.w.opts.PeerBytes && !c.closed {
-		c.room.Wait()
+func (inb *inbound) waitForRoom() bool {
+	inb.mu.Lock()
+	defer inb.mu.Unlock()
+	for len(inb.out)+inb.unwritten > inb.w.opts.PeerBytes && !inb.closed {
+		inb.room.Wait()
 	}
-	return !c.closed
+	return !inb.closed
 }
 
 // tick closes a connection that has been silent for too long. A live peer sends heartbeats and reads its responses.
-func (c *inbound) tick(now time.Duration) time.Duration {
-	due := time.Duration(c.moved.Load()) + c.w.opts.SilenceMax
+func (inb *inbound) tick(now time.Duration) time.Duration {
+	due := time.Duration(inb.moved.Load()) + inb.w.opts.SilenceMax
 	if now < due {
 		return due
 	}
-	if !c.isClosed() {
-		c.w.stats.halfOpen.Add(1)
-		c.close()
+	if !inb.isClosed() {
+		inb.w.stats.halfOpen.Add(1)
+		inb.close()
 	}
 	return noDeadline
 }
 
-func (c *inbound) close() {
-	c.mu.Lock()
-	was := c.closed
-	c.closed = true
-	for _, b := range c.blocks {
-		c.unwritten -= len(b.frame)
+func (inb *inbound) close() {
+	inb.mu.Lock()
+	was := inb.closed
+	inb.closed = true
+	for _, b := range inb.blocks {
+		inb.unwritten -= len(b.frame)
 	}
-	c.out, c.blocks = nil, nil
-	c.settleLocked()
-	c.room.Broadcast()
-	c.work.Broadcast()
-	c.mu.Unlock()
+	inb.out, inb.blocks = nil, nil
+	inb.settleLocked()
+	inb.room.Broadcast()
+	inb.work.Broadcast()
+	inb.mu.Unlock()
 	if !was {
-		_ = c.nc.Close() // the connection is finished either way
+		_ = inb.nc.Close() // the connection is finished either way
 	}
 }

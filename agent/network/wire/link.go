@@ -393,10 +393,10 @@ type endedCall struct {
 	verb *verb
 }
 
-func (o endedCall) fail(e *Error) {
-	count(o.verb, e)
-	defer o.verb.panics.Contain(o.verb.Name)
-	o.call.fail(e)
+func (c endedCall) fail(e *Error) {
+	count(c.verb, e)
+	defer c.verb.panics.Contain(c.verb.Name)
+	c.call.fail(e)
 }
 
 func endAll(calls []endedCall, e *Error) {

@@ -142,28 +142,28 @@ type messages struct {
 	pool     checked.Pool // of Message; used only if borrowed
 }
 
-func (s *messages) init(make func() Message) {
-	s.make = make
+func (msgs *messages) init(make func() Message) {
+	msgs.make = make
 	if make != nil {
-		_, s.borrowed = make().(Borrowed)
-		_, s.blocks = make().(*Block)
+		_, msgs.borrowed = make().(Borrowed)
+		_, msgs.blocks = make().(*Block)
 	}
 }
 
 // decode returns a message that may alias b. A panic in the message's Decode becomes an error.
-func (s *messages) decode(b []byte) (m Message, err error) {
+func (msgs *messages) decode(b []byte) (m Message, err error) {
 	defer assert.Recover(&err)
-	if s.make == nil {
+	if msgs.make == nil {
 		if len(b) > 0 {
 			return nil, fmt.Errorf("%d unexpected bytes in an empty message", len(b))
 		}
 		return nil, nil
 	}
-	if s.borrowed {
-		m, _ = s.pool.Get().(Message)
+	if msgs.borrowed {
+		m, _ = msgs.pool.Get().(Message)
 	}
 	if m == nil {
-		m = s.make()
+		m = msgs.make()
 	}
 	if err := m.Decode(b); err != nil {
 		return nil, err
@@ -172,30 +172,30 @@ func (s *messages) decode(b []byte) (m Message, err error) {
 }
 
 // receive decodes a message from a buffer that will be reused.
-func (s *messages) receive(b []byte) (Message, error) {
+func (msgs *messages) receive(b []byte) (Message, error) {
 	switch {
-	case s.borrowed:
-		return s.decode(b)
-	case s.blocks:
+	case msgs.borrowed:
+		return msgs.decode(b)
+	case msgs.blocks:
 		return copyToBlock(b), nil
 	}
-	return s.decode(slices.Clone(b))
+	return msgs.decode(slices.Clone(b))
 }
 
 // pass returns what the receiver gets of a message that this node sends to itself.
-func (s *messages) pass(m Message) (Message, error) {
+func (msgs *messages) pass(m Message) (Message, error) {
 	switch {
-	case s.borrowed:
+	case msgs.borrowed:
 		return m, nil
 	case m == nil:
-		return s.decode(nil)
+		return msgs.decode(nil)
 	}
-	return s.decode(m.AppendTo(nil))
+	return msgs.decode(m.AppendTo(nil))
 }
 
 // recycle takes back a result of decode or receive, if it was only borrowed.
-func (s *messages) recycle(m Message) {
-	if s.borrowed && m != nil {
-		s.pool.Put(m)
+func (msgs *messages) recycle(m Message) {
+	if msgs.borrowed && m != nil {
+		msgs.pool.Put(m)
 	}
 }

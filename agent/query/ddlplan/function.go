@@ -19,24 +19,24 @@ var functionNames = regexp.MustCompile(`^\w+$`)
 
 // argumentTypes returns the types of a function's arguments. They must not be written as
 // frozen. User types are resolved, because they are part of the function's name in permissions.
-func (c *Planner) argumentTypes(keyspace, what string, in ...parse.TypeExpr) (out []*types.Type, err error) {
-	before := c.Keyspace
-	defer func() { c.Keyspace = before }()
-	c.Keyspace = keyspace
+func (pl *Planner) argumentTypes(keyspace, what string, in ...parse.TypeExpr) (out []*types.Type, err error) {
+	before := pl.Keyspace
+	defer func() { pl.Keyspace = before }()
+	pl.Keyspace = keyspace
 	for i := range in {
 		if t := &in[i]; t.Frozen && t.Kind != parse.TupleType && t.Kind != parse.VectorType {
 			return nil, helenus.Invalid("%s '%s' cannot be frozen; remove frozen<> modifier from '%s'", what, t, t)
 		}
 		t, err := in[i].Resolve(func(ks, name string) (_ *types.Type, err error) {
-			if k := c.Schema.Keyspaces[cmp.Or(ks, keyspace)]; k != nil && k.Types[name] != nil {
-				err = c.CountType(k.Types[name], &c.argumentBytes)
+			if k := pl.Schema.Keyspaces[cmp.Or(ks, keyspace)]; k != nil && k.Types[name] != nil {
+				err = pl.CountType(k.Types[name], &pl.argumentBytes)
 			}
 			return &types.Type{Kind: types.UDT, Keyspace: ks, Name: name}, err
 		})
 		if err != nil {
 			return nil, err
 		}
-		if resolved, err := c.ResolveType(in[i]); err == nil { // otherwise the commit reports the error
+		if resolved, err := pl.ResolveType(in[i]); err == nil { // otherwise the commit reports the error
 			t = resolved
 		}
 		out = append(out, t)
@@ -46,8 +46,8 @@ func (c *Planner) argumentTypes(keyspace, what string, in ...parse.TypeExpr) (ou
 
 // functionResource returns the resource of the function or aggregate that the commit will find under a name and
 // argument types. Types with different spellings can have the same signature, such as text and 'UTF8Type'.
-func (c *Planner) functionResource(keyspace, name string, args []*types.Type) meta.Resource {
-	if ks := c.Schema.Keyspaces[keyspace]; ks != nil {
+func (pl *Planner) functionResource(keyspace, name string, args []*types.Type) meta.Resource {
+	if ks := pl.Schema.Keyspaces[keyspace]; ks != nil {
 		if stored, err := ddl.ResolveTypes(args, ks); err == nil { // otherwise the commit reports the error
 			signature := schema.Signature(name, stored)
 			if f := ks.Functions[signature]; f != nil {
@@ -60,8 +60,8 @@ func (c *Planner) functionResource(keyspace, name string, args []*types.Type) me
 	return meta.FunctionResource(keyspace, name, args)
 }
 
-func (c *Planner) planCreateFunction(s *parse.CreateFunction) (*Definition, error) {
-	ks, err := c.KeyspaceOf(s.Name)
+func (pl *Planner) planCreateFunction(s *parse.CreateFunction) (*Definition, error) {
+	ks, err := pl.KeyspaceOf(s.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -76,14 +76,14 @@ func (c *Planner) planCreateFunction(s *parse.CreateFunction) (*Definition, erro
 	switch {
 	case s.IfNotExists && s.OrReplace:
 		return nil, helenus.Invalid("Cannot use both 'OR REPLACE' and 'IF NOT EXISTS' directives")
-	case !c.UserFunctions:
+	case !pl.UserFunctions:
 		return nil, helenus.Invalid(expr.FunctionsDisabled)
 	case !functionNames.MatchString(f.Name):
 		return nil, helenus.Invalid("Function name '%s' is invalid", f.Name)
 	}
 
 	for i := range s.Args {
-		t, err := c.argumentTypes(ks, "Argument", s.Args[i].Type)
+		t, err := pl.argumentTypes(ks, "Argument", s.Args[i].Type)
 		if err != nil {
 			return nil, err
 		}
@@ -96,7 +96,7 @@ func (c *Planner) planCreateFunction(s *parse.CreateFunction) (*Definition, erro
 		}
 	}
 
-	returns, err := c.argumentTypes(ks, "Return type", s.Returns)
+	returns, err := pl.argumentTypes(ks, "Return type", s.Returns)
 	if err != nil {
 		return nil, err
 	}
@@ -109,12 +109,12 @@ func (c *Planner) planCreateFunction(s *parse.CreateFunction) (*Definition, erro
 	d := define("CREATED", "FUNCTION", ks, f.Name,
 		ddl.CreateFunction{Function: f, OrReplace: s.OrReplace, IfNotExists: s.IfNotExists})
 	d.Event.Args = ddl.TypeTexts(f.Args)
-	d.Function, d.orReplace = c.functionResource(ks, f.Name, f.Args), s.OrReplace
+	d.Function, d.orReplace = pl.functionResource(ks, f.Name, f.Args), s.OrReplace
 	return d, nil
 }
 
-func (c *Planner) planCreateAggregate(s *parse.CreateAggregate) (*Definition, error) {
-	ks, err := c.KeyspaceOf(s.Name)
+func (pl *Planner) planCreateAggregate(s *parse.CreateAggregate) (*Definition, error) {
+	ks, err := pl.KeyspaceOf(s.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -127,46 +127,46 @@ func (c *Planner) planCreateAggregate(s *parse.CreateAggregate) (*Definition, er
 		return nil, helenus.Invalid("Aggregate name '%s' is invalid", a.Name)
 	}
 
-	if a.Args, err = c.argumentTypes(ks, "Argument", s.Args...); err != nil {
+	if a.Args, err = pl.argumentTypes(ks, "Argument", s.Args...); err != nil {
 		return nil, err
 	}
-	state, err := c.argumentTypes(ks, "State type", s.StateType)
+	state, err := pl.argumentTypes(ks, "State type", s.StateType)
 	if err != nil {
 		return nil, err
 	}
 	a.StateType, a.Returns = state[0], state[0]
-	if err := c.initialState(&a, s); err != nil {
+	if err := pl.initialState(&a, s); err != nil {
 		return nil, err
 	}
 
 	d := define("CREATED", "AGGREGATE", ks, a.Name,
 		ddl.CreateAggregate{Aggregate: a, OrReplace: s.OrReplace, IfNotExists: s.IfNotExists})
 	d.Event.Args = ddl.TypeTexts(a.Args)
-	d.Function, d.orReplace = c.functionResource(ks, a.Name, a.Args), s.OrReplace
-	d.Executes = []meta.Resource{c.functionResource(ks, a.State, append([]*types.Type{a.StateType}, a.Args...))}
+	d.Function, d.orReplace = pl.functionResource(ks, a.Name, a.Args), s.OrReplace
+	d.Executes = []meta.Resource{pl.functionResource(ks, a.State, append([]*types.Type{a.StateType}, a.Args...))}
 	if a.Final != "" {
-		d.Executes = append(d.Executes, c.functionResource(ks, a.Final, state))
+		d.Executes = append(d.Executes, pl.functionResource(ks, a.Final, state))
 	}
 	return d, nil
 }
 
 // initialState evaluates INITCOND.
-func (c *Planner) initialState(a *schema.Aggregate, s *parse.CreateAggregate) error {
+func (pl *Planner) initialState(a *schema.Aggregate, s *parse.CreateAggregate) error {
 	if other := a.StateType.Keyspace; s.InitCond == nil || (other != "" && other != a.Keyspace) {
 		return nil // the commit rejects a type from another keyspace
 	}
-	before := c.Keyspace
-	defer func() { c.Keyspace = before }()
-	c.Keyspace = a.Keyspace
-	t, err := c.ResolveType(s.StateType)
+	before := pl.Keyspace
+	defer func() { pl.Keyspace = before }()
+	pl.Keyspace = a.Keyspace
+	t, err := pl.ResolveType(s.StateType)
 	if err != nil {
 		return err
 	}
-	x, err := c.Term(s.InitCond, expr.ColumnSpec{Keyspace: a.Keyspace, Table: a.Name, Name: "(dummy)", Type: t})
+	x, err := pl.Term(s.InitCond, expr.ColumnSpec{Keyspace: a.Keyspace, Table: a.Name, Name: "(dummy)", Type: t})
 	if err != nil {
 		return err
 	}
-	v, err := x.Eval(c.Env, nil)
+	v, err := x.Eval(pl.Env, nil)
 	if err != nil || v.Bytes == nil {
 		return err
 	}
@@ -174,14 +174,14 @@ func (c *Planner) initialState(a *schema.Aggregate, s *parse.CreateAggregate) er
 		return helenus.Invalid("INITCOND must not be empty for all types except TEXT, ASCII, BLOB")
 	}
 	a.Initial = v.Bytes
-	a.InitialText, err = c.Env.FormatLiteral(t, v.Bytes)
+	a.InitialText, err = pl.Env.FormatLiteral(t, v.Bytes)
 	return err
 }
 
 // checkRenamedFields rejects renaming the fields of a type that an aggregate's INITCOND uses, because the text of the
 // INITCOND contains the field names.
-func (c *Planner) checkRenamedFields(keyspace, name string) error {
-	ks := c.Schema.Keyspaces[keyspace]
+func (pl *Planner) checkRenamedFields(keyspace, name string) error {
+	ks := pl.Schema.Keyspaces[keyspace]
 	if ks == nil {
 		return nil
 	}
@@ -200,8 +200,8 @@ func (c *Planner) checkRenamedFields(keyspace, name string) error {
 	return nil
 }
 
-func (c *Planner) planDropFunction(s *parse.DropObject) (*Definition, error) {
-	ks, err := c.KeyspaceOf(s.Name)
+func (pl *Planner) planDropFunction(s *parse.DropObject) (*Definition, error) {
+	ks, err := pl.KeyspaceOf(s.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -212,12 +212,12 @@ func (c *Planner) planDropFunction(s *parse.DropObject) (*Definition, error) {
 		Aggregate: s.Kind == "AGGREGATE",
 		IfExists:  s.IfExists,
 	}
-	if m.Args, err = c.argumentTypes(ks, "Argument", s.Args...); err != nil {
+	if m.Args, err = pl.argumentTypes(ks, "Argument", s.Args...); err != nil {
 		return nil, err
 	}
 	d := define("DROPPED", s.Kind, ks, m.Name, m)
 	args := m.Args
-	if k := c.Schema.Keyspaces[ks]; k != nil && !m.HasArgs {
+	if k := pl.Schema.Keyspaces[ks]; k != nil && !m.HasArgs {
 		if f := k.FunctionsNamed(m.Name); len(f) == 1 && !m.Aggregate {
 			args = f[0].Args
 		}
@@ -226,7 +226,7 @@ func (c *Planner) planDropFunction(s *parse.DropObject) (*Definition, error) {
 		}
 	}
 	d.Event.Args = ddl.TypeTexts(args)
-	d.Function = c.functionResource(ks, m.Name, args)
+	d.Function = pl.functionResource(ks, m.Name, args)
 	return d, nil
 }
 
@@ -236,11 +236,11 @@ const (
 	labelMax   = 48
 )
 
-func (c *Planner) planAnnotation(s *parse.Annotation) (*Definition, error) {
+func (pl *Planner) planAnnotation(s *parse.Annotation) (*Definition, error) {
 	ks := s.Name.Keyspace
 	if s.On != "KEYSPACE" {
 		var err error
-		if ks, err = c.KeyspaceOf(s.Name); err != nil {
+		if ks, err = pl.KeyspaceOf(s.Name); err != nil {
 			return nil, err
 		}
 	}
@@ -264,7 +264,7 @@ func (c *Planner) planAnnotation(s *parse.Annotation) (*Definition, error) {
 	d := define("UPDATED", target, ks, s.Name.Name,
 		ddl.Annotate{Keyspace: ks, Object: s.On, Name: s.Name.Name, Part: s.Part, Label: s.Label, Text: s.Text})
 	if s.Provider != "" {
-		c.warn("Security label provider '%s' is not implemented; the label is kept without one", s.Provider)
+		pl.warn("Security label provider '%s' is not implemented; the label is kept without one", s.Provider)
 	}
 	return d, nil
 }

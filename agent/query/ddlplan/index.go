@@ -27,13 +27,13 @@ var indexParts = [...]string{
 	parse.IndexFull:    "full",
 }
 
-func (c *Planner) planCreateIndex(s *parse.CreateIndex) (*Definition, error) {
-	ks, err := c.KeyspaceOf(s.Table)
+func (pl *Planner) planCreateIndex(s *parse.CreateIndex) (*Definition, error) {
+	ks, err := pl.KeyspaceOf(s.Table)
 	if err != nil {
 		return nil, err
 	}
 
-	features := &c.Settings
+	features := &pl.Settings
 	if s.Using == "" && features.NoDefaultIndex {
 		return nil, helenus.Invalid("Must specify index implementation via USING")
 	}
@@ -66,7 +66,7 @@ func (c *Planner) planCreateIndex(s *parse.CreateIndex) (*Definition, error) {
 	}
 
 	target := s.Targets[0]
-	if t := c.Schema.Find(ks, s.Table.Name); t != nil { // otherwise the commit reports the missing table
+	if t := pl.Schema.Find(ks, s.Table.Name); t != nil { // otherwise the commit reports the missing table
 		if col := t.Column(target.Column); col != nil && expr.Durations(col.Type) != "" {
 			return nil, helenus.Invalid("Secondary indexes are not supported on %s", expr.Durations(col.Type))
 		}
@@ -97,13 +97,13 @@ func indexOptions(in []ddl.Property) (out map[string]string, err error) {
 	return out, nil
 }
 
-func (c *Planner) planDropIndex(s *parse.DropIndex) (*Definition, error) {
-	ks, err := c.KeyspaceOf(s.Name)
+func (pl *Planner) planDropIndex(s *parse.DropIndex) (*Definition, error) {
+	ks, err := pl.KeyspaceOf(s.Name)
 	if err != nil {
 		return nil, err
 	}
 	change := ddl.DropIndex{Keyspace: ks, Name: s.Name.Name, IfExists: s.IfExists}
-	if k := c.Schema.Keyspaces[ks]; k != nil {
+	if k := pl.Schema.Keyspaces[ks]; k != nil {
 		if t, _ := k.FindIndex(s.Name.Name); t != nil {
 			return define("UPDATED", "TABLE", ks, t.Name, change), nil
 		}

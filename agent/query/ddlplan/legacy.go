@@ -27,18 +27,18 @@ var removedOptions = map[string]string{
 
 // tableProperties is like properties, but for a table or view. It replaces or drops obsolete options, with a warning
 // for each.
-func (c *Planner) tableProperties(in []parse.Property) []ddl.Property {
+func (pl *Planner) tableProperties(in []parse.Property) []ddl.Property {
 	var out []ddl.Property
 	for _, p := range properties(in) {
 		if why := removedOptions[p.Name]; why != "" {
-			c.warn("Ignoring the table option %s: %s.", p.Name, why)
+			pl.warn("Ignoring the table option %s: %s.", p.Name, why)
 			continue
 		}
 		switch p.Name {
 		case "compaction":
-			c.upgradeCompaction(p.Map)
+			pl.upgradeCompaction(p.Map)
 		case "compression":
-			c.upgradeCompression(p.Map)
+			pl.upgradeCompression(p.Map)
 		}
 		out = append(out, p)
 	}
@@ -47,25 +47,25 @@ func (c *Planner) tableProperties(in []parse.Property) []ddl.Property {
 
 // upgradeCompression modifies the sub-options of compression in place. An old name that is given together with its
 // replacement is left for the commit to reject.
-func (c *Planner) upgradeCompression(options map[string]string) {
+func (pl *Planner) upgradeCompression(options map[string]string) {
 	rename := func(old, current string) {
 		value, given := options[old]
 		if _, both := options[current]; given && !both {
 			delete(options, old)
 			options[current] = value
-			c.warn("The compression option %s is obsolete; use %s.", old, current)
+			pl.warn("The compression option %s is obsolete; use %s.", old, current)
 		}
 	}
 	if class, given := options["sstable_compression"]; given && class == "" {
 		clear(options)
 		options["enabled"] = "false"
-		c.warn("The compression option sstable_compression is obsolete; use 'enabled': false.")
+		pl.warn("The compression option sstable_compression is obsolete; use 'enabled': false.")
 	}
 	rename("sstable_compression", "class")
 	rename("chunk_length_kb", "chunk_length_in_kb")
 	if _, given := options["crc_check_chance"]; given {
 		delete(options, "crc_check_chance")
-		c.warn("Ignoring the compression option crc_check_chance: checksums are always verified.")
+		pl.warn("Ignoring the compression option crc_check_chance: checksums are always verified.")
 	}
 }
 
@@ -73,11 +73,11 @@ func (c *Planner) upgradeCompression(options map[string]string) {
 //
 // DateTieredCompactionStrategy merges windows until they span max_window_size_seconds, which is a day by default. That
 // final size becomes the window of TimeWindowCompactionStrategy, so the table ends up with as many SSTables as before.
-func (c *Planner) upgradeCompaction(options map[string]string) {
+func (pl *Planner) upgradeCompaction(options map[string]string) {
 	if mode, given := options["provide_overlapping_tombstones"]; given {
 		delete(options, "provide_overlapping_tombstones")
 		if !strings.EqualFold(mode, "NONE") {
-			c.warn("Ignoring the compaction option provide_overlapping_tombstones: background compactions apply " +
+			pl.warn("Ignoring the compaction option provide_overlapping_tombstones: background compactions apply " +
 				"only the tombstones of the SSTables that they merge.")
 		}
 	}
@@ -91,7 +91,7 @@ func (c *Planner) upgradeCompaction(options map[string]string) {
 	}
 	options["class"] = "TimeWindowCompactionStrategy"
 	options["compaction_window_size"], options["compaction_window_unit"] = size, unit
-	c.warn("DateTieredCompactionStrategy was removed in Cassandra 5.0. The table uses TimeWindowCompactionStrategy "+
+	pl.warn("DateTieredCompactionStrategy was removed in Cassandra 5.0. The table uses TimeWindowCompactionStrategy "+
 		"with compaction_window_size %s and compaction_window_unit %s, derived from max_window_size_seconds; "+
 		"base_time_seconds and max_sstable_age_days are ignored.", size, unit)
 }

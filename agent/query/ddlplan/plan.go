@@ -36,8 +36,8 @@ type Planner struct {
 }
 
 // warn adds a warning for the client to the statement that is being planned.
-func (c *Planner) warn(format string, args ...any) {
-	c.warnings = append(c.warnings, fmt.Sprintf(format, args...))
+func (pl *Planner) warn(format string, args ...any) {
+	pl.warnings = append(pl.warnings, fmt.Sprintf(format, args...))
 }
 
 // Settings are the node's settings that affect DDL.
@@ -137,16 +137,16 @@ func cdcWarnings(before, after *schema.Schema, event *SchemaChange) []string {
 
 // Plan plans CREATE, ALTER, DROP, COMMENT ON or SECURITY LABEL. It returns nil for a statement that can never have an
 // effect. Its errors are meant for the client. Checks that depend on the current schema are left to meta.Apply.
-func (c *Planner) Plan(tree parse.Statement) (*Definition, error) {
-	d, err := c.plan(tree)
+func (pl *Planner) Plan(tree parse.Statement) (*Definition, error) {
+	d, err := pl.plan(tree)
 	if d != nil {
-		d.warnings = c.warnings
-		d.AttachesUserMask = c.attachesUserMask
+		d.warnings = pl.warnings
+		d.AttachesUserMask = pl.attachesUserMask
 	}
 	return d, err
 }
 
-func (c *Planner) plan(tree parse.Statement) (*Definition, error) {
+func (pl *Planner) plan(tree parse.Statement) (*Definition, error) {
 	switch s := tree.(type) {
 	case *parse.CreateKeyspace:
 		return define("CREATED", "KEYSPACE", s.Name, "",
@@ -154,7 +154,7 @@ func (c *Planner) plan(tree parse.Statement) (*Definition, error) {
 				Name:          s.Name,
 				IfNotExists:   s.IfNotExists,
 				Properties:    properties(s.Properties),
-				DefaultFactor: c.KeyspaceFactor,
+				DefaultFactor: pl.KeyspaceFactor,
 			}), nil
 	case *parse.AlterKeyspace:
 		return define("UPDATED", "KEYSPACE", s.Name, "",
@@ -162,49 +162,49 @@ func (c *Planner) plan(tree parse.Statement) (*Definition, error) {
 				Name:          s.Name,
 				IfExists:      s.IfExists,
 				Properties:    properties(s.Properties),
-				DefaultFactor: c.KeyspaceFactor,
+				DefaultFactor: pl.KeyspaceFactor,
 			}), nil
 	case *parse.DropKeyspace:
 		return defineDrop("KEYSPACE", s.Name, "", func(millis int64) meta.Change {
 			return ddl.DropKeyspace{Name: s.Name, IfExists: s.IfExists, Millis: millis}
 		}), nil
 	case *parse.CreateTable:
-		return c.planCreateTable(s)
+		return pl.planCreateTable(s)
 	case *parse.AlterTable:
-		d, err := c.planAlterTable(s)
+		d, err := pl.planAlterTable(s)
 		if err == nil {
 			d.AltersColumns = s.Op != parse.AlterTableProperties
 		}
 		return d, err
 	case *parse.DropTable:
-		ks, err := c.KeyspaceOf(s.Table)
+		ks, err := pl.KeyspaceOf(s.Table)
 		return defineDrop("TABLE", ks, s.Table.Name, func(millis int64) meta.Change {
 			return ddl.DropTable{Keyspace: ks, Name: s.Table.Name, IfExists: s.IfExists, Millis: millis}
 		}), err
 	case *parse.CreateType:
-		return c.planCreateType(s)
+		return pl.planCreateType(s)
 	case *parse.AlterType:
-		return c.planAlterType(s)
+		return pl.planAlterType(s)
 	case *parse.DropType:
-		ks, err := c.KeyspaceOf(s.Name)
+		ks, err := pl.KeyspaceOf(s.Name)
 		return define("DROPPED", "TYPE", ks, s.Name.Name,
 			ddl.DropType{Keyspace: ks, Name: s.Name.Name, IfExists: s.IfExists}), err
 	case *parse.CreateIndex:
-		return c.planCreateIndex(s)
+		return pl.planCreateIndex(s)
 	case *parse.DropIndex:
-		return c.planDropIndex(s)
+		return pl.planDropIndex(s)
 	case *parse.CreateView:
-		return c.planCreateView(s)
+		return pl.planCreateView(s)
 	case *parse.AlterView:
-		return c.planAlterView(s)
+		return pl.planAlterView(s)
 	case *parse.DropObject:
-		return c.planDropObject(s)
+		return pl.planDropObject(s)
 	case *parse.CreateFunction:
-		return c.planCreateFunction(s)
+		return pl.planCreateFunction(s)
 	case *parse.CreateAggregate:
-		return c.planCreateAggregate(s)
+		return pl.planCreateAggregate(s)
 	case *parse.Annotation:
-		return c.planAnnotation(s)
+		return pl.planAnnotation(s)
 	}
 	return nil, helenus.Unsupported("this statement")
 }
@@ -268,13 +268,13 @@ func checkClauses(s *parse.CreateTable) error {
 	return nil
 }
 
-func (c *Planner) planCreateTable(s *parse.CreateTable) (*Definition, error) {
-	ks, err := c.KeyspaceOf(s.Table)
+func (pl *Planner) planCreateTable(s *parse.CreateTable) (*Definition, error) {
+	ks, err := pl.KeyspaceOf(s.Table)
 	if err != nil {
 		return nil, err
 	}
 	if s.Like != nil {
-		return c.planCopyTable(s, ks)
+		return pl.planCopyTable(s, ks)
 	}
 	if err := checkClauses(s); err != nil {
 		return nil, err
@@ -288,14 +288,14 @@ func (c *Planner) planCreateTable(s *parse.CreateTable) (*Definition, error) {
 		Clustering:   s.Clustering,
 		KeyClauses:   s.KeyClauses,
 		Compact:      s.CompactStorage,
-		Properties:   c.tableProperties(s.Properties),
+		Properties:   pl.tableProperties(s.Properties),
 	}
 	for _, o := range s.ClusteringOrder {
 		m.Order = append(m.Order, ddl.Order{Column: o.Column, Descending: o.Descending})
 	}
 
 	for i := range s.Columns {
-		def, rule, err := c.columnDef(ks, s.Table.Name, &s.Columns[i])
+		def, rule, err := pl.columnDef(ks, s.Table.Name, &s.Columns[i])
 		if err != nil {
 			return nil, err
 		}
@@ -314,17 +314,17 @@ func (c *Planner) planCreateTable(s *parse.CreateTable) (*Definition, error) {
 			withID.ID = x.NewTableID()
 			return withID
 		},
-		Defaults: c.Settings.addDefaults,
+		Defaults: pl.Settings.addDefaults,
 		Event:    SchemaChange{Change: "CREATED", Target: "TABLE", Keyspace: ks, Name: s.Table.Name},
 	}, nil
 }
 
 // addDefaults returns the options of a new table or view, with the defaults that the metadata does not know.
-func (c Settings) addDefaults(given []ddl.Property) []ddl.Property {
+func (s Settings) addDefaults(given []ddl.Property) []ddl.Property {
 	out := slices.Clip(given)
-	if c.DefaultCompaction != nil &&
+	if s.DefaultCompaction != nil &&
 		!slices.ContainsFunc(out, func(p ddl.Property) bool { return p.Name == "compaction" }) {
-		out = append(out, ddl.Property{Name: "compaction", IsMap: true, Map: c.DefaultCompaction})
+		out = append(out, ddl.Property{Name: "compaction", IsMap: true, Map: s.DefaultCompaction})
 	}
 	return filterOfLeveled(out)
 }
@@ -346,14 +346,14 @@ func filterOfLeveled(in []ddl.Property) []ddl.Property {
 }
 
 // planCopyTable plans CREATE TABLE LIKE.
-func (c *Planner) planCopyTable(s *parse.CreateTable, ks string) (*Definition, error) {
-	from, err := c.KeyspaceOf(*s.Like)
+func (pl *Planner) planCopyTable(s *parse.CreateTable, ks string) (*Definition, error) {
+	from, err := pl.KeyspaceOf(*s.Like)
 	if err != nil {
 		return nil, err
 	}
-	if t := c.Schema.Find(from, s.Like.Name); t != nil {
+	if t := pl.Schema.Find(from, s.Like.Name); t != nil {
 		for _, col := range t.AllColumns() {
-			c.noteMask(ks, col.Mask)
+			pl.noteMask(ks, col.Mask)
 		}
 	}
 
@@ -366,7 +366,7 @@ func (c *Planner) planCopyTable(s *parse.CreateTable, ks string) (*Definition, e
 		Indexes:      s.Copies.Indexes,
 		Notes:        s.Copies.Comments,
 		Labels:       s.Copies.SecurityLabels,
-		Properties:   c.tableProperties(s.Properties),
+		Properties:   pl.tableProperties(s.Properties),
 	}
 
 	return &Definition{
@@ -380,24 +380,24 @@ func (c *Planner) planCopyTable(s *parse.CreateTable, ks string) (*Definition, e
 }
 
 // columnDef plans a column definition, with its mask and constraints.
-func (c *Planner) columnDef(ks, table string, d *parse.ColumnDef) (def ddl.ColumnDef, rule ddl.ColumnRule, err error) {
+func (pl *Planner) columnDef(ks, table string, d *parse.ColumnDef) (def ddl.ColumnDef, rule ddl.ColumnRule, err error) {
 	t, err := namedType(d.Type)
 	def = ddl.ColumnDef{Name: d.Name, Type: t, Static: d.Static}
 	if err != nil || (!d.Masked && len(d.Checks) == 0) {
 		return def, rule, err
 	}
-	before := c.Keyspace
-	defer func() { c.Keyspace = before }()
-	c.Keyspace = ks
-	if t, err = c.ResolveType(d.Type); err != nil {
+	before := pl.Keyspace
+	defer func() { pl.Keyspace = before }()
+	pl.Keyspace = ks
+	if t, err = pl.ResolveType(d.Type); err != nil {
 		return def, rule, err
 	}
-	rule, err = c.columnRule(ks, table, d, t, nil)
+	rule, err = pl.columnRule(ks, table, d, t, nil)
 	return def, rule, err
 }
 
 // planAlterColumn plans a change to a column's mask or constraints.
-func (c *Planner) planAlterColumn(s *parse.AlterTable, ks string) (*Definition, error) {
+func (pl *Planner) planAlterColumn(s *parse.AlterTable, ks string) (*Definition, error) {
 	m := ddl.AlterColumn{
 		Keyspace:       ks,
 		Table:          s.Table.Name,
@@ -406,10 +406,10 @@ func (c *Planner) planAlterColumn(s *parse.AlterTable, ks string) (*Definition, 
 		Checks:         s.Op == parse.AlterColumnChecks,
 	}
 	m.Rule.Column = s.Columns[0].Name
-	if t := c.Schema.Find(ks, s.Table.Name); t != nil && t.Column(m.Rule.Column) != nil {
+	if t := pl.Schema.Find(ks, s.Table.Name); t != nil && t.Column(m.Rule.Column) != nil {
 		col := t.Column(m.Rule.Column)
 		var err error
-		if m.Rule, err = c.columnRule(ks, t.Name, &s.Columns[0], col.Type, col); err != nil {
+		if m.Rule, err = pl.columnRule(ks, t.Name, &s.Columns[0], col.Type, col); err != nil {
 			return nil, err
 		}
 	}
@@ -423,8 +423,8 @@ func namedType(e parse.TypeExpr) (*types.Type, error) {
 	})
 }
 
-func (c *Planner) planAlterTable(s *parse.AlterTable) (*Definition, error) {
-	ks, err := c.KeyspaceOf(s.Table)
+func (pl *Planner) planAlterTable(s *parse.AlterTable) (*Definition, error) {
+	ks, err := pl.KeyspaceOf(s.Table)
 	if err != nil {
 		return nil, err
 	}
@@ -435,7 +435,7 @@ func (c *Planner) planAlterTable(s *parse.AlterTable) (*Definition, error) {
 	case parse.AddColumns:
 		m := ddl.AddColumns{Keyspace: ks, Table: table, IfExists: s.IfExists, IfNotExists: s.IfColumn}
 		for i := range s.Columns {
-			def, rule, err := c.columnDef(ks, table, &s.Columns[i])
+			def, rule, err := pl.columnDef(ks, table, &s.Columns[i])
 			if err != nil {
 				return nil, err
 			}
@@ -449,7 +449,7 @@ func (c *Planner) planAlterTable(s *parse.AlterTable) (*Definition, error) {
 		}
 		return show(m)
 	case parse.DropColumns:
-		return c.planDropColumns(s, ks)
+		return pl.planDropColumns(s, ks)
 	case parse.RenameColumns:
 		m := ddl.RenameColumns{Keyspace: ks, Table: table, IfExists: s.IfExists, IfColumnExists: s.IfColumn}
 		for _, r := range s.Renames {
@@ -461,20 +461,20 @@ func (c *Planner) planAlterTable(s *parse.AlterTable) (*Definition, error) {
 			Keyspace:   ks,
 			Table:      table,
 			IfExists:   s.IfExists,
-			Properties: c.tableProperties(s.Properties),
+			Properties: pl.tableProperties(s.Properties),
 		})
 	case parse.AlterColumnType:
 		return nil, helenus.Invalid("Altering column types is no longer supported")
 	case parse.DropCompactStorage:
-		if !c.DropCompactStorage {
+		if !pl.DropCompactStorage {
 			return nil, helenus.Invalid("DROP COMPACT STORAGE is disabled. Enable in cassandra.yaml to use.")
 		}
 		return show(ddl.DropCompactStorage{Keyspace: ks, Table: table, IfExists: s.IfExists})
 	}
-	return c.planAlterColumn(s, ks)
+	return pl.planAlterColumn(s, ks)
 }
 
-func (c *Planner) planDropColumns(s *parse.AlterTable, ks string) (*Definition, error) {
+func (pl *Planner) planDropColumns(s *parse.AlterTable, ks string) (*Definition, error) {
 	m := ddl.DropColumns{
 		Keyspace:       ks,
 		Table:          s.Table.Name,
@@ -502,8 +502,8 @@ func (c *Planner) planDropColumns(s *parse.AlterTable, ks string) (*Definition, 
 	}, nil
 }
 
-func (c *Planner) planCreateType(s *parse.CreateType) (*Definition, error) {
-	ks, err := c.KeyspaceOf(s.Name)
+func (pl *Planner) planCreateType(s *parse.CreateType) (*Definition, error) {
+	ks, err := pl.KeyspaceOf(s.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -518,8 +518,8 @@ func (c *Planner) planCreateType(s *parse.CreateType) (*Definition, error) {
 	return define("CREATED", "TYPE", ks, s.Name.Name, m), nil
 }
 
-func (c *Planner) planAlterType(s *parse.AlterType) (*Definition, error) {
-	ks, err := c.KeyspaceOf(s.Name)
+func (pl *Planner) planAlterType(s *parse.AlterType) (*Definition, error) {
+	ks, err := pl.KeyspaceOf(s.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -533,7 +533,7 @@ func (c *Planner) planAlterType(s *parse.AlterType) (*Definition, error) {
 		return show(ddl.AddField{Keyspace: ks, Type: s.Name.Name, IfExists: s.IfExists, IfNotExists: s.IfField,
 			Field: ddl.ColumnDef{Name: s.Field.Name, Type: t}})
 	case parse.RenameFields:
-		if err := c.checkRenamedFields(ks, s.Name.Name); err != nil {
+		if err := pl.checkRenamedFields(ks, s.Name.Name); err != nil {
 			return nil, err
 		}
 		m := ddl.RenameFields{Keyspace: ks, Type: s.Name.Name, IfExists: s.IfExists, IfFieldExists: s.IfField}
@@ -545,35 +545,35 @@ func (c *Planner) planAlterType(s *parse.AlterType) (*Definition, error) {
 	return nil, helenus.Invalid("Altering field types is no longer supported")
 }
 
-func (c *Planner) planDropObject(s *parse.DropObject) (*Definition, error) {
+func (pl *Planner) planDropObject(s *parse.DropObject) (*Definition, error) {
 	switch s.Kind {
 	case "MATERIALIZED VIEW":
-		return c.planDropView(s)
+		return pl.planDropView(s)
 	case "TRIGGER":
-		ks, err := c.KeyspaceOf(s.On)
+		ks, err := pl.KeyspaceOf(s.On)
 		if err != nil || s.IfExists {
 			return nil, err
 		}
 		return nil, helenus.Invalid("Trigger '%s' on '%s.%s' doesn't exist", s.Name.Name, ks, s.On.Name)
 	}
-	return c.planDropFunction(s)
+	return pl.planDropFunction(s)
 }
 
 // columnRule plans the mask and the checks in a column's definition.
-func (c *Planner) columnRule(
+func (pl *Planner) columnRule(
 	ks, table string, d *parse.ColumnDef, t *types.Type, old *schema.Column,
 ) (ddl.ColumnRule, error) {
 	r := ddl.ColumnRule{Column: d.Name}
 	if d.Masked {
-		if !c.Masking {
+		if !pl.Masking {
 			return r, helenus.Invalid("Cannot mask columns because dynamic data masking is not enabled. You can " +
 				"enable it with the dynamic_data_masking_enabled property on cassandra.yaml")
 		}
 		var err error
-		if r.Mask, err = c.Mask(ks, table, d.Name, t, d.Mask); err != nil {
+		if r.Mask, err = pl.Mask(ks, table, d.Name, t, d.Mask); err != nil {
 			return r, err
 		}
-		c.noteMask(ks, r.Mask)
+		pl.noteMask(ks, r.Mask)
 	}
 	col := old
 	if col == nil {
@@ -584,15 +584,15 @@ func (c *Planner) columnRule(
 			d.Name, t, ks, table)
 	}
 	var err error
-	r.Checks, err = c.Checks(c.Compiler, col, d.Checks)
+	r.Checks, err = pl.Checks(pl.Compiler, col, d.Checks)
 	return r, err
 }
 
 // noteMask notes that a column in a keyspace gets a mask, which may be nil. A user-defined mask always belongs to the
 // keyspace of its table.
-func (c *Planner) noteMask(ks string, m *schema.Mask) {
+func (pl *Planner) noteMask(ks string, m *schema.Mask) {
 	if m != nil && m.Keyspace == ks {
-		c.attachesUserMask = true
+		pl.attachesUserMask = true
 	}
 }
 

@@ -13,15 +13,15 @@ import (
 )
 
 // planCreateView plans CREATE MATERIALIZED VIEW.
-func (c *Planner) planCreateView(s *parse.CreateView) (*Definition, error) {
-	if c.NoViews {
+func (pl *Planner) planCreateView(s *parse.CreateView) (*Definition, error) {
+	if pl.NoViews {
 		return nil, helenus.Invalid("Materialized views are disabled. Enable in cassandra.yaml to use.")
 	}
 	if len(s.Markers()) > 0 {
 		return nil, helenus.Invalid("Bind variables are not allowed in CREATE MATERIALIZED VIEW statements")
 	}
 
-	ks, err := c.KeyspaceOf(s.View.Table)
+	ks, err := pl.KeyspaceOf(s.View.Table)
 	if err != nil {
 		return nil, err
 	}
@@ -41,7 +41,7 @@ func (c *Planner) planCreateView(s *parse.CreateView) (*Definition, error) {
 		AllColumns:   s.Select.Columns == nil,
 		PartitionKey: s.View.PartitionKey,
 		Clustering:   s.View.Clustering,
-		Properties:   c.tableProperties(s.View.Properties),
+		Properties:   pl.tableProperties(s.View.Properties),
 	}
 
 	for _, sel := range s.Select.Columns {
@@ -57,8 +57,8 @@ func (c *Planner) planCreateView(s *parse.CreateView) (*Definition, error) {
 		m.Columns = append(m.Columns, col.Name)
 	}
 
-	if base := c.Schema.Find(ks, m.Base); base != nil { // otherwise the commit reports the missing table
-		if m.Where, err = c.viewConditions(base, s.Select.Where); err != nil {
+	if base := pl.Schema.Find(ks, m.Base); base != nil { // otherwise the commit reports the missing table
+		if m.Where, err = pl.viewConditions(base, s.Select.Where); err != nil {
 			return nil, err
 		}
 		if m.Order, err = viewOrder(base, &s.View); err != nil {
@@ -72,7 +72,7 @@ func (c *Planner) planCreateView(s *parse.CreateView) (*Definition, error) {
 			withID.ID = x.NewTableID()
 			return withID
 		},
-		Defaults: c.Settings.addDefaults,
+		Defaults: pl.Settings.addDefaults,
 		Event:    SchemaChange{Change: "CREATED", Target: "TABLE", Keyspace: ks, Name: m.Name},
 		base:     m.Base,
 	}, nil
@@ -106,8 +106,8 @@ func viewOrder(base *schema.Table, s *parse.CreateTable) (out []ddl.Order, err e
 }
 
 // viewConditions evaluates the values of a view's WHERE clause.
-func (c *Planner) viewConditions(base *schema.Table, relations []parse.Relation) (out []schema.Condition, err error) {
-	c.Target = base
+func (pl *Planner) viewConditions(base *schema.Table, relations []parse.Relation) (out []schema.Condition, err error) {
+	pl.Target = base
 	for i := range relations {
 		r := &relations[i]
 		switch {
@@ -120,12 +120,12 @@ func (c *Planner) viewConditions(base *schema.Table, relations []parse.Relation)
 			parse.In}, r.Op):
 			return nil, helenus.Invalid("%s is not supported in the WHERE clause of a materialized view", r.Op.String())
 		case r.Kind == parse.TupleRelation:
-			if err := c.CheckTuple(base, r); err != nil {
+			if err := pl.CheckTuple(base, r); err != nil {
 				return nil, err
 			}
 		}
 		for at := range r.Columns {
-			cond, err := c.viewCondition(base, r, at)
+			cond, err := pl.viewCondition(base, r, at)
 			if err != nil {
 				return nil, err
 			}
@@ -136,8 +136,8 @@ func (c *Planner) viewConditions(base *schema.Table, relations []parse.Relation)
 }
 
 // viewCondition converts a relation to the condition on one of its columns. at is the column's index in the relation.
-func (c *Planner) viewCondition(base *schema.Table, r *parse.Relation, at int) (schema.Condition, error) {
-	col, err := c.Column(base, r.Columns[at])
+func (pl *Planner) viewCondition(base *schema.Table, r *parse.Relation, at int) (schema.Condition, error) {
+	col, err := pl.Column(base, r.Columns[at])
 	if err != nil {
 		return schema.Condition{}, err
 	}
@@ -154,7 +154,7 @@ func (c *Planner) viewCondition(base *schema.Table, r *parse.Relation, at int) (
 		if r.Kind == parse.TupleRelation {
 			e = e.(*parse.TupleLit).Elems[at] // CheckTuple has checked it, and views have no markers
 		}
-		constant, err := c.viewConstant(e, expr.SpecOf(base, col))
+		constant, err := pl.viewConstant(e, expr.SpecOf(base, col))
 		if err != nil {
 			return cond, err
 		}
@@ -180,13 +180,13 @@ func (c *Planner) viewCondition(base *schema.Table, r *parse.Relation, at int) (
 
 // viewConstant evaluates a value in a view's WHERE clause. The value is computed once, when the view is created, so
 // that all nodes use the same one. User-defined functions are rejected, because they could later be changed or dropped.
-func (c *Planner) viewConstant(e parse.Expr, to expr.ColumnSpec) ([]byte, error) {
-	value, err := c.Term(e, to)
+func (pl *Planner) viewConstant(e parse.Expr, to expr.ColumnSpec) ([]byte, error) {
+	value, err := pl.Term(e, to)
 	if err != nil {
 		return nil, err
 	}
-	if len(c.Used) == 0 {
-		if v, err := value.Eval(c.Env, nil); err != nil || v.Bytes != nil {
+	if len(pl.Used) == 0 {
+		if v, err := value.Eval(pl.Env, nil); err != nil || v.Bytes != nil {
 			return v.Bytes, err
 		}
 	}
@@ -194,16 +194,16 @@ func (c *Planner) viewConstant(e parse.Expr, to expr.ColumnSpec) ([]byte, error)
 		parse.ExprString(e))
 }
 
-func (c *Planner) planAlterView(s *parse.AlterView) (*Definition, error) {
-	ks, err := c.KeyspaceOf(s.Name)
+func (pl *Planner) planAlterView(s *parse.AlterView) (*Definition, error) {
+	ks, err := pl.KeyspaceOf(s.Name)
 	d := define("UPDATED", "TABLE", ks, s.Name.Name, ddl.AlterView{Keyspace: ks, Name: s.Name.Name,
-		IfExists: s.IfExists, Properties: c.tableProperties(s.Properties)})
+		IfExists: s.IfExists, Properties: pl.tableProperties(s.Properties)})
 	d.view = true
 	return d, err
 }
 
-func (c *Planner) planDropView(s *parse.DropObject) (*Definition, error) {
-	ks, err := c.KeyspaceOf(s.Name)
+func (pl *Planner) planDropView(s *parse.DropObject) (*Definition, error) {
+	ks, err := pl.KeyspaceOf(s.Name)
 	if meta.IsSystemKeyspace(ks) {
 		return nil, helenus.Invalid("System keyspace '%s' is not user-modifiable", ks)
 	}

@@ -42,14 +42,14 @@ type generatedKey struct {
 // generatedKeptMax is the size up to which Env.generated is reused by the next execution.
 const generatedKeptMax = 64
 
-// Reset prepares x for another execution.
-func (x *Env) Reset(n *Node) {
-	generated := x.generated
+// Reset prepares e for another execution.
+func (e *Env) Reset(n *Node) {
+	generated := e.generated
 	if len(generated) > generatedKeptMax {
 		generated = nil
 	}
 	clear(generated)
-	*x = Env{Node: n, generated: generated}
+	*e = Env{Node: n, generated: generated}
 }
 
 // generatedExpr is a term that calls a non-deterministic function. An execution evaluates its terms

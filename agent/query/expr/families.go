@@ -227,9 +227,9 @@ type RowToJSON struct {
 }
 
 // Eval implements Expr.
-func (e *RowToJSON) Eval(x *Env, r *Row) (Value, error) {
+func (j *RowToJSON) Eval(x *Env, r *Row) (Value, error) {
 	b, held := []byte{'{'}, x.ChargedBytes()
-	for i, value := range e.Values {
+	for i, value := range j.Values {
 		v, err := value.Eval(x, r)
 		if err != nil {
 			return v, err
@@ -237,8 +237,8 @@ func (e *RowToJSON) Eval(x *Env, r *Row) (Value, error) {
 		if i > 0 {
 			b = append(b, ", "...)
 		}
-		b = append(types.AppendJSONName(b, e.Columns[i].Name), ": "...)
-		if b, err = x.appendJSON(b, e.Columns[i].Type, v.Bytes); err != nil {
+		b = append(types.AppendJSONName(b, j.Columns[i].Name), ": "...)
+		if b, err = x.appendJSON(b, j.Columns[i].Type, v.Bytes); err != nil {
 			return v, err
 		}
 		x.Release(held)

@@ -111,11 +111,11 @@ type uniqueSeries struct {
 // NextUnique returns the parts of a timeuuid that is greater than all that this execution, and those before it, have
 // got. An execution takes one timestamp and counts from there. With one for each value, it could take them faster than
 // time passes, and the node's writes would shadow later ones from other nodes.
-func (x *Env) NextUnique() (micros int64, node [8]byte) {
-	u := &x.unique
+func (e *Env) NextUnique() (micros int64, node [8]byte) {
+	u := &e.unique
 	if u.count == 0 {
-		u.micros = x.Clock.Micros()
-		x.Rand(u.node[:])
+		u.micros = e.Clock.Micros()
+		e.Rand(u.node[:])
 	}
 	PutUniqueCount(&u.node, u.count)
 	u.count = (u.count + 1) % (uniqueCountMax + 1)

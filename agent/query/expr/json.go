@@ -108,8 +108,8 @@ type jsonField struct {
 	column *schema.Column
 }
 
-func (e *jsonField) Eval(x *Env, _ *Row) (Value, error) {
-	v, err := e.in.marker.Eval(x, nil)
+func (f *jsonField) Eval(x *Env, _ *Row) (Value, error) {
+	v, err := f.in.marker.Eval(x, nil)
 	if err != nil {
 		return v, err
 	}
@@ -117,13 +117,13 @@ func (e *jsonField) Eval(x *Env, _ *Row) (Value, error) {
 		return v, helenus.Invalid("Got null for INSERT JSON values")
 	}
 	if d := &x.json; d.fields == nil || !bytes.Equal(d.text, v.Bytes) {
-		fields, err := e.in.decode(x, v.Bytes)
+		fields, err := f.in.decode(x, v.Bytes)
 		if err != nil {
 			return Value{}, err
 		}
 		*d = jsonDocument{v.Bytes, fields}
 	}
-	field, err := e.in.field(x.json.fields, e.column)
+	field, err := f.in.field(x.json.fields, f.column)
 	if err != nil {
 		return Value{}, err
 	}

@@ -122,10 +122,10 @@ type maskCall struct {
 }
 
 // Eval implements Expr.
-func (e *maskCall) Eval(x *Env, r *Row) (Value, error) {
-	v, err := e.call.Eval(x, r)
+func (c *maskCall) Eval(x *Env, r *Row) (Value, error) {
+	v, err := c.call.Eval(x, r)
 	if failure, ok := errors.AsType[*helenus.Error](err); ok && failure.Code == helenus.CodeFunctionFailure {
-		return v, e.call.Fn.failed(errors.New("the mask of column " + e.column + " failed; a role with UNMASK can " +
+		return v, c.call.Fn.failed(errors.New("the mask of column " + c.column + " failed; a role with UNMASK can " +
 			"call its function to see why"))
 	}
 	return v, err

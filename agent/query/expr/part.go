@@ -46,13 +46,13 @@ type boundSubscript struct {
 	keyBytes, fromBytes, toBytes []byte
 }
 
-func (p *subscript) bind(x *Env) (boundSubscript, error) {
-	b := boundSubscript{subscript: p}
+func (s *subscript) bind(x *Env) (boundSubscript, error) {
+	b := boundSubscript{subscript: s}
 	for _, e := range []struct {
 		from Expr
 		to   *[]byte
 		what string
-	}{{p.key, &b.keyBytes, "element"}, {p.from, &b.fromBytes, "slice"}, {p.to, &b.toBytes, "slice"}} {
+	}{{s.key, &b.keyBytes, "element"}, {s.from, &b.fromBytes, "slice"}, {s.to, &b.toBytes, "slice"}} {
 		if e.from == nil {
 			continue
 		}
@@ -60,10 +60,10 @@ func (p *subscript) bind(x *Env) (boundSubscript, error) {
 		switch {
 		case err != nil:
 			return b, err
-		case v.Unset && !p.slice:
-			return b, helenus.Invalid("Invalid unset value for %s selection on %s", e.what, p.whole)
+		case v.Unset && !s.slice:
+			return b, helenus.Invalid("Invalid unset value for %s selection on %s", e.what, s.whole)
 		case v.Bytes == nil && !v.Unset:
-			return b, helenus.Invalid("Invalid null value for %s selection on %s", e.what, p.whole)
+			return b, helenus.Invalid("Invalid null value for %s selection on %s", e.what, s.whole)
 		}
 		*e.to = v.Bytes
 	}

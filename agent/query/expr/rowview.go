@@ -23,61 +23,61 @@ type Row struct {
 }
 
 // Load fills the values of the plan's columns.
-func (v *Row) Load() {
-	t := v.Of.Table
-	if cap(v.Values) < len(v.Of.Columns) {
-		v.Values = make([][]byte, len(v.Of.Columns))
+func (ro *Row) Load() {
+	t := ro.Of.Table
+	if cap(ro.Values) < len(ro.Of.Columns) {
+		ro.Values = make([][]byte, len(ro.Of.Columns))
 	}
-	v.Values = v.Values[:len(v.Of.Columns)]
-	v.Scratch = v.Scratch[:0]
+	ro.Values = ro.Values[:len(ro.Of.Columns)]
+	ro.Scratch = ro.Scratch[:0]
 
 	var keyParts, clustering [][]byte
-	v.Parts = types.SplitKey(v.Parts[:0], v.Key.Bytes, len(t.PartitionKey))
-	keyParts = v.Parts
-	if v.Row != nil {
-		clustering = v.Clustering(t)
+	ro.Parts = types.SplitKey(ro.Parts[:0], ro.Key.Bytes, len(t.PartitionKey))
+	keyParts = ro.Parts
+	if ro.Row != nil {
+		clustering = ro.Clustering(t)
 	}
 
 	next := 0 // the next unused cell; columns are usually selected in storage order
-	for i, col := range v.Of.Columns {
-		v.Values[i] = nil
+	for i, col := range ro.Of.Columns {
+		ro.Values[i] = nil
 		switch col.Kind {
 		case schema.PartitionKey:
 			if col.Position < len(keyParts) {
-				v.Values[i] = keyParts[col.Position]
+				ro.Values[i] = keyParts[col.Position]
 			}
 		case schema.Clustering:
 			if col.Position < len(clustering) {
-				v.Values[i] = clustering[col.Position]
+				ro.Values[i] = clustering[col.Position]
 			}
 		case schema.Static:
-			v.Values[i] = v.cellValue(v.Static, col)
+			ro.Values[i] = ro.cellValue(ro.Static, col)
 		case schema.Regular:
-			if r := v.Row; r != nil && next < len(r.Cells) && int(r.Cells[next].Column) == col.Position &&
+			if r := ro.Row; r != nil && next < len(r.Cells) && int(r.Cells[next].Column) == col.Position &&
 				r.Cells[next].Path == nil && r.Cells[next].Flags&row.CounterCell == 0 {
-				if c := &r.Cells[next]; c.IsLive(v.Now) {
-					v.Values[i] = orEmpty(c.Value)
+				if c := &r.Cells[next]; c.IsLive(ro.Now) {
+					ro.Values[i] = orEmpty(c.Value)
 				}
 				next++
 				continue
 			}
-			v.Values[i] = v.cellValue(v.Row, col)
+			ro.Values[i] = ro.cellValue(ro.Row, col)
 		}
 	}
 }
 
 // Clustering returns the values of the row's clustering columns.
-func (v *Row) Clustering(t *schema.Table) [][]byte {
-	n := len(v.Parts)
-	it := row.ReadValues(t.ClusteringTypes(), len(t.Clustering), v.Row.Clustering.Values)
+func (ro *Row) Clustering(t *schema.Table) [][]byte {
+	n := len(ro.Parts)
+	it := row.ReadValues(t.ClusteringTypes(), len(t.Clustering), ro.Row.Clustering.Values)
 	for {
 		value, ok := it.Next()
 		if !ok {
 			break
 		}
-		v.Parts = append(v.Parts, value)
+		ro.Parts = append(ro.Parts, value)
 	}
-	return v.Parts[n:]
+	return ro.Parts[n:]
 }
 
 // Cells returns the cells of one column. r may be nil.
@@ -101,47 +101,47 @@ func Cells(r *row.Row, col *schema.Column) []row.Cell {
 }
 
 // cellValue returns a column's value, assembling a collection from its cells.
-func (v *Row) cellValue(r *row.Row, col *schema.Column) []byte {
+func (ro *Row) cellValue(r *row.Row, col *schema.Column) []byte {
 	cs := Cells(r, col)
 	if !col.IsComplex() {
-		if len(cs) == 0 || !cs[0].IsLive(v.Now) {
+		if len(cs) == 0 || !cs[0].IsLive(ro.Now) {
 			return nil
 		}
 		if cs[0].Flags&row.CounterCell != 0 {
-			start := len(v.Scratch)
-			v.Scratch = types.AppendBigInt(v.Scratch, row.CounterSum(cs[0].Value))
-			return v.Scratch[start:len(v.Scratch):len(v.Scratch)]
+			start := len(ro.Scratch)
+			ro.Scratch = types.AppendBigInt(ro.Scratch, row.CounterSum(cs[0].Value))
+			return ro.Scratch[start:len(ro.Scratch):len(ro.Scratch)]
 		}
 		return orEmpty(cs[0].Value)
 	}
 
 	if col.Type.Kind == types.UDT {
-		return v.userType(cs, col)
+		return ro.userType(cs, col)
 	}
 
-	start, n := len(v.Scratch), 0
-	v.Scratch = append(v.Scratch, 0, 0, 0, 0)
+	start, n := len(ro.Scratch), 0
+	ro.Scratch = append(ro.Scratch, 0, 0, 0, 0)
 	for i := range cs {
 		c := &cs[i]
-		if !c.IsLive(v.Now) {
+		if !c.IsLive(ro.Now) {
 			continue
 		}
 		n++
-		v.Scratch = row.GrowFor(v.Scratch, cs[i:])
+		ro.Scratch = row.GrowFor(ro.Scratch, cs[i:])
 		if col.Type.Kind != types.List {
-			v.Scratch = types.AppendElement(v.Scratch, orEmpty(c.Path))
+			ro.Scratch = types.AppendElement(ro.Scratch, orEmpty(c.Path))
 		}
 		if col.Type.Kind != types.Set {
-			v.Scratch = types.AppendElement(v.Scratch, orEmpty(c.Value))
+			ro.Scratch = types.AppendElement(ro.Scratch, orEmpty(c.Value))
 		}
 	}
 
 	if n == 0 {
-		v.Scratch = v.Scratch[:start]
+		ro.Scratch = ro.Scratch[:start]
 		return nil
 	}
-	binary.BigEndian.PutUint32(v.Scratch[start:], uint32(n))
-	return v.Scratch[start:len(v.Scratch):len(v.Scratch)]
+	binary.BigEndian.PutUint32(ro.Scratch[start:], uint32(n))
+	return ro.Scratch[start:len(ro.Scratch):len(ro.Scratch)]
 }
 
 func orEmpty(b []byte) []byte {
@@ -152,26 +152,26 @@ func orEmpty(b []byte) []byte {
 }
 
 // userType assembles a non-frozen user type from its cells, whose paths are field numbers.
-func (v *Row) userType(cs []row.Cell, col *schema.Column) []byte {
-	start, next := len(v.Scratch), 0
+func (ro *Row) userType(cs []row.Cell, col *schema.Column) []byte {
+	start, next := len(ro.Scratch), 0
 	for i := range cs {
 		c := &cs[i]
-		if !c.IsLive(v.Now) || len(c.Path) != 2 {
+		if !c.IsLive(ro.Now) || len(c.Path) != 2 {
 			continue
 		}
 		for field := int(binary.BigEndian.Uint16(c.Path)); next < field && next < len(col.Type.Elems); next++ {
-			v.Scratch = types.AppendElement(v.Scratch, nil)
+			ro.Scratch = types.AppendElement(ro.Scratch, nil)
 		}
-		v.Scratch = types.AppendElement(v.Scratch, orEmpty(c.Value))
+		ro.Scratch = types.AppendElement(ro.Scratch, orEmpty(c.Value))
 		next++
 	}
 	if next == 0 {
 		return nil
 	}
 	for ; next < len(col.Type.Elems); next++ {
-		v.Scratch = types.AppendElement(v.Scratch, nil)
+		ro.Scratch = types.AppendElement(ro.Scratch, nil)
 	}
-	return v.Scratch[start:len(v.Scratch):len(v.Scratch)]
+	return ro.Scratch[start:len(ro.Scratch):len(ro.Scratch)]
 }
 
 // ColumnExpr is a column of the row.

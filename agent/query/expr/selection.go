@@ -30,19 +30,19 @@ type columnPart struct {
 
 // Slot returns the index of a column in Row.Values, adding the column if needed. It is called during planning, once for
 // each use of the column.
-func (p *Selection) Slot(col *schema.Column) int {
-	if i := slices.Index(p.Columns, col); i >= 0 {
-		p.uses[i]++
+func (s *Selection) Slot(col *schema.Column) int {
+	if i := slices.Index(s.Columns, col); i >= 0 {
+		s.uses[i]++
 		return i
 	}
-	p.Columns, p.uses = append(p.Columns, col), append(p.uses, 1)
-	return len(p.Columns) - 1
+	s.Columns, s.uses = append(s.Columns, col), append(s.uses, 1)
+	return len(s.Columns) - 1
 }
 
 // narrow records that the last use of the expression e, if that is a column, needs only the given part of it.
-func (p *Selection) narrow(e parse.Expr, part *subscript) {
+func (s *Selection) narrow(e parse.Expr, part *subscript) {
 	name, ok := e.(*parse.Column)
-	if !ok || part.field >= 0 || len(p.parts) == row.ElementRangesMax {
+	if !ok || part.field >= 0 || len(s.parts) == row.ElementRangesMax {
 		return
 	}
 	for _, term := range []Expr{part.key, part.from, part.to} {
@@ -53,17 +53,17 @@ func (p *Selection) narrow(e parse.Expr, part *subscript) {
 		}
 	}
 	// A mask is a function of the whole value.
-	if i := slices.Index(p.Columns, p.Table.Column(name.Name)); i >= 0 && p.Columns[i].IsComplex() &&
-		p.Columns[i].Mask == nil {
-		p.uses[i]--
-		p.parts = append(p.parts, columnPart{i, part})
+	if i := slices.Index(s.Columns, s.Table.Column(name.Name)); i >= 0 && s.Columns[i].IsComplex() &&
+		s.Columns[i].Mask == nil {
+		s.uses[i]--
+		s.parts = append(s.parts, columnPart{i, part})
 	}
 }
 
 // ElementRanges returns the row.Filter.Elements for the columns of which only some elements are needed.
-func (p *Selection) ElementRanges(x *Env) (ranges []row.ElementRange) {
-	for _, part := range p.parts {
-		if p.uses[part.slot] > 0 {
+func (s *Selection) ElementRanges(x *Env) (ranges []row.ElementRange) {
+	for _, part := range s.parts {
+		if s.uses[part.slot] > 0 {
 			continue
 		}
 		b, err := part.bind(x)
@@ -73,7 +73,7 @@ func (p *Selection) ElementRanges(x *Env) (ranges []row.ElementRange) {
 		if !b.slice {
 			b.fromBytes, b.toBytes = b.keyBytes, b.keyBytes
 		}
-		e := row.ElementRange{Column: p.Columns[part.slot]}
+		e := row.ElementRange{Column: s.Columns[part.slot]}
 		if b.fromBytes != nil {
 			e.From = row.AppendPathOrder(nil, e.Column, b.fromBytes)
 		}

@@ -26,12 +26,12 @@ func permissionsOf(names []string, on meta.Resource) (p meta.Permissions) {
 	return p
 }
 
-func (x *Session) grantPermission(t *parse.GrantPermission, on meta.Resource) (meta.Change, error) {
+func (s *Session) grantPermission(t *parse.GrantPermission, on meta.Resource) (meta.Change, error) {
 	verb := "GRANT"
 	if t.Revoke {
 		verb = "REVOKE"
 	}
-	if !x.Auth.Authorizes() {
+	if !s.Auth.Authorizes() {
 		return nil, helenus.Invalid("%s operation is not supported by AllowAllAuthorizer", verb)
 	}
 	builtIn := meta.FunctionsResource("system")
@@ -39,12 +39,12 @@ func (x *Session) grantPermission(t *parse.GrantPermission, on meta.Resource) (m
 		return nil, helenus.Invalid("Altering permissions on builtin functions is not supported")
 	}
 
-	if err := x.Require(meta.MayAuthorize, on); err != nil {
+	if err := s.Require(meta.MayAuthorize, on); err != nil {
 		return nil, err
 	}
 	all := permissionsOf(t.Permissions, on) & on.Applicable()
 	for _, p := range all.Each() {
-		if err := x.Require(p, on); err != nil {
+		if err := s.Require(p, on); err != nil {
 			return nil, err
 		}
 	}
@@ -53,25 +53,25 @@ func (x *Session) grantPermission(t *parse.GrantPermission, on meta.Resource) (m
 		return nil, unauthorized("Granting permissions on system keyspaces is strictly limited, this operation is " +
 			"not permitted")
 	}
-	if err := x.exists(on); err != nil {
+	if err := s.exists(on); err != nil {
 		return nil, err
 	}
 
-	x.warnIdle(t, on, all)
+	s.warnIdle(t, on, all)
 	return meta.GrantPermissions{Role: t.Grantee, Resource: on, Permissions: all, Revoke: t.Revoke}, nil
 }
 
 // exists returns an error if a resource does not exist.
-func (x *Session) exists(on meta.Resource) error {
-	if on.Exists(x.State) {
+func (s *Session) exists(on meta.Resource) error {
+	if on.Exists(s.State) {
 		return nil
 	}
 	return helenus.Invalid("Resource %s doesn't exist", on)
 }
 
 // warnIdle warns if a GRANT or REVOKE changes nothing.
-func (x *Session) warnIdle(t *parse.GrantPermission, on meta.Resource, all meta.Permissions) {
-	role := x.State.Roles.Find(t.Grantee)
+func (s *Session) warnIdle(t *parse.GrantPermission, on meta.Resource, all meta.Permissions) {
+	role := s.State.Roles.Find(t.Grantee)
 	if role == nil {
 		return
 	}
@@ -80,7 +80,7 @@ func (x *Session) warnIdle(t *parse.GrantPermission, on meta.Resource, all meta.
 		idle, text = all&^role.Permissions(on), "not"
 	}
 	if idle != 0 {
-		x.Warn("Role '" + t.Grantee + "' was " + text + " granted " + idle.String() + " on " + on.String())
+		s.Warn("Role '" + t.Grantee + "' was " + text + " granted " + idle.String() + " on " + on.String())
 	}
 }
 
@@ -94,16 +94,16 @@ func booleanCell(b bool) []byte { return map[bool][]byte{true: {1}, false: {0}}[
 
 // listRoles runs LIST ROLES and LIST USERS. A user with the DESCRIBE permission on all roles sees every role. Other
 // users see only the roles that they hold.
-func (x *Session) listRoles(t *parse.ListRoles) (Rows, error) {
-	roles := x.State.Roles
+func (s *Session) listRoles(t *parse.ListRoles) (Rows, error) {
+	roles := s.State.Roles
 	of := t.Of
-	if !x.Rights.May(meta.MayDescribe, meta.AllRoles) && x.Auth.Authorizes() {
-		of = cmp.Or(of, x.User)
-		if !x.Rights.Has(of) {
+	if !s.Rights.May(meta.MayDescribe, meta.AllRoles) && s.Auth.Authorizes() {
+		of = cmp.Or(of, s.User)
+		if !s.Rights.Has(of) {
 			return Rows{}, unauthorized("You are not authorized to view roles granted to %s ", of)
 		}
 	}
-	if err := x.checkListedRole(t.Of); err != nil {
+	if err := s.checkListedRole(t.Of); err != nil {
 		return Rows{}, err
 	}
 
@@ -122,31 +122,31 @@ func (x *Session) listRoles(t *parse.ListRoles) (Rows, error) {
 	slices.SortFunc(shown, func(a, b *meta.Role) int { return strings.Compare(a.Name, b.Name) })
 
 	if t.Superusers {
-		return x.showSuperusers(shown), nil
+		return s.showSuperusers(shown), nil
 	}
-	return x.showRoles(shown, t.Users), nil
+	return s.showRoles(shown, t.Users), nil
 }
 
 // checkListedRole returns an error if the role in the OF clause of a LIST statement does not exist. The statement must
 // have been authorized, or any user could find out the names of roles.
-func (x *Session) checkListedRole(name string) error {
-	if name != "" && x.State.Roles.Find(name) == nil {
+func (s *Session) checkListedRole(name string) error {
+	if name != "" && s.State.Roles.Find(name) == nil {
 		return helenus.Invalid("%s doesn't exist", meta.RoleResource(name))
 	}
 	return nil
 }
 
-func (x *Session) showSuperusers(roles []*meta.Role) Rows {
+func (s *Session) showSuperusers(roles []*meta.Role) Rows {
 	var rows [][][]byte
 	for _, role := range roles {
-		if x.isSuperuser(role.Name) {
+		if s.isSuperuser(role.Name) {
 			rows = append(rows, [][]byte{[]byte(role.Name)})
 		}
 	}
 	return Rows{[]expr.ColumnSpec{authColumn("roles", "role", textType)}, rows}
 }
 
-func (x *Session) showRoles(shown []*meta.Role, users bool) Rows {
+func (s *Session) showRoles(shown []*meta.Role, users bool) Rows {
 	columns := []expr.ColumnSpec{authColumn("roles", "role", textType), authColumn("roles", "super", booleanType),
 		authColumn("roles", "login", booleanType),
 		authColumn("roles", "options", types.MapOf(textType, textType, false)),
@@ -159,11 +159,11 @@ func (x *Session) showRoles(shown []*meta.Role, users bool) Rows {
 	for _, role := range shown {
 		name, datacenters := []byte(role.Name), []byte("ALL")
 		// As in Cassandra, only LIST USERS shows an inherited status.
-		super := booleanCell(role.Superuser || (users && x.isSuperuser(role.Name)))
-		switch restricted, _ := x.Auth.Restricts(); {
+		super := booleanCell(role.Superuser || (users && s.isSuperuser(role.Name)))
+		switch restricted, _ := s.Auth.Restricts(); {
 		case restricted && !role.Login:
 			datacenters = []byte("n/a")
-		case restricted && len(role.Datacenters) > 0 && !x.isSuperuser(role.Name):
+		case restricted && len(role.Datacenters) > 0 && !s.isSuperuser(role.Name):
 			datacenters = []byte(strings.Join(role.Datacenters, ", "))
 		}
 		switch {
@@ -178,28 +178,28 @@ func (x *Session) showRoles(shown []*meta.Role, users bool) Rows {
 
 // listPermissions runs LIST PERMISSIONS. Users may list their own permissions, and the permissions of any role on which
 // they have DESCRIBE.
-func (x *Session) listPermissions(t *parse.ListPermissions, on meta.Resource) (Rows, error) {
-	if !x.Auth.Authorizes() {
+func (s *Session) listPermissions(t *parse.ListPermissions, on meta.Resource) (Rows, error) {
+	if !s.Auth.Authorizes() {
 		return Rows{}, helenus.Invalid("LIST PERMISSIONS operation is not supported by AllowAllAuthorizer")
 	}
 
-	roles := x.State.Roles
+	roles := s.State.Roles
 	whose := meta.AllRoles
 	if t.Of != "" {
 		whose = meta.RoleResource(t.Of)
 	}
-	if !x.Rights.Has(t.Of) && !x.Rights.May(meta.MayDescribe, whose) {
+	if !s.Rights.Has(t.Of) && !s.Rights.May(meta.MayDescribe, whose) {
 		return Rows{}, unauthorized("You are not authorized to view %s's permissions", cmp.Or(t.Of, "everyone"))
 	}
 
 	// Every role may list its own permissions on another role, and must not learn from the result whether that role
 	// exists.
 	parent, _ := on.Parent()
-	isHidden := parent == meta.AllRoles && !x.Rights.May(meta.MayDescribe, on)
-	if on != "" && !isHidden && !on.Exists(x.State) {
+	isHidden := parent == meta.AllRoles && !s.Rights.May(meta.MayDescribe, on)
+	if on != "" && !isHidden && !on.Exists(s.State) {
 		return Rows{}, helenus.Invalid("%s doesn't exist", on)
 	}
-	if err := x.checkListedRole(t.Of); err != nil {
+	if err := s.checkListedRole(t.Of); err != nil {
 		return Rows{}, err
 	}
 

@@ -249,17 +249,17 @@ func (p *Pending) Commit(commit func(meta.Change) (*meta.State, error)) (Rows, e
 const creationsNamedMax = 10
 
 // warnOfCreations lists what a dropped role has left behind. Only administrators get the names.
-func (x *Session) warnOfCreations(after *meta.State, role string) {
+func (s *Session) warnOfCreations(after *meta.State, role string) {
 	left := creator.Creations(after, role)
 	named := 0
-	if x.Rights.Superuser() || x.Rights.May(meta.MayModify, meta.AllMBeans) {
+	if s.Rights.Superuser() || s.Rights.May(meta.MayModify, meta.AllMBeans) {
 		named = min(len(left), creationsNamedMax)
 	}
 	for _, c := range left[:named] {
-		x.Warn(fmt.Sprintf("Role %s has created the %s %s, which still works. %s", role, c.Kind, c.Name, c.Remedy()))
+		s.Warn(fmt.Sprintf("Role %s has created the %s %s, which still works. %s", role, c.Kind, c.Name, c.Remedy()))
 	}
 	if len(left) > named {
-		x.Warn(fmt.Sprintf("Role %s has created %d changefeeds, certificates or backup destinations that still work; "+
+		s.Warn(fmt.Sprintf("Role %s has created %d changefeeds, certificates or backup destinations that still work; "+
 			"ctl doctor lists them", role, len(left)))
 	}
 }
@@ -277,43 +277,43 @@ func withHash(change meta.Change, hash string) meta.Change {
 }
 
 // needRole checks a permission on roles. Without an authorizer everybody may manage roles.
-func (x *Session) needRole(p meta.Permissions, on meta.Resource) error {
-	if !x.Auth.Authorizes() || x.Rights.May(p, on) {
+func (s *Session) needRole(p meta.Permissions, on meta.Resource) error {
+	if !s.Auth.Authorizes() || s.Rights.May(p, on) {
 		return nil
 	}
-	return unauthorized("User %s does not have sufficient privileges to perform the requested operation", x.User)
+	return unauthorized("User %s does not have sufficient privileges to perform the requested operation", s.User)
 }
 
 // isSuperuser reports whether a role is a superuser, either directly or through membership in another role.
-func (x *Session) isSuperuser(role string) bool {
-	return x.Auth.Rights(x.State.Roles, role).Superuser()
+func (s *Session) isSuperuser(role string) bool {
+	return s.Auth.Rights(s.State.Roles, role).Superuser()
 }
 
 // needEqualPower ensures that only superusers modify superuser roles, and only administrators those with the access
 // level administer. Anyone who could change such a role's password or be granted it would gain its power.
-func (x *Session) needEqualPower(role, what string) error {
-	switch target := x.Auth.Rights(x.State.Roles, role); {
-	case target.Superuser() && !x.Rights.Superuser():
+func (s *Session) needEqualPower(role, what string) error {
+	switch target := s.Auth.Rights(s.State.Roles, role); {
+	case target.Superuser() && !s.Rights.Superuser():
 		return unauthorized("Only superusers can %s a role with superuser status", what)
-	case target.May(meta.MayModify, meta.AllMBeans) && !x.Rights.May(meta.MayModify, meta.AllMBeans):
+	case target.May(meta.MayModify, meta.AllMBeans) && !s.Rights.May(meta.MayModify, meta.AllMBeans):
 		return unauthorized("Only roles with MODIFY ON ALL MBEANS can %s a role with that permission", what)
 	}
 	return nil
 }
 
 // changeRole builds the metadata change for CREATE ROLE or ALTER ROLE.
-func (x *Session) changeRole(t *parse.Role) (change meta.Change, login credentials, err error) {
-	o, err := x.authorizedOptions(t)
+func (s *Session) changeRole(t *parse.Role) (change meta.Change, login credentials, err error) {
+	o, err := s.authorizedOptions(t)
 	if err != nil {
 		return nil, login, err
 	}
-	if login, err = x.credentials(t, &o); err != nil {
+	if login, err = s.credentials(t, &o); err != nil {
 		return nil, login, err
 	}
 
 	if t.Alter {
-		if role := x.State.Roles.Find(t.Name); role != nil && (login.password != nil || o.hash != nil) {
-			if err := x.Auth.AllowPasswordChange(role, x.User); err != nil {
+		if role := s.State.Roles.Find(t.Name); role != nil && (login.password != nil || o.hash != nil) {
+			if err := s.Auth.AllowPasswordChange(role, s.User); err != nil {
 				return nil, login, err
 			}
 		}
@@ -342,8 +342,8 @@ func (x *Session) changeRole(t *parse.Role) (change meta.Change, login credentia
 
 // credentials generates the name and password if the statement asks for that, and checks a given password against the
 // policy.
-func (x *Session) credentials(t *parse.Role, o *roleChanges) (c credentials, err error) {
-	policy, rand := x.Policy, x.Rand
+func (s *Session) credentials(t *parse.Role, o *roleChanges) (c credentials, err error) {
+	policy, rand := s.Policy, s.Rand
 	c = credentials{
 		role:              t.Name,
 		password:          o.password,
@@ -361,37 +361,37 @@ func (x *Session) credentials(t *parse.Role, o *roleChanges) (c credentials, err
 		*c.password, err = policy.Password(rand)
 	case c.password != nil:
 		var warning string
-		if warning, err = policy.Check(*c.password, x.Rights.Superuser()); warning != "" {
-			x.Warn(warning)
+		if warning, err = policy.Check(*c.password, s.Rights.Superuser()); warning != "" {
+			s.Warn(warning)
 		}
 	}
 	return c, err
 }
 
 // authorizedOptions returns the options of CREATE ROLE or ALTER ROLE, and an error if the session may not set them.
-func (x *Session) authorizedOptions(t *parse.Role) (roleChanges, error) {
+func (s *Session) authorizedOptions(t *parse.Role) (roleChanges, error) {
 	o, err := roleOptions(t)
 	switch {
 	case err != nil:
 		return o, err
 	case t.Alter:
-		return o, x.mayAlter(t, &o)
+		return o, s.mayAlter(t, &o)
 	}
-	return o, x.mayCreate(&o)
+	return o, s.mayCreate(&o)
 }
 
-func (x *Session) mayCreate(o *roleChanges) error {
-	if err := x.needRole(meta.MayCreate, meta.AllRoles); err != nil {
+func (s *Session) mayCreate(o *roleChanges) error {
+	if err := s.needRole(meta.MayCreate, meta.AllRoles); err != nil {
 		return err
 	}
-	if o.superuser != nil && *o.superuser && !x.Rights.Superuser() {
+	if o.superuser != nil && *o.superuser && !s.Rights.Superuser() {
 		return unauthorized("Only superusers can create a role with superuser status")
 	}
 	return nil
 }
 
-func (x *Session) mayAlter(t *parse.Role, o *roleChanges) error {
-	me := x.Rights
+func (s *Session) mayAlter(t *parse.Role, o *roleChanges) error {
+	me := s.Rights
 	switch {
 	case o.superuser != nil && me.Has(t.Name):
 		return unauthorized("You aren't allowed to alter your own superuser status or that of a role granted to you")
@@ -403,15 +403,15 @@ func (x *Session) mayAlter(t *parse.Role, o *roleChanges) error {
 		return unauthorized("Only superusers are allowed to alter access to datacenters.")
 	case o.groups != nil:
 		return unauthorized("Only superusers are allowed to alter access from CIDR groups.")
-	case t.Name == x.User && o.login != nil:
+	case t.Name == s.User && o.login != nil:
 		return unauthorized("You aren't allowed to alter LOGIN")
-	case t.Name == x.User:
+	case t.Name == s.User:
 		return nil
 	}
-	if err := x.needRole(meta.MayAlter, meta.RoleResource(t.Name)); err != nil {
+	if err := s.needRole(meta.MayAlter, meta.RoleResource(t.Name)); err != nil {
 		return err
 	}
-	return x.needEqualPower(t.Name, "alter")
+	return s.needEqualPower(t.Name, "alter")
 }
 
 // roleChanges holds the options of CREATE ROLE and ALTER ROLE. Omitted options are nil.
@@ -462,50 +462,50 @@ func roleOptions(t *parse.Role) (c roleChanges, err error) {
 	return c, nil
 }
 
-func (x *Session) dropRole(t *parse.DropRole) (meta.Change, error) {
-	if err := x.needRole(meta.MayDrop, meta.RoleResource(t.Name)); err != nil {
+func (s *Session) dropRole(t *parse.DropRole) (meta.Change, error) {
+	if err := s.needRole(meta.MayDrop, meta.RoleResource(t.Name)); err != nil {
 		return nil, err
 	}
-	if err := x.needEqualPower(t.Name, "drop"); err != nil {
+	if err := s.needEqualPower(t.Name, "drop"); err != nil {
 		return nil, err
 	}
-	if t.Name == x.User {
+	if t.Name == s.User {
 		return nil, helenus.Invalid("Cannot DROP primary role for current login")
 	}
 	return meta.DropRole{Name: t.Name, IfExists: t.IfExists}, nil
 }
 
-func (x *Session) grantRole(t *parse.GrantRole) (meta.Change, error) {
+func (s *Session) grantRole(t *parse.GrantRole) (meta.Change, error) {
 	what := "grant"
 	if t.Revoke {
 		what = "revoke"
 	}
-	if err := x.needRole(meta.MayAuthorize, meta.RoleResource(t.Role)); err != nil {
+	if err := s.needRole(meta.MayAuthorize, meta.RoleResource(t.Role)); err != nil {
 		return nil, err
 	}
-	return meta.GrantRole{Role: t.Role, To: t.Grantee, Revoke: t.Revoke}, x.needEqualPower(t.Role, what)
+	return meta.GrantRole{Role: t.Role, To: t.Grantee, Revoke: t.Revoke}, s.needEqualPower(t.Role, what)
 }
 
 // addIdentity authorizes ADD IDENTITY. Whoever holds a certificate with the identity can then act as the role, so this
 // needs the same permission as setting the role's password, in addition to the one that Cassandra requires.
-func (x *Session) addIdentity(t *parse.AddIdentity) (meta.Change, error) {
+func (s *Session) addIdentity(t *parse.AddIdentity) (meta.Change, error) {
 	return meta.AddIdentity{Identity: t.Identity, Role: t.Role, IfNotExists: t.IfNotExists}, cmp.Or(
-		x.needRole(meta.MayCreate, meta.AllRoles),
-		x.needEqualPower(t.Role, "bind identities to"),
-		x.needRole(meta.MayAlter, meta.RoleResource(t.Role)))
+		s.needRole(meta.MayCreate, meta.AllRoles),
+		s.needEqualPower(t.Role, "bind identities to"),
+		s.needRole(meta.MayAlter, meta.RoleResource(t.Role)))
 }
 
-func (x *Session) dropIdentity(t *parse.DropIdentity) (meta.Change, error) {
+func (s *Session) dropIdentity(t *parse.DropIdentity) (meta.Change, error) {
 	change := meta.DropIdentity{Identity: t.Identity, IfExists: t.IfExists}
-	if x.Rights.Superuser() {
+	if s.Rights.Superuser() {
 		return change, nil
 	}
-	id, exists := x.State.Roles.Identity(t.Identity)
+	id, exists := s.State.Roles.Identity(t.Identity)
 	change.Role = &id.Role
 	if !exists {
-		return change, x.needRole(meta.MayDrop, meta.AllRoles)
+		return change, s.needRole(meta.MayDrop, meta.AllRoles)
 	}
 	return change, cmp.Or(
-		x.needRole(meta.MayDrop, meta.RoleResource(id.Role)),
-		x.needEqualPower(id.Role, "remove identity bindings from"))
+		s.needRole(meta.MayDrop, meta.RoleResource(id.Role)),
+		s.needEqualPower(id.Role, "remove identity bindings from"))
 }

@@ -164,8 +164,11 @@ func (k *keeping) addMetadata() error {
 	}
 	k.adopted = f.survey
 	k.forgetsReached = true
-	k.effects = append(k.effects, "Continue with older metadata. The later changes of schema, ring and roles are lost, "+
-		"and so are the unflushed rows of newer tables. Their SSTables stay in place, for ctl import.")
+	k.effects = append(
+		k.effects,
+		"Continue with older metadata. The later changes of schema, ring and roles are lost, "+
+			"and so are the unflushed rows of newer tables. Their SSTables stay in place, for ctl import.",
+	)
 	return nil
 }
 

@@ -186,7 +186,12 @@ func (r *recovery) choicesForMissingDirs(f *findings) []choice {
 	}
 
 	return []choice{
-		{text: "Mount the disk of " + strings.Join(f.missingDirs(), " and ") + ", and start the node. Nothing is lost."},
+		{
+			text: "Mount the disk of " + strings.Join(
+				f.missingDirs(),
+				" and ",
+			) + ", and start the node. Nothing is lost.",
+		},
 		{"Only if it is permanently lost, mount an empty disk or remove it from the configuration, and run:", action},
 	}
 }
@@ -217,8 +222,10 @@ func (r *recovery) choicesForMetadata(f *findings) []choice {
 			"seeds. Or put the current %s and %[1]s_copy back, with all their files. Then start the node.",
 			metadata)},
 		{"If no member has the later changes:", KeepData},
-		{text: "If the node is alone and has no readable metadata, start a new node with other directories. Create the " +
-			"tables there, and load the old SSTables with ctl import. Unflushed rows are lost."},
+		{
+			text: "If the node is alone and has no readable metadata, start a new node with other directories. Create the " +
+				"tables there, and load the old SSTables with ctl import. Unflushed rows are lost.",
+		},
 	}
 }
 

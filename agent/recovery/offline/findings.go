@@ -243,9 +243,12 @@ func (f *findings) checkReplicas() error {
 
 		fetches, uncovered := ring.FetchesToRefetch(s.Placement(ks.Name), f.host)
 		if len(uncovered) > 0 {
-			return fmt.Errorf("keyspace %s has too few replicas, so some of its writes may be only on this node; to give "+
-				"them up, drop the keyspace or run `ctl assassinate %s` on another member, and then run this command again",
-				ks.Name, f.host)
+			return fmt.Errorf(
+				"keyspace %s has too few replicas, so some of its writes may be only on this node; to give "+
+					"them up, drop the keyspace or run `ctl assassinate %s` on another member, and then run this command again",
+				ks.Name,
+				f.host,
+			)
 		}
 		for _, fetch := range fetches {
 			for _, group := range fetch.From {

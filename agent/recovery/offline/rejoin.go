@@ -107,8 +107,11 @@ func (r *recovery) planRejoin(f *findings) plan {
 	case s == nil && (f.isRemoved || f.hasNoData()):
 		return r.planEmptying(state)
 	case f.unauthenticated != nil:
-		return refuse("this node cannot ask the other members without its key; get a new one with `%s --no-start`, and "+
-			"then run this command again", r.joinCommand("ADDRESS", f.host.String()))
+		return refuse(
+			"this node cannot ask the other members without its key; get a new one with `%s --no-start`, and "+
+				"then run this command again",
+			r.joinCommand("ADDRESS", f.host.String()),
+		)
 	case s == nil:
 		return refuse("no other member responds%s; start them, or name some with --set seed_provider=ADDRESS",
 			f.survey.Failures())

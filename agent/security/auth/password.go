@@ -133,13 +133,13 @@ type knownRole struct {
 	hosts map[netip.Addr]bool
 }
 
-func (k *passwordCache) init(rand func([]byte)) {
-	rand(k.key[:])
-	k.roles = make(map[string]knownRole)
+func (c *passwordCache) init(rand func([]byte)) {
+	rand(c.key[:])
+	c.roles = make(map[string]knownRole)
 }
 
-func (k *passwordCache) proof(name, hash, password string) (p proof) {
-	h := hmac.New(sha256.New, k.key[:])
+func (c *passwordCache) proof(name, hash, password string) (p proof) {
+	h := hmac.New(sha256.New, c.key[:])
 	for _, part := range [][]byte{[]byte(name), []byte(hash), cut(password)} {
 		h.Write(part)
 		h.Write([]byte{0}) // unambiguous: name and hash contain no zero byte
@@ -148,35 +148,35 @@ func (k *passwordCache) proof(name, hash, password string) (p proof) {
 	return p
 }
 
-func (k *passwordCache) has(name string, p proof) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	r, ok := k.roles[name]
+func (c *passwordCache) has(name string, p proof) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r, ok := c.roles[name]
 	return ok && hmac.Equal(r.proof[:], p[:])
 }
 
 // knows reports whether the role has logged in from the address with the password that has this hash.
-func (k *passwordCache) knows(name, hash string, from netip.Addr) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	r := k.roles[name]
+func (c *passwordCache) knows(name, hash string, from netip.Addr) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r := c.roles[name]
 	return r.hash == hash && r.hosts[from]
 }
 
-func (k *passwordCache) add(name, hash string, p proof, from netip.Addr) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	r, ok := k.roles[name]
-	if !ok && len(k.roles) >= knownRolesMax {
-		clear(k.roles)
-		k.hosts = 0
+func (c *passwordCache) add(name, hash string, p proof, from netip.Addr) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r, ok := c.roles[name]
+	if !ok && len(c.roles) >= knownRolesMax {
+		clear(c.roles)
+		c.hosts = 0
 	}
-	k.hosts -= len(r.hosts)
+	c.hosts -= len(r.hosts)
 	if r.hash != hash {
 		r = knownRole{hash: hash, hosts: make(map[netip.Addr]bool)}
 	}
 	// When there is no space, an arbitrary address of the same role makes way.
-	limit := min(roleHostsMax, max(1, knownHostsMax-k.hosts))
+	limit := min(roleHostsMax, max(1, knownHostsMax-c.hosts))
 	for host := range r.hosts {
 		if len(r.hosts) < limit {
 			break
@@ -184,8 +184,8 @@ func (k *passwordCache) add(name, hash string, p proof, from netip.Addr) {
 		delete(r.hosts, host)
 	}
 	r.proof, r.hosts[from] = p, true
-	k.roles[name] = r
-	k.hosts += len(r.hosts)
+	c.roles[name] = r
+	c.hosts += len(r.hosts)
 }
 
 // passwordChanges remembers when passwords were last changed through this node.

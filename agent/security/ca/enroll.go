@@ -29,20 +29,20 @@ const (
 
 // ServeJoin implements wire.Options.Join. Its peer is not authenticated, so a refusal reveals nothing about the cluster
 // unless the peer has proven that it holds a token or a registered key.
-func (m *Keeper) ServeJoin(nc net.Conn, from wire.Peer) error {
+func (keeper *Keeper) ServeJoin(nc net.Conn, from wire.Peer) error {
 	request, err := readMessage[joinRequest](nc, requestBytesMax) // within the deadline of wire's handshake
 	if err != nil {
 		return fmt.Errorf("cannot read join request: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(m.ctx, joinTimeout)
+	ctx, cancel := context.WithTimeout(keeper.ctx, joinTimeout)
 	defer cancel()
 	if err := nc.SetDeadline(time.Now().Add(joinTimeout + time.Second)); err != nil {
 		return err
 	}
-	response := joinResponse{Level: meta.CurrentLevel, InCluster: m.opts.Metadata.State().Founded()}
+	response := joinResponse{Level: meta.CurrentLevel, InCluster: keeper.opts.Metadata.State().Founded()}
 	var refusal error
 	if request.Token != (tokenHash{}) {
-		if refusal = m.enroll(ctx, nc, from, &request, &response); refusal != nil {
+		if refusal = keeper.enroll(ctx, nc, from, &request, &response); refusal != nil {
 			response.Refusal = refusal.Error()
 			refusal = fmt.Errorf("join with token %s: %w", request.Token.id(), refusal)
 		}
@@ -52,9 +52,15 @@ func (m *Keeper) ServeJoin(nc net.Conn, from wire.Peer) error {
 }
 
 // enroll authenticates a join request, registers its key and fills in the response.
-func (m *Keeper) enroll(ctx context.Context, nc net.Conn, from wire.Peer, r *joinRequest, out *joinResponse) error {
+func (keeper *Keeper) enroll(
+	ctx context.Context,
+	nc net.Conn,
+	from wire.Peer,
+	r *joinRequest,
+	out *joinResponse,
+) error {
 	secured, ok := nc.(wire.Secured)
-	if !ok || from.Certificate == nil || m.id == nil {
+	if !ok || from.Certificate == nil || keeper.id == nil {
 		return errors.New("joining with a token needs TLS, and a cluster with `certificates: managed`")
 	}
 	if err := r.Level.CheckSupported("the joining node"); err != nil {
@@ -74,10 +80,10 @@ func (m *Keeper) enroll(ctx context.Context, nc net.Conn, from wire.Peer, r *joi
 
 	wait, cancel := context.WithTimeout(ctx, tokenWait)
 	defer cancel()
-	state, err := meta.Await(wait, m.opts.Metadata, func(s *meta.State) bool {
+	state, err := meta.Await(wait, keeper.opts.Metadata, func(s *meta.State) bool {
 		return registered(s.Security) || tokenKey(s.Security, r.Token) != nil
 	})
-	if _, revoked := m.id.Identify(from.Certificate); revoked {
+	if _, revoked := keeper.id.Identify(from.Certificate); revoked {
 		return errRemoved
 	}
 	if err != nil {
@@ -90,17 +96,17 @@ func (m *Keeper) enroll(ctx context.Context, nc net.Conn, from wire.Peer, r *joi
 		out.Proof = memberProof(public, signed)
 	}
 	if !registered(state.Security) { // then the token was found, and its signature has been verified
-		admit, err := m.vouch(ctx, state.Security, from, r)
+		admit, err := keeper.vouch(ctx, state.Security, from, r)
 		if err != nil {
 			return err
 		}
 		var refusal error
-		state, err = m.update(ctx, func(state *meta.State, s *meta.Security, secrets *secrets) error {
+		state, err = keeper.update(ctx, func(state *meta.State, s *meta.Security, secrets *secrets) error {
 			if registered(s) {
 				return nil // by a concurrent request
 			}
 			key := key // an earlier attempt may have been given another place
-			if refusal = m.redeem(state, s, *r, admit, &key); refusal == nil {
+			if refusal = keeper.redeem(state, s, *r, admit, &key); refusal == nil {
 				refusal = register(s, key, secrets)
 			}
 			return refusal
@@ -113,13 +119,13 @@ func (m *Keeper) enroll(ctx context.Context, nc net.Conn, from wire.Peer, r *joi
 			}
 			return err
 		}
-		m.opts.Enrolled(from.Address, r.Host, r.Token.id())
+		keeper.opts.Enrolled(from.Address, r.Host, r.Token.id())
 	}
-	out.Settings = m.opts.Settings
+	out.Settings = keeper.opts.Settings
 	out.Security = state.Security
 	out.Epoch = state.Epoch
-	out.Seeds = m.seeds(state, r.Host)
-	if neighbor := cmp.Or(replacedBy(state, r), state.Node(m.opts.Self)); neighbor != nil {
+	out.Seeds = keeper.seeds(state, r.Host)
+	if neighbor := cmp.Or(replacedBy(state, r), state.Node(keeper.opts.Self)); neighbor != nil {
 		out.Datacenter, out.Rack = string(neighbor.Datacenter), string(neighbor.Rack)
 	}
 	return nil
@@ -156,7 +162,13 @@ func findToken(s *meta.Security, hash tokenHash) *meta.JoinToken {
 
 // redeem validates a join request, and decrements the remaining uses of its join token in s. It returns an error if the
 // request must be refused. For the standing token, which has no uses, it calls admit instead, which completes key.
-func (m *Keeper) redeem(state *meta.State, s *meta.Security, r joinRequest, admit Admission, key *meta.NodeKey) error {
+func (keeper *Keeper) redeem(
+	state *meta.State,
+	s *meta.Security,
+	r joinRequest,
+	admit Admission,
+	key *meta.NodeKey,
+) error {
 	switch token := findToken(s, r.Token); {
 	case admit != nil && isStanding(s, r.Token):
 		if err := admit(state, s, key); err != nil {
@@ -168,7 +180,7 @@ func (m *Keeper) redeem(state *meta.State, s *meta.Security, r joinRequest, admi
 		}
 	case token == nil:
 		return errUnknownToken
-	case m.opts.Now().Unix() >= token.Expires:
+	case keeper.opts.Now().Unix() >= token.Expires:
 		return fmt.Errorf("the join token expired at %s; create a new one with `ctl join-token create`",
 			formatTime(time.Unix(token.Expires, 0)))
 	case token.Uses <= 0:
@@ -176,7 +188,7 @@ func (m *Keeper) redeem(state *meta.State, s *meta.Security, r joinRequest, admi
 	default:
 		token.Uses-- // s is discarded if the request is refused
 	}
-	return m.checkApplicant(state, s, &r)
+	return keeper.checkApplicant(state, s, &r)
 }
 
 // replacedBy returns the member that an applicant wants to replace, or nil.
@@ -188,8 +200,8 @@ func replacedBy(state *meta.State, r *joinRequest) *meta.Node {
 }
 
 // checkApplicant returns an error if the node cannot join, regardless of its token.
-func (m *Keeper) checkApplicant(state *meta.State, s *meta.Security, r *joinRequest) error {
-	now := m.opts.Now()
+func (keeper *Keeper) checkApplicant(state *meta.State, s *meta.Security, r *joinRequest) error {
+	now := keeper.opts.Now()
 	occupant := slices.IndexFunc(state.Nodes, func(n *meta.Node) bool {
 		return n.Broadcast == r.Address && n.HostID != r.Host
 	})
@@ -205,7 +217,7 @@ func (m *Keeper) checkApplicant(state *meta.State, s *meta.Security, r *joinRequ
 	case skew.Abs() > skewMax:
 		return fmt.Errorf("its clock is %s, and this member's is %s; synchronize the clocks with NTP, then run the "+
 			"same command again", formatTime(time.Unix(r.Now, 0)), formatTime(now))
-	case member && m.opts.Members.Alive(r.Host):
+	case member && keeper.opts.Members.Alive(r.Host):
 		return fmt.Errorf("its data belongs to member %s, which is running; stop that node first if this is it, or "+
 			"give another --data", r.Host)
 	case !member && occupant >= 0 && r.Replace == "":
@@ -223,17 +235,17 @@ func (m *Keeper) checkApplicant(state *meta.State, s *meta.Security, r *joinRequ
 		}
 	}
 
-	if self := state.Node(m.opts.Self); self != nil &&
+	if self := state.Node(keeper.opts.Self); self != nil &&
 		self.Broadcast.Addr().IsLoopback() != r.Address.Addr().IsLoopback() {
 		return fmt.Errorf("its address is %s and this member's is %s, but other hosts cannot reach a loopback "+
 			"address, so all nodes or none must have one; use another --address", r.Address.Addr(),
 			self.Broadcast.Addr())
 	}
 
-	for _, name := range slices.Sorted(maps.Keys(m.opts.Binding)) {
-		if value, chosen := r.Chosen[name]; chosen && value != m.opts.Binding[name] {
+	for _, name := range slices.Sorted(maps.Keys(keeper.opts.Binding)) {
+		if value, chosen := r.Chosen[name]; chosen && value != keeper.opts.Binding[name] {
 			return fmt.Errorf("its %s is %q, but the cluster's is %q; omit the flag that sets it", name, value,
-				m.opts.Binding[name])
+				keeper.opts.Binding[name])
 		}
 	}
 	return nil
@@ -242,7 +254,9 @@ func (m *Keeper) checkApplicant(state *meta.State, s *meta.Security, r *joinRequ
 // register adds a node's key to s, or replaces the key that the node had.
 func register(s *meta.Security, key meta.NodeKey, secrets *secrets) error {
 	if slices.ContainsFunc(s.Nodes, func(k meta.NodeKey) bool { return k.TLS == key.TLS && k.Host != key.Host }) {
-		return errors.New("its private key belongs to another host id; see `helenus-agent recover`, or give another --data")
+		return errors.New(
+			"its private key belongs to another host id; see `helenus-agent recover`, or give another --data",
+		)
 	}
 	if secrets != nil {
 		if err := share(&key, secrets.dataKey); err != nil {
@@ -261,10 +275,10 @@ func register(s *meta.Security, key meta.NodeKey, secrets *secrets) error {
 }
 
 // seeds returns the addresses of a few members other than the given one: this node first, then other live ones.
-func (m *Keeper) seeds(s *meta.State, except helenus.HostID) (out []string) {
+func (keeper *Keeper) seeds(s *meta.State, except helenus.HostID) (out []string) {
 	for _, self := range []bool{true, false} {
 		for _, n := range s.Nodes {
-			if (n.HostID == m.opts.Self) == self && n.HostID != except && m.opts.Members.Alive(n.HostID) &&
+			if (n.HostID == keeper.opts.Self) == self && n.HostID != except && keeper.opts.Members.Alive(n.HostID) &&
 				len(out) < seedsMax {
 				out = append(out, n.Broadcast.String())
 			}

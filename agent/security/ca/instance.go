@@ -17,9 +17,9 @@ import (
 type Admission func(state *meta.State, s *meta.Security, key *meta.NodeKey) error
 
 // NewStandingToken replaces the standing join token, and returns the new one.
-func (m *Keeper) NewStandingToken(ctx context.Context) (Token, error) {
+func (keeper *Keeper) NewStandingToken(ctx context.Context) (Token, error) {
 	token := Token{secret: [16]byte(randomBytes(16))}
-	_, err := m.update(ctx, func(_ *meta.State, s *meta.Security, _ *secrets) error {
+	_, err := keeper.update(ctx, func(_ *meta.State, s *meta.Security, _ *secrets) error {
 		s.InstanceToken, token.ca = token.publicKey(), pki.Fingerprint(s.Chain[0])
 		return nil
 	})
@@ -35,18 +35,18 @@ func isStanding(s *meta.Security, hash tokenHash) bool {
 
 // EditKeys commits the changes that edit makes to the node keys in s. edit is called again if another node has changed
 // the credentials meanwhile, and its error aborts the update.
-func (m *Keeper) EditKeys(ctx context.Context, edit func(state *meta.State, s *meta.Security) error) error {
-	_, err := m.update(ctx, func(state *meta.State, s *meta.Security, _ *secrets) error { return edit(state, s) })
+func (keeper *Keeper) EditKeys(ctx context.Context, edit func(state *meta.State, s *meta.Security) error) error {
+	_, err := keeper.update(ctx, func(state *meta.State, s *meta.Security, _ *secrets) error { return edit(state, s) })
 	return err
 }
 
 // vouch has EC2 confirm the caller if it uses the standing token. The result is nil for any other token.
-func (m *Keeper) vouch(ctx context.Context, s *meta.Security, from wire.Peer, r *joinRequest) (Admission, error) {
+func (keeper *Keeper) vouch(ctx context.Context, s *meta.Security, from wire.Peer, r *joinRequest) (Admission, error) {
 	if !isStanding(s, r.Token) {
 		return nil, nil
 	}
-	if m.voucher == nil {
+	if keeper.voucher == nil {
 		return nil, errors.New("this member cannot ask EC2 about instances, because it has no ec2_bucket setting")
 	}
-	return m.voucher.Vouch(ctx, from.Address.Addr().Unmap(), r.Instance)
+	return keeper.voucher.Vouch(ctx, from.Address.Addr().Unmap(), r.Instance)
 }

@@ -69,31 +69,31 @@ type edit func(state *meta.State, s *meta.Security, current *secrets) error
 
 // update commits a change of the credentials. edit is called again if another node has changed them meanwhile.
 // The returned State includes the change.
-func (m *Keeper) update(ctx context.Context, edit edit) (*meta.State, error) {
-	if m.id == nil {
+func (keeper *Keeper) update(ctx context.Context, edit edit) (*meta.State, error) {
+	if keeper.id == nil {
 		return nil, errNotManaged
 	}
-	if err := m.mu.LockContext(ctx); err != nil {
+	if err := keeper.mu.LockContext(ctx); err != nil {
 		return nil, err
 	}
-	defer m.mu.Unlock()
+	defer keeper.mu.Unlock()
 	for {
-		v := m.id.view.Load()
+		v := keeper.id.view.Load()
 		if v.secrets == nil {
 			return nil, report.Errorf(report.Overloaded, "this node does not have the cluster's CA yet; retry")
 		}
-		next, now := v.security.Clone(), m.opts.Now()
-		if err := edit(m.opts.Metadata.State(), next, v.secrets); err != nil {
+		next, now := v.security.Clone(), keeper.opts.Now()
+		if err := edit(keeper.opts.Metadata.State(), next, v.secrets); err != nil {
 			return nil, err
 		}
 		next.Tokens = slices.DeleteFunc(next.Tokens, func(t meta.JoinToken) bool {
 			return now.Sub(time.Unix(t.Expires, 0)) > tokenRetention
 		})
-		state, err := m.opts.Metadata.Commit(ctx, meta.SetSecurity{Security: *next})
+		state, err := keeper.opts.Metadata.Commit(ctx, meta.SetSecurity{Security: *next})
 		if err == nil {
 			return state, nil
 		}
-		if err := m.unlessConflict(ctx, v, err); err != nil {
+		if err := keeper.unlessConflict(ctx, v, err); err != nil {
 			return nil, err
 		}
 	}
@@ -101,7 +101,7 @@ func (m *Keeper) update(ctx context.Context, edit edit) (*meta.State, error) {
 
 // unlessConflict returns the error of a commit, or nil if the commit was refused because another node has changed the
 // credentials since view v. The caller may then retry. After any other error the change may have been committed.
-func (m *Keeper) unlessConflict(ctx context.Context, v *view, err error) error {
+func (keeper *Keeper) unlessConflict(ctx context.Context, v *view, err error) error {
 	var refusal *helenus.Error
 	if !errors.As(err, &refusal) || refusal.Code != helenus.CodeInvalid {
 		return err
@@ -110,8 +110,8 @@ func (m *Keeper) unlessConflict(ctx context.Context, v *view, err error) error {
 	defer cancel()
 	if _, late := meta.Await(
 		ctx,
-		m.opts.Metadata,
-		func(*meta.State) bool { return m.id.view.Load() != v },
+		keeper.opts.Metadata,
+		func(*meta.State) bool { return keeper.id.view.Load() != v },
 	); late != nil {
 		return err
 	}
@@ -123,50 +123,52 @@ func (m *Keeper) unlessConflict(ctx context.Context, v *view, err error) error {
 const departureMax = 15 * time.Minute
 
 // Controller returns the job that keeps the credentials in order.
-func (m *Keeper) Controller() job.Controller {
-	return job.Controller{Kind: "credentials", OnNode: m.maintain, OnLeader: m.endDepartures,
-		OnFollower: func() { clear(m.departing) }, Stop: m.stop, Interval: 5 * time.Second,
-		Idle: func(s *meta.State) bool { return len(s.Departing) == 0 && (m.id == nil || !needsSecrets(s.Security)) }}
+func (keeper *Keeper) Controller() job.Controller {
+	return job.Controller{Kind: "credentials", OnNode: keeper.maintain, OnLeader: keeper.endDepartures,
+		OnFollower: func() { clear(keeper.departing) }, Stop: keeper.stop, Interval: 5 * time.Second,
+		Idle: func(s *meta.State) bool {
+			return len(s.Departing) == 0 && (keeper.id == nil || !needsSecrets(s.Security))
+		}}
 }
 
 // maintain saves the credentials on this node, registers the node's key while an open cluster is being secured, and
 // distributes new secrets.
-func (m *Keeper) maintain(ctx context.Context, state *meta.State) error {
-	if m.id == nil || state.Node(m.opts.Self) == nil {
+func (keeper *Keeper) maintain(ctx context.Context, state *meta.State) error {
+	if keeper.id == nil || state.Node(keeper.opts.Self) == nil {
 		return nil
 	}
 
-	v, own := m.id.view.Load(), m.id.key.public(m.opts.Self)
-	if v.security != nil && v != m.written {
-		if err := m.id.save(); err != nil {
+	v, own := keeper.id.view.Load(), keeper.id.key.public(keeper.opts.Self)
+	if v.security != nil && v != keeper.written {
+		if err := keeper.id.save(); err != nil {
 			return err
 		}
-		m.written = v
+		keeper.written = v
 	}
 
-	switch registered := v.security.Node(m.opts.Self); {
+	switch registered := v.security.Node(keeper.opts.Self); {
 	case v.security == nil:
-		first, err := newSecurity(own, nil, m.opts.Now())
+		first, err := newSecurity(own, nil, keeper.opts.Now())
 		if err == nil {
-			_, err = m.opts.Metadata.Commit(ctx, meta.SetSecurity{Security: *first})
+			_, err = keeper.opts.Metadata.Commit(ctx, meta.SetSecurity{Security: *first})
 		}
-		return m.unlessConflict(ctx, v, err)
-	case m.id.securing && (registered == nil || registered.TLS != own.TLS):
+		return keeper.unlessConflict(ctx, v, err)
+	case keeper.id.securing && (registered == nil || registered.TLS != own.TLS):
 		next := v.security.Clone()
 		err := register(next, own, nil)
 		if err == nil {
-			_, err = m.opts.Metadata.Commit(ctx, meta.SetSecurity{Security: *next})
+			_, err = keeper.opts.Metadata.Commit(ctx, meta.SetSecurity{Security: *next})
 		}
-		return m.unlessConflict(ctx, v, err)
-	case !needsSecrets(v.security) || m.distributor(state, v.security) != m.opts.Self:
+		return keeper.unlessConflict(ctx, v, err)
+	case !needsSecrets(v.security) || keeper.distributor(state, v.security) != keeper.opts.Self:
 	case registered != nil && len(registered.DataKey) == 0:
-		return m.replaceLostSecrets(ctx, v.security)
+		return keeper.replaceLostSecrets(ctx, v.security)
 	default:
-		_, err := m.update(ctx, func(_ *meta.State, s *meta.Security, secrets *secrets) error {
+		_, err := keeper.update(ctx, func(_ *meta.State, s *meta.Security, secrets *secrets) error {
 			return rekey(s, secrets.authority)
 		})
 		if err == nil {
-			m.opts.Log.Info("replaced the gossip key, because the set of nodes has changed")
+			keeper.opts.Log.Info("replaced the gossip key, because the set of nodes has changed")
 		}
 		return err
 	}
@@ -175,22 +177,22 @@ func (m *Keeper) maintain(ctx context.Context, state *meta.State) error {
 
 // replaceLostSecrets creates a new CA because no member can decrypt the old one's key any more. That happens if all
 // nodes have lost their keys, or if the only node with the secrets is removed while an open cluster is being secured.
-func (m *Keeper) replaceLostSecrets(ctx context.Context, s *meta.Security) error {
+func (keeper *Keeper) replaceLostSecrets(ctx context.Context, s *meta.Security) error {
 	next := s.Clone()
 	next.Previous = nil
 	next.Cross = nil
 	next.Tokens = nil
 	next.InstanceToken = nil
 	next.Exposed = false
-	authority, err := newAuthority(nil, m.opts.Now())
+	authority, err := newAuthority(nil, keeper.opts.Now())
 	if err == nil {
 		err = rekey(next, authority)
 	}
 	if err == nil {
-		_, err = m.opts.Metadata.Commit(ctx, meta.SetSecurity{Security: *next})
+		_, err = keeper.opts.Metadata.Commit(ctx, meta.SetSecurity{Security: *next})
 	}
 	if err == nil {
-		m.opts.Log.Warn("no member has the CA's key; created a new CA. Give all clients the output of ctl cert ca")
+		keeper.opts.Log.Warn("no member has the CA's key; created a new CA. Give all clients the output of ctl cert ca")
 	}
 	return err
 }
@@ -205,11 +207,11 @@ func needsSecrets(s *meta.Security) bool {
 // member has them, it is the first live member with a registered key. The metadata leader is not used for this, because
 // it may lack the secrets while an open cluster is being secured. If two nodes both consider themselves first, the
 // compare-and-set stops one of them.
-func (m *Keeper) distributor(state *meta.State, s *meta.Security) helenus.HostID {
+func (keeper *Keeper) distributor(state *meta.State, s *meta.Security) helenus.HostID {
 	holds := func(k meta.NodeKey) bool { return len(k.DataKey) > 0 && state.Node(k.Host) != nil }
 	lost := !slices.ContainsFunc(s.Nodes, holds)
 	for _, k := range s.Nodes {
-		if (holds(k) || (lost && state.Node(k.Host) != nil)) && m.opts.Members.Alive(k.Host) {
+		if (holds(k) || (lost && state.Node(k.Host) != nil)) && keeper.opts.Members.Alive(k.Host) {
 			return k.Host
 		}
 	}
@@ -217,14 +219,14 @@ func (m *Keeper) distributor(state *meta.State, s *meta.Security) helenus.HostID
 }
 
 // endDepartures ends the access of decommissioned nodes that have exceeded departureMax.
-func (m *Keeper) endDepartures(ctx context.Context, s *meta.State) error {
-	maps.DeleteFunc(m.departing,
+func (keeper *Keeper) endDepartures(ctx context.Context, s *meta.State) error {
+	maps.DeleteFunc(keeper.departing,
 		func(host helenus.HostID, _ time.Time) bool { return !slices.Contains(s.Departing, host) })
 	for _, host := range s.Departing {
-		if since, seen := m.departing[host]; !seen {
-			m.departing[host] = time.Now()
+		if since, seen := keeper.departing[host]; !seen {
+			keeper.departing[host] = time.Now()
 		} else if time.Since(since) > departureMax {
-			if _, err := m.opts.Metadata.Commit(ctx, meta.Depart{Host: host}); err != nil {
+			if _, err := keeper.opts.Metadata.Commit(ctx, meta.Depart{Host: host}); err != nil {
 				return err
 			}
 		}
@@ -238,4 +240,4 @@ type Voucher interface {
 }
 
 // AdmitInstances lets EC2 instances join if v vouches for them. It must be called before the node runs.
-func (m *Keeper) AdmitInstances(v Voucher) { m.voucher = v }
+func (keeper *Keeper) AdmitInstances(v Voucher) { keeper.voucher = v }

@@ -24,17 +24,17 @@ const (
 )
 
 // Handlers returns the operations behind ctl join-token and ctl cert.
-func (m *Keeper) Handlers() operation.Handlers {
+func (keeper *Keeper) Handlers() operation.Handlers {
 	return operation.Handlers{
-		operation.CreateJoinToken.By(m.createToken),
-		operation.JoinTokens.By(m.listTokens),
-		operation.RevokeJoinToken.By(m.revokeToken),
-		operation.Certificates.By(m.listCertificates),
-		operation.IssueCertificate.By(m.issue),
-		operation.RevokeCertificate.By(m.revokeCertificate),
-		operation.RotateCA.By(m.rotateCA),
+		operation.CreateJoinToken.By(keeper.createToken),
+		operation.JoinTokens.By(keeper.listTokens),
+		operation.RevokeJoinToken.By(keeper.revokeToken),
+		operation.Certificates.By(keeper.listCertificates),
+		operation.IssueCertificate.By(keeper.issue),
+		operation.RevokeCertificate.By(keeper.revokeCertificate),
+		operation.RotateCA.By(keeper.rotateCA),
 		operation.RotateGossipKey.By(func(ctx context.Context, _ report.Empty) (report.Empty, error) {
-			return m.change(ctx, func(_ *meta.State, s *meta.Security, secrets *secrets) error {
+			return keeper.change(ctx, func(_ *meta.State, s *meta.Security, secrets *secrets) error {
 				return rekey(s, secrets.authority)
 			})
 		}),
@@ -42,30 +42,34 @@ func (m *Keeper) Handlers() operation.Handlers {
 }
 
 // change is update for operations without a response.
-func (m *Keeper) change(ctx context.Context, edit edit) (report.Empty, error) {
-	_, err := m.update(ctx, edit)
+func (keeper *Keeper) change(ctx context.Context, edit edit) (report.Empty, error) {
+	_, err := keeper.update(ctx, edit)
 	return report.Empty{}, err
 }
 
 // security returns the current credentials, or the reason why there are none.
-func (m *Keeper) security() (*meta.Security, error) {
-	if m.id == nil || m.id.view.Load().security == nil {
+func (keeper *Keeper) security() (*meta.Security, error) {
+	if keeper.id == nil || keeper.id.view.Load().security == nil {
 		return nil, errNotManaged
 	}
-	return m.id.view.Load().security, nil
+	return keeper.id.view.Load().security, nil
 }
 
-func (m *Keeper) createToken(ctx context.Context, r report.JoinTokenRequest) (report.JoinToken, error) {
+func (keeper *Keeper) createToken(ctx context.Context, r report.JoinTokenRequest) (report.JoinToken, error) {
 	if r.Uses < 1 || r.TTLSeconds < 1 || r.TTLSeconds > int64(tokenTTLMax/time.Second) {
 		return report.JoinToken{}, report.Errorf(report.Invalid,
 			"a join token needs at least one use, and a lifetime between 1s and %s", tokenTTLMax)
 	}
 	token := Token{secret: [16]byte(randomBytes(16))}
-	stored := meta.JoinToken{PublicKey: token.publicKey(), Expires: m.opts.Now().Unix() + r.TTLSeconds, Uses: r.Uses,
-		Creator: operation.CallerOf(ctx).Name}
-	state, err := m.update(ctx, func(_ *meta.State, s *meta.Security, _ *secrets) error {
+	stored := meta.JoinToken{
+		PublicKey: token.publicKey(),
+		Expires:   keeper.opts.Now().Unix() + r.TTLSeconds,
+		Uses:      r.Uses,
+		Creator:   operation.CallerOf(ctx).Name,
+	}
+	state, err := keeper.update(ctx, func(_ *meta.State, s *meta.Security, _ *secrets) error {
 		if len(s.Tokens) >= tokensMax {
-			s.Tokens = slices.DeleteFunc(s.Tokens, func(t meta.JoinToken) bool { return !m.usable(t) })
+			s.Tokens = slices.DeleteFunc(s.Tokens, func(t meta.JoinToken) bool { return !keeper.usable(t) })
 		}
 		if len(s.Tokens) >= tokensMax {
 			return report.Errorf(report.Conflict, "there are %d unused join tokens; revoke some", tokensMax)
@@ -78,35 +82,37 @@ func (m *Keeper) createToken(ctx context.Context, r report.JoinTokenRequest) (re
 	}
 	out := describeToken(stored)
 	out.Token = token.String()
-	if state.Node(m.opts.Self) != nil {
-		out.Address = state.Node(m.opts.Self).Broadcast.String()
+	if state.Node(keeper.opts.Self) != nil {
+		out.Address = state.Node(keeper.opts.Self).Broadcast.String()
 	}
 	return out, nil
 }
 
-func (m *Keeper) usable(t meta.JoinToken) bool { return t.Uses > 0 && m.opts.Now().Unix() < t.Expires }
+func (keeper *Keeper) usable(t meta.JoinToken) bool {
+	return t.Uses > 0 && keeper.opts.Now().Unix() < t.Expires
+}
 
 func describeToken(t meta.JoinToken) report.JoinToken {
 	return report.JoinToken{ID: hashToken(t.PublicKey).id(), Expires: time.Unix(t.Expires, 0).UTC(), Uses: t.Uses,
 		Creator: t.Creator}
 }
 
-func (m *Keeper) listTokens(context.Context, report.Empty) (report.JoinTokens, error) {
+func (keeper *Keeper) listTokens(context.Context, report.Empty) (report.JoinTokens, error) {
 	out := report.JoinTokens{Tokens: []report.JoinToken{}}
-	s, err := m.security()
+	s, err := keeper.security()
 	if err != nil {
 		return out, err
 	}
 	for _, t := range s.Tokens {
-		if m.usable(t) {
+		if keeper.usable(t) {
 			out.Tokens = append(out.Tokens, describeToken(t))
 		}
 	}
 	return out, nil
 }
 
-func (m *Keeper) revokeToken(ctx context.Context, r report.RevokeRequest) (report.Empty, error) {
-	return m.change(ctx, func(_ *meta.State, s *meta.Security, _ *secrets) error {
+func (keeper *Keeper) revokeToken(ctx context.Context, r report.RevokeRequest) (report.Empty, error) {
+	return keeper.change(ctx, func(_ *meta.State, s *meta.Security, _ *secrets) error {
 		i := slices.IndexFunc(s.Tokens, func(t meta.JoinToken) bool { return hashToken(t.PublicKey).id() == r.ID })
 		if i < 0 {
 			return report.Errorf(report.NotFound, "no join token has this ID; ctl join-token list shows them")
@@ -116,17 +122,17 @@ func (m *Keeper) revokeToken(ctx context.Context, r report.RevokeRequest) (repor
 	})
 }
 
-func (m *Keeper) listCertificates(context.Context, report.Empty) (report.Certificates, error) {
-	s, err := m.security()
+func (keeper *Keeper) listCertificates(context.Context, report.Empty) (report.Certificates, error) {
+	s, err := keeper.security()
 	if err != nil {
 		return report.Certificates{}, err
 	}
-	own, err := m.id.Certificate()
+	own, err := keeper.id.Certificate()
 	if err != nil {
 		return report.Certificates{}, err
 	}
 
-	out := report.Certificates{Trusted: string(m.id.Trusted()), Rotating: s.Previous != nil, Exposed: s.Exposed}
+	out := report.Certificates{Trusted: string(keeper.id.Trusted()), Rotating: s.Previous != nil, Exposed: s.Exposed}
 	add := func(kind, id, name string, expires time.Time) {
 		out.Certificates = append(out.Certificates,
 			report.Certificate{Kind: kind, ID: id, Name: name, Expires: expires})
@@ -136,14 +142,14 @@ func (m *Keeper) listCertificates(context.Context, report.Empty) (report.Certifi
 		add("previous ca", certificateID(pki.Fingerprint(s.Previous[0])), "", pki.Expiry(s.Previous[0]))
 	}
 
-	state := m.opts.Metadata.State()
+	state := keeper.opts.Metadata.State()
 	for _, k := range s.Nodes {
 		switch n := state.Node(k.Host); {
 		case slices.Contains(state.Departing, k.Host):
 			add("departing node", k.Host.String(), "", time.Time{})
 		case n == nil:
 			add("pending node", k.Host.String(), k.Address, time.Time{})
-		case k.Host == m.opts.Self:
+		case k.Host == keeper.opts.Self:
 			add("node", k.Host.String(), n.Broadcast.Addr().String(), own.Leaf.NotAfter)
 		default:
 			add("node", k.Host.String(), n.Broadcast.Addr().String(), time.Time{})
@@ -160,8 +166,8 @@ func (m *Keeper) listCertificates(context.Context, report.Empty) (report.Certifi
 func certificateID(f meta.Fingerprint) string { return hex.EncodeToString(f[:]) }
 
 // issue signs a client certificate, and maps its identity to the role.
-func (m *Keeper) issue(ctx context.Context, r report.IssueRequest) (out report.IssuedCertificate, err error) {
-	if _, err := m.security(); err != nil {
+func (keeper *Keeper) issue(ctx context.Context, r report.IssueRequest) (out report.IssuedCertificate, err error) {
+	if _, err := keeper.security(); err != nil {
 		return out, err
 	}
 	key, err := pki.ParsePublicKey([]byte(r.PublicKey))
@@ -175,13 +181,16 @@ func (m *Keeper) issue(ctx context.Context, r report.IssueRequest) (out report.I
 	// Each certificate has its own identity. With one per role, a new certificate would revive all those that were
 	// locked out by dropping the identity, or by dropping and recreating the role.
 	identity := &url.URL{Scheme: "spiffe", Host: "helenus", Path: fmt.Sprintf("/role/%s/%x", r.Role, randomBytes(8))}
-	if _, err := m.opts.Metadata.Commit(ctx, meta.AddIdentity{Identity: identity.String(), Role: r.Role}); err != nil {
+	if _, err := keeper.opts.Metadata.Commit(
+		ctx,
+		meta.AddIdentity{Identity: identity.String(), Role: r.Role},
+	); err != nil {
 		return out, report.Errorf(report.Invalid, "%v", err)
 	}
 
 	var expired []string
-	now := m.opts.Now()
-	_, err = m.update(ctx, func(state *meta.State, s *meta.Security, secrets *secrets) error {
+	now := keeper.opts.Now()
+	_, err = keeper.update(ctx, func(state *meta.State, s *meta.Security, secrets *secrets) error {
 		expired = nil
 		s.Clients = slices.DeleteFunc(s.Clients, func(c meta.ClientCertificate) bool {
 			if c.Expires < now.Unix() {
@@ -211,24 +220,27 @@ func (m *Keeper) issue(ctx context.Context, r report.IssueRequest) (out report.I
 	if err != nil {
 		expired = []string{identity.String()}
 	}
-	_ = m.dropIdentities(ctx, expired) // an identity without a certificate is harmless
+	_ = keeper.dropIdentities(ctx, expired) // an identity without a certificate is harmless
 	return out, err
 }
 
 // dropIdentities removes the identities of client certificates, which also closes their connections.
-func (m *Keeper) dropIdentities(ctx context.Context, identities []string) error {
+func (keeper *Keeper) dropIdentities(ctx context.Context, identities []string) error {
 	for _, identity := range identities {
-		if _, err := m.opts.Metadata.Commit(ctx, meta.DropIdentity{Identity: identity, IfExists: true}); err != nil {
+		if _, err := keeper.opts.Metadata.Commit(
+			ctx,
+			meta.DropIdentity{Identity: identity, IfExists: true},
+		); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (m *Keeper) revokeCertificate(ctx context.Context, r report.RevokeRequest) (report.Empty, error) {
+func (keeper *Keeper) revokeCertificate(ctx context.Context, r report.RevokeRequest) (report.Empty, error) {
 	id := strings.ToLower(strings.ReplaceAll(r.ID, ":", "")) // also as openssl prints it
 	var identities []string
-	_, err := m.update(ctx, func(state *meta.State, s *meta.Security, _ *secrets) error {
+	_, err := keeper.update(ctx, func(state *meta.State, s *meta.Security, _ *secrets) error {
 		client := slices.IndexFunc(s.Clients,
 			func(c meta.ClientCertificate) bool { return certificateID(c.Certificate) == id })
 		node := slices.IndexFunc(s.Nodes, func(k meta.NodeKey) bool { return k.Host.String() == id })
@@ -249,15 +261,15 @@ func (m *Keeper) revokeCertificate(ctx context.Context, r report.RevokeRequest) 
 		return nil
 	})
 	if err == nil {
-		err = m.dropIdentities(ctx, identities)
+		err = keeper.dropIdentities(ctx, identities)
 	}
 	return report.Empty{}, err
 }
 
 // rotateCA replaces the CA in two steps. After the first, nodes present certificates that verify under both the
 // previous and the new CA, so clients can be given the new one at any time. The second step drops the previous CA.
-func (m *Keeper) rotateCA(ctx context.Context, r report.RotateCARequest) (report.Empty, error) {
-	return m.change(ctx, func(_ *meta.State, s *meta.Security, secrets *secrets) error {
+func (keeper *Keeper) rotateCA(ctx context.Context, r report.RotateCARequest) (report.Empty, error) {
+	return keeper.change(ctx, func(_ *meta.State, s *meta.Security, secrets *secrets) error {
 		switch {
 		case r.Finish && s.Previous == nil:
 			return report.Errorf(report.Conflict, "no CA rotation is in progress; start one with ctl cert rotate-ca")
@@ -270,7 +282,7 @@ func (m *Keeper) rotateCA(ctx context.Context, r report.RotateCARequest) (report
 					"then run ctl cert rotate-ca --finish")
 		}
 
-		next, err := newAuthority([]byte(r.Authority), m.opts.Now())
+		next, err := newAuthority([]byte(r.Authority), keeper.opts.Now())
 		if err != nil {
 			return report.Errorf(report.Invalid, "%v", err)
 		}

@@ -191,72 +191,72 @@ func (s *Set) InUse() (out []report.HostCertificate) {
 }
 
 // renewed reports whether the certificate is a managed one, which the node renews.
-func (c *Source) renewed() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.own != nil && c.own.Leaf == c.config.Certificates[0].Leaf
+func (s *Source) renewed() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.own != nil && s.own.Leaf == s.config.Certificates[0].Leaf
 }
 
 // reloadLocked builds a new configuration. After an error the previous one stays in use.
-func (c *Source) reloadLocked(own *tls.Certificate) error {
+func (s *Source) reloadLocked(own *tls.Certificate) error {
 	now := time.Now()
-	c.own, c.built = own, now
-	next, err := c.build(own)
+	s.own, s.built = own, now
+	next, err := s.build(own)
 	if err != nil {
-		return fmt.Errorf("%s: %w", c.setting, err)
+		return fmt.Errorf("%s: %w", s.setting, err)
 	}
 	if leaf := next.Certificates[0].Leaf; own == nil || leaf != own.Leaf {
 		valid := func(c *x509.Certificate) bool { return !now.Before(c.NotBefore) && !now.After(c.NotAfter) }
-		if !valid(leaf) && c.config != nil && valid(c.config.Certificates[0].Leaf) {
+		if !valid(leaf) && s.config != nil && valid(s.config.Certificates[0].Leaf) {
 			return fmt.Errorf("%s: the new certificate is valid only from %s to %s, so the current one stays in use; "+
-				"supply a valid one", c.setting, leaf.NotBefore.Format(time.RFC3339),
+				"supply a valid one", s.setting, leaf.NotBefore.Format(time.RFC3339),
 				leaf.NotAfter.Format(time.RFC3339))
 		}
 		if leaf.NotAfter.Sub(now) < expiryWarning {
-			c.log.Warn("certificate has expired or expires soon; replace its file", "setting", c.setting,
+			s.log.Warn("certificate has expired or expires soon; replace its file", "setting", s.setting,
 				"expires", leaf.NotAfter.UTC().Format(time.RFC3339))
 		}
 	}
-	c.config = next
+	s.config = next
 	return nil
 }
 
 // Config returns the TLS configuration for a new connection. It rebuilds the configuration first if the managed
 // certificate has changed, or if the files are due to be read again.
-func (c *Source) Config() *tls.Config {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (s *Source) Config() *tls.Config {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	var own *tls.Certificate
 	var err error
-	if c.managed != nil {
-		own, err = c.managed.Certificate()
+	if s.managed != nil {
+		own, err = s.managed.Certificate()
 	}
-	if err == nil && (own != c.own || time.Since(c.built) >= reloadInterval) {
-		err = c.reloadLocked(own)
+	if err == nil && (own != s.own || time.Since(s.built) >= reloadInterval) {
+		err = s.reloadLocked(own)
 	}
 	if err != nil {
-		c.log.Warn("cannot reload certificate; keeping the previous one", "error", err)
+		s.log.Warn("cannot reload certificate; keeping the previous one", "error", err)
 	}
-	return c.config
+	return s.config
 }
 
 // ForServer returns Config as a function, or nil if TLS is off.
-func (c *Source) ForServer() func() *tls.Config {
-	if c.build == nil {
+func (s *Source) ForServer() func() *tls.Config {
+	if s.build == nil {
 		return nil
 	}
-	return c.Config
+	return s.Config
 }
 
 // common returns what both ends of a connection need: the key pair, protocols and cipher suites. A keystore takes
 // precedence over own, the managed certificate.
-func (read Files) common(opt *config.TLS, own *tls.Certificate) (*tls.Config, error) {
+func (f Files) common(opt *config.TLS, own *tls.Certificate) (*tls.Config, error) {
 	if own == nil || opt.Key+opt.KeyFile != "" {
 		password, file := opt.KeyPassword, cmp.Or(opt.KeyFile, "conf/.keystore") // Cassandra's default
 		if opt.Key != "" {
 			password = config.Password{Text: opt.KeyTextPassword}
 		}
-		key, err := read.readPEM("keystore", opt.Key, file, password)
+		key, err := f.readPEM("keystore", opt.Key, file, password)
 		if err != nil {
 			return nil, err
 		}
@@ -281,15 +281,15 @@ func (read Files) common(opt *config.TLS, own *tls.Certificate) (*tls.Config, er
 // forClients returns the TLS configuration for inbound connections. Client certificates are verified against the
 // truststore in opt. With managed certificates the truststore is optional, and client certificates that the cluster has
 // issued are accepted too.
-func (read Files) forClients(opt *config.TLS, own *tls.Certificate, managed Managed) (*tls.Config, error) {
-	c, err := read.common(opt, own)
+func (f Files) forClients(opt *config.TLS, own *tls.Certificate, managed Managed) (*tls.Config, error) {
+	c, err := f.common(opt, own)
 	if err != nil || opt.ClientAuth == "false" {
 		return c, err
 	}
 
 	var files pki.Trust
 	if managed == nil || opt.Trust+opt.TrustFile != "" {
-		if files, err = read.trusted(opt); err != nil {
+		if files, err = f.trusted(opt); err != nil {
 			return nil, err
 		}
 	}
@@ -323,11 +323,11 @@ func (read Files) forClients(opt *config.TLS, own *tls.Certificate, managed Mana
 }
 
 // fromNodes returns the configuration for connections from other nodes.
-func (read Files) fromNodes(opt *config.TLS, own *tls.Certificate) (*tls.Config, error) {
+func (f Files) fromNodes(opt *config.TLS, own *tls.Certificate) (*tls.Config, error) {
 	if own == nil {
-		return read.forClients(opt, nil, nil)
+		return f.forClients(opt, nil, nil)
 	}
-	c, err := read.common(opt, own)
+	c, err := f.common(opt, own)
 	if err == nil {
 		// internode.Gate checks the key. TLS must let unknown keys through, because a new node presents one to join.
 		c.ClientAuth = tls.RequestClientCert
@@ -337,8 +337,8 @@ func (read Files) fromNodes(opt *config.TLS, own *tls.Certificate) (*tls.Config,
 
 // toNodes returns the configuration for connections to other nodes. A certificate chain from files is always verified,
 // the host name only if verifyHost is set. A managed certificate is verified by internode.Dialer.
-func (read Files) toNodes(opt *config.TLS, own *tls.Certificate, verifyHost bool) (*tls.Config, error) {
-	c, err := read.common(opt, own)
+func (f Files) toNodes(opt *config.TLS, own *tls.Certificate, verifyHost bool) (*tls.Config, error) {
+	c, err := f.common(opt, own)
 	if err != nil {
 		return nil, err
 	}
@@ -346,7 +346,7 @@ func (read Files) toNodes(opt *config.TLS, own *tls.Certificate, verifyHost bool
 		c.InsecureSkipVerify = true
 		return c, nil
 	}
-	trust, err := read.trusted(opt)
+	trust, err := f.trusted(opt)
 	c.RootCAs = trust.Pool
 	if !verifyHost {
 		c.InsecureSkipVerify, c.VerifyConnection = true, trust.VerifyServer // skips only the name
@@ -355,8 +355,8 @@ func (read Files) toNodes(opt *config.TLS, own *tls.Certificate, verifyHost bool
 }
 
 // trusted loads the truststore.
-func (read Files) trusted(opt *config.TLS) (pki.Trust, error) {
-	text, err := read.readPEM("truststore", opt.Trust, opt.TrustFile, opt.TrustPassword)
+func (f Files) trusted(opt *config.TLS) (pki.Trust, error) {
+	text, err := f.readPEM("truststore", opt.Trust, opt.TrustFile, opt.TrustPassword)
 	if err != nil {
 		return pki.Trust{}, err
 	}
@@ -369,18 +369,18 @@ func (read Files) trusted(opt *config.TLS) (pki.Trust, error) {
 
 // readPEM returns a key or certificates in PEM format. It uses the inline text if there is any, and otherwise reads the
 // named file, which may be a Java keystore.
-func (read Files) readPEM(what, text, name string, password config.Password) ([]byte, error) {
+func (f Files) readPEM(what, text, name string, password config.Password) ([]byte, error) {
 	b := []byte(text)
 	if text == "" {
 		if name == "" {
 			return nil, fmt.Errorf("no %s file is configured", what)
 		}
 		var err error
-		if b, err = read(name); err != nil {
+		if b, err = f(name); err != nil {
 			return nil, fmt.Errorf("%s %s: %w", what, name, err)
 		}
 		if password.File != "" {
-			secret, err := read(password.File)
+			secret, err := f(password.File)
 			if err != nil {
 				return nil, fmt.Errorf("%s_password_file %s: %w", what, password.File, err)
 			}

@@ -19,7 +19,7 @@ const (
 func (d *DC) hasVnodes() bool { return d.tokenCount() > len(d.Nodes) }
 
 // shares draws each node's load as a radial bar, grouped by rack, with the streams between nodes inside the circle.
-func (w *drawing) shares(d *DC) {
+func (dr *drawing) shares(d *DC) {
 	order := make([]int, len(d.Nodes))
 	for i := range order {
 		order[i] = i
@@ -38,29 +38,29 @@ func (w *drawing) shares(d *DC) {
 		tags = append(tags, t)
 	}
 
-	if w.v.Plan {
-		w.chords(d, barStart-4, chordsBar, func(node int) (float64, bool) { return spots[node], true })
+	if dr.v.Plan {
+		dr.chords(d, barStart-4, chordsBar, func(node int) (float64, bool) { return spots[node], true })
 	}
 	for i := range d.Nodes {
-		if w.v.Plan {
-			w.bar(d, i, false, spots[i]-0.4*part, spots[i], "now", ` opacity="0.35"`)
-			w.bar(d, i, true, spots[i], spots[i]+0.4*part, "after", "")
+		if dr.v.Plan {
+			dr.bar(d, i, false, spots[i]-0.4*part, spots[i], "now", ` opacity="0.35"`)
+			dr.bar(d, i, true, spots[i], spots[i]+0.4*part, "after", "")
 		} else {
-			w.bar(d, i, false, spots[i]-0.4*part, spots[i]+0.4*part, "now", "")
+			dr.bar(d, i, false, spots[i]-0.4*part, spots[i]+0.4*part, "now", "")
 		}
 	}
 
-	w.put(`<circle cx="%[1]s" cy="%[1]s" r="%[2]s" class="m f" stroke-dasharray="4 4"/>`+"\n", num(center),
+	dr.put(`<circle cx="%[1]s" cy="%[1]s" r="%[2]s" class="m f" stroke-dasharray="4 4"/>`+"\n", num(center),
 		num(barStart+barIdeal))
 	if len(tags) <= labelsMax {
-		w.write(tags)
+		dr.write(tags)
 	}
 }
 
-func (w *drawing) bar(d *DC, node int, after bool, left, right float64, when, more string) {
+func (dr *drawing) bar(d *DC, node int, after bool, left, right float64, when, more string) {
 	n, load := &d.Nodes[node], d.loadOf(node, after)
 	if height := barIdeal * min(load, barMost); height >= 0.1 {
-		w.band(barStart+height/2, height, arc{left, right, node}, more, svgColors[n.RackIndex%len(svgColors)],
-			fmt.Sprintf("%s (%s) %s: holds %.2f times its ideal share", n.ID, w.v.Racks[n.RackIndex], when, load))
+		dr.band(barStart+height/2, height, arc{left, right, node}, more, svgColors[n.RackIndex%len(svgColors)],
+			fmt.Sprintf("%s (%s) %s: holds %.2f times its ideal share", n.ID, dr.v.Racks[n.RackIndex], when, load))
 	}
 }

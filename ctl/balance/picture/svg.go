@@ -43,7 +43,7 @@ type drawing struct {
 	v *View
 }
 
-func (w *drawing) put(format string, args ...any) { fmt.Fprintf(&w.Builder, format, args...) }
+func (dr *drawing) put(format string, args ...any) { fmt.Fprintf(&dr.Builder, format, args...) }
 
 var escapes = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;", `"`, "&quot;")
 
@@ -103,11 +103,11 @@ func (v *View) SVG(title string) string {
 }
 
 // band draws an arc of a ring with a tooltip.
-func (w *drawing) band(radius, thick float64, a arc, class, fill, title string) {
+func (dr *drawing) band(radius, thick float64, a arc, class, fill, title string) {
 	width := a.width()
 	outer, inner := radius+thick/2, radius-thick/2
 	if width > 0.9999 { // An SVG arc cannot end where it begins, so draw a full ring as a circle.
-		w.put(`<circle cx="%s" cy="%s" r="%s" fill="none" stroke="%s" stroke-width="%s"><title>%s</title></circle>`+
+		dr.put(`<circle cx="%s" cy="%s" r="%s" fill="none" stroke="%s" stroke-width="%s"><title>%s</title></circle>`+
 			"\n",
 			num(center), num(center), num(radius), fill, num(thick), escapes.Replace(title))
 		return
@@ -122,40 +122,40 @@ func (w *drawing) band(radius, thick float64, a arc, class, fill, title string) 
 		fmt.Fprintf(&back, " A%s %s 0 0 0 %s", num(inner), num(inner),
 			at(inner, a.left+width*float64(pieces-1-i)/float64(pieces)))
 	}
-	w.put(`<path%s fill="%s" d="M%s%s L%s%sz"><title>%s</title></path>`+"\n", class, fill, at(outer, a.left), &there,
+	dr.put(`<path%s fill="%s" d="M%s%s L%s%sz"><title>%s</title></path>`+"\n", class, fill, at(outer, a.left), &there,
 		at(inner, a.left+width), &back, escapes.Replace(title))
 }
 
 // rings draws a datacenter arc by arc.
-func (w *drawing) rings(d *DC) {
+func (dr *drawing) rings(d *DC) {
 	ring := func(after bool, radius float64, when string) {
-		layers := w.v.layers(d)
+		layers := dr.v.layers(d)
 		thick := ringWidth / float64(len(layers))
 		for i, rack := range layers {
 			for _, a := range d.arcs(after, rack) {
 				n := &d.Nodes[a.node]
-				w.band(radius-ringWidth/2+thick*(float64(i)+0.5), thick, a, ` class="a"`,
+				dr.band(radius-ringWidth/2+thick*(float64(i)+0.5), thick, a, ` class="a"`,
 					svgColors[n.RackIndex%len(svgColors)],
 					fmt.Sprintf("%s (%s)%s: this range covers %.2f%% of the ring; the node holds %.2f times "+
-						"its ideal share", n.ID, w.v.Racks[n.RackIndex], when, 100*a.width(), d.loadOf(a.node, after)))
+						"its ideal share", n.ID, dr.v.Racks[n.RackIndex], when, 100*a.width(), d.loadOf(a.node, after)))
 			}
 		}
 	}
-	if !w.v.Plan {
+	if !dr.v.Plan {
 		ring(false, outerRadius, "")
-		w.names(d, false, w.v.ByRack)
+		dr.names(d, false, dr.v.ByRack)
 		return
 	}
-	w.chords(d, chordRadius, chordsMax, d.spot)
+	dr.chords(d, chordRadius, chordsMax, d.spot)
 	ring(false, innerRadius, " before")
 	ring(true, outerRadius, " after")
-	w.moves(d)
-	w.names(d, true, w.v.ByRack)
+	dr.moves(d)
+	dr.names(d, true, dr.v.ByRack)
 }
 
 // chords draws the largest streams, at most limit of them, as curves inside the circle. A curve's width grows with the
 // size of its stream. spot returns the position on the circle at which a node's curves end.
-func (w *drawing) chords(d *DC, radius float64, limit int, spot func(node int) (float64, bool)) {
+func (dr *drawing) chords(d *DC, radius float64, limit int, spot func(node int) (float64, bool)) {
 	chords := slices.Clone(d.Chords)
 	slices.SortStableFunc(chords, func(a, b Chord) int { return cmp.Compare(b.Bytes, a.Bytes) })
 	chords = chords[:min(len(chords), limit)]
@@ -174,7 +174,7 @@ func (w *drawing) chords(d *DC, radius float64, limit int, spot func(node int) (
 			bend = radius * (0.75 - 2.2*apart)
 		}
 		mx, my := point(center, center, bend, halfway(from, to))
-		w.put(
+		dr.put(
 			`<path fill="none" stroke="%s" stroke-opacity="0.4" stroke-width="%s" d="M%s Q%s %s %s"><title>%s</title></path>`+
 				"\n",
 			svgColors[d.Nodes[c.From].RackIndex%len(svgColors)],
@@ -267,7 +267,7 @@ func arrows(d *DC) (out []arrow, lanes int) {
 }
 
 // moves draws an arrow from the inner ring to the outer for every movement.
-func (w *drawing) moves(d *DC) {
+func (dr *drawing) moves(d *DC) {
 	const start, end = innerRadius + ringWidth/2 + 1, outerRadius - ringWidth/2 - 2
 	const low, high = start + 13, end - 15
 	all, lanes := arrows(d)
@@ -308,7 +308,7 @@ func (w *drawing) moves(d *DC) {
 		if few {
 			class = "m"
 		}
-		w.put(`<path class="%s" d="%s"><title>%d. %s</title></path>`+"\n", class, path, f.N, escapes.Replace(f.Title))
+		dr.put(`<path class="%s" d="%s"><title>%d. %s</title></path>`+"\n", class, path, f.N, escapes.Replace(f.Title))
 		if !few {
 			continue
 		}
@@ -317,7 +317,7 @@ func (w *drawing) moves(d *DC) {
 		if f.leaves {
 			tip = radius + 12
 		}
-		w.head(tip+1, to)
+		dr.head(tip+1, to)
 
 		spots := [][2]float64{{radius, 0.5}, {radius, 0.35}, {radius, 0.65}, {radius, 0.2}, {radius, 0.8},
 			{(radius + end) / 2, 1}, {(radius + start) / 2, 0}, {end - 9, 1}}
@@ -328,14 +328,14 @@ func (w *drawing) moves(d *DC) {
 				"\n", num(x), num(y), num(badgeRadius), num(x), num(y+4), f.N)
 	}
 
-	w.put("%s", badges.String())
+	dr.put("%s", badges.String())
 }
 
 // head draws an arrowhead that points outwards.
-func (w *drawing) head(radius, place float64) {
+func (dr *drawing) head(radius, place float64) {
 	const long, wide = 10.0, 4.5
 	side := math.Atan(wide/(radius-long)) / (2 * math.Pi)
-	w.put(`<path class="mh" d="M%s L%s L%sz"/>`+"\n", at(radius, place), at(radius-long, place-side),
+	dr.put(`<path class="mh" d="M%s L%s L%sz"/>`+"\n", at(radius, place), at(radius-long, place-side),
 		at(radius-long, place+side))
 }
 
@@ -431,11 +431,11 @@ func spreadTags(tags []tag) (levels bool) {
 }
 
 // names writes nodes' names around the ring.
-func (w *drawing) names(d *DC, after, byRack bool) {
-	w.write(d.tags(after, byRack))
+func (dr *drawing) names(d *DC, after, byRack bool) {
+	dr.write(d.tags(after, byRack))
 }
 
-func (w *drawing) write(tags []tag) {
+func (dr *drawing) write(tags []tag) {
 	level := spreadTags(tags)
 	for _, t := range tags {
 		place := math.Mod(t.place+1, 1)
@@ -461,7 +461,7 @@ func (w *drawing) write(tags []tag) {
 		if t.bold {
 			more += ` font-weight="700"`
 		}
-		w.put(`<text class="t" x="%s" y="%s" dy="4"%s>%s</text>`+"\n", num(x), num(y), more, escapes.Replace(t.text))
+		dr.put(`<text class="t" x="%s" y="%s" dy="4"%s>%s</text>`+"\n", num(x), num(y), more, escapes.Replace(t.text))
 	}
 }
 
@@ -480,19 +480,19 @@ func wrap(s string, width int) []string {
 }
 
 // heatRings draws loads in fixed bins, for rings with too many tokens to draw each range.
-func (w *drawing) heatRings(d *DC) {
+func (dr *drawing) heatRings(d *DC) {
 	ring := func(after bool, radius float64, when string) {
-		for i, l := range w.v.extremes(d, binCount, after) {
+		for i, l := range dr.v.extremes(d, binCount, after) {
 			if l == 0 {
 				continue
 			}
 			a := arc{float64(i) / binCount, float64(i+1) / binCount, 0}
-			w.band(radius, ringWidth, a, "", heatColor(l),
+			dr.band(radius, ringWidth, a, "", heatColor(l),
 				fmt.Sprintf("%.0f to %.0f degrees%s: up to %.2f times the ideal share", 360*a.left, 360*a.right, when,
 					l))
 		}
 	}
-	if w.v.Plan {
+	if dr.v.Plan {
 		ring(false, innerRadius, " before")
 		ring(true, outerRadius, " after")
 		return
@@ -520,38 +520,38 @@ func heatColor(load float64) string {
 }
 
 // middle writes the summary in the center of the panel.
-func (w *drawing) middle(d *DC) {
+func (dr *drawing) middle(d *DC) {
 	lines := []string{fmt.Sprintf("%d nodes", len(d.Nodes))}
 	if d.Name != "" {
 		lines = append([]string{d.Name}, lines...)
 	}
-	if w.v.Plan {
+	if dr.v.Plan {
 		when := "inside: now, outside: after"
 		if d.hasVnodes() {
 			when = "light: now, solid: after"
 		}
-		lines = append(lines, fmt.Sprintf("max/mean %.2fx to %.2fx", w.v.Before.MaxOverMean, w.v.After.MaxOverMean),
+		lines = append(lines, fmt.Sprintf("max/mean %.2fx to %.2fx", dr.v.Before.MaxOverMean, dr.v.After.MaxOverMean),
 			when)
 	} else {
-		lines = append(lines, fmt.Sprintf("max/mean %.2fx", w.v.Before.MaxOverMean))
+		lines = append(lines, fmt.Sprintf("max/mean %.2fx", dr.v.Before.MaxOverMean))
 	}
-	w.put(`<rect class="v" x="%s" y="%s" width="170" height="%d" rx="10"/>`+"\n", num(center-85),
+	dr.put(`<rect class="v" x="%s" y="%s" width="170" height="%d" rx="10"/>`+"\n", num(center-85),
 		num(center-float64(len(lines))*10-8), len(lines)*20+8)
 	for i, line := range lines {
-		w.put(`<text class="t%s" x="%s" y="%s" text-anchor="middle">%s</text>`+"\n",
+		dr.put(`<text class="t%s" x="%s" y="%s" text-anchor="middle">%s</text>`+"\n",
 			[]string{" h", "", " s", " s"}[min(i, 3)], num(center),
 			num(center-float64(len(lines)-1)*10+float64(i)*20+1), escapes.Replace(line))
 	}
 }
 
-func (w *drawing) legend(y float64, binned, bars bool) {
+func (dr *drawing) legend(y float64, binned, bars bool) {
 	text := func(x, row float64, fill, name string) {
-		w.put(`<rect x="%s" y="%s" width="12" height="12" rx="2" fill="%s"/><text class="t" x="%s" y="%s">%s</text>`+
+		dr.put(`<rect x="%s" y="%s" width="12" height="12" rx="2" fill="%s"/><text class="t" x="%s" y="%s">%s</text>`+
 			"\n", num(x), num(row), fill, num(x+18), num(row+11), escapes.Replace(name))
 	}
 
 	if binned {
-		w.put(
+		dr.put(
 			`<text class="t s" x="24" y="%s">Ownership relative to the ideal share. Each segment shows the node farthest from ideal.</text>`+
 				"\n",
 			num(y+11),
@@ -562,20 +562,20 @@ func (w *drawing) legend(y float64, binned, bars bool) {
 		return
 	}
 
-	for i, name := range w.v.Racks {
+	for i, name := range dr.v.Racks {
 		text(24+float64(i%4)*170, y+legendRow*float64(i/4), svgColors[i%len(svgColors)], name)
 	}
 
 	words := ""
 	switch {
-	case bars && w.v.Plan:
+	case bars && dr.v.Plan:
 		words = "Bars: ownership per node. Dashed circle: ideal share. Lines: streams, wider for more data."
 	case bars:
 		words = "Bars: ownership per node. Dashed circle: ideal share."
-	case w.v.Plan:
+	case dr.v.Plan:
 		words = "Arrows: moves, numbered in order. Lines: streams, wider for more data."
 	default:
 		return
 	}
-	w.put(`<text class="t s" x="24" y="%s">%s</text>`+"\n", num(y+legendRow*float64((len(w.v.Racks)+3)/4)+11), words)
+	dr.put(`<text class="t s" x="24" y="%s">%s</text>`+"\n", num(y+legendRow*float64((len(dr.v.Racks)+3)/4)+11), words)
 }

@@ -101,9 +101,9 @@ type largestPartition struct {
 	bytes float64
 }
 
-func (a *nodeReport) notePartition(row client.Record, bytes float64) {
-	if name := row.Text("keyspace_name"); bytes > a.largest[name].bytes {
-		a.largest[name] = largestPartition{row.Text("table_name"), bytes}
+func (r *nodeReport) notePartition(row client.Record, bytes float64) {
+	if name := row.Text("keyspace_name"); bytes > r.largest[name].bytes {
+		r.largest[name] = largestPartition{row.Text("table_name"), bytes}
 	}
 }
 
@@ -163,10 +163,10 @@ func scale(k *balance.Keyspace, total float64, disk usage) bool {
 }
 
 // estimates reads one node's size estimates, largest partitions and disk usage.
-func (a *nodeReport) estimates(ctx context.Context, s Session) error {
-	a.sizes = map[string][]rangeSize{}
-	a.disks = map[string]usage{}
-	a.largest = map[string]largestPartition{}
+func (r *nodeReport) estimates(ctx context.Context, s Session) error {
+	r.sizes = map[string][]rangeSize{}
+	r.disks = map[string]usage{}
+	r.largest = map[string]largestPartition{}
 
 	rows, err := s.QueryRecords(ctx, "SELECT * FROM system.table_estimates")
 	if err != nil {
@@ -183,9 +183,9 @@ func (a *nodeReport) estimates(ctx context.Context, s Session) error {
 		count, _ := row["partitions_count"].(int64)
 		name := row.Text("keyspace_name")
 		if count > 0 {
-			a.notePartition(row, float64(mean))
+			r.notePartition(row, float64(mean))
 		}
-		a.sizes[name] = append(a.sizes[name],
+		r.sizes[name] = append(r.sizes[name],
 			rangeSize{row.Text("range_start"), row.Text("range_end"), float64(mean) * float64(count)})
 	}
 
@@ -194,7 +194,7 @@ func (a *nodeReport) estimates(ctx context.Context, s Session) error {
 		for _, row := range largest {
 			mib, _ := row["mebibytes"].(int64)
 			// The node rounds the size up to a whole MiB, so subtract one to avoid overstating it.
-			a.notePartition(row, float64(mib-1)*(1<<20))
+			r.notePartition(row, float64(mib-1)*(1<<20))
 		}
 	}
 
@@ -203,7 +203,7 @@ func (a *nodeReport) estimates(ctx context.Context, s Session) error {
 			mib, _ := row["mebibytes"].(int64)
 			name := row.Text("keyspace_name")
 			if mib > 0 {
-				a.disks[name] = usage{a.disks[name].mib + float64(mib), a.disks[name].tables + 1}
+				r.disks[name] = usage{r.disks[name].mib + float64(mib), r.disks[name].tables + 1}
 			}
 		}
 	}

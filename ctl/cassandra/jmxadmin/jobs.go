@@ -34,36 +34,36 @@ type progress func(done, total int64, unit string)
 
 // start runs a function as a job. The function returns the job's summary. If the connection to the node is lost, the
 // job fails with the kind report.Unreachable, and the work may or may not have been done.
-func (s *jobs) start(
+func (jo *jobs) start(
 	ctx context.Context, o *operation.Spec, target string, run func(context.Context, progress) (string, error),
 ) report.Job {
 	// The job outlives the request that starts it, so it must not be canceled with that request.
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	jo.mu.Lock()
+	defer jo.mu.Unlock()
 
-	s.started++
-	j := &job{report.Job{ID: strconv.Itoa(s.started), Kind: o.Name, Target: target, State: report.Running,
+	jo.started++
+	j := &job{report.Job{ID: strconv.Itoa(jo.started), Kind: o.Name, Target: target, State: report.Running,
 		Started: time.Now()}, cancel}
-	if len(s.list) >= finishedJobsMax {
-		if i := slices.IndexFunc(s.list, func(j *job) bool { return j.Ended != nil }); i >= 0 {
-			s.list = slices.Delete(s.list, i, i+1)
+	if len(jo.list) >= finishedJobsMax {
+		if i := slices.IndexFunc(jo.list, func(j *job) bool { return j.Ended != nil }); i >= 0 {
+			jo.list = slices.Delete(jo.list, i, i+1)
 		}
 	}
-	s.list = append(s.list, j)
+	jo.list = append(jo.list, j)
 
-	s.running.Go(func() {
+	jo.running.Go(func() {
 		defer cancel()
 		summary, err := run(ctx, func(done, total int64, unit string) {
-			s.mu.Lock()
-			defer s.mu.Unlock()
+			jo.mu.Lock()
+			defer jo.mu.Unlock()
 			j.Done = done
 			j.Total = total
 			j.Unit = unit
 		})
 
-		s.mu.Lock()
-		defer s.mu.Unlock()
+		jo.mu.Lock()
+		defer jo.mu.Unlock()
 		j.State = report.Done
 		j.Summary = summary
 		j.Ended = new(time.Now())
@@ -79,10 +79,10 @@ func (s *jobs) start(
 	return j.Job
 }
 
-func (s *jobs) get(_ context.Context, r report.JobRequest) (report.Job, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, j := range s.list {
+func (jo *jobs) get(_ context.Context, r report.JobRequest) (report.Job, error) {
+	jo.mu.Lock()
+	defer jo.mu.Unlock()
+	for _, j := range jo.list {
 		if j.ID == r.ID {
 			return j.Job, nil
 		}
@@ -92,11 +92,11 @@ func (s *jobs) get(_ context.Context, r report.JobRequest) (report.Job, error) {
 }
 
 // stop hangs up on the running calls.
-func (s *jobs) stop() {
-	s.mu.Lock()
-	for _, j := range s.list {
+func (jo *jobs) stop() {
+	jo.mu.Lock()
+	for _, j := range jo.list {
 		j.cancel()
 	}
-	s.mu.Unlock()
-	s.running.Wait()
+	jo.mu.Unlock()
+	jo.running.Wait()
 }

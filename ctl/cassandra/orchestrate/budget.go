@@ -20,40 +20,40 @@ const (
 	subrangeTimeout = 30 * time.Minute
 )
 
-func (x *repairer) budget(table [16]byte) int64 { return cmp.Or(x.budgets[table], budgetFirst) }
+func (re *repairer) budget(table [16]byte) int64 { return cmp.Or(re.budgets[table], budgetFirst) }
 
 // bytes estimates the size of some tables in some ranges on one replica.
-func (c *repairScope) bytes(tables [][16]byte, ranges ...token.Range) (sum int64) {
+func (rs *repairScope) bytes(tables [][16]byte, ranges ...token.Range) (sum int64) {
 	share := 0.0
 	for _, r := range ranges {
-		share += c.partitioner.Share(r.Left, r.Right)
+		share += rs.partitioner.Share(r.Left, r.Right)
 	}
 	for _, id := range tables {
-		sum += int64(float64(c.sizes[id]) * share)
+		sum += int64(float64(rs.sizes[id]) * share)
 	}
 	return sum
 }
 
 // fitBudget reduces a session to the start of its first range and table, and as many of the others as fit.
-func (x *repairer) fitBudget(s *plan.Session) {
-	tables, limit := slices.Clone(s.Tables[:1]), x.budget(s.Tables[0])
+func (re *repairer) fitBudget(s *plan.Session) {
+	tables, limit := slices.Clone(s.Tables[:1]), re.budget(s.Tables[0])
 	first := s.Ranges[0]
-	for x.bytes(tables, first) > limit {
-		middle := x.partitioner.Midpoint(first.Left, first.Right)
+	for re.bytes(tables, first) > limit {
+		middle := re.partitioner.Midpoint(first.Left, first.Right)
 		if middle == first.Left || middle == first.Right {
 			break
 		}
 		first.Right = middle
 	}
-	ranges, total := []token.Range{first}, x.bytes(tables, first)
+	ranges, total := []token.Range{first}, re.bytes(tables, first)
 	for _, r := range s.Ranges[1:] {
-		if more := x.bytes(tables, r); total+more <= limit {
+		if more := re.bytes(tables, r); total+more <= limit {
 			ranges = append(ranges, r)
 			total += more
 		}
 	}
 	for _, id := range s.Tables[1:] {
-		if more := x.bytes([][16]byte{id}, ranges...); total+more <= min(limit, x.budget(id)) {
+		if more := re.bytes([][16]byte{id}, ranges...); total+more <= min(limit, re.budget(id)) {
 			tables = append(tables, id)
 			total += more
 		}
@@ -63,15 +63,15 @@ func (x *repairer) fitBudget(s *plan.Session) {
 }
 
 // adaptBudgets doubles the budgets that a quick session has mostly used, and halves those of one that has timed out.
-func (x *repairer) adaptBudgets(end event) {
-	bytes := x.bytes(end.session.Tables, end.session.Ranges...)
+func (re *repairer) adaptBudgets(end event) {
+	bytes := re.bytes(end.session.Tables, end.session.Ranges...)
 	wasQuick := end.outcome == plan.Done && end.took < subrangeTimeout/4
 	for _, id := range end.session.Tables {
-		switch budget := x.budget(id); {
+		switch budget := re.budget(id); {
 		case wasQuick && bytes > budget/2:
-			x.budgets[id] = min(2*budget, budgetMax)
+			re.budgets[id] = min(2*budget, budgetMax)
 		case end.outcome == plan.TimedOut:
-			x.budgets[id] = max(min(budget, bytes)/2, budgetMin)
+			re.budgets[id] = max(min(budget, bytes)/2, budgetMin)
 		}
 	}
 }

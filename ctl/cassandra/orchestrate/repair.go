@@ -106,40 +106,40 @@ type event struct {
 	err     error
 }
 
-func (x *repairer) run(ctx context.Context) error {
+func (re *repairer) run(ctx context.Context) error {
 	var sessions sync.WaitGroup
 	defer sessions.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	x.doneAtStart = x.done()
-	for x.unfinished() || len(x.busy) > 0 {
-		x.refresh(ctx)
-		cluster := x.planInput()
-		planned, _ := x.planner.Next(cluster)
+	re.doneAtStart = re.done()
+	for re.unfinished() || len(re.busy) > 0 {
+		re.refresh(ctx)
+		cluster := re.planInput()
+		planned, _ := re.planner.Next(cluster)
 		for i := range planned {
-			x.fitBudget(&planned[i])
-			x.start(ctx, &sessions, &planned[i])
+			re.fitBudget(&planned[i])
+			re.start(ctx, &sessions, &planned[i])
 		}
-		if len(x.busy) == 0 {
-			if err := x.stalled(cluster); err != nil {
+		if len(re.busy) == 0 {
+			if err := re.stalled(cluster); err != nil {
 				return err
 			}
 		}
-		if err := errors.Join(x.collect(ctx), x.checkpoint()); err != nil {
+		if err := errors.Join(re.collect(ctx), re.checkpoint()); err != nil {
 			return err
 		}
-		x.showProgress()
+		re.showProgress()
 	}
 	return nil
 }
 
 // collect records events for one poll interval. Planning and saving the journal take time in proportion to the number
 // of tokens, so a large cluster has too many events to do that after each one.
-func (x *repairer) collect(ctx context.Context) error {
+func (re *repairer) collect(ctx context.Context) error {
 	for end := time.After(pollInterval); ; {
 		select {
-		case e := <-x.events:
-			if err := x.record(e); err != nil {
+		case e := <-re.events:
+			if err := re.record(e); err != nil {
 				return err
 			}
 		case <-end:
@@ -151,22 +151,22 @@ func (x *repairer) collect(ctx context.Context) error {
 }
 
 // refresh reads the ring from time to time, and decides whether sessions may start.
-func (x *repairer) refresh(ctx context.Context) {
-	if time.Since(x.ringRead) < ringInterval && x.blocked == nil {
+func (re *repairer) refresh(ctx context.Context) {
+	if time.Since(re.ringRead) < ringInterval && re.blocked == nil {
 		return
 	}
-	if err := x.readTables(ctx); err != nil {
-		x.blocked = err
+	if err := re.readTables(ctx); err != nil {
+		re.blocked = err
 		return
 	}
-	x.ringRead, x.blocked = time.Now(), checkNoMovement(x.members)
+	re.ringRead, re.blocked = time.Now(), checkNoMovement(re.members)
 	// A failed repair, or that of a ctl that was killed, may still be running. The busy nodes run this one's sessions.
-	for i := 0; !x.idle && x.blocked == nil && i < len(x.members); i++ {
-		if m := &x.members[i]; m.Liveness == report.Up && !x.busy[hostOf(m.HostID)] {
-			x.blocked = checkNoRepair(ctx, x.node(m.HostID), m.Address)
+	for i := 0; !re.idle && re.blocked == nil && i < len(re.members); i++ {
+		if m := &re.members[i]; m.Liveness == report.Up && !re.busy[hostOf(m.HostID)] {
+			re.blocked = checkNoRepair(ctx, re.node(m.HostID), m.Address)
 		}
 	}
-	x.idle = x.idle || x.blocked == nil
+	re.idle = re.idle || re.blocked == nil
 }
 
 // checkNoRepair returns nil if a node neither coordinates a repair nor validates data for one, and otherwise says so.
@@ -188,7 +188,7 @@ func checkNoRepair(ctx context.Context, n operation.Node, address string) error 
 }
 
 // stalled is called while nothing runs. It prints why, and returns an error if that has lasted too long.
-func (x *repairer) stalled(cluster *plan.Cluster) error {
+func (re *repairer) stalled(cluster *plan.Cluster) error {
 	reason := cluster.PauseReason
 	for table := 0; reason == "" && table < len(cluster.Tables); table++ {
 		for p := range cluster.Pieces(table) {
@@ -198,29 +198,29 @@ func (x *repairer) stalled(cluster *plan.Cluster) error {
 		}
 	}
 	if reason != "" {
-		x.waiting(reason)
-		x.problem = reason
+		re.waiting(reason)
+		re.problem = reason
 	}
-	if time.Since(x.progressed) > stallTimeout {
-		return fmt.Errorf("nothing could be repaired for %s: %s", stallTimeout, x.problem)
+	if time.Since(re.progressed) > stallTimeout {
+		return fmt.Errorf("nothing could be repaired for %s: %s", stallTimeout, re.problem)
 	}
 	return nil
 }
 
 // start runs a session in the background. Cassandra repairs a range only if it lies between two neighboring tokens, so
 // the session's ranges are cut at the tokens, and repaired one after another.
-func (x *repairer) start(ctx context.Context, sessions *sync.WaitGroup, s *plan.Session) {
+func (re *repairer) start(ctx context.Context, sessions *sync.WaitGroup, s *plan.Session) {
 	for _, h := range s.Replicas.Hosts {
-		x.busy[h] = true
+		re.busy[h] = true
 	}
 
-	request, ranges := x.request, x.cut(s.Ranges)
-	request.Keyspace, request.Tables = x.names(s.Tables)
-	n, partitioner := x.node(s.Runner.String()), x.partitioner
-	address := x.member(s.Runner.String()).Address
+	request, ranges := re.request, re.cut(s.Ranges)
+	request.Keyspace, request.Tables = re.names(s.Tables)
+	n, partitioner := re.node(s.Runner.String()), re.partitioner
+	address := re.member(s.Runner.String()).Address
 	send := func(e event) {
 		select {
-		case x.events <- e:
+		case re.events <- e:
 		case <-ctx.Done():
 		}
 	}
@@ -266,21 +266,21 @@ func stopRepairs(ctx context.Context, n operation.Node) {
 }
 
 // record applies an event. It returns the session's error if a retry would only fail in the same way.
-func (x *repairer) record(e event) error {
+func (re *repairer) record(e event) error {
 	if e.repaired != nil {
-		x.markRepaired(e.session.Tables, *e.repaired)
-		x.repaired++
-		x.progressed = time.Now()
-		x.streak = 0
-		x.unsaved = true
+		re.markRepaired(e.session.Tables, *e.repaired)
+		re.repaired++
+		re.progressed = time.Now()
+		re.streak = 0
+		re.unsaved = true
 		return nil
 	}
 
 	for _, h := range e.session.Replicas.Hosts {
-		delete(x.busy, h)
+		delete(re.busy, h)
 	}
-	x.planner.Ended(time.Now(), e.session, e.outcome, e.took)
-	x.adaptBudgets(e)
+	re.planner.Ended(time.Now(), e.session, e.outcome, e.took)
+	re.adaptBudgets(e)
 	if e.err == nil {
 		return nil
 	}
@@ -289,23 +289,23 @@ func (x *repairer) record(e event) error {
 		return e.err
 	}
 
-	x.say("%v; it will be retried", e.err)
-	if x.streak++; x.streak <= streakMax {
-		x.progressed = time.Now()
+	re.say("%v; it will be retried", e.err)
+	if re.streak++; re.streak <= streakMax {
+		re.progressed = time.Now()
 	}
-	x.failures++
-	x.problem = e.err.Error()
-	x.ringRead = time.Time{}
-	x.idle = false
+	re.failures++
+	re.problem = e.err.Error()
+	re.ringRead = time.Time{}
+	re.idle = false
 	return nil
 }
 
 // showProgress prints a line for each further percent.
-func (x *repairer) showProgress() {
-	done := x.done()
-	if percent := int(100 * done); percent > x.percent && done > x.doneAtStart && x.unfinished() {
-		x.percent = percent
-		left := time.Duration(float64(time.Since(x.started)) * (1 - done) / (done - x.doneAtStart))
-		x.say("repair of %s: %d%%, %s left", x.request.Target(), percent, left.Round(time.Second))
+func (re *repairer) showProgress() {
+	done := re.done()
+	if percent := int(100 * done); percent > re.percent && done > re.doneAtStart && re.unfinished() {
+		re.percent = percent
+		left := time.Duration(float64(time.Since(re.started)) * (1 - done) / (done - re.doneAtStart))
+		re.say("repair of %s: %d%%, %s left", re.request.Target(), percent, left.Round(time.Second))
 	}
 }

@@ -64,7 +64,7 @@ type replication struct {
 	factor int
 }
 
-func (k replication) matches(l balance.Load) bool { return k == replication{l.DC, l.Factor} }
+func (r replication) matches(l balance.Load) bool { return r == replication{l.DC, l.Factor} }
 
 // storedByReplication sums each node's keyspaces, and adds the Loads that r lacks.
 func storedByReplication(r *balance.Ring, sizes []map[string]int64) map[replication][]float64 {

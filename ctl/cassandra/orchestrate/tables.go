@@ -45,8 +45,8 @@ func (n tableName) id() [16]byte {
 }
 
 // readTables reads the ring, and the tables too if the ring or the schema has changed. Repaired ranges stay repaired.
-func (x *repairer) readTables(ctx context.Context) error {
-	n, err := x.readRing(ctx)
+func (re *repairer) readTables(ctx context.Context) error {
+	n, err := re.readRing(ctx)
 	if err != nil {
 		return err
 	}
@@ -55,44 +55,44 @@ func (x *repairer) readTables(ctx context.Context) error {
 		return err
 	}
 
-	next := repairScope{byID: map[[16]byte]tableName{}, sizes: map[[16]byte]int64{}, basis: layout(x.members)}
+	next := repairScope{byID: map[[16]byte]tableName{}, sizes: map[[16]byte]int64{}, basis: layout(re.members)}
 	for _, s := range about.Schemas {
 		if _, err := uuid.Parse(s.Version); err == nil { // nodes that are down are listed as UNREACHABLE
 			next.basis += s.Version
 		}
 	}
-	if next.basis == x.basis {
+	if next.basis == re.basis {
 		return nil
 	}
 
 	if next.partitioner, err = token.ByName(about.Partitioner); err != nil {
 		return err
 	}
-	if next.wanted, err = token.ParseRange(next.partitioner, x.request.StartToken, x.request.EndToken); err != nil {
+	if next.wanted, err = token.ParseRange(next.partitioner, re.request.StartToken, re.request.EndToken); err != nil {
 		return report.Errorf(report.Invalid, "%v", err)
 	}
-	if err := next.readTokens(x.members); err != nil {
+	if err := next.readTokens(re.members); err != nil {
 		return err
 	}
 
-	keyspaces, err := selectKeyspaces(about.Keyspaces, x.request.Keyspace)
+	keyspaces, err := selectKeyspaces(about.Keyspaces, re.request.Keyspace)
 	if err != nil {
 		return err
 	}
 	for _, k := range keyspaces {
-		if err := x.readKeyspace(ctx, n, k, &next); err != nil {
+		if err := re.readKeyspace(ctx, n, k, &next); err != nil {
 			return fmt.Errorf("keyspace %s: %w", k.Name, err)
 		}
 	}
 
 	repairedAt := map[[16]byte]token.Times{}
-	for _, t := range x.tables {
+	for _, t := range re.tables {
 		repairedAt[t.ID] = t.RepairedAt
 	}
 	for i := range next.tables {
 		next.tables[i].RepairedAt = repairedAt[next.tables[i].ID]
 	}
-	x.repairScope = next
+	re.repairScope = next
 	return nil
 }
 
@@ -112,22 +112,22 @@ func selectKeyspaces(all []report.Keyspace, name string) (out []report.Keyspace,
 	return out, err
 }
 
-func (c *repairScope) readTokens(members []report.Member) error {
+func (rs *repairScope) readTokens(members []report.Member) error {
 	for _, m := range members {
 		for _, text := range m.Tokens {
-			t, err := c.partitioner.Parse(text)
+			t, err := rs.partitioner.Parse(text)
 			if err != nil {
 				return fmt.Errorf("token of %s: %w", m.Address, err)
 			}
-			c.tokens = append(c.tokens, t)
+			rs.tokens = append(rs.tokens, t)
 		}
 	}
-	slices.SortFunc(c.tokens, token.Token.Compare)
+	slices.SortFunc(rs.tokens, token.Token.Compare)
 	return nil
 }
 
 // readKeyspace adds the requested tables of a keyspace to into. It estimates their sizes from one replica's share.
-func (x *repairer) readKeyspace(ctx context.Context, n operation.Node, k report.Keyspace, into *repairScope) error {
+func (re *repairer) readKeyspace(ctx context.Context, n operation.Node, k report.Keyspace, into *repairScope) error {
 	described, err := ask(ctx, n, operation.DescribeRing, report.KeyspaceRequest{Keyspace: k.Name})
 	if err != nil {
 		return err
@@ -137,15 +137,15 @@ func (x *repairer) readKeyspace(ctx context.Context, n operation.Node, k report.
 		return err
 	}
 
-	i := slices.IndexFunc(x.members, func(m report.Member) bool {
+	i := slices.IndexFunc(re.members, func(m report.Member) bool {
 		return m.Liveness == report.Up && shares[m.HostID] > 0
 	})
 	if i < 0 {
 		return report.Errorf(report.Unreachable, "all its replicas are down")
 	}
-	sample := x.members[i].HostID
-	stats, err := ask(ctx, x.node(sample), operation.TableStats,
-		report.TablesRequest{Keyspace: k.Name, Tables: x.request.Tables})
+	sample := re.members[i].HostID
+	stats, err := ask(ctx, re.node(sample), operation.TableStats,
+		report.TablesRequest{Keyspace: k.Name, Tables: re.request.Tables})
 	if err != nil {
 		return err
 	}
@@ -159,7 +159,7 @@ func (x *repairer) readKeyspace(ctx context.Context, n operation.Node, k report.
 		into.byID[name.id()] = name
 		into.sizes[name.id()] = int64(float64(t.LiveBytes) / shares[sample])
 		// Without FirstSeen the table would be overdue, and the nodes would get no rest.
-		into.tables = append(into.tables, plan.Table{ID: name.id(), Ring: ring, Interval: once, FirstSeen: x.started})
+		into.tables = append(into.tables, plan.Table{ID: name.id(), Ring: ring, Interval: once, FirstSeen: re.started})
 	}
 	return nil
 }
@@ -169,17 +169,17 @@ func isIndex(table string) bool { return strings.Contains(table, ".") }
 
 // replicaSets groups the wanted ranges that have several replicas by those replicas. It also returns the fraction of
 // the tokens that each node replicates, by host ID.
-func (c *repairScope) replicaSets(ranges []report.TokenRange) (*plan.Ring, map[string]float64, error) {
+func (rs *repairScope) replicaSets(ranges []report.TokenRange) (*plan.Ring, map[string]float64, error) {
 	ring := &plan.Ring{}
 	shares := map[string]float64{}
 	sets := map[string]*plan.Set{}
-	unwanted := token.Complement([]token.Range{c.wanted})
+	unwanted := token.Complement([]token.Range{rs.wanted})
 
 	for _, one := range ranges {
 		if len(one.Replicas) < 2 {
 			continue
 		}
-		r, err := token.ParseRange(c.partitioner, one.Start, one.End)
+		r, err := token.ParseRange(rs.partitioner, one.Start, one.End)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -190,7 +190,7 @@ func (c *repairScope) replicaSets(ranges []report.TokenRange) (*plan.Ring, map[s
 				return nil, nil, fmt.Errorf("host ID of %s: %w", replica.Address, err)
 			}
 			hosts = append(hosts, hostOf(replica.HostID))
-			shares[replica.HostID] += c.partitioner.Share(r.Left, r.Right)
+			shares[replica.HostID] += rs.partitioner.Share(r.Left, r.Right)
 		}
 
 		parts := token.Subtract([]token.Range{r}, unwanted)
@@ -213,13 +213,13 @@ func (c *repairScope) replicaSets(ranges []report.TokenRange) (*plan.Ring, map[s
 }
 
 // planInput returns the cluster as the planner needs it.
-func (x *repairer) planInput() *plan.Cluster {
-	c := &plan.Cluster{Now: time.Now(), Tables: x.tables, Busy: x.busy,
+func (re *repairer) planInput() *plan.Cluster {
+	c := &plan.Cluster{Now: time.Now(), Tables: re.tables, Busy: re.busy,
 		Intensity: intensity, Nodes: map[helenus.HostID]plan.Node{}}
-	if x.blocked != nil {
-		c.PauseReason = x.blocked.Error()
+	if re.blocked != nil {
+		c.PauseReason = re.blocked.Error()
 	}
-	for _, m := range x.members {
+	for _, m := range re.members {
 		c.Nodes[hostOf(m.HostID)] = plan.Node{Name: m.Address, Alive: m.Liveness == report.Up}
 	}
 	return c
@@ -232,18 +232,18 @@ func hostOf(text string) helenus.HostID {
 }
 
 // names returns the keyspace and the names of tables that share a session.
-func (c *repairScope) names(ids [][16]byte) (keyspace string, tables []string) {
+func (rs *repairScope) names(ids [][16]byte) (keyspace string, tables []string) {
 	for _, id := range ids {
-		keyspace, tables = c.byID[id].keyspace, append(tables, c.byID[id].table)
+		keyspace, tables = rs.byID[id].keyspace, append(tables, rs.byID[id].table)
 	}
 	return keyspace, tables
 }
 
 // cut divides normalized ranges at the tokens of the nodes.
-func (c *repairScope) cut(ranges []token.Range) (out []token.Range) {
+func (rs *repairScope) cut(ranges []token.Range) (out []token.Range) {
 	for _, r := range ranges {
-		i, _ := slices.BinarySearchFunc(c.tokens, r.Left, token.Token.Compare)
-		for _, t := range c.tokens[i:] {
+		i, _ := slices.BinarySearchFunc(rs.tokens, r.Left, token.Token.Compare)
+		for _, t := range rs.tokens[i:] {
 			if !r.Right.IsMin() && !t.Less(r.Right) {
 				break
 			}
@@ -257,43 +257,43 @@ func (c *repairScope) cut(ranges []token.Range) (out []token.Range) {
 }
 
 // markRepaired records a repaired range. Tables that shared their times keep sharing them, which makes planning cheap.
-func (x *repairer) markRepaired(ids [][16]byte, r token.Range) {
+func (re *repairer) markRepaired(ids [][16]byte, r token.Range) {
 	updated := map[token.TimesID]token.Times{}
-	for i := range x.tables {
-		t := &x.tables[i]
+	for i := range re.tables {
+		t := &re.tables[i]
 		if !slices.Contains(ids, t.ID) {
 			continue
 		}
 		before := t.RepairedAt.ID()
 		if _, ok := updated[before]; !ok {
-			updated[before] = t.RepairedAt.With([]token.Range{r}, x.began.Unix())
+			updated[before] = t.RepairedAt.With([]token.Range{r}, re.began.Unix())
 		}
 		t.RepairedAt = updated[before]
 	}
 }
 
 // unfinished reports whether any range is still to be repaired.
-func (x *repairer) unfinished() bool {
-	return slices.ContainsFunc(x.planInput().Review(), func(r plan.Review) bool { return r.Never > 0 })
+func (re *repairer) unfinished() bool {
+	return slices.ContainsFunc(re.planInput().Review(), func(r plan.Review) bool { return r.Never > 0 })
 }
 
 // done returns the fraction of the work that is done, by the sizes of the tables.
-func (x *repairer) done() float64 {
+func (re *repairer) done() float64 {
 	// Even an empty table takes time.
 	const emptyBytes = 1 << 20
 	done := 0.0
 	all := 1.0
 	shares := map[token.TimesID]float64{}
-	for _, t := range x.tables {
+	for _, t := range re.tables {
 		if _, ok := shares[t.RepairedAt.ID()]; !ok {
 			for _, r := range repairedRanges(t.RepairedAt) {
-				shares[t.RepairedAt.ID()] += x.partitioner.Share(r.Left, r.Right)
+				shares[t.RepairedAt.ID()] += re.partitioner.Share(r.Left, r.Right)
 			}
 		}
-		size := float64(x.sizes[t.ID] + emptyBytes)
+		size := float64(re.sizes[t.ID] + emptyBytes)
 		done, all = done+size*shares[t.RepairedAt.ID()], all+size
 	}
-	return done / all / max(x.partitioner.Share(x.wanted.Left, x.wanted.Right), math.SmallestNonzeroFloat64)
+	return done / all / max(re.partitioner.Share(re.wanted.Left, re.wanted.Right), math.SmallestNonzeroFloat64)
 }
 
 func repairedRanges(repairedAt token.Times) (out []token.Range) {
@@ -321,46 +321,46 @@ type repairedTables struct {
 }
 
 // checkpoint saves the journal if there has been progress.
-func (x *repairer) checkpoint() error {
-	if !x.unsaved {
+func (re *repairer) checkpoint() error {
+	if !re.unsaved {
 		return nil
 	}
-	x.unsaved = false
-	j := repairJournal{Began: x.began, Saved: time.Now(), Replication: map[string]string{}}
+	re.unsaved = false
+	j := repairJournal{Began: re.began, Saved: time.Now(), Replication: map[string]string{}}
 	index := map[token.TimesID]int{}
-	for _, t := range x.tables {
+	for _, t := range re.tables {
 		i, ok := index[t.RepairedAt.ID()]
 		if !ok {
 			var entry repairedTables
 			for _, r := range repairedRanges(t.RepairedAt) {
 				entry.Ranges = append(entry.Ranges,
-					[2]string{x.partitioner.Format(r.Left), x.partitioner.Format(r.Right)})
+					[2]string{re.partitioner.Format(r.Left), re.partitioner.Format(r.Right)})
 			}
 			i = len(j.Repaired)
 			index[t.RepairedAt.ID()] = len(j.Repaired)
 			j.Repaired = append(j.Repaired, entry)
 		}
-		name := x.byID[t.ID]
+		name := re.byID[t.ID]
 		j.Repaired[i].Tables, j.Replication[name.keyspace] = append(j.Repaired[i].Tables, name.String()),
 			name.replication
 	}
-	return x.save(x.file, &j)
+	return re.save(re.file, &j)
 }
 
 // resume reads the journal of an earlier run, unless that is too old.
-func (x *repairer) resume() error {
-	x.began, x.unsaved = x.started, true
+func (re *repairer) resume() error {
+	re.began, re.unsaved = re.started, true
 	var j repairJournal
-	if found, err := x.load(x.file, &j); !found {
+	if found, err := re.load(re.file, &j); !found {
 		return err
 	}
 
 	if idle := time.Since(j.Saved); idle.Abs() > resumeWithin {
-		x.say("starting again, because the earlier run last made progress %s ago", idle.Round(time.Hour))
+		re.say("starting again, because the earlier run last made progress %s ago", idle.Round(time.Hour))
 		return nil
 	}
 
-	x.began, x.unsaved = j.Began, false
+	re.began, re.unsaved = j.Began, false
 	repairedAt := map[string]token.Times{}
 	for _, entry := range j.Repaired {
 		var ranges []token.Range
@@ -368,24 +368,24 @@ func (x *repairer) resume() error {
 			if ends[0] == ends[1] { // the whole ring, which ParseRange takes in this form
 				ends = [2]string{}
 			}
-			r, err := token.ParseRange(x.partitioner, ends[0], ends[1])
+			r, err := token.ParseRange(re.partitioner, ends[0], ends[1])
 			if err != nil {
-				return fmt.Errorf("read the journal %s in %s: %w", x.file, x.dir, err)
+				return fmt.Errorf("read the journal %s in %s: %w", re.file, re.dir, err)
 			}
 			ranges = append(ranges, r)
 		}
-		times := token.Times{}.With(token.Normalize(ranges), x.began.Unix())
+		times := token.Times{}.With(token.Normalize(ranges), re.began.Unix())
 		for _, name := range entry.Tables {
 			repairedAt[name] = times
 		}
 	}
 
-	for i := range x.tables {
-		if name := x.byID[x.tables[i].ID]; j.Replication[name.keyspace] == name.replication {
-			x.tables[i].RepairedAt = repairedAt[name.String()]
+	for i := range re.tables {
+		if name := re.byID[re.tables[i].ID]; j.Replication[name.keyspace] == name.replication {
+			re.tables[i].RepairedAt = repairedAt[name.String()]
 		}
 	}
 
-	x.say("resuming the repair that began at %s: %d%% done", x.began.UTC().Format(time.RFC3339), int(100*x.done()))
+	re.say("resuming the repair that began at %s: %d%% done", re.began.UTC().Format(time.RFC3339), int(100*re.done()))
 	return nil
 }

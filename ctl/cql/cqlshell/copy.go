@@ -72,8 +72,8 @@ func parseCopy(text string) (copyCommand, error) {
 	return o, nil
 }
 
-func (o *copyCommand) set(name, value string) error {
-	bytes := map[string]*byte{"DELIMITER": &o.delimiter, "QUOTE": &o.quote, "ESCAPE": &o.escape}
+func (c *copyCommand) set(name, value string) error {
+	bytes := map[string]*byte{"DELIMITER": &c.delimiter, "QUOTE": &c.quote, "ESCAPE": &c.escape}
 	switch to := bytes[name]; {
 	case to != nil && value == `\t`:
 		*to = '\t'
@@ -82,9 +82,9 @@ func (o *copyCommand) set(name, value string) error {
 	case to != nil:
 		return fmt.Errorf("%s must be a single character, got %q", name, value)
 	case name == "NULL":
-		o.null = value
+		c.null = value
 	case name == "HEADER":
-		o.header = strings.EqualFold(value, "true")
+		c.header = strings.EqualFold(value, "true")
 	case !slices.Contains(copyTuning, name):
 		return fmt.Errorf("COPY option %s is not supported yet", name)
 	}
@@ -243,17 +243,17 @@ func (s *Shell) importRows(ctx context.Context, o *copyCommand) (rows, bad int, 
 	return x.rows, x.bad, err
 }
 
-func (x *importer) readAll(ctx context.Context, in *bufio.Reader, insert func(line int, fields []string)) error {
+func (im *importer) readAll(ctx context.Context, in *bufio.Reader, insert func(line int, fields []string)) error {
 	for line, first := 1, true; ; first = false {
-		fields, lines, err := x.read(in)
+		fields, lines, err := im.read(in)
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
 		if err != nil {
-			return fmt.Errorf("%s:%d: %w", x.file, line, err)
+			return fmt.Errorf("%s:%d: %w", im.file, line, err)
 		}
-		empty := len(fields) == 1 && fields[0] == "" && len(x.columns) > 1 // an empty line
-		if !empty && !(first && x.header) {
+		empty := len(fields) == 1 && fields[0] == "" && len(im.columns) > 1 // an empty line
+		if !empty && !(first && im.header) {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
@@ -263,42 +263,42 @@ func (x *importer) readAll(ctx context.Context, in *bufio.Reader, insert func(li
 	}
 }
 
-func (x *importer) note(line int, err error) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
+func (im *importer) note(line int, err error) {
+	im.mu.Lock()
+	defer im.mu.Unlock()
 	if err == nil {
-		x.rows++
+		im.rows++
 		return
 	}
-	if x.bad++; x.bad <= importErrorsMax {
-		fmt.Fprintf(x.s.opts.Err, "%s:%d:%s\n", x.file, line, errorText(err))
+	if im.bad++; im.bad <= importErrorsMax {
+		fmt.Fprintf(im.s.opts.Err, "%s:%d:%s\n", im.file, line, errorText(err))
 	}
 }
 
 // write inserts one row. It uses the prepared statement unless the row has a collection, tuple or UDT, which is sent as
 // a CQL literal for the node to parse.
-func (x *importer) write(ctx context.Context, fields []string) error {
-	if len(fields) != len(x.columns) {
-		return fmt.Errorf("row has %d values, expected %d", len(fields), len(x.columns))
+func (im *importer) write(ctx context.Context, fields []string) error {
+	if len(fields) != len(im.columns) {
+		return fmt.Errorf("row has %d values, expected %d", len(fields), len(im.columns))
 	}
 
 	values := make([]proto.Value, len(fields))
 	literals := make([]string, len(fields))
 	plain := true
 	for i, text := range fields {
-		switch t := x.insert.Params[i].Type; {
-		case text == x.null:
+		switch t := im.insert.Params[i].Type; {
+		case text == im.null:
 			// Leave the column unset, because writing a null would create a tombstone.
 			values[i] = client.Unset()
 		case len(t.Elems) > 0:
 			if !isTerm(text) {
-				return fmt.Errorf("column %s: %q is not a valid %s", x.columns[i], text, t)
+				return fmt.Errorf("column %s: %q is not a valid %s", im.columns[i], text, t)
 			}
 			literals[i], plain = text, false
 		default:
 			v, err := t.ParseBare(text)
 			if err != nil {
-				return fmt.Errorf("column %s: %w", x.columns[i], err)
+				return fmt.Errorf("column %s: %w", im.columns[i], err)
 			}
 			values[i] = client.Bytes(v)
 		}
@@ -306,15 +306,15 @@ func (x *importer) write(ctx context.Context, fields []string) error {
 
 	var err error
 	if plain {
-		r := x.s.conn.ExecuteRequest(x.insert, values...)
-		r.Params.Consistency = x.s.consistency
-		_, err = x.s.conn.DoPrepared(ctx, x.insert, r)
+		r := im.s.conn.ExecuteRequest(im.insert, values...)
+		r.Params.Consistency = im.s.consistency
+		_, err = im.s.conn.DoPrepared(ctx, im.insert, r)
 		return err
 	}
 
 	var names, terms []string
 	var bound []proto.Value
-	for i, name := range x.columns {
+	for i, name := range im.columns {
 		switch {
 		case literals[i] != "":
 			terms = append(terms, literals[i])
@@ -326,10 +326,10 @@ func (x *importer) write(ctx context.Context, fields []string) error {
 		names = append(names, name)
 	}
 
-	r := x.s.conn.QueryRequest(fmt.Sprintf("INSERT INTO %s (%s) VALUES (%s)", x.table, strings.Join(names, ", "),
+	r := im.s.conn.QueryRequest(fmt.Sprintf("INSERT INTO %s (%s) VALUES (%s)", im.table, strings.Join(names, ", "),
 		strings.Join(terms, ", ")), bound...)
-	r.Params.Consistency = x.s.consistency
-	_, err = x.s.conn.Do(ctx, r)
+	r.Params.Consistency = im.s.consistency
+	_, err = im.s.conn.Do(ctx, r)
 	return err
 }
 

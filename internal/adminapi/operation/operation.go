@@ -218,11 +218,11 @@ type Unreachable struct {
 	Cause   error
 }
 
-func (e *Unreachable) Error() string {
-	return "Failed to connect to '" + e.Address + "': " + e.Cause.Error()
+func (u *Unreachable) Error() string {
+	return "Failed to connect to '" + u.Address + "': " + u.Cause.Error()
 }
 
-func (e *Unreachable) Unwrap() error { return e.Cause }
+func (u *Unreachable) Unwrap() error { return u.Cause }
 
 // Members reaches the members of a cluster.
 type Members interface {

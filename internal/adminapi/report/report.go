@@ -409,10 +409,10 @@ type Metrics struct {
 }
 
 // Values returns the samples of a metric, or nil if there is no such metric.
-func (f Metrics) Values(name string) []MetricValue {
-	for i := range f.Metrics {
-		if f.Metrics[i].Name == name {
-			return f.Metrics[i].Values
+func (m Metrics) Values(name string) []MetricValue {
+	for i := range m.Metrics {
+		if m.Metrics[i].Name == name {
+			return m.Metrics[i].Values
 		}
 	}
 	return nil
@@ -420,12 +420,12 @@ func (f Metrics) Values(name string) []MetricValue {
 
 // FreeDisk returns the free bytes on the node's data volumes, or nil if the node did not report them. reserve is the
 // number of bytes that streaming must leave free.
-func (f Metrics) FreeDisk() (free *int64, reserve int64) {
-	for _, v := range f.Values("data_disk_free") {
+func (m Metrics) FreeDisk() (free *int64, reserve int64) {
+	for _, v := range m.Values("data_disk_free") {
 		bytes := int64(v.Number)
 		free = &bytes
 	}
-	for _, v := range f.Values("data_disk_reserve") {
+	for _, v := range m.Values("data_disk_reserve") {
 		reserve = int64(v.Number)
 	}
 	return free, reserve

@@ -122,22 +122,22 @@ const (
 	anyPart     = "\x00"
 )
 
-func (s assigned) add(a Assignment) bool {
+func (assignment assigned) add(a Assignment) bool {
 	whole, part := assignedPart{a.Column, wholeColumn}, assignedPart{a.Column, anyPart}
-	if s[whole] {
+	if assignment[whole] {
 		return false
 	}
 	if a.Op == Set {
-		s[whole] = true
-		return !s[part]
+		assignment[whole] = true
+		return !assignment[part]
 	}
-	s[part] = true
+	assignment[part] = true
 	if a.Op == SetField {
 		field := assignedPart{a.Column, "\x00" + a.Field}
-		if s[field] {
+		if assignment[field] {
 			return false
 		}
-		s[field] = true
+		assignment[field] = true
 	}
 	return true
 }

@@ -36,9 +36,9 @@ func HidePassword(cql string) string {
 const hiddenPassword = "*******"
 
 // WithoutPassword returns a copy of the statement that is safe to log. Custom options count as secret, too.
-func (s *Role) WithoutPassword() *Role {
-	c := *s
-	c.Options = slices.Clone(s.Options)
+func (r *Role) WithoutPassword() *Role {
+	c := *r
+	c.Options = slices.Clone(r.Options)
 	for i := range c.Options {
 		o := &c.Options[i]
 		if o.Kind == RolePassword || o.Kind == RoleHashedPassword {

@@ -8,22 +8,22 @@ import (
 // printer builds canonical CQL.
 type printer struct{ buf []byte }
 
-func (w *printer) str(s string) { w.buf = append(w.buf, s...) }
+func (p *printer) str(s string) { p.buf = append(p.buf, s...) }
 
 // when writes s if the condition holds.
-func (w *printer) when(cond bool, s string) {
+func (p *printer) when(cond bool, s string) {
 	if cond {
-		w.str(s)
+		p.str(s)
 	}
 }
 
-func (w *printer) int(n int) { w.buf = strconv.AppendInt(w.buf, int64(n), 10) }
+func (p *printer) int(n int) { p.buf = strconv.AppendInt(p.buf, int64(n), 10) }
 
 // each writes a separated list of n things.
-func (w *printer) each(n int, separator string, one func(i int)) {
+func (p *printer) each(n int, separator string, one func(i int)) {
 	for i := range n {
 		if i > 0 {
-			w.str(separator)
+			p.str(separator)
 		}
 		one(i)
 	}
@@ -56,28 +56,28 @@ func (n QualifiedName) print(w *printer) {
 }
 
 // name writes an identifier.
-func (w *printer) name(s string) {
+func (p *printer) name(s string) {
 	if k := keyword(s); (k != tokIdent && !isName(k)) || !isPlain(s) {
-		w.quotedName(s)
+		p.quotedName(s)
 		return
 	}
-	w.str(s)
+	p.str(s)
 }
 
 // anyKeywordName is like name, but also quotes unreserved keywords. Use it where such a keyword would change the
 // meaning of the statement.
-func (w *printer) anyKeywordName(s string) {
+func (p *printer) anyKeywordName(s string) {
 	if keyword(s) != tokIdent || !isPlain(s) || s == "expr" {
-		w.quotedName(s)
+		p.quotedName(s)
 		return
 	}
-	w.str(s)
+	p.str(s)
 }
 
-func (w *printer) quotedName(s string) {
-	w.str(`"`)
-	w.str(strings.ReplaceAll(s, `"`, `""`))
-	w.str(`"`)
+func (p *printer) quotedName(s string) {
+	p.str(`"`)
+	p.str(strings.ReplaceAll(s, `"`, `""`))
+	p.str(`"`)
 }
 
 // isPlain reports whether s can be written without quotes. A name that starts like a UUID cannot, because it might be
@@ -94,30 +94,30 @@ func isPlain(s string) bool {
 	return true
 }
 
-func (w *printer) function(n QualifiedName) {
+func (p *printer) function(n QualifiedName) {
 	if n.Keyspace != "" {
-		w.anyKeywordName(n.Keyspace)
-		w.str(".")
+		p.anyKeywordName(n.Keyspace)
+		p.str(".")
 	}
 	if k := keyword(n.Name); k == kwCount || k == kwToken || isNative(k) {
-		w.str(n.Name)
+		p.str(n.Name)
 		return
 	}
-	w.anyKeywordName(n.Name)
+	p.anyKeywordName(n.Name)
 }
 
-func (w *printer) string(s string) {
-	w.str("'")
-	w.str(strings.ReplaceAll(s, "'", "''"))
-	w.str("'")
+func (p *printer) string(s string) {
+	p.str("'")
+	p.str(strings.ReplaceAll(s, "'", "''"))
+	p.str("'")
 }
 
-func (w *printer) exprs(list []Expr) {
-	w.each(len(list), ", ", func(i int) { list[i].print(w) })
+func (p *printer) exprs(list []Expr) {
+	p.each(len(list), ", ", func(i int) { list[i].print(p) })
 }
 
-func (w *printer) names(list []string) {
-	w.each(len(list), ", ", func(i int) { w.name(list[i]) })
+func (p *printer) names(list []string) {
+	p.each(len(list), ", ", func(i int) { p.name(list[i]) })
 }
 
 func (c *Constant) print(w *printer) {
@@ -294,10 +294,10 @@ func (t *TypeExpr) print(w *printer) {
 var parametricNames = [...]string{ListType: "list", SetType: "set", MapType: "map", TupleType: "tuple",
 	VectorType: "vector"}
 
-func (w *printer) typeName(s string) {
+func (p *printer) typeName(s string) {
 	if reservedTypeName(s) {
-		w.quotedName(s)
+		p.quotedName(s)
 		return
 	}
-	w.anyKeywordName(s)
+	p.anyKeywordName(s)
 }

@@ -8,15 +8,15 @@ var operatorNames = [...]string{Eq: "=", Neq: "!=", Lt: "<", Le: "<=", Gt: ">", 
 func (o Operator) String() string { return operatorNames[o] }
 
 // optional writes a prefix and an expression if there is one.
-func (w *printer) optional(prefix string, e Expr) {
+func (p *printer) optional(prefix string, e Expr) {
 	if e != nil {
-		w.str(prefix)
-		e.print(w)
+		p.str(prefix)
+		e.print(p)
 	}
 }
 
-func (w *printer) relations(list []Relation) {
-	w.each(len(list), " AND ", func(i int) { list[i].print(w) })
+func (p *printer) relations(list []Relation) {
+	p.each(len(list), " AND ", func(i int) { list[i].print(p) })
 }
 
 func (r *Relation) print(w *printer) {
@@ -45,22 +45,22 @@ func (r *Relation) print(w *printer) {
 }
 
 // comparison writes an operator and its right side.
-func (w *printer) comparison(op Operator, value Expr, values []Expr) {
-	w.str(" ")
-	w.str(op.String())
+func (p *printer) comparison(op Operator, value Expr, values []Expr) {
+	p.str(" ")
+	p.str(op.String())
 	switch {
 	case value != nil:
-		w.str(" ")
-		value.print(w)
+		p.str(" ")
+		value.print(p)
 	case op == In || op == NotIn:
-		w.str(" (")
-		w.exprs(values)
-		w.str(")")
+		p.str(" (")
+		p.exprs(values)
+		p.str(")")
 	case op == Between:
-		w.str(" ")
-		values[0].print(w)
-		w.str(" AND ")
-		values[1].print(w)
+		p.str(" ")
+		values[0].print(p)
+		p.str(" AND ")
+		values[1].print(p)
 	}
 }
 
@@ -74,33 +74,33 @@ func (u Using) print(w *printer) {
 	w.optional(" AND TTL ", u.TTL)
 }
 
-func (s *Insert) print(w *printer) {
+func (insert *Insert) print(w *printer) {
 	w.str("INSERT INTO ")
-	s.Into.print(w)
-	if s.JSON != nil {
+	insert.Into.print(w)
+	if insert.JSON != nil {
 		w.str(" JSON ")
-		s.JSON.print(w)
-		w.when(s.JSONDefaultUnset, " DEFAULT UNSET")
+		insert.JSON.print(w)
+		w.when(insert.JSONDefaultUnset, " DEFAULT UNSET")
 	} else {
 		w.str(" (")
-		w.names(s.Columns)
+		w.names(insert.Columns)
 		w.str(") VALUES (")
-		w.exprs(s.Values)
+		w.exprs(insert.Values)
 		w.str(")")
 	}
-	w.when(s.IfNotExists, " IF NOT EXISTS")
-	s.Using.print(w)
+	w.when(insert.IfNotExists, " IF NOT EXISTS")
+	insert.Using.print(w)
 }
 
-func (s *Update) print(w *printer) {
+func (u *Update) print(w *printer) {
 	w.str("UPDATE ")
-	s.Table.print(w)
-	s.Using.print(w)
+	u.Table.print(w)
+	u.Using.print(w)
 	w.str(" SET ")
-	w.each(len(s.Assignments), ", ", func(i int) { s.Assignments[i].print(w) })
+	w.each(len(u.Assignments), ", ", func(i int) { u.Assignments[i].print(w) })
 	w.str(" WHERE ")
-	w.relations(s.Where)
-	w.conditions(s.IfExists, s.Conditions)
+	w.relations(u.Where)
+	w.conditions(u.IfExists, u.Conditions)
 }
 
 func (a *Assignment) print(w *printer) {
@@ -128,13 +128,13 @@ func (a *Assignment) print(w *printer) {
 	}
 }
 
-func (w *printer) conditions(exists bool, list []Condition) {
+func (p *printer) conditions(exists bool, list []Condition) {
 	if exists {
-		w.str(" IF EXISTS")
+		p.str(" IF EXISTS")
 		return
 	}
-	w.when(len(list) > 0, " IF ")
-	w.each(len(list), " AND ", func(i int) { list[i].print(w) })
+	p.when(len(list) > 0, " IF ")
+	p.each(len(list), " AND ", func(i int) { list[i].print(p) })
 }
 
 func (c *Condition) print(w *printer) {
@@ -150,10 +150,10 @@ func (c *Condition) print(w *printer) {
 	w.comparison(c.Op, c.Value, c.Values)
 }
 
-func (s *Delete) print(w *printer) {
+func (de *Delete) print(w *printer) {
 	w.str("DELETE ")
-	w.each(len(s.Columns), ", ", func(i int) {
-		d := s.Columns[i]
+	w.each(len(de.Columns), ", ", func(i int) {
+		d := de.Columns[i]
 		w.name(d.Column)
 		if d.Key != nil {
 			w.str("[")
@@ -164,11 +164,11 @@ func (s *Delete) print(w *printer) {
 			w.name(d.Field)
 		}
 	})
-	w.when(len(s.Columns) > 0, " ")
+	w.when(len(de.Columns) > 0, " ")
 	w.str("FROM ")
-	s.From.print(w)
-	s.Using.print(w)
+	de.From.print(w)
+	de.Using.print(w)
 	w.str(" WHERE ")
-	w.relations(s.Where)
-	w.conditions(s.IfExists, s.Conditions)
+	w.relations(de.Where)
+	w.conditions(de.IfExists, de.Conditions)
 }

@@ -1,36 +1,36 @@
 package parse
 
-func (s *Role) print(w *printer) {
-	if s.Alter {
+func (r *Role) print(w *printer) {
+	if r.Alter {
 		w.str("ALTER ")
 	} else {
 		w.str("CREATE ")
 	}
 	switch {
-	case s.User:
+	case r.User:
 		w.str("USER ")
-	case s.Generated:
+	case r.Generated:
 		w.str("GENERATED ROLE")
 	default:
 		w.str("ROLE ")
 	}
 
 	switch {
-	case s.IfExists && s.Alter:
+	case r.IfExists && r.Alter:
 		w.str(ifExistsText)
-	case s.IfExists:
+	case r.IfExists:
 		w.str(ifNotExistsText)
 	}
-	if !s.Generated {
-		w.string(s.Name)
+	if !r.Generated {
+		w.string(r.Name)
 	}
 
-	for i := range s.Options {
-		if s.User {
-			s.Options[i].printUser(w)
+	for i := range r.Options {
+		if r.User {
+			r.Options[i].printUser(w)
 		} else {
 			w.term(i)
-			s.Options[i].print(w)
+			r.Options[i].print(w)
 		}
 	}
 }
@@ -82,65 +82,65 @@ func (o *RoleOption) print(w *printer) {
 	}
 }
 
-func (w *printer) strings(list []string) {
-	w.str("{")
-	w.each(len(list), ", ", func(i int) { w.string(list[i]) })
-	w.str("}")
+func (p *printer) strings(list []string) {
+	p.str("{")
+	p.each(len(list), ", ", func(i int) { p.string(list[i]) })
+	p.str("}")
 }
 
-func (s *DropRole) print(w *printer) {
-	if s.User {
+func (r *DropRole) print(w *printer) {
+	if r.User {
 		w.str("DROP USER ")
 	} else {
 		w.str("DROP ROLE ")
 	}
-	w.when(s.IfExists, ifExistsText)
-	w.string(s.Name)
+	w.when(r.IfExists, ifExistsText)
+	w.string(r.Name)
 }
 
-func (s *AddIdentity) print(w *printer) {
+func (a *AddIdentity) print(w *printer) {
 	w.str("ADD IDENTITY ")
-	w.when(s.IfNotExists, ifNotExistsText)
-	w.string(s.Identity)
+	w.when(a.IfNotExists, ifNotExistsText)
+	w.string(a.Identity)
 	w.str(" TO ROLE ")
-	w.string(s.Role)
+	w.string(a.Role)
 }
 
-func (s *DropIdentity) print(w *printer) {
+func (d *DropIdentity) print(w *printer) {
 	w.str("DROP IDENTITY ")
-	w.when(s.IfExists, ifExistsText)
-	w.string(s.Identity)
+	w.when(d.IfExists, ifExistsText)
+	w.string(d.Identity)
 }
 
 // grantWords writes GRANT or REVOKE and returns the word before the role.
-func (w *printer) grantWords(revoke bool) string {
+func (p *printer) grantWords(revoke bool) string {
 	if revoke {
-		w.str("REVOKE ")
+		p.str("REVOKE ")
 		return " FROM "
 	}
-	w.str("GRANT ")
+	p.str("GRANT ")
 	return " TO "
 }
 
-func (s *GrantRole) print(w *printer) {
-	toward := w.grantWords(s.Revoke)
-	w.string(s.Role)
+func (r *GrantRole) print(w *printer) {
+	toward := w.grantWords(r.Revoke)
+	w.string(r.Role)
 	w.str(toward)
-	w.string(s.Grantee)
+	w.string(r.Grantee)
 }
 
-func (s *GrantPermission) print(w *printer) {
-	toward := w.grantWords(s.Revoke)
-	w.permissions(s.Permissions)
+func (p *GrantPermission) print(w *printer) {
+	toward := w.grantWords(p.Revoke)
+	w.permissions(p.Permissions)
 	w.str(" ON ")
-	s.Resource.print(w)
+	p.Resource.print(w)
 	w.str(toward)
-	w.string(s.Grantee)
+	w.string(p.Grantee)
 }
 
-func (w *printer) permissions(list []string) {
-	w.when(list == nil, "ALL PERMISSIONS")
-	w.each(len(list), ", ", func(i int) { w.str(list[i]) })
+func (p *printer) permissions(list []string) {
+	p.when(list == nil, "ALL PERMISSIONS")
+	p.each(len(list), ", ", func(i int) { p.str(list[i]) })
 }
 
 var resourceNames = [...]string{NoResource: "", AllKeyspaces: "ALL KEYSPACES", KeyspaceResource: "KEYSPACE ",
@@ -165,35 +165,35 @@ func (r *Resource) print(w *printer) {
 	}
 }
 
-func (s *ListRoles) print(w *printer) {
-	if s.Users {
+func (r *ListRoles) print(w *printer) {
+	if r.Users {
 		w.str("LIST USERS")
 		return
 	}
-	if s.Superusers {
+	if r.Superusers {
 		w.str("LIST SUPERUSERS")
 		return
 	}
 	w.str("LIST ROLES")
-	w.listTail(s.Of, s.NoRecursive)
+	w.listTail(r.Of, r.NoRecursive)
 }
 
-func (w *printer) listTail(of string, noRecursive bool) {
+func (p *printer) listTail(of string, noRecursive bool) {
 	if of != "" {
-		w.str(" OF ")
-		w.string(of)
+		p.str(" OF ")
+		p.string(of)
 	}
-	w.when(noRecursive, " NORECURSIVE")
+	p.when(noRecursive, " NORECURSIVE")
 }
 
-func (s *ListPermissions) print(w *printer) {
+func (p *ListPermissions) print(w *printer) {
 	w.str("LIST ")
-	w.permissions(s.Permissions)
-	if s.Resource.Kind != NoResource {
+	w.permissions(p.Permissions)
+	if p.Resource.Kind != NoResource {
 		w.str(" ON ")
-		s.Resource.print(w)
+		p.Resource.print(w)
 	}
-	w.listTail(s.Of, s.NoRecursive)
+	w.listTail(p.Of, p.NoRecursive)
 }
 
 const (
@@ -202,20 +202,20 @@ const (
 )
 
 // term begins the n-th term of a WITH clause.
-func (w *printer) term(n int) {
+func (p *printer) term(n int) {
 	if n == 0 {
-		w.str(" WITH ")
+		p.str(" WITH ")
 	} else {
-		w.str(" AND ")
+		p.str(" AND ")
 	}
 }
 
-func (w *printer) entries(list []PropertyEntry) {
-	w.str("{")
-	w.each(len(list), ", ", func(i int) {
-		list[i].Key.print(w)
-		w.str(": ")
-		list[i].Value.print(w)
+func (p *printer) entries(list []PropertyEntry) {
+	p.str("{")
+	p.each(len(list), ", ", func(i int) {
+		list[i].Key.print(p)
+		p.str(": ")
+		list[i].Value.print(p)
 	})
-	w.str("}")
+	p.str("}")
 }

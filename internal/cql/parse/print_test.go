@@ -24,15 +24,15 @@ func (s *DropKeyspace) print(w *printer) {
 }
 
 // with writes properties as terms of a WITH clause. n is the number of terms that the clause already has.
-func (w *printer) with(n int, list []Property) {
+func (p *printer) with(n int, list []Property) {
 	for i := range list {
-		w.term(n + i)
-		w.name(list[i].Name)
-		w.str(" = ")
+		p.term(n + i)
+		p.name(list[i].Name)
+		p.str(" = ")
 		if list[i].IsMap {
-			w.entries(list[i].Map)
+			p.entries(list[i].Map)
 		} else {
-			list[i].Value.print(w)
+			list[i].Value.print(p)
 		}
 	}
 }
@@ -121,13 +121,13 @@ func (c *ColumnDef) print(w *printer) {
 	w.checks(c.Checks)
 }
 
-func (w *printer) mask(c *ColumnDef) {
+func (p *printer) mask(c *ColumnDef) {
 	switch {
 	case c.Mask != nil:
-		w.str(" MASKED WITH ")
-		c.Mask.print(w)
+		p.str(" MASKED WITH ")
+		c.Mask.print(p)
 	case c.Masked:
-		w.str(" MASKED WITH DEFAULT")
+		p.str(" MASKED WITH DEFAULT")
 	}
 }
 
@@ -182,11 +182,11 @@ func (s *AlterTable) print(w *printer) {
 	}
 }
 
-func (w *printer) renames(list []Rename) {
-	w.each(len(list), " AND ", func(i int) {
-		w.name(list[i].From)
-		w.str(" TO ")
-		w.name(list[i].To)
+func (p *printer) renames(list []Rename) {
+	p.each(len(list), " AND ", func(i int) {
+		p.name(list[i].From)
+		p.str(" TO ")
+		p.name(list[i].To)
 	})
 }
 
@@ -333,11 +333,11 @@ func (s *Select) print(w *printer) {
 	}
 }
 
-func (w *printer) indexHints(prefix, name string, list []QualifiedName) {
+func (p *printer) indexHints(prefix, name string, list []QualifiedName) {
 	if len(list) > 0 {
-		w.str(prefix + name + " = {")
-		w.each(len(list), ", ", func(i int) { list[i].print(w) })
-		w.str("}")
+		p.str(prefix + name + " = {")
+		p.each(len(list), ", ", func(i int) { list[i].print(p) })
+		p.str("}")
 	}
 }
 
@@ -396,9 +396,9 @@ func (s *Describe) print(w *printer) {
 	w.when(s.Internals, " WITH INTERNALS")
 }
 
-func (w *printer) userType(n QualifiedName) {
+func (p *printer) userType(n QualifiedName) {
 	t := TypeExpr{Kind: NamedType, Name: n}
-	t.print(w)
+	t.print(p)
 }
 
 func (s *CreateFunction) print(w *printer) {
@@ -469,9 +469,9 @@ func (s *Annotation) print(w *printer) {
 	w.string(s.Text)
 }
 
-func (w *printer) checks(list []Check) {
-	w.when(len(list) > 0, " CHECK ")
-	w.each(len(list), " AND ", func(i int) { list[i].print(w) })
+func (p *printer) checks(list []Check) {
+	p.when(len(list) > 0, " CHECK ")
+	p.each(len(list), " AND ", func(i int) { list[i].print(p) })
 }
 
 func (s *CreateView) print(w *printer) {

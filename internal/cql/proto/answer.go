@@ -67,18 +67,18 @@ type Extras struct {
 }
 
 // append encodes the extras that version v supports and returns the header flags for them.
-func (x *Extras) append(dst []byte, v Version) ([]byte, HeaderFlags) {
+func (e *Extras) append(dst []byte, v Version) ([]byte, HeaderFlags) {
 	var f HeaderFlags
-	if x.HasTracing {
-		dst = append(dst, x.Tracing[:]...)
+	if e.HasTracing {
+		dst = append(dst, e.Tracing[:]...)
 		f |= FlagTracing
 	}
-	if len(x.Warnings) > 0 && v >= V4 {
-		dst = appendStrings(dst, x.Warnings)
+	if len(e.Warnings) > 0 && v >= V4 {
+		dst = appendStrings(dst, e.Warnings)
 		f |= FlagWarning
 	}
-	if x.Payload.Len() > 0 && v >= V4 {
-		dst = append(dst, x.Payload...)
+	if e.Payload.Len() > 0 && v >= V4 {
+		dst = append(dst, e.Payload...)
 		f |= FlagPayload
 	}
 	return dst, f

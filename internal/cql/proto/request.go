@@ -89,8 +89,8 @@ type Request struct {
 }
 
 // Decode decodes a request. An error should be sent to the client; the connection remains usable.
-func (q *Request) Decode(e Envelope) *helenus.Error {
-	q.reset(e.Header)
+func (re *Request) Decode(e Envelope) *helenus.Error {
+	re.reset(e.Header)
 	r := reader{b: e.Body}
 	if e.Response || !e.Op.IsRequest() {
 		return wrongOpcode(e.Op)
@@ -100,29 +100,29 @@ func (q *Request) Decode(e Envelope) *helenus.Error {
 		if e.Version < V4 {
 			return protocolErrorf("Received frame with CUSTOM_PAYLOAD flag for native protocol version < 4")
 		}
-		q.Payload = r.payload()
+		re.Payload = r.payload()
 	}
 
 	switch e.Op {
 	case OpStartup:
-		q.startup(&r)
+		re.startup(&r)
 	case OpQuery:
-		q.Text = r.text(r.long())
-		q.Params.decode(&r, e.Version)
+		re.Text = r.text(r.long())
+		re.Params.decode(&r, e.Version)
 	case OpPrepare:
-		q.prepare(&r, e.Version)
+		re.prepare(&r, e.Version)
 	case OpExecute:
-		q.ID = r.short()
+		re.ID = r.short()
 		if e.Version >= V5 {
-			q.ResultID = r.short()
+			re.ResultID = r.short()
 		}
-		q.Params.decode(&r, e.Version)
+		re.Params.decode(&r, e.Version)
 	case OpBatch:
-		q.batch(&r, e.Version)
+		re.batch(&r, e.Version)
 	case OpRegister:
-		q.Events = r.strings()
+		re.Events = r.strings()
 	case OpAuthResponse:
-		q.Token = r.bytes()
+		re.Token = r.bytes()
 	}
 	return r.err
 }
@@ -137,39 +137,39 @@ func wrongOpcode(o Opcode) *helenus.Error {
 	return protocolErrorf("Wrong protocol direction (expected RESPONSE, got REQUEST) for opcode %d (%s)", uint8(o), o)
 }
 
-func (q *Request) reset(h Header) {
-	p := q.Params
+func (re *Request) reset(h Header) {
+	p := re.Params
 	p.reset()
-	*q = Request{Header: h, Params: p, Batch: q.Batch[:0], batchValues: q.batchValues[:0], Options: q.Options[:0]}
+	*re = Request{Header: h, Params: p, Batch: re.Batch[:0], batchValues: re.batchValues[:0], Options: re.Options[:0]}
 }
 
-func (q *Request) startup(r *reader) {
+func (re *Request) startup(r *reader) {
 	n := r.count(int(r.u16()), 4, "options")
 	for range n {
 		o := Option{Key: r.string(), Value: r.string()}
 		if r.err != nil {
 			return
 		}
-		q.Options = append(q.Options, o)
+		re.Options = append(re.Options, o)
 	}
 }
 
-func (q *Request) prepare(r *reader, v Version) {
-	q.Text = r.text(r.long())
+func (re *Request) prepare(r *reader, v Version) {
+	re.Text = r.text(r.long())
 	if v < V5 {
 		return
 	}
 	if r.i32()&prepareKeyspace != 0 {
-		q.Keyspace = r.text(r.short())
+		re.Keyspace = r.text(r.short())
 	}
 }
 
 const prepareKeyspace = 0x01
 
-func (q *Request) batch(r *reader, v Version) {
-	q.BatchType = BatchType(r.u8())
-	if q.BatchType > BatchCounter {
-		r.fail("Invalid BATCH message type %d", q.BatchType)
+func (re *Request) batch(r *reader, v Version) {
+	re.BatchType = BatchType(r.u8())
+	if re.BatchType > BatchCounter {
+		r.fail("Invalid BATCH message type %d", re.BatchType)
 	}
 
 	n := r.count(int(r.u16()), 5, "statements")
@@ -186,20 +186,20 @@ func (q *Request) batch(r *reader, v Version) {
 
 		// If batchValues is reallocated, earlier items keep pointing to the old array. That is safe, since it is never
 		// written again.
-		from := len(q.batchValues)
+		from := len(re.batchValues)
 		for range r.count(int(r.u16()), 4, "values") {
-			q.batchValues = append(q.batchValues, r.value(v))
+			re.batchValues = append(re.batchValues, r.value(v))
 		}
 		if r.err != nil {
 			return
 		}
 
-		it.Values = q.batchValues[from:len(q.batchValues):len(q.batchValues)]
-		q.Batch = append(q.Batch, it)
+		it.Values = re.batchValues[from:len(re.batchValues):len(re.batchValues)]
+		re.Batch = append(re.Batch, it)
 	}
 
-	q.Params.decode(r, v)
-	if q.Params.Has(ParamNames) {
+	re.Params.decode(r, v)
+	if re.Params.Has(ParamNames) {
 		r.fail("Named values are not supported in BATCH messages")
 	}
 }
@@ -256,8 +256,8 @@ func (p *Params) values(r *reader, v Version) {
 }
 
 // Option finds a STARTUP option; empty when the client did not give it.
-func (q *Request) Option(key string) string {
-	for _, o := range q.Options {
+func (re *Request) Option(key string) string {
+	for _, o := range re.Options {
 		if o.Key == key {
 			return o.Value
 		}

@@ -2,61 +2,61 @@ package proto
 
 // AppendBody appends the body of the request in protocol version v, including any custom payload. Use HeaderFor to get
 // the matching header.
-func (q *Request) AppendBody(dst []byte, v Version) []byte {
-	if q.Payload.Len() > 0 && v >= V4 {
-		dst = append(dst, q.Payload...)
+func (re *Request) AppendBody(dst []byte, v Version) []byte {
+	if re.Payload.Len() > 0 && v >= V4 {
+		dst = append(dst, re.Payload...)
 	}
-	switch q.Op {
+	switch re.Op {
 	case OpStartup:
-		dst = appendU16(dst, len(q.Options))
-		for _, o := range q.Options {
+		dst = appendU16(dst, len(re.Options))
+		for _, o := range re.Options {
 			dst = appendString(appendString(dst, o.Key), o.Value)
 		}
 	case OpQuery:
-		dst = q.Params.append(appendLong(dst, q.Text), v)
+		dst = re.Params.append(appendLong(dst, re.Text), v)
 	case OpPrepare:
-		dst = q.appendPrepare(dst, v)
+		dst = re.appendPrepare(dst, v)
 	case OpExecute:
-		dst = appendString(dst, q.ID)
+		dst = appendString(dst, re.ID)
 		if v >= V5 {
-			dst = appendString(dst, q.ResultID)
+			dst = appendString(dst, re.ResultID)
 		}
-		dst = q.Params.append(dst, v)
+		dst = re.Params.append(dst, v)
 	case OpBatch:
-		dst = q.appendBatch(dst, v)
+		dst = re.appendBatch(dst, v)
 	case OpRegister:
-		dst = appendStrings(dst, q.Events)
+		dst = appendStrings(dst, re.Events)
 	case OpAuthResponse:
-		dst = appendBytes(dst, q.Token)
+		dst = appendBytes(dst, re.Token)
 	}
 	return dst
 }
 
 // HeaderFor returns the header of the request on a stream.
-func (q *Request) HeaderFor(v Version, stream int16) Header {
-	h := Header{Version: v, Flags: q.Flags & FlagTracing, Stream: stream, Op: q.Op}
-	if q.Payload.Len() > 0 && v >= V4 {
+func (re *Request) HeaderFor(v Version, stream int16) Header {
+	h := Header{Version: v, Flags: re.Flags & FlagTracing, Stream: stream, Op: re.Op}
+	if re.Payload.Len() > 0 && v >= V4 {
 		h.Flags |= FlagPayload
 	}
 	return h
 }
 
-func (q *Request) appendPrepare(dst []byte, v Version) []byte {
-	dst = appendLong(dst, q.Text)
+func (re *Request) appendPrepare(dst []byte, v Version) []byte {
+	dst = appendLong(dst, re.Text)
 	switch {
 	case v < V5:
 		return dst
-	case q.Keyspace == nil:
+	case re.Keyspace == nil:
 		return appendI32(dst, 0)
 	}
-	return appendString(appendI32(dst, prepareKeyspace), q.Keyspace)
+	return appendString(appendI32(dst, prepareKeyspace), re.Keyspace)
 }
 
-func (q *Request) appendBatch(dst []byte, v Version) []byte {
-	dst = append(dst, byte(q.BatchType))
-	dst = appendU16(dst, len(q.Batch))
-	for i := range q.Batch {
-		it := &q.Batch[i]
+func (re *Request) appendBatch(dst []byte, v Version) []byte {
+	dst = append(dst, byte(re.BatchType))
+	dst = appendU16(dst, len(re.Batch))
+	for i := range re.Batch {
+		it := &re.Batch[i]
 		if it.ID != nil {
 			dst = appendString(append(dst, 1), it.ID)
 		} else {
@@ -67,7 +67,7 @@ func (q *Request) appendBatch(dst []byte, v Version) []byte {
 			dst = appendValue(dst, val)
 		}
 	}
-	return q.Params.append(dst, v)
+	return re.Params.append(dst, v)
 }
 
 // flags returns the flags to encode: those implied by the fields plus those that the caller set.

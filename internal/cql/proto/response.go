@@ -46,38 +46,38 @@ type Rows struct {
 }
 
 // Decode decodes a response. It returns an error for malformed input; an ERROR response is stored in Err.
-func (p *Response) Decode(e Envelope) error {
-	*p = Response{Header: e.Header}
+func (re *Response) Decode(e Envelope) error {
+	*re = Response{Header: e.Header}
 	r := reader{b: e.Body, lenientUTF8: true}
 
 	if e.Flags&FlagTracing != 0 {
-		p.HasTracing = true
-		copy(p.Tracing[:], r.take(len(p.Tracing)))
+		re.HasTracing = true
+		copy(re.Tracing[:], r.take(len(re.Tracing)))
 	}
 	if e.Flags&FlagWarning != 0 {
-		p.Warnings = r.strings()
+		re.Warnings = r.strings()
 	}
 	if e.Flags&FlagPayload != 0 {
-		p.Payload = r.payload()
+		re.Payload = r.payload()
 	}
 
 	switch e.Op {
 	case OpError:
-		p.Err = r.error(e.Version)
+		re.Err = r.error(e.Version)
 	case OpReady:
 	case OpAuthenticate:
-		p.Authenticator = r.string()
+		re.Authenticator = r.string()
 	case OpSupported:
 		n := r.count(int(r.u16()), 4, "entries")
 		for i := 0; i < n && r.err == nil; i++ {
-			p.Supported = append(p.Supported, Support{Key: r.string(), Values: r.strings()})
+			re.Supported = append(re.Supported, Support{Key: r.string(), Values: r.strings()})
 		}
 	case OpAuthChallenge, OpAuthSuccess:
-		p.Token = r.bytes()
+		re.Token = r.bytes()
 	case OpEvent:
-		p.Event = r.event()
+		re.Event = r.event()
 	case OpResult:
-		p.result(&r, e.Version)
+		re.result(&r, e.Version)
 	default:
 		r.fail("Unexpected opcode %d in a response", uint8(e.Op))
 	}
@@ -88,20 +88,20 @@ func (p *Response) Decode(e Envelope) error {
 	return nil
 }
 
-func (p *Response) result(r *reader, v Version) {
-	p.Kind = ResultKind(r.i32())
-	switch p.Kind {
+func (re *Response) result(r *reader, v Version) {
+	re.Kind = ResultKind(r.i32())
+	switch re.Kind {
 	case ResultVoid:
 	case ResultRows:
-		p.Rows.decode(r)
+		re.Rows.decode(r)
 	case ResultSetKeyspace:
-		p.Keyspace = r.string()
+		re.Keyspace = r.string()
 	case ResultPrepared:
-		p.Prepared.decode(r, v)
+		re.Prepared.decode(r, v)
 	case ResultSchemaChange:
-		p.Change = r.change()
+		re.Change = r.change()
 	default:
-		r.fail("Unknown kind %d of result", int32(p.Kind))
+		r.fail("Unknown kind %d of result", int32(re.Kind))
 	}
 }
 

@@ -36,14 +36,14 @@ func (s *Startup) Framing(v Version) Framing {
 }
 
 // Startup parses and validates the options of a STARTUP message.
-func (q *Request) Startup() (Startup, *helenus.Error) {
+func (re *Request) Startup() (Startup, *helenus.Error) {
 	s := Startup{
-		ThrowOnOverload: q.Option(OptionThrowOnOverload) == "1",
-		DriverName:      q.Option(OptionDriverName),
-		DriverVersion:   q.Option(OptionDriverVersion),
+		ThrowOnOverload: re.Option(OptionThrowOnOverload) == "1",
+		DriverName:      re.Option(OptionDriverName),
+		DriverVersion:   re.Option(OptionDriverVersion),
 	}
 
-	cql := q.Option(OptionCQLVersion)
+	cql := re.Option(OptionCQLVersion)
 	if cql == "" {
 		return s, protocolErrorf("Missing value CQL_VERSION in STARTUP message")
 	}
@@ -55,12 +55,12 @@ func (q *Request) Startup() (Startup, *helenus.Error) {
 			"are >= 3.0.0)", cql)
 	}
 
-	switch name := strings.ToLower(q.Option(OptionCompression)); name {
+	switch name := strings.ToLower(re.Option(OptionCompression)); name {
 	case "":
 	case "lz4":
 		s.Compression = CompressLZ4
 	case "snappy":
-		if q.Version >= V5 {
+		if re.Version >= V5 {
 			return s, protocolErrorf("Snappy compression is not supported in protocol V5")
 		}
 		s.Compression = CompressSnappy

@@ -23,21 +23,21 @@ type Index struct {
 }
 
 // OptionsText formats the options as a CQL map.
-func (x *Index) OptionsText() string { return MapLiteral(x.Options) }
+func (index *Index) OptionsText() string { return MapLiteral(index.Options) }
 
 // Similarity returns the name of the index's vector similarity function, or "" for the default.
-func (x *Index) Similarity() string { return strings.ToLower(x.Options["similarity_function"]) }
+func (index *Index) Similarity() string { return strings.ToLower(index.Options["similarity_function"]) }
 
 // Folds returns the text normalization rules that the index's options select.
-func (x *Index) Folds() (r fold.Rules) {
-	if x.IsSASI() {
+func (index *Index) Folds() (r fold.Rules) {
+	if index.IsSASI() {
 		return 0
 	}
 	for _, o := range [...]struct {
 		name, on string
 		rule     fold.Rules
 	}{{"case_sensitive", "false", fold.Case}, {"normalize", "true", fold.Form}, {"ascii", "true", fold.Accent}} {
-		if strings.EqualFold(x.Options[o.name], o.on) {
+		if strings.EqualFold(index.Options[o.name], o.on) {
 			r |= o.rule
 		}
 	}
@@ -45,11 +45,11 @@ func (x *Index) Folds() (r fold.Rules) {
 }
 
 // Target returns the index target in the format of system_schema.indexes.
-func (x *Index) Target() string {
-	if x.Part == "" {
-		return types.QuoteName(x.Column)
+func (index *Index) Target() string {
+	if index.Part == "" {
+		return types.QuoteName(index.Column)
 	}
-	return x.Part + "(" + types.QuoteName(x.Column) + ")"
+	return index.Part + "(" + types.QuoteName(index.Column) + ")"
 }
 
 // FoldsOf returns the text normalization rules of the index on the column, or on the given part of a collection (see
@@ -89,7 +89,7 @@ func (t *Table) finishIndexes() {
 	}
 }
 
-func (x *Index) isLegacy() bool { return !x.Custom }
+func (index *Index) isLegacy() bool { return !index.Custom }
 
 // CreateIndexStatement renders an index as DESCRIBE shows it.
 func (t *Table) CreateIndexStatement(x *Index) string {

@@ -21,16 +21,16 @@ const (
 	SASIAnalyzers = "org.apache.cassandra.index.sasi.analyzer."
 )
 
-// IsSASI reports whether x is a SASI index.
-func (x *Index) IsSASI() bool { return x.Custom && x.Using == SASIClass }
+// IsSASI reports whether index is a SASI index.
+func (index *Index) IsSASI() bool { return index.Custom && index.Using == SASIClass }
 
 // IsAttached reports whether the index is storage-attached.
-func (x *Index) IsAttached() bool { return x.Custom && !x.IsSASI() }
+func (index *Index) IsAttached() bool { return index.Custom && !index.IsSASI() }
 
 // SASIAnalyzer returns the simple name of the index's analyzer class, or "" if it has none.
-func (x *Index) SASIAnalyzer() string {
-	class, given := x.Options["analyzer_class"]
-	analyzed, said := x.Options["analyzed"]
+func (index *Index) SASIAnalyzer() string {
+	class, given := index.Options["analyzer_class"]
+	analyzed, said := index.Options["analyzed"]
 	switch {
 	case said && !strings.EqualFold(analyzed, "true"), !said && !given:
 		return ""
@@ -41,25 +41,25 @@ func (x *Index) SASIAnalyzer() string {
 }
 
 // SASI parses the options of a SASI index on a column of type t.
-func (x *Index) SASI(t *types.Type) SASI {
+func (index *Index) SASI(t *types.Type) SASI {
 	s := SASI{Mode: "PREFIX", Texts: t.Kind == types.Text || t.Kind == types.ASCII}
-	if mode := x.Options["mode"]; mode != "" {
+	if mode := index.Options["mode"]; mode != "" {
 		s.Mode = strings.ToUpper(mode)
 	}
 	if !s.Texts {
 		return s
 	}
-	is := func(option string) bool { return strings.EqualFold(x.Options[option], "true") }
-	switch x.SASIAnalyzer() {
+	is := func(option string) bool { return strings.EqualFold(index.Options[option], "true") }
+	switch index.SASIAnalyzer() {
 	case "NonTokenizingAnalyzer":
 		s.Rules = fold.Form
-		if sensitive, given := x.Options["case_sensitive"]; (given && !strings.EqualFold(sensitive, "true")) ||
+		if sensitive, given := index.Options["case_sensitive"]; (given && !strings.EqualFold(sensitive, "true")) ||
 			is("normalize_lowercase") || is("normalize_uppercase") {
 			s.Rules |= fold.Case
 		}
 	case "DelimiterAnalyzer":
 		s.Split, s.Delimiter = fold.Delimited, ','
-		for _, r := range x.Options["delimiter"] {
+		for _, r := range index.Options["delimiter"] {
 			s.Delimiter = r
 		}
 	case "StandardAnalyzer":

@@ -10,11 +10,11 @@ import (
 
 // tableToAlter returns a shallow copy of a table for the caller to modify. If the table does not exist and ifExists is
 // set, it returns nil and no error.
-func (s *Catalog) tableToAlter(keyspace, table string, ifExists bool) (*schema.Table, error) {
-	if err := Guard(s.Schema, "ALTER", keyspace, table); err != nil {
+func (ca *Catalog) tableToAlter(keyspace, table string, ifExists bool) (*schema.Table, error) {
+	if err := Guard(ca.Schema, "ALTER", keyspace, table); err != nil {
 		return nil, err
 	}
-	t := s.Schema.Find(keyspace, table)
+	t := ca.Schema.Find(keyspace, table)
 	if t == nil {
 		if ifExists {
 			return nil, nil
@@ -30,12 +30,12 @@ func (s *Catalog) tableToAlter(keyspace, table string, ifExists bool) (*schema.T
 
 // withTable computes the derived fields of a modified copy of a table, validates it, and returns a Catalog that
 // contains it.
-func (s *Catalog) withTable(t *schema.Table) (*Catalog, error) {
+func (ca *Catalog) withTable(t *schema.Table) (*Catalog, error) {
 	t.Finish()
 	if err := checkTable(t); err != nil {
 		return nil, err
 	}
-	return s.withKeyspace(s.Schema.Keyspaces[t.Keyspace].WithTable(t)), nil
+	return ca.withKeyspace(ca.Schema.Keyspaces[t.Keyspace].WithTable(t)), nil
 }
 
 func (c AddColumns) apply(s *Catalog) (*Catalog, error) {
@@ -273,25 +273,25 @@ func swap(columns []*schema.Column, old, new *schema.Column) []*schema.Column {
 	return columns
 }
 
-func (c AlterTableOptions) apply(s *Catalog) (*Catalog, error) {
-	t, err := s.tableToAlter(c.Keyspace, c.Table, c.IfExists)
+func (o AlterTableOptions) apply(s *Catalog) (*Catalog, error) {
+	t, err := s.tableToAlter(o.Keyspace, o.Table, o.IfExists)
 	if err != nil {
 		return nil, err
 	}
-	if err := noDuplicates(c.Properties); err != nil {
+	if err := noDuplicates(o.Properties); err != nil {
 		return nil, err
 	}
 	if t == nil {
 		return s, nil
 	}
-	options, id, err := tableOptions(t.Options.Clone(), c.Properties)
+	options, id, err := tableOptions(t.Options.Clone(), o.Properties)
 	if err != nil {
 		return nil, err
 	}
 	if id != (schema.TableID{}) {
 		return nil, config("Cannot alter table id.")
 	}
-	if hiddenTypes(c.Properties) != nil {
+	if hiddenTypes(o.Properties) != nil {
 		return nil, errHiddenTypes()
 	}
 	t.Options = options

@@ -37,10 +37,10 @@ type Catalog struct {
 }
 
 // identify gives a new table its IDs. chosen is the property id, or zero.
-func (s *Catalog) identify(t *schema.Table, generated, chosen schema.TableID) error {
+func (ca *Catalog) identify(t *schema.Table, generated, chosen schema.TableID) error {
 	public := cmp.Or(chosen, generated)
 	for _, id := range []schema.TableID{public, generated} {
-		if id == (schema.TableID{}) || s.Schema.UsesID(id) {
+		if id == (schema.TableID{}) || ca.Schema.UsesID(id) {
 			return config("Table id %s is not free", id)
 		}
 	}
@@ -51,37 +51,37 @@ func (s *Catalog) identify(t *schema.Table, generated, chosen schema.TableID) er
 	return nil
 }
 
-// Apply returns the schema after a statement. It returns s.Schema itself if there is nothing to do, as with
+// Apply returns the schema after a statement. It returns ca.Schema itself if there is nothing to do, as with
 // IF NOT EXISTS. Errors are of type *helenus.Error.
-func (s *Catalog) Apply(statement Statement) (*schema.Schema, error) {
-	next, err := statement.apply(s)
+func (ca *Catalog) Apply(statement Statement) (*schema.Schema, error) {
+	next, err := statement.apply(ca)
 	if err != nil {
 		return nil, err
 	}
 	return next.Schema, nil
 }
 
-// Warnings returns the warnings to send to the client for a statement. s is the Catalog after the statement.
-func (s *Catalog) Warnings(statement Statement) []string {
+// Warnings returns the warnings to send to the client for a statement. ca is the Catalog after the statement.
+func (ca *Catalog) Warnings(statement Statement) []string {
 	switch c := statement.(type) {
 	case CreateKeyspace:
-		return s.replicationWarnings(c.Name)
+		return ca.replicationWarnings(c.Name)
 	case AlterKeyspace:
-		return s.replicationWarnings(c.Name)
+		return ca.replicationWarnings(c.Name)
 	case CreateIndex:
-		return indexWarning(s.Schema.Find(c.Keyspace, c.Table), &c.Index)
+		return indexWarning(ca.Schema.Find(c.Keyspace, c.Table), &c.Index)
 	}
 	return nil
 }
 
-func (s *Catalog) with(next *schema.Schema) *Catalog {
-	c := *s
+func (ca *Catalog) with(next *schema.Schema) *Catalog {
+	c := *ca
 	c.Schema = next
 	return &c
 }
 
 // withKeyspace returns the Catalog in which a keyspace is added or replaced.
-func (s *Catalog) withKeyspace(ks *schema.Keyspace) *Catalog { return s.with(s.Schema.With(ks)) }
+func (ca *Catalog) withKeyspace(ks *schema.Keyspace) *Catalog { return ca.with(ca.Schema.With(ks)) }
 
 // IsLocal reports whether a keyspace is built into each node, rather than stored in the metadata log.
 func IsLocal(ks *schema.Keyspace) bool { return ks.Virtual || ks.Replication.Class == ring.LocalName }

@@ -197,30 +197,30 @@ func bindAggregate(ks *schema.Keyspace, a *schema.Aggregate) error {
 	return nil
 }
 
-func (c DropFunction) apply(s *Catalog) (*Catalog, error) {
+func (d DropFunction) apply(s *Catalog) (*Catalog, error) {
 	kind := "Function"
-	if c.Aggregate {
+	if d.Aggregate {
 		kind = "Aggregate"
 	}
-	if err := userKeyspace(c.Keyspace); err != nil {
+	if err := userKeyspace(d.Keyspace); err != nil {
 		return nil, err
 	}
 
-	name := c.Keyspace + "." + c.Name
-	if c.HasArgs {
-		name += "(" + schema.TypeList(c.Args) + ")"
+	name := d.Keyspace + "." + d.Name
+	if d.HasArgs {
+		name += "(" + schema.TypeList(d.Args) + ")"
 	}
 
-	ks := s.Schema.Keyspaces[c.Keyspace]
+	ks := s.Schema.Keyspaces[d.Keyspace]
 	var found []string
 	if ks != nil {
-		args, err := ResolveTypes(c.Args, ks)
+		args, err := ResolveTypes(d.Args, ks)
 		if err != nil {
 			return nil, err
 		}
-		wanted := schema.Signature(c.Name, args)
-		for _, signature := range c.named(ks) {
-			if !c.HasArgs || signature == wanted {
+		wanted := schema.Signature(d.Name, args)
+		for _, signature := range d.named(ks) {
+			if !d.HasArgs || signature == wanted {
 				found = append(found, signature)
 			}
 		}
@@ -232,14 +232,14 @@ func (c DropFunction) apply(s *Catalog) (*Catalog, error) {
 		return nil, invalid("'DROP %s %s' matches multiple function definitions; specify the argument types by "+
 			"issuing a statement like 'DROP %s %s (type, type, ...)'. You can use cqlsh 'DESCRIBE %s %s' command to "+
 			"find all overloads", upper,
-			c.Name, upper, c.Name, upper, c.Name)
-	case len(found) == 0 && c.IfExists:
+			d.Name, upper, d.Name, upper, d.Name)
+	case len(found) == 0 && d.IfExists:
 		return s, nil
 	case len(found) == 0:
 		return nil, invalid("%s '%s' doesn't exist", kind, name)
 	}
 
-	if f := ks.Functions[found[0]]; f != nil && !c.Aggregate {
+	if f := ks.Functions[found[0]]; f != nil && !d.Aggregate {
 		if err := checkUnused(ks, f, name); err != nil {
 			return nil, err
 		}
@@ -248,14 +248,14 @@ func (c DropFunction) apply(s *Catalog) (*Catalog, error) {
 }
 
 // named returns the signatures of all functions with this name.
-func (c DropFunction) named(ks *schema.Keyspace) (out []string) {
-	if c.Aggregate {
-		for _, a := range ks.AggregatesNamed(c.Name) {
+func (d DropFunction) named(ks *schema.Keyspace) (out []string) {
+	if d.Aggregate {
+		for _, a := range ks.AggregatesNamed(d.Name) {
 			out = append(out, a.Signature())
 		}
 		return out
 	}
-	for _, f := range ks.FunctionsNamed(c.Name) {
+	for _, f := range ks.FunctionsNamed(d.Name) {
 		out = append(out, f.Signature())
 	}
 	return out

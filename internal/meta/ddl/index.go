@@ -146,22 +146,22 @@ func freeIndexName(ks *schema.Keyspace, t *schema.Table, column string) string {
 	}
 }
 
-func (c DropIndex) apply(s *Catalog) (*Catalog, error) {
+func (d DropIndex) apply(s *Catalog) (*Catalog, error) {
 	var t *schema.Table
-	if ks := s.Schema.Keyspaces[c.Keyspace]; ks != nil {
-		t, _ = ks.FindIndex(c.Name)
+	if ks := s.Schema.Keyspaces[d.Keyspace]; ks != nil {
+		t, _ = ks.FindIndex(d.Name)
 	}
 	if t == nil {
-		if c.IfExists {
+		if d.IfExists {
 			return s, nil
 		}
-		return nil, invalid("Index '%s.%s' doesn't exist'", c.Keyspace, c.Name)
+		return nil, invalid("Index '%s.%s' doesn't exist'", d.Keyspace, d.Name)
 	}
-	t, err := s.tableToAlter(c.Keyspace, t.Name, false)
+	t, err := s.tableToAlter(d.Keyspace, t.Name, false)
 	if err != nil {
 		return nil, err
 	}
-	t.Indexes = slices.DeleteFunc(slices.Clone(t.Indexes), func(x schema.Index) bool { return x.Name == c.Name })
+	t.Indexes = slices.DeleteFunc(slices.Clone(t.Indexes), func(x schema.Index) bool { return x.Name == d.Name })
 	return s.withTable(t)
 }
 

@@ -100,20 +100,20 @@ func (c CreateKeyspace) apply(s *Catalog) (*Catalog, error) {
 
 var errLocalStrategy = invalid("Unable to use given strategy class: LocalStrategy is reserved for internal use.")
 
-func (c AlterKeyspace) apply(s *Catalog) (*Catalog, error) {
-	if err := Guard(s.Schema, "ALTER", c.Name, ""); err != nil {
+func (k AlterKeyspace) apply(s *Catalog) (*Catalog, error) {
+	if err := Guard(s.Schema, "ALTER", k.Name, ""); err != nil {
 		return nil, err
 	}
-	p, err := keyspaceProperties(c.Properties)
+	p, err := keyspaceProperties(k.Properties)
 	if err != nil {
 		return nil, err
 	}
-	old := s.Schema.Keyspaces[c.Name]
+	old := s.Schema.Keyspaces[k.Name]
 	switch {
-	case old == nil && c.IfExists:
+	case old == nil && k.IfExists:
 		return s, nil
 	case old == nil:
-		return nil, noKeyspace(c.Name)
+		return nil, noKeyspace(k.Name)
 	case p.replication != nil && p.replication["class"] == ring.LocalName:
 		return nil, errLocalStrategy
 	}
@@ -122,7 +122,7 @@ func (c AlterKeyspace) apply(s *Catalog) (*Catalog, error) {
 		ks.DurableWrites = *p.durable
 	}
 	if p.replication != nil {
-		ks.Replication, err = s.replication(c.Name, p.replication, old.Replication.Options, c.DefaultFactor)
+		ks.Replication, err = s.replication(k.Name, p.replication, old.Replication.Options, k.DefaultFactor)
 		if err != nil {
 			return nil, err
 		}
@@ -132,17 +132,17 @@ func (c AlterKeyspace) apply(s *Catalog) (*Catalog, error) {
 
 func noKeyspace(name string) error { return invalid("Keyspace '%s' doesn't exist", name) }
 
-func (c DropKeyspace) apply(s *Catalog) (*Catalog, error) {
-	if err := Guard(s.Schema, "DROP", c.Name, ""); err != nil {
+func (k DropKeyspace) apply(s *Catalog) (*Catalog, error) {
+	if err := Guard(s.Schema, "DROP", k.Name, ""); err != nil {
 		return nil, err
 	}
-	if s.Schema.Keyspaces[c.Name] == nil {
-		if c.IfExists {
+	if s.Schema.Keyspaces[k.Name] == nil {
+		if k.IfExists {
 			return s, nil
 		}
-		return nil, noKeyspace(c.Name)
+		return nil, noKeyspace(k.Name)
 	}
-	return s.with(s.Schema.Without(c.Name)), nil
+	return s.with(s.Schema.Without(k.Name)), nil
 }
 
 type keyspaceOptions struct {
@@ -182,7 +182,7 @@ const locatorPackage = "org.apache.cassandra.locator."
 
 // replication validates the replication options of a statement and fills in defaults. For ALTER KEYSPACE, previous
 // holds the old options.
-func (s *Catalog) replication(
+func (ca *Catalog) replication(
 	keyspace string,
 	given, previous map[string]string,
 	defaultFactor int,
@@ -208,7 +208,7 @@ func (s *Catalog) replication(
 		if len(r.Options) == 0 {
 			r.Options[ring.FactorOption] = impliedFactor
 		}
-		s.expand(r.Options, previous)
+		ca.expand(r.Options, previous)
 
 		for _, dc := range slices.Sorted(maps.Keys(r.Options)) {
 			if err := checkFactor(r.Options[dc]); err != nil {
@@ -221,7 +221,7 @@ func (s *Catalog) replication(
 			return r, config("Configuration for at least one datacenter must be present")
 		}
 
-		known := s.Datacenters
+		known := ca.Datacenters
 		for _, dc := range slices.Sorted(maps.Keys(r.Options)) {
 			if known[dc] == 0 {
 				return r, unknownOption(dc, r.Class, keyspace)
@@ -246,7 +246,7 @@ func noStrategy(class string) error {
 //
 // The shorthand applies only to datacenters that have no factor yet, either in this statement or in previous. As in
 // Cassandra, it never changes the factor of an existing datacenter by accident.
-func (s *Catalog) expand(options, previous map[string]string) {
+func (ca *Catalog) expand(options, previous map[string]string) {
 	rf, said := options[ring.FactorOption]
 	if !said {
 		return
@@ -260,7 +260,7 @@ func (s *Catalog) expand(options, previous map[string]string) {
 	if checkFactor(rf) != nil {
 		return
 	}
-	for dc := range s.Datacenters {
+	for dc := range ca.Datacenters {
 		if _, there := options[dc]; !there {
 			options[dc] = rf
 		}
@@ -286,8 +286,8 @@ func checkFactor(rf string) error {
 	return nil
 }
 
-func (s *Catalog) replicationWarnings(name string) []string {
-	ks := s.Schema.Keyspaces[name]
+func (ca *Catalog) replicationWarnings(name string) []string {
+	ks := ca.Schema.Keyspaces[name]
 	if ks == nil {
 		return nil
 	}
@@ -297,10 +297,10 @@ func (s *Catalog) replicationWarnings(name string) []string {
 		rf := ks.Replication.Options[o]
 		n, _ := strconv.Atoi(rf)
 		switch {
-		case ks.Replication.Class == ring.SimpleName && n > s.Nodes:
-			warnings = append(warnings, fmt.Sprintf(text, rf, name, s.Nodes))
-		case ks.Replication.Class == ring.NetworkName && n > s.Datacenters[o]:
-			warnings = append(warnings, fmt.Sprintf(text+" for datacenter %s", rf, name, s.Datacenters[o], o))
+		case ks.Replication.Class == ring.SimpleName && n > ca.Nodes:
+			warnings = append(warnings, fmt.Sprintf(text, rf, name, ca.Nodes))
+		case ks.Replication.Class == ring.NetworkName && n > ca.Datacenters[o]:
+			warnings = append(warnings, fmt.Sprintf(text+" for datacenter %s", rf, name, ca.Datacenters[o], o))
 		}
 	}
 	return warnings

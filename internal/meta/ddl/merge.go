@@ -18,27 +18,27 @@ import (
 //   - An index or view whose name is taken gets a numeric suffix.
 //   - Missing types, functions and aggregates are created. An existing type is replaced only if nothing uses it any
 //     more. Otherwise it must be able to read the values of the added type, as it can after ALTER TYPE.
-func (s *Catalog) Merge(in *schema.Keyspace) (_ *schema.Schema, err error) {
-	if s.Schema.Keyspaces[in.Name] == nil {
+func (ca *Catalog) Merge(in *schema.Keyspace) (_ *schema.Schema, err error) {
+	if ca.Schema.Keyspaces[in.Name] == nil {
 		replication := map[string]string{"class": in.Replication.Class}
 		maps.Copy(replication, in.Replication.Options)
-		if s, err = (CreateKeyspace{Name: in.Name, Properties: []Property{
+		if ca, err = (CreateKeyspace{Name: in.Name, Properties: []Property{
 			{Name: "replication", IsMap: true, Map: replication},
 			{Name: "durable_writes", Text: fmt.Sprint(in.DurableWrites)},
-		}}).apply(s); err != nil {
+		}}).apply(ca); err != nil {
 			return nil, err
 		}
-		s = s.withKeyspace(copyNotes(s.Schema.Keyspaces[in.Name], in, "KEYSPACE", "", "", ""))
+		ca = ca.withKeyspace(copyNotes(ca.Schema.Keyspaces[in.Name], in, "KEYSPACE", "", "", ""))
 	}
 
-	if s, err = s.withoutReplaced(in); err != nil {
+	if ca, err = ca.withoutReplaced(in); err != nil {
 		return nil, err
 	}
-	if s, in, err = s.mergeTypes(in); err != nil {
+	if ca, in, err = ca.mergeTypes(in); err != nil {
 		return nil, err
 	}
 
-	ks := s.Schema.Keyspaces[in.Name]
+	ks := ca.Schema.Keyspaces[in.Name]
 	for _, f := range in.SortedFunctions() {
 		if ks.Functions[f.Signature()] == nil && ks.Aggregates[f.Signature()] == nil {
 			ks = ks.WithFunction(f)
@@ -50,10 +50,10 @@ func (s *Catalog) Merge(in *schema.Keyspace) (_ *schema.Schema, err error) {
 		}
 	}
 
-	if ks, err = s.addTables(ks, in); err != nil {
+	if ks, err = ca.addTables(ks, in); err != nil {
 		return nil, err
 	}
-	return s.Schema.With(ks), nil
+	return ca.Schema.With(ks), nil
 }
 
 // CheckMergedFunctions returns an error if Merge has bound the aggregates or masks of in to other functions that have
@@ -111,11 +111,11 @@ func overloads(ks *schema.Keyspace, name string) (statements []string) {
 }
 
 // withoutReplaced drops the tables that those of in replace, and their views.
-func (s *Catalog) withoutReplaced(in *schema.Keyspace) (*Catalog, error) {
-	ks := s.Schema.Keyspaces[in.Name]
+func (ca *Catalog) withoutReplaced(in *schema.Keyspace) (*Catalog, error) {
+	ks := ca.Schema.Keyspaces[in.Name]
 	for _, t := range in.SortedTables() {
 		if old := ks.Tables[t.Name]; t.View == nil && old != nil && old.View == nil {
-			for _, v := range s.Schema.ViewsOf(old) {
+			for _, v := range ca.Schema.ViewsOf(old) {
 				ks = ks.WithoutTable(v.Name)
 			}
 			ks = withoutNotes(ks, "TABLE", "COLUMN", t.Name, "").WithoutTable(t.Name)
@@ -127,21 +127,21 @@ func (s *Catalog) withoutReplaced(in *schema.Keyspace) (*Catalog, error) {
 				"another name", t.QualifiedName())
 		}
 	}
-	return s.withKeyspace(ks), nil
+	return ca.withKeyspace(ks), nil
 }
 
 // mergeTypes adds the types of in to the schema. It also returns in, changed to use the definitions of the types that
 // exist already.
-func (s *Catalog) mergeTypes(in *schema.Keyspace) (*Catalog, *schema.Keyspace, error) {
+func (ca *Catalog) mergeTypes(in *schema.Keyspace) (*Catalog, *schema.Keyspace, error) {
 	order := in.TypesInOrder()
 	for _, u := range slices.Backward(order) { // a type can be dropped only after the types that contain it
-		if old := s.Schema.Keyspaces[in.Name].Types[u.Name]; old != nil && !old.Equal(u) {
-			if next, inUse := (DropType{Keyspace: in.Name, Name: u.Name}).apply(s); inUse == nil {
-				s = next
+		if old := ca.Schema.Keyspaces[in.Name].Types[u.Name]; old != nil && !old.Equal(u) {
+			if next, inUse := (DropType{Keyspace: in.Name, Name: u.Name}).apply(ca); inUse == nil {
+				ca = next
 			}
 		}
 	}
-	ks := s.Schema.Keyspaces[in.Name]
+	ks := ca.Schema.Keyspaces[in.Name]
 	for _, u := range order {
 		u = in.Types[u.Name] // its fields may have been updated
 		switch old := ks.Types[u.Name]; {
@@ -153,14 +153,14 @@ func (s *Catalog) mergeTypes(in *schema.Keyspace) (*Catalog, *schema.Keyspace, e
 			return nil, nil, invalid("Cannot add type %s.%s: a type of that name with other fields is in use; "+
 				"choose another keyspace, or drop what uses the type", in.Name, u.Name)
 		default:
-			in = s.withKeyspace(in).withUserType(old).Schema.Keyspaces[in.Name]
+			in = ca.withKeyspace(in).withUserType(old).Schema.Keyspaces[in.Name]
 		}
 	}
-	return s.withKeyspace(ks), in, nil
+	return ca.withKeyspace(ks), in, nil
 }
 
 // addTables adds the tables and views of in to ks, which has no table of the same name as one of the tables.
-func (s *Catalog) addTables(ks, in *schema.Keyspace) (*schema.Keyspace, error) {
+func (ca *Catalog) addTables(ks, in *schema.Keyspace) (*schema.Keyspace, error) {
 	added := schema.New(map[string]*schema.Keyspace{in.Name: in})
 	for _, def := range in.SortedTables() {
 		t := *def
@@ -178,7 +178,7 @@ func (s *Catalog) addTables(ks, in *schema.Keyspace) (*schema.Keyspace, error) {
 			t.Indexes = append(t.Indexes, x)
 		}
 		slices.SortFunc(t.Indexes, func(a, b schema.Index) int { return cmp.Compare(a.Name, b.Name) })
-		if s.Schema.Table(t.ID) != nil {
+		if ca.Schema.Table(t.ID) != nil {
 			return nil, config("Table id %s is not free", t.ID)
 		}
 		if err := checkTable(t.Finish()); err != nil {

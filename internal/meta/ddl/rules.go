@@ -240,7 +240,7 @@ func (c CopyTable) apply(s *Catalog) (*Catalog, error) {
 }
 
 // withNotesOf copies the comments and security labels of a table and its columns, if the statement asks for them.
-func (s *Catalog) withNotesOf(c CopyTable, from, to *schema.Keyspace) (*Catalog, error) {
+func (ca *Catalog) withNotesOf(c CopyTable, from, to *schema.Keyspace) (*Catalog, error) {
 	for key, n := range from.Notes {
 		parts := strings.Split(key, "\x00")
 		if parts[1] != c.From || (parts[0] != "TABLE" && parts[0] != "COLUMN") {
@@ -254,7 +254,7 @@ func (s *Catalog) withNotesOf(c CopyTable, from, to *schema.Keyspace) (*Catalog,
 		}
 		to = to.WithNote(schema.NoteKey(parts[0], c.Name, parts[2]), n)
 	}
-	return s.withKeyspace(to), nil
+	return ca.withKeyspace(to), nil
 }
 
 // freeIndexNameLike returns an unused name for a copy of an index.
@@ -268,49 +268,49 @@ func freeIndexNameLike(ks *schema.Keyspace, name string) string {
 	}
 }
 
-func (c Annotate) apply(s *Catalog) (*Catalog, error) {
-	if err := Guard(s.Schema, "ALTER", c.Keyspace, ""); err != nil {
+func (a Annotate) apply(s *Catalog) (*Catalog, error) {
+	if err := Guard(s.Schema, "ALTER", a.Keyspace, ""); err != nil {
 		return nil, err
 	}
 
-	ks := s.Schema.Keyspaces[c.Keyspace]
+	ks := s.Schema.Keyspaces[a.Keyspace]
 	if ks == nil {
-		return nil, invalid("Keyspace '%s' doesn't exist", c.Keyspace)
+		return nil, invalid("Keyspace '%s' doesn't exist", a.Keyspace)
 	}
 
-	t, u := ks.Tables[c.Name], ks.Types[c.Name]
+	t, u := ks.Tables[a.Name], ks.Types[a.Name]
 	switch {
-	case (c.Object == "TABLE" || c.Object == "COLUMN") && t == nil:
-		return nil, noTable(c.Keyspace, c.Name)
-	case c.Object == "COLUMN" && (t.Column(c.Part) == nil || t.Column(c.Part).Hidden()):
-		return nil, invalid("Column '%s' doesn't exist in table '%s.%s'", c.Part, c.Keyspace, c.Name)
-	case (c.Object == "TYPE" || c.Object == "FIELD") && u == nil:
-		return nil, invalid("Type '%s.%s' doesn't exist", c.Keyspace, c.Name)
-	case c.Object == "FIELD" && !slices.Contains(u.FieldNames, c.Part):
-		return nil, invalid("Field '%s' doesn't exist in type '%s.%s'", c.Part, c.Keyspace, c.Name)
+	case (a.Object == "TABLE" || a.Object == "COLUMN") && t == nil:
+		return nil, noTable(a.Keyspace, a.Name)
+	case a.Object == "COLUMN" && (t.Column(a.Part) == nil || t.Column(a.Part).Hidden()):
+		return nil, invalid("Column '%s' doesn't exist in table '%s.%s'", a.Part, a.Keyspace, a.Name)
+	case (a.Object == "TYPE" || a.Object == "FIELD") && u == nil:
+		return nil, invalid("Type '%s.%s' doesn't exist", a.Keyspace, a.Name)
+	case a.Object == "FIELD" && !slices.Contains(u.FieldNames, a.Part):
+		return nil, invalid("Field '%s' doesn't exist in type '%s.%s'", a.Part, a.Keyspace, a.Name)
 	}
 
-	key := schema.NoteKey(c.Object, c.Name, c.Part)
+	key := schema.NoteKey(a.Object, a.Name, a.Part)
 	n := ks.Notes[key]
 	to := &n.Comment
-	if c.Label {
+	if a.Label {
 		to = &n.Label
 	}
-	if *to == c.Text {
+	if *to == a.Text {
 		return s, nil
 	}
-	*to = c.Text
+	*to = a.Text
 	return s.withKeyspace(ks.WithNote(key, n)), nil
 }
 
 // withNoteMoved moves the comment and security label of a renamed column or field to its new name.
-func (s *Catalog) withNoteMoved(keyspace, kind, name, from, to string) *Catalog {
-	ks, key := s.Schema.Keyspaces[keyspace], schema.NoteKey(kind, name, from)
+func (ca *Catalog) withNoteMoved(keyspace, kind, name, from, to string) *Catalog {
+	ks, key := ca.Schema.Keyspaces[keyspace], schema.NoteKey(kind, name, from)
 	n, ok := ks.Notes[key]
 	if !ok {
-		return s
+		return ca
 	}
-	return s.withKeyspace(ks.WithNote(key, schema.Note{}).WithNote(schema.NoteKey(kind, name, to), n))
+	return ca.withKeyspace(ks.WithNote(key, schema.Note{}).WithNote(schema.NoteKey(kind, name, to), n))
 }
 
 // withoutNotes removes the comments and security labels of a dropped table or type, or of one of its columns or fields.

@@ -6,7 +6,7 @@ package ddl
 //
 // It reports false for all statements that set options, that drop, rename or mask something, or that replace a
 // function, which may be a mask. Their senders rely on the effect in the whole cluster, whose schema may be newer.
-func (s *Catalog) Satisfies(statement Statement) bool {
+func (ca *Catalog) Satisfies(statement Statement) bool {
 	switch c := statement.(type) {
 	case CreateKeyspace:
 		c.IfNotExists = true
@@ -28,10 +28,10 @@ func (s *Catalog) Satisfies(statement Statement) bool {
 		statement = c
 	case CreateFunction:
 		c.IfNotExists = true
-		return !c.OrReplace && s.unchangedBy(c)
+		return !c.OrReplace && ca.unchangedBy(c)
 	case CreateAggregate:
 		c.IfNotExists = true
-		return !c.OrReplace && s.unchangedBy(c)
+		return !c.OrReplace && ca.unchangedBy(c)
 	case AddColumns:
 		c.IfExists = false
 		c.IfNotExists = true
@@ -43,10 +43,10 @@ func (s *Catalog) Satisfies(statement Statement) bool {
 	default:
 		return false
 	}
-	return s.unchangedBy(statement)
+	return ca.unchangedBy(statement)
 }
 
-func (s *Catalog) unchangedBy(statement Statement) bool {
-	next, err := s.Apply(statement)
-	return err == nil && len(Diff(s.Schema, next)) == 0
+func (ca *Catalog) unchangedBy(statement Statement) bool {
+	next, err := ca.Apply(statement)
+	return err == nil && len(Diff(ca.Schema, next)) == 0
 }

@@ -246,23 +246,23 @@ func parseTableID(s string) (id schema.TableID, ok bool) {
 	return id, true
 }
 
-func (c DropTable) apply(s *Catalog) (*Catalog, error) {
-	if err := Guard(s.Schema, "DROP", c.Keyspace, c.Name); err != nil {
+func (d DropTable) apply(s *Catalog) (*Catalog, error) {
+	if err := Guard(s.Schema, "DROP", d.Keyspace, d.Name); err != nil {
 		return nil, err
 	}
-	t := s.Schema.Find(c.Keyspace, c.Name)
+	t := s.Schema.Find(d.Keyspace, d.Name)
 	switch {
-	case t == nil && c.IfExists:
+	case t == nil && d.IfExists:
 		return s, nil
 	case t == nil:
-		return nil, noTable(c.Keyspace, c.Name)
+		return nil, noTable(d.Keyspace, d.Name)
 	case t.View != nil:
 		return nil, invalid("Cannot use DROP TABLE on a materialized view. Please use DROP MATERIALIZED VIEW instead.")
 	case len(s.Schema.ViewsOf(t)) > 0:
 		return nil, invalid("Cannot drop a table when materialized views still depend on it (%s)", t.Keyspace)
 	}
-	ks := withoutNotes(s.Schema.Keyspaces[c.Keyspace], "TABLE", "COLUMN", c.Name, "")
-	return s.withKeyspace(ks.WithoutTable(c.Name)), nil
+	ks := withoutNotes(s.Schema.Keyspaces[d.Keyspace], "TABLE", "COLUMN", d.Name, "")
+	return s.withKeyspace(ks.WithoutTable(d.Name)), nil
 }
 
 func noTable(keyspace, table string) error {

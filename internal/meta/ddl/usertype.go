@@ -51,11 +51,11 @@ func resolveField(t *types.Type, ks *schema.Keyspace) (*types.Type, error) {
 
 // alteredType returns a copy of a type for the caller to modify. If the type does not exist and ifExists is set, it
 // returns nil and no error.
-func (s *Catalog) alteredType(keyspace, name string, ifExists bool) (*types.Type, error) {
-	if err := Guard(s.Schema, "ALTER", keyspace, AllTables); err != nil {
+func (ca *Catalog) alteredType(keyspace, name string, ifExists bool) (*types.Type, error) {
+	if err := Guard(ca.Schema, "ALTER", keyspace, AllTables); err != nil {
 		return nil, err
 	}
-	if ks := s.Schema.Keyspaces[keyspace]; ks != nil && ks.Types[name] != nil {
+	if ks := ca.Schema.Keyspaces[keyspace]; ks != nil && ks.Types[name] != nil {
 		t := *ks.Types[name]
 		t.FieldNames, t.Elems = slices.Clone(t.FieldNames), slices.Clone(t.Elems)
 		return &t, nil
@@ -66,38 +66,38 @@ func (s *Catalog) alteredType(keyspace, name string, ifExists bool) (*types.Type
 	return nil, invalid("Type %s.%s doesn't exist", keyspace, name)
 }
 
-func (c AddField) apply(s *Catalog) (*Catalog, error) {
-	t, err := s.alteredType(c.Keyspace, c.Type, c.IfExists)
+func (f AddField) apply(s *Catalog) (*Catalog, error) {
+	t, err := s.alteredType(f.Keyspace, f.Type, f.IfExists)
 	if t == nil {
 		return s, err
 	}
 
-	ks := s.Schema.Keyspaces[c.Keyspace]
-	if slices.Contains(t.FieldNames, c.Field.Name) {
-		if c.IfNotExists {
+	ks := s.Schema.Keyspaces[f.Keyspace]
+	if slices.Contains(t.FieldNames, f.Field.Name) {
+		if f.IfNotExists {
 			return s, nil
 		}
 		return nil, invalid("Cannot add field %s to type %s.%s: a field with name %s already exists",
-			c.Field.Name, c.Keyspace, c.Type, c.Field.Name)
+			f.Field.Name, f.Keyspace, f.Type, f.Field.Name)
 	}
 
-	typ, err := resolveField(c.Field.Type, ks)
+	typ, err := resolveField(f.Field.Type, ks)
 	if err != nil {
 		return nil, err
 	}
-	if usesDeep(typ, c.Type) {
-		text := strings.Replace(typ.String(), types.QuoteName(typ.Name), c.Keyspace+"."+types.QuoteName(typ.Name), 1)
+	if usesDeep(typ, f.Type) {
+		text := strings.Replace(typ.String(), types.QuoteName(typ.Name), f.Keyspace+"."+types.QuoteName(typ.Name), 1)
 		return nil, invalid("Cannot add new field %s of type %s to user type %s.%s as it would create a "+
 			"circular reference",
-			c.Field.Name, text, c.Keyspace, c.Type)
+			f.Field.Name, text, f.Keyspace, f.Type)
 	}
-	if keyed := keyedBy(ks, c.Type); len(keyed) > 0 {
+	if keyed := keyedBy(ks, f.Type); len(keyed) > 0 {
 		return nil, invalid("Cannot add new field %s of type %s to user type %s.%s as the type is being used in "+
-			"partition key by the following tables: %s", c.Field.Name, typ, c.Keyspace, c.Type,
+			"partition key by the following tables: %s", f.Field.Name, typ, f.Keyspace, f.Type,
 			strings.Join(keyed, ", "))
 	}
 
-	t.FieldNames, t.Elems = append(t.FieldNames, c.Field.Name), append(t.Elems, typ)
+	t.FieldNames, t.Elems = append(t.FieldNames, f.Field.Name), append(t.Elems, typ)
 	return s.withUserType(t), nil
 }
 
@@ -118,31 +118,31 @@ func usesDeep(t *types.Type, name string) (found bool) {
 	return found
 }
 
-func (c RenameFields) apply(s *Catalog) (*Catalog, error) {
-	t, err := s.alteredType(c.Keyspace, c.Type, c.IfExists)
+func (rf RenameFields) apply(s *Catalog) (*Catalog, error) {
+	t, err := s.alteredType(rf.Keyspace, rf.Type, rf.IfExists)
 	if t == nil {
 		return s, err
 	}
 
 	changed := false
-	for _, r := range c.Renames {
+	for _, r := range rf.Renames {
 		i := slices.Index(t.FieldNames, r.From)
 		if i < 0 {
-			if c.IfFieldExists {
+			if rf.IfFieldExists {
 				continue
 			}
 			//nolint:misspell // Cassandra's own spelling
-			return nil, invalid("Unkown field %s in user type %s.%s", r.From, c.Keyspace,
-				c.Type)
+			return nil, invalid("Unkown field %s in user type %s.%s", r.From, rf.Keyspace,
+				rf.Type)
 		}
 		t.FieldNames[i], changed = r.To, true
-		s = s.withNoteMoved(c.Keyspace, "FIELD", c.Type, r.From, r.To)
+		s = s.withNoteMoved(rf.Keyspace, "FIELD", rf.Type, r.From, r.To)
 	}
 
 	seen := make(map[string]bool)
 	for _, f := range t.FieldNames {
 		if seen[f] { // Cassandra, too, prints the keyspace instead of the type
-			return nil, invalid("Duplicate field name %s in type %s", f, c.Keyspace)
+			return nil, invalid("Duplicate field name %s in type %s", f, rf.Keyspace)
 		}
 		seen[f] = true
 	}
@@ -154,8 +154,8 @@ func (c RenameFields) apply(s *Catalog) (*Catalog, error) {
 }
 
 // withUserType replaces the definition of a type, and updates every type, column and function that uses it.
-func (s *Catalog) withUserType(def *types.Type) *Catalog {
-	old := s.Schema.Keyspaces[def.Keyspace]
+func (ca *Catalog) withUserType(def *types.Type) *Catalog {
+	old := ca.Schema.Keyspaces[def.Keyspace]
 	ks := old.WithType(def)
 	for _, name := range slices.Sorted(maps.Keys(old.Types)) {
 		if name != def.Name {
@@ -176,7 +176,7 @@ func (s *Catalog) withUserType(def *types.Type) *Catalog {
 			ks = ks.WithTable(t)
 		}
 	}
-	return s.withKeyspace(updateFunctionTypes(ks, def))
+	return ca.withKeyspace(updateFunctionTypes(ks, def))
 }
 
 // updateFunctionTypes updates the functions and aggregates that use a changed type.
@@ -225,49 +225,49 @@ func updateColumnTypes(t *schema.Table, def *types.Type) *schema.Table {
 	return n.Finish()
 }
 
-func (c DropType) apply(s *Catalog) (*Catalog, error) {
-	if err := Guard(s.Schema, "DROP", c.Keyspace, AllTables); err != nil {
+func (d DropType) apply(s *Catalog) (*Catalog, error) {
+	if err := Guard(s.Schema, "DROP", d.Keyspace, AllTables); err != nil {
 		return nil, err
 	}
 
-	ks := s.Schema.Keyspaces[c.Keyspace]
-	if ks == nil || ks.Types[c.Name] == nil {
-		if c.IfExists {
+	ks := s.Schema.Keyspaces[d.Keyspace]
+	if ks == nil || ks.Types[d.Name] == nil {
+		if d.IfExists {
 			return s, nil
 		}
-		return nil, invalid("Type '%s.%s' doesn't exist", c.Keyspace, c.Name)
+		return nil, invalid("Type '%s.%s' doesn't exist", d.Keyspace, d.Name)
 	}
 
 	var users []string
 	for _, f := range ks.SortedFunctions() {
 		if slices.ContainsFunc(append(f.Args[:len(f.Args):len(f.Args)], f.Returns),
-			func(t *types.Type) bool { return usesDeep(t, c.Name) }) {
+			func(t *types.Type) bool { return usesDeep(t, d.Name) }) {
 			users = append(users, f.Name)
 		}
 	}
 	if len(users) > 0 {
-		return nil, inUse(c, "functions", users)
+		return nil, inUse(d, "functions", users)
 	}
 
 	for _, t := range ks.SortedTypes() {
-		if t.Name != c.Name && slices.ContainsFunc(t.Elems, func(e *types.Type) bool { return usesDeep(e, c.Name) }) {
+		if t.Name != d.Name && slices.ContainsFunc(t.Elems, func(e *types.Type) bool { return usesDeep(e, d.Name) }) {
 			users = append(users, t.Name)
 		}
 	}
 	if len(users) > 0 {
-		return nil, inUse(c, "user types", users)
+		return nil, inUse(d, "user types", users)
 	}
 
 	for _, t := range ks.SortedTables() {
-		if slices.ContainsFunc(t.AllColumns(), func(col *schema.Column) bool { return usesDeep(col.Type, c.Name) }) {
+		if slices.ContainsFunc(t.AllColumns(), func(col *schema.Column) bool { return usesDeep(col.Type, d.Name) }) {
 			users = append(users, t.Name)
 		}
 	}
 	if len(users) > 0 {
-		return nil, inUse(c, "tables", users)
+		return nil, inUse(d, "tables", users)
 	}
 
-	return s.withKeyspace(withoutNotes(ks, "TYPE", "FIELD", c.Name, "").WithoutType(c.Name)), nil
+	return s.withKeyspace(withoutNotes(ks, "TYPE", "FIELD", d.Name, "").WithoutType(d.Name)), nil
 }
 
 func inUse(c DropType, what string, users []string) error {

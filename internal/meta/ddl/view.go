@@ -242,19 +242,19 @@ func (c CreateView) conditions(t, base *schema.Table) error {
 	return nil
 }
 
-func (c AlterView) apply(s *Catalog) (*Catalog, error) {
-	if err := Guard(s.Schema, "ALTER", c.Keyspace, c.Name); err != nil {
+func (v AlterView) apply(s *Catalog) (*Catalog, error) {
+	if err := Guard(s.Schema, "ALTER", v.Keyspace, v.Name); err != nil {
 		return nil, err
 	}
-	t, err := s.view(c.Keyspace, c.Name, c.IfExists)
+	t, err := s.view(v.Keyspace, v.Name, v.IfExists)
 	if t == nil {
 		return s, err
 	}
-	if err := noDuplicates(c.Properties); err != nil {
+	if err := noDuplicates(v.Properties); err != nil {
 		return nil, err
 	}
 	altered := *t
-	options, id, err := tableOptions(t.Options.Clone(), c.Properties)
+	options, id, err := tableOptions(t.Options.Clone(), v.Properties)
 	switch {
 	case err != nil:
 		return nil, err
@@ -271,20 +271,20 @@ func (c AlterView) apply(s *Catalog) (*Catalog, error) {
 	return s.withTable(&altered)
 }
 
-func (c DropView) apply(s *Catalog) (*Catalog, error) {
-	if err := Guard(s.Schema, "DROP", c.Keyspace, c.Name); err != nil {
+func (v DropView) apply(s *Catalog) (*Catalog, error) {
+	if err := Guard(s.Schema, "DROP", v.Keyspace, v.Name); err != nil {
 		return nil, err
 	}
-	t, err := s.view(c.Keyspace, c.Name, c.IfExists)
+	t, err := s.view(v.Keyspace, v.Name, v.IfExists)
 	if t == nil {
 		return s, err
 	}
-	return s.withKeyspace(s.Schema.Keyspaces[c.Keyspace].WithoutTable(c.Name)), nil
+	return s.withKeyspace(s.Schema.Keyspaces[v.Keyspace].WithoutTable(v.Name)), nil
 }
 
 // view returns a materialized view. If it does not exist and ifExists is set, it returns nil and no error.
-func (s *Catalog) view(keyspace, name string, ifExists bool) (*schema.Table, error) {
-	t := s.Schema.Find(keyspace, name)
+func (ca *Catalog) view(keyspace, name string, ifExists bool) (*schema.Table, error) {
+	t := ca.Schema.Find(keyspace, name)
 	switch {
 	case t != nil && t.View != nil:
 		return t, nil
@@ -296,13 +296,13 @@ func (s *Catalog) view(keyspace, name string, ifExists bool) (*schema.Table, err
 
 // withBase is like withTable, for a table that may be the base table of materialized views. It also copies added
 // columns and changed masks to those views.
-func (s *Catalog) withBase(t *schema.Table) (*Catalog, error) {
-	next, err := s.withTable(t)
+func (ca *Catalog) withBase(t *schema.Table) (*Catalog, error) {
+	next, err := ca.withTable(t)
 	if err != nil {
 		return nil, err
 	}
 
-	for _, view := range s.Schema.ViewsOf(t) {
+	for _, view := range ca.Schema.ViewsOf(t) {
 		v := *view
 		v.NextColumnID = t.NextColumnID
 		for _, col := range t.Regulars {
@@ -332,8 +332,8 @@ func (s *Catalog) withBase(t *schema.Table) (*Catalog, error) {
 }
 
 // renameInViews applies the renaming of a table's key columns to its views.
-func (s *Catalog) renameInViews(t *schema.Table, renames []Rename) (*Catalog, error) {
-	for _, view := range s.Schema.ViewsOf(t) {
+func (ca *Catalog) renameInViews(t *schema.Table, renames []Rename) (*Catalog, error) {
+	for _, view := range ca.Schema.ViewsOf(t) {
 		v, of := *view, *view.View
 		of.Where = slices.Clone(of.Where)
 		for _, r := range renames {
@@ -354,11 +354,11 @@ func (s *Catalog) renameInViews(t *schema.Table, renames []Rename) (*Catalog, er
 		}
 		v.View = &of
 		var err error
-		if s, err = s.withTable(&v); err != nil {
+		if ca, err = ca.withTable(&v); err != nil {
 			return nil, err
 		}
 	}
-	return s, nil
+	return ca, nil
 }
 
 const graceReason = ", since this value is used to TTL undelivered updates. Setting gc_grace_seconds too low might " +

@@ -160,8 +160,14 @@ func (c *coldServer) limitPageCache(bytes int64) (stop func()) {
 	dir := c.memory["memory"]
 	adjust := func() {
 		used := procField(string(must(os.ReadFile(dir+"/memory.stat"))), "rss")
-		used += must(strconv.ParseInt(strings.TrimSpace(string(must(os.ReadFile(dir+"/memory.kmem.usage_in_bytes")))), 10, 64))
-		_ = os.WriteFile(dir+"/memory.limit_in_bytes", fmt.Append(nil, used+bytes), 0) // busy: the next call tries again
+		used += must(
+			strconv.ParseInt(strings.TrimSpace(string(must(os.ReadFile(dir+"/memory.kmem.usage_in_bytes")))), 10, 64),
+		)
+		_ = os.WriteFile(
+			dir+"/memory.limit_in_bytes",
+			fmt.Append(nil, used+bytes),
+			0,
+		) // busy: the next call tries again
 	}
 
 	c.memory.set(c.t, "memory.oom_control", 1)
@@ -239,7 +245,11 @@ func (d *disk) throttle(pid, iops int) {
 
 	d.set("queue/nr_requests", 64)
 	g := newLimits(d.t)
-	g.set(d.t, "blkio.throttle.read_iops_device", fmt.Sprintf("%d:%d %d", unix.Major(image.Dev), unix.Minor(image.Dev), iops))
+	g.set(
+		d.t,
+		"blkio.throttle.read_iops_device",
+		fmt.Sprintf("%d:%d %d", unix.Major(image.Dev), unix.Minor(image.Dev), iops),
+	)
 	enter := func(dir string) {
 		_ = os.WriteFile(dir+"/cgroup.procs", fmt.Append(nil, pid), 0) // a failure shows in the rate of cold reads
 	}

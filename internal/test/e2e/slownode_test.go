@@ -34,7 +34,10 @@ const slowLabRows = 20_000
 func TestSlowNodeIsNamed(t *testing.T) {
 	testenv.NeedLong(t)
 	needNamespaces(t)
-	l := &slowLab{lab: &lab{t: t, isolated: true, more: faultTimeouts + "file_cache_size: 1MiB\n"}, limits: newLimits(t)}
+	l := &slowLab{
+		lab:    &lab{t: t, isolated: true, more: faultTimeouts + "file_cache_size: 1MiB\n"},
+		limits: newLimits(t),
+	}
 	l.begin(racks("dc1", 3)...)
 	l.victim = l.nodes[2]
 	l.fillTable()

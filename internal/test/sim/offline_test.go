@@ -100,7 +100,8 @@ func (r *testCluster) wantsObstacle(n *Node, flags string, words ...string) {
 
 // advisedFlags returns the flags with which a diagnosis recommends an action, or "" if it does not.
 func advisedFlags(diagnosis string, action offline.Action) string {
-	match := regexp.MustCompile(`(?m)^ +helenus-agent recover (--` + string(action) + `.*)$`).FindStringSubmatch(diagnosis)
+	match := regexp.MustCompile(`(?m)^ +helenus-agent recover (--` + string(action) + `.*)$`).
+		FindStringSubmatch(diagnosis)
 	if match == nil {
 		return ""
 	}

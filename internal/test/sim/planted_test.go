@@ -109,7 +109,7 @@ var plants = []plant{
 	{"too few replicas are merged", "8", "quorums are merged for a dead node",
 		lostWrite, []edit{{"agent/movement/copy.go", "need := g.Count", "need := min(1, g.Count)"}}},
 	{"the differences of sources are dropped", "8", "internal/test/sim:^TestReplacementHasWritesOfAllSources$/three",
-		`FROM ks.plain on n4`, []edit{{"agent/repair/reconcile.go", "return x.keep(mutation)", "return nil"}}},
+		`FROM ks.plain on n4`, []edit{{"agent/repair/reconcile.go", "return se.keep(mutation)", "return nil"}}},
 	{"the old versions of a donor are left out", "13", "internal/test/sim:^TestViewsAfterDonorsMerge$",
 		`FROM ks.byv:`, []edit{{"agent/repair/sources.go", "x.unmerged = unmerged", "x.unmerged = false"}}},
 	{"a stale source is compared", "8", "internal/test/sim:^TestStaleReplicaBesideDeadOne$",
@@ -274,7 +274,7 @@ var plants = []plant{
 		[]edit{{"store/memtable/largeread.go", "if !r.open.IsLive() && r.nextMarker() != edge {", "if false {"}}},
 	{"a scan's position counts as a match", "reads", "internal/test/sim:^TestQueriesOnDivergentReplicas$",
 		`(?s): got\n.* but [^\n]* has\n`,
-		[]edit{{"store/row/partitions.go", "return !f.test.partition(p.Key(), p.StaticRow())", "return false"}}},
+		[]edit{{"store/row/partitions.go", "return !c.test.partition(p.Key(), p.StaticRow())", "return false"}}},
 	{"a clustering index serves a static filter", "reads", "internal/test/sim:^TestStaticRowOnOtherReplica$",
 		`WHERE s = 1 AND b = 1 .*<nil>; want`, []edit{
 			{"store/index/plan.go", "> 0 && !c.RereadsRows()", "> 0 && c.LeadColumn() == nil"},
@@ -291,7 +291,7 @@ var plants = []plant{
 		[]edit{{"store/indexes.go", "range r.v.flushing {", "range r.v.flushing[:min(1, len(r.v.flushing))] {"}}},
 	{"only the first partition must reach the level", "writes", "agent/coord:^TestWritesUnderFaults$",
 		`has acknowledged partition .* which is only on`, []edit{{"agent/coord/replicatedwrite.go",
-			"if !op.tallies[i].isReached() {", "if i == 0 && !op.tallies[i].isReached() {"}}},
+			"if !r.tallies[i].isReached() {", "if i == 0 && !r.tallies[i].isReached() {"}}},
 	{"a partly refused late write is applied whole", "tombstones", "agent/replica:^TestPurgeProtocol$",
 		`a deleted row returns`, []edit{{"agent/replica/late.go", "row.AppendMutation(nil, kept...)", "mutation"}}},
 	{"later responses have no partial rows", "repair", "agent/repair:^TestRepairsRandomData$",
@@ -305,8 +305,8 @@ var plants = []plant{
 		[]edit{
 			{
 				"agent/repair/session.go",
-				"if err := x.askHashes(ctx, toAsk, table, s, withLeaves, responses); err != nil {",
-				"sum := responses[0].Sum\nerr := x.askHashes(ctx, toAsk, table, s, withLeaves, responses)\n" +
+				"if err := se.askHashes(ctx, toAsk, table, s, withLeaves, responses); err != nil {",
+				"sum := responses[0].Sum\nerr := se.askHashes(ctx, toAsk, table, s, withLeaves, responses)\n" +
 					"if responses[0].Sum = sum; err != nil {",
 			},
 		},
@@ -350,7 +350,7 @@ var plants = []plant{
 		[]edit{{"store/files.go", "(isFirst && !stored && unknown == unknownMayBeLost)", "isFirst"}}},
 	{"a purged tombstone counts as lost", "tombstones", "agent/repair:^TestReplicasDisagreeAboutPurging$",
 		`none that is lost`, []edit{{"agent/repair/validate.go", ".MissingBefore(",
-			".Horizon(x.about.Now).At(at)\n_ = state.PurgePolicy(t).MissingBefore("}}},
+			".Horizon(se.about.Now).At(at)\n_ = state.PurgePolicy(t).MissingBefore("}}},
 	{"repair times in the future count", "clocks", "internal/test/sim:^TestClockJumps$",
 		`has a repair time .* in the future`, []edit{
 			{"internal/meta/discard.go", "i := range s.RepairRecords {", "i := range s.RepairRecords[:0] {"},
@@ -386,7 +386,7 @@ var plants = []plant{
 	},
 	{"a restore does not warn of a late base backup", "backup", "internal/test/sim:^TestRestoreWarnsOfLateBaseBackup$",
 		`does not contain "no backup of some of its data"`,
-		[]edit{{"agent/backup/chain/plan.go", "v == nil || len(v.broken) > 0 {", "v == nil && x.sources[n] == nil {"}}},
+		[]edit{{"agent/backup/chain/plan.go", "v == nil || len(v.broken) > 0 {", "v == nil && c.sources[n] == nil {"}}},
 	{"a copy of the disks continues their backup", "backup 18", trials("staging copy"),
 		`the backup has diverged: true, want false`, []edit{
 			{"agent/backup/chain/claim.go", "if err == nil && !own {", "if err == nil && !own && false {"},
@@ -416,7 +416,7 @@ var plants = []plant{
 	{"a proposer merges a round without a column that was added again", "metadata",
 		"agent/coord:^TestProposerBetweenDropAndAdd$",
 		`the first transaction is lost`,
-		[]edit{{"agent/coord/lwt/roundsummary.go", "return len(f.update) > 0 &&", "return false &&"}}},
+		[]edit{{"agent/coord/lwt/roundsummary.go", "return len(r.update) > 0 &&", "return false &&"}}},
 	{"a proposer takes a dropped column for null", "metadata", "agent/coord:^TestProposerBehindDrop$",
 		`the statement ran with the old definition`,
 		[]edit{{"agent/paxos/acceptor.go", "len(t.Dropped) == 0 {", "len(t.Dropped) >= 0 {"}}},
@@ -452,8 +452,8 @@ var plants = []plant{
 		[]edit{{"agent/replica/partitionturns.go", "time.Until(deadline)", "time.Hour"}}},
 	{"a dropped own copy gets no hint", "views", "internal/test/sim:^TestTruncateBesideHotViewPartition$/2",
 		`count\(\*\) FROM ks\.b .*<nil>; want`,
-		[]edit{{"agent/coord/replicatedwrite.go", "h != nil && op.origin.isHinted()",
-			"h != nil && op.origin.isHinted() && x.node.HostID != op.c.opts.Self"}}},
+		[]edit{{"agent/coord/replicatedwrite.go", "h != nil && r.origin.isHinted()",
+			"h != nil && r.origin.isHinted() && x.node.HostID != r.c.opts.Self"}}},
 	{"a replay sends whole pages", "batches", "internal/test/sim:^TestHotViewPartitionRecovers$",
 		`writes wait for a partition`, []edit{{"agent/coord/batchlog/replay.go", "window.Size()", "replayBatchesMax"}}},
 	{
@@ -505,7 +505,7 @@ var plants = []plant{
 		`checksum mismatch`, []edit{{"store/refetch.go", "r.removeOld(ctx)", "ctx.Err()"}}},
 	{"a refetch does not reject earlier writes", "recovery", "internal/test/sim:^TestRecoveryKeepsWriteInFlight$",
 		`FROM ks\.r .* at QUORUM .*<nil>; want`,
-		[]edit{{"internal/meta/refetch.go", "TableRefetch{c.Table, s.Epoch + 1}", "TableRefetch{}"}}},
+		[]edit{{"internal/meta/refetch.go", "TableRefetch{re.Table, s.Epoch + 1}", "TableRefetch{}"}}},
 	{"a refetch drops decided rounds", "recovery", "internal/test/sim:^TestRecoveryKeepsDecidedRound$",
 		`FROM ks\.r .* at ONE .*<nil>; want`, []edit{
 			{"agent/paxos/handover.go", "a.reapply(ctx, m, page.Last.Key, fetched)", "ctx.Err()"}}},

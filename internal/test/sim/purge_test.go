@@ -163,7 +163,10 @@ func TestTimeWindowsExpireWhileNodeIsDown(t *testing.T) {
 			s, sharesRows := n.State(), false
 			for k := range uint32(120) {
 				at := s.Partitioner.Token(binary.BigEndian.AppendUint32(nil, k))
-				if placement := s.Placement("ks"); placement.Replicates(n.HostID(), at) && placement.Replicates(downID, at) {
+				if placement := s.Placement(
+					"ks",
+				); placement.Replicates(n.HostID(), at) &&
+					placement.Replicates(downID, at) {
 					sharesRows = true
 				}
 			}

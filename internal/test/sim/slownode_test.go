@@ -13,7 +13,11 @@ import (
 // loadFor sends about 20 requests per second through the nodes in turn.
 func (r *testCluster) loadFor(d time.Duration) {
 	for i, end := 0, r.Elapsed()+d; r.Elapsed() < end && !r.t.Failed(); i++ {
-		r.must(r.nodes[i%len(r.nodes)], helenus.LocalQuorum, fmt.Sprintf("INSERT INTO ks.r (k, v) VALUES ('%d', 1)", i%50))
+		r.must(
+			r.nodes[i%len(r.nodes)],
+			helenus.LocalQuorum,
+			fmt.Sprintf("INSERT INTO ks.r (k, v) VALUES ('%d', 1)", i%50),
+		)
 		r.RunFor(50 * time.Millisecond)
 	}
 }
@@ -52,11 +56,17 @@ func TestSlowNodeIsNamed(t *testing.T) {
 				r.loadFor(70 * time.Second)
 
 				found := r.slowNodes()
-				if !strings.HasPrefix(found, "["+slow+"] Its "+string(resource)+" is slow") || strings.Count(found, "\n") > 1 {
+				if !strings.HasPrefix(found, "["+slow+"] Its "+string(resource)+" is slow") ||
+					strings.Count(found, "\n") > 1 {
 					t.Fatalf("the doctor reports: %s\n%s", found, jsonOf(admin[report.Ring](r, first, "/status", "")))
 				}
 				r.ctlPrints(first, "status", "Notice for "+slow, string(resource)+" is slow")
-				r.ctlPrints(first, "rolling restart --all --dry-run --skip-check", "must wait for "+slow, "safe to stop")
+				r.ctlPrints(
+					first,
+					"rolling restart --all --dry-run --skip-check",
+					"must wait for "+slow,
+					"safe to stop",
+				)
 
 				set(r, false)
 				r.loadFor(50 * time.Second)

@@ -128,9 +128,23 @@ func (table sizedTable) predict(t *testing.T, model *steadyModel) (diskBytes, us
 	factor := float64(diskbudget.ShardMax / table.shardBytes)
 	rate := factor * float64(table.rowsPerStep) / stepClockTime.Seconds() / average
 	need := &sizing.Need{
-		Tables: []*sizing.Table{{Measurement: m, Rates: sizing.ByDatacenter{"": rate},
-			Replicas: sizing.ByDatacenter{"": 3}, Data: sizing.Amount{Rows: factor * float64(table.initialRows)}, Hot: 1}},
-		Average: average, Horizon: sizedDays * day, Survive: sizing.NoFailure, Utilization: 1, ReplaceMax: day, CPUSpeed: 1,
+		Tables: []*sizing.Table{
+			{
+				Measurement: m,
+				Rates:       sizing.ByDatacenter{"": rate},
+				Replicas: sizing.ByDatacenter{
+					"": 3,
+				},
+				Data: sizing.Amount{Rows: factor * float64(table.initialRows)},
+				Hot:  1,
+			},
+		},
+		Average:     average,
+		Horizon:     sizedDays * day,
+		Survive:     sizing.NoFailure,
+		Utilization: 1,
+		ReplaceMax:  day,
+		CPUSpeed:    1,
 	}
 
 	// Each step is flushed at once, which takes the machine that flushes so much.
