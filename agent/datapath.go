@@ -51,7 +51,8 @@ const hintSegmentBytesMax = 32 << 20
 
 func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *closers) (*dataPath, error) {
 	d, p := &dataPath{storage: s, r: r, c: c}, r.Partitioner
-	self, log := c.ID(), r.Loggers.For(liveconfig.LogRing)
+	self := c.ID()
+	log := r.Loggers.For(liveconfig.LogRing)
 	d.tables = system.NewTables(system.Env{States: c.Applied, Self: self, Generation: int32(c.Generation),
 		PeerSchema: c.Members.SchemaVersion, Nodes: c.Members.NodesForClients, Snitch: c.Snitch.Name(),
 		KeyspaceViews: tableops.Estimates{Self: self, States: c.Applied, Store: d.store}.Views()})

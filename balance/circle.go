@@ -214,7 +214,8 @@ func (c *Circle) Judge(m *Model, g *Goal, tokens [][]Position, stored []Bytes) J
 			f, _ := new(big.Float).Quo(new(big.Float).SetInt(off), new(big.Float).SetInt(ideal)).Float64()
 			j.deviation[v] = f
 			if math.Abs(f) > j.worst || j.worstNode < 0 {
-				j.worst, j.worstNode = math.Abs(f), v
+				j.worst = math.Abs(f)
+				j.worstNode = v
 			}
 		}
 

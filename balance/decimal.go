@@ -22,7 +22,8 @@ const decimalMax = 60
 
 // parse returns num and scale such that d = num / 10^scale.
 func (d Decimal) parse() (num *big.Int, scale int, err error) {
-	text, exp := string(d), 0
+	text := string(d)
+	exp := 0
 	if text == "" {
 		return new(big.Int), 0, nil
 	}

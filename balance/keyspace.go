@@ -60,7 +60,8 @@ func (r *Ring) SpreadLoads() {
 	perToken := new(big.Rat).SetFrac(sum, new(big.Int).Mul(r.Circumference, big.NewInt(int64(copies))))
 	f, _ := perToken.Float64()
 	for i := range r.Keyspaces {
-		r.Keyspaces[i].PerToken, r.Keyspaces[i].Density = DecimalOf(f), nil
+		r.Keyspaces[i].PerToken = DecimalOf(f)
+		r.Keyspaces[i].Density = nil
 	}
 	r.Notes = append(r.Notes, "sizes are the nodes' loads, assumed to be spread evenly over the tokens")
 }

@@ -211,7 +211,8 @@ func (m *Model) limitByReplicas(g *Goal, c *Circle, perWeight float64, worst *li
 				continue
 			}
 
-			fewest, highest := 0, min(p.Factor, len(nodes))
+			fewest := 0
+			highest := min(p.Factor, len(nodes))
 			if m.spans(c, p) {
 				fewest = max(0, min(p.Factor, len(c.Nodes))-len(c.Nodes)+len(nodes))
 			}
@@ -291,7 +292,8 @@ func (m *Model) limitByPartitions(g *Goal, c *Circle, now *Replay, perWeight flo
 // describeLarge names a partition of p. Samples have no keys, so it gives the command that prints a hot one.
 func (r *Replay) describeLarge(g *Goal, p *Placement, s Sample) string {
 	ring := r.m.Ring
-	size, command := fmt.Sprintf("holds %.1f MiB", float64(s.Amount)/(1<<20)), "see ctl tablestats "+s.Table
+	size := fmt.Sprintf("holds %.1f MiB", float64(s.Amount)/(1<<20))
+	command := "see ctl tablestats " + s.Table
 	if g.By == MeasureTraffic {
 		size = fmt.Sprintf("gets %.1f requests per second and replica", float64(s.Amount)/(24*60*60))
 		command = fmt.Sprintf("print its key with ctl -h %s toppartitions %s 10000", r.liveReplica(p, s.At),

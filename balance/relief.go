@@ -14,7 +14,8 @@ const reliefMargin = 1.5
 // may then move little or nothing.
 func (t *Task) Relief() map[string]float64 {
 	m := t.Model
-	stored, budgets := NewReplay(m).Stored, m.DiskBudgets(&t.Goal)
+	stored := NewReplay(m).Stored
+	budgets := m.DiskBudgets(&t.Goal)
 	tolerance, _ := t.Goal.Tolerance.Rat().Float64()
 
 	relief := map[string]float64{}
@@ -45,7 +46,8 @@ func (m *Model) imbalance(c Circle, stored []Bytes, budgets []float64, tolerance
 		weights += m.weight(v)
 	}
 
-	excess, capacity := make([]float64, len(c.Nodes)), 0.0
+	excess := make([]float64, len(c.Nodes))
+	capacity := 0.0
 	for i, v := range c.Nodes {
 		share := total * m.weight(v) / weights
 		excess[i] = max(0, stored[v].Float()-float64(share*(1+tolerance)))

@@ -205,7 +205,8 @@ func (t *Task) Finish(acts []Action, q Quality) (*Plan, error) {
 		return p, nil
 	}
 
-	bytes, bound := v.Bytes.Float(), 0.0
+	bytes := v.Bytes.Float()
+	bound := 0.0
 	if q.Known {
 		unit, _ := Decimal("1e-" + fmt.Sprint(t.Model.Scale)).Rat().Float64()
 		bound = q.Bound * unit

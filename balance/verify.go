@@ -255,7 +255,8 @@ func (ve *verifier) worstName() string {
 	for i := range ve.m.Ring.Nodes {
 		id := ve.m.Ring.Nodes[i].ID
 		if s, ok := ve.v.Ownership.After[id]; ok && math.Abs(s.Deviation) > worst {
-			worst, name = math.Abs(s.Deviation), id
+			worst = math.Abs(s.Deviation)
+			name = id
 		}
 	}
 	return name

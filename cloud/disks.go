@@ -75,7 +75,8 @@ func (d Disks) MountInstanceStore(ctx context.Context, parent string) (dirs []st
 
 	// The kernel may number the devices differently after a reboot, so the labels decide the mount points.
 	for i := range devices {
-		label, dir := fmt.Sprint(labelPrefix, i), filepath.Join(parent, fmt.Sprint("nvme", i))
+		label := fmt.Sprint(labelPrefix, i)
+		dir := filepath.Join(parent, fmt.Sprint("nvme", i))
 		if !labeled[label] && len(blank) > 0 {
 			if err := d.format(ctx, blank[0], label); err != nil {
 				return nil, err

@@ -364,7 +364,8 @@ func (c *compaction) run(ctx context.Context) error {
 
 // runSteps replaces the inputs range by range; see compact.NextStep. After an error, the completed steps remain.
 func (c *compaction) runSteps(ctx context.Context) error {
-	def, rest := outputDefinition(c.def, c.files), filesNamed(c.files, c.task.Inputs)
+	def := outputDefinition(c.def, c.files)
+	rest := filesNamed(c.files, c.task.Inputs)
 	c.progress.total.Store(dataBytesOf(rest))
 	for first := true; first || len(rest) > 0; first = false {
 		if !first {
@@ -496,7 +497,8 @@ func (t *table) acquireShadowing(inputs []*sstable.Table) (others []*sstable.Tab
 // job returns the job of a step that merges the given inputs.
 func (c *compaction) job(def *schema.Table, inputs []*sstable.Table) *compact.Job {
 	t, s := c.t, c.t.store
-	done, written := c.progress.done.Load(), c.written
+	done := c.progress.done.Load()
+	written := c.written
 	inputBytes := float64(compact.Bytes(inputs))
 	job := &compact.Job{
 		PieceBytes:       t.store.PieceBytes(),

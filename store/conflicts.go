@@ -84,7 +84,8 @@ func (r *Received) EachConflict(ctx context.Context, bytesMax int, visit func(mu
 	if v == nil {
 		return errDropped(t.id)
 	}
-	own, loss := v.refFiles(), v.loss
+	own := v.refFiles()
+	loss := v.loss
 	v.release()
 	defer t.releaseFiles(own)
 
@@ -105,7 +106,8 @@ func (r *Received) eachConflictIn(
 	ctx context.Context, own []*sstable.Table, within token.Range, bytesMax int, visit func([]byte) error,
 ) (err error) {
 	t := r.in.t
-	def, now := t.def.Load(), t.store.opts.Now().Unix()
+	def := t.def.Load()
+	now := t.store.opts.Now().Unix()
 	start, end := row.RangeBounds(within)
 	ours, theirs := t.mergeFiles(def, own, start, end), t.mergeFiles(def, r.files, start, end)
 	defer func() { err = errors.Join(err, ours.Close(), theirs.Close()) }()

@@ -176,7 +176,8 @@ func (l *lostPartitions) add(key []byte) {
 		return
 	}
 	l.count++
-	at, n := l.partitioner.Prefix(key), len(l.ranges)
+	at := l.partitioner.Prefix(key)
+	n := len(l.ranges)
 	extendsLast := n >= lostRangesMax || (n >= exactRangesMax && l.followsLost)
 	r := rangeOfPrefixes(at, at)
 	switch {

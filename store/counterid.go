@@ -90,7 +90,8 @@ func (c *counterID) load(o *Options) error {
 	if err := c.loadID(o); err != nil {
 		return err
 	}
-	name, generations := o.DataDir+"/"+generationsName, new(token.Times)
+	name := o.DataDir + "/" + generationsName
+	generations := new(token.Times)
 	c.generations.Store(generations)
 	switch body, err := generationsEnvelope.Read(o.FS, name); {
 	case errors.Is(err, fs.ErrNotExist):

@@ -97,7 +97,8 @@ func (d *dropRecord) decode(b []byte) error {
 	if err != nil {
 		return err
 	}
-	d.from, d.at = schema.New(keyspaces), at
+	d.from = schema.New(keyspaces)
+	d.at = at
 	return nil
 }
 

@@ -233,7 +233,8 @@ func (t *table) acquireSuspects(file *manifestFile) map[string]*sstable.Table {
 
 // timeExamination returns the result of an examination that follows earlier.
 func (t *table) timeExamination(earlier examination, examine func(*examination) error) (examination, error) {
-	began, e := t.store.opts.Now(), earlier
+	began := t.store.opts.Now()
+	e := earlier
 	if err := examine(&e); err != nil {
 		return examination{}, err
 	}
@@ -302,7 +303,8 @@ func (t *table) examinePresent(ctx context.Context, f *sstable.Table, entry mani
 
 // findLostPartitions reads all partitions of an SSTable, and returns those that are unreadable.
 func (t *table) findLostPartitions(ctx context.Context, f *sstable.Table, logsKeys bool) (*lostPartitions, error) {
-	lost, def := t.newLostPartitions(f), t.def.Load()
+	lost := t.newLostPartitions(f)
+	def := t.def.Load()
 	ps, err := f.Salvage(def, func(key []byte, cause error) error {
 		if logsKeys && key != nil && lost.count < loggedKeysMax && IsUnreadable(cause) {
 			t.store.opts.Log.Warn("a partition is unreadable", "table", def.QualifiedName(), "file", f.Path(),

@@ -264,7 +264,8 @@ func (t *table) openOutputs(dir string, outputs []sstable.Descriptor, created ti
 
 func (t *table) openOptions(dir string, d sstable.Descriptor, created time.Time) sstable.OpenOptions {
 	s := t.store
-	def, keys := t.def.Load(), s.Caches.keys
+	def := t.def.Load()
+	keys := s.Caches.keys
 	if def.Options.Caching["keys"] == "NONE" {
 		keys = s.Caches.blocks
 	}
@@ -469,7 +470,8 @@ func (t *table) writeParts(g *tableMemtable, o sstable.WriterOptions, txn *sstab
 	for i := range outputs {
 		o := o
 		ps, keys := g.memtable.Part(o.Table, i, parts)
-		o.Descriptor, o.Keys = outputs[i], int64(keys)
+		o.Descriptor = outputs[i]
+		o.Keys = int64(keys)
 		writers.Go(func() (err error) {
 			if t.fullParts(g) > 0 {
 				t.store.flusher.slots <- struct{}{}

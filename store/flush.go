@@ -291,7 +291,8 @@ func (fl *flusher) largestTables() (tables []*table) {
 	var active int64
 	for _, t := range all {
 		sizes[t] = t.memoryBytes()
-		most, active = max(most, sizes[t]), active+sizes[t]
+		most = max(most, sizes[t])
+		active = active + sizes[t]
 	}
 	if _, limit := fl.store.memory.usage(); 2*active < limit && !fl.store.memory.mustStall() {
 		return nil

@@ -244,7 +244,8 @@ func (m *LoadMeter) decay() {
 	defer m.mu.Unlock()
 	elapsed := m.s.now() - m.decayed
 	factor := math.Exp2(-elapsed.Hours() / trafficHalfLife.Hours())
-	m.seconds, m.decayed = (m.seconds+elapsed.Seconds())*factor, m.decayed+elapsed
+	m.seconds = (m.seconds + elapsed.Seconds()) * factor
+	m.decayed = m.decayed + elapsed
 	m.secondsBefore *= factor
 	for name := range m.before {
 		m.before[name] *= factor

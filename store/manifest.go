@@ -519,7 +519,8 @@ func (m *manifest) addAbsent(entries map[string]manifestEntry) error {
 
 		e := file.SSTables[name]
 		if e.Cause != causeAbsent {
-			e.Lost, e.Cause = token.Normalize([]token.Range{e.span()}), causeAbsent
+			e.Lost = token.Normalize([]token.Range{e.span()})
+			e.Cause = causeAbsent
 			newlyLost = append(newlyLost, e.span())
 		}
 		absent[name] = e

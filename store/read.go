@@ -137,7 +137,8 @@ func (t *table) readView(c *row.Command, v *view, mode ReadMode) row.Partitions 
 	r.startMeter()
 	p := s.profile.Load()
 	if r.timed = r.timer.shouldTime() || mode != NonBlocking || r.timedTable != t || p != nil; r.timed {
-		r.began, r.timedTable = s.now(), t
+		r.began = s.now()
+		r.timedTable = t
 	}
 	if p != nil {
 		return p.watch(r)
@@ -298,7 +299,8 @@ func (r *readState) getFromFiles(k row.Key) error {
 	r.peeked = r.peeked[:0]
 	r.deferred = r.deferred[:0]
 
-	looked, upTo := 0, int64(math.MinInt64)
+	looked := 0
+	upTo := int64(math.MinInt64)
 	for _, file := range r.files {
 		extent := file.ExtentFor(&r.filter)
 		if extent.Misses(r.filter.Slices) {
@@ -380,7 +382,8 @@ func (r *rangeRead) scan() {
 	resumed := len(r.c.After) > 0 && start.HasKey && start.Inclusive
 	// The scan excludes the partition that is read by key, which would otherwise be returned twice.
 	start.Inclusive = start.Inclusive && !resumed
-	r.ps, r.resume = r.merge(start, r.v.runs), resumed
+	r.ps = r.merge(start, r.v.runs)
+	r.resume = resumed
 }
 
 // merge returns the merged partitions of the memtables and the given SSTables. It begins at the bound lower, and stops

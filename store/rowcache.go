@@ -188,7 +188,8 @@ func (r *readState) readAndCache(k row.Key, at cache.Key, gate *writeStripe) (p 
 		return nil, true, err
 	}
 
-	record, fits := append(r.encoded[:0], 0), false
+	record := append(r.encoded[:0], 0)
+	fits := false
 	if static := full.StaticRow(); static == nil || static.Pieces == nil {
 		record, fits, err = memtable.AppendRecord(record[:0], def, &rowLimiter{full, cachedRowsMax(def)},
 			cachedBytesMax)

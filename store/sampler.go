@@ -335,7 +335,8 @@ func (sa *sampler) update(ctx context.Context, t *table, c candidate, seed uint6
 // beginSample records that a sample covers the SSTables of a view, and forgets those that have left the table. It
 // returns the SSTables that are due, and the others.
 func (g *garbageEstimates) beginSample(v *view) (due, others []candidate) {
-	now, in := v.t.store.opts.Now(), v.conditions()
+	now := v.t.store.opts.Now()
+	in := v.conditions()
 	added := g.unsampledBytes(v.files)
 	dead := v.t.deadCounter()
 

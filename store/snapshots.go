@@ -78,7 +78,8 @@ func (sn *Snapshots) Take(ctx context.Context, tag string, ids []schema.TableID,
 			continue
 		}
 
-		files, isComplete := v.refFiles(), v.loss.IsZero()
+		files := v.refFiles()
+		isComplete := v.loss.IsZero()
 		v.release()
 		defer t.releaseFiles(files)
 		// A restore of the snapshot would miss rows and bring deleted ones back.

@@ -114,7 +114,8 @@ func (s *Store) Flushing() (active, pending int64) {
 	for _, t := range s.liveTables() {
 		if v := t.acquireView(); v != nil {
 			n := int64(len(v.flushing))
-			active, pending = active+min(n, 1), pending+max(n-1, 0)
+			active = active + min(n, 1)
+			pending = pending + max(n-1, 0)
 			v.release()
 		}
 	}

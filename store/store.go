@@ -342,7 +342,8 @@ func (s *Store) openAll() error {
 	lo.SyncInterval = s.opts.Scheduler.SyncInterval
 	lo.OnCorruption = s.onLogCorruption
 	lo.OnSynced, lo.Witness = s.appliers.synced, s.opts.DataDir+"/"+logWitnessName
-	lo.ArchiveBytes, lo.Second = max(s.opts.ArchiveBytes, s.opts.FeedBytes), s.opts.Second
+	lo.ArchiveBytes = max(s.opts.ArchiveBytes, s.opts.FeedBytes)
+	lo.Second = s.opts.Second
 	if s.log, err = commitlog.Open(s.opts.FS, s.opts.LogDir, lo); err != nil {
 		return fmt.Errorf("store: open commit log: %w", err)
 	}

@@ -85,7 +85,8 @@ func (t *table) stats(v *view) TableStats {
 	gcBefore := t.gcBefore(def)
 	var cells, droppable float64
 	for _, f := range v.files {
-		m, memory := f.Meta(), f.Memory()
+		m := f.Meta()
+		memory := f.Memory()
 		if !f.Descriptor().Version.Native() {
 			out.OldFiles++
 		}

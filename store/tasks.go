@@ -80,7 +80,8 @@ const (
 func (p *pendingCount) get(now time.Time, files int, count func() int) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	work, changed := p.n*p.files, max(files-p.files, p.files-files)
+	work := p.n * p.files
+	changed := max(files-p.files, p.files-files)
 	if work < pendingWorkMin || changed > p.files/10 || now.Sub(p.at).Abs() > time.Duration(work)*pendingReuse {
 		p.n = count()
 		p.files = files

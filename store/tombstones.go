@@ -161,7 +161,8 @@ func (t *table) retention(gcBefore token.Times) (r Retention) {
 	options, _ := t.store.opts.compactionOptions(t.def.Load()) // Compactor.run logs this error
 	state := t.compactionState(v)
 	r.Retention = compact.RetentionOf(v.compactionInfos(gcBefore, nil), state, options)
-	r.FileBytes, r.Windowed = compact.Bytes(v.files), options.Strategy == compact.TimeWindow
+	r.FileBytes = compact.Bytes(v.files)
+	r.Windowed = options.Strategy == compact.TimeWindow
 
 	for _, g := range v.memtables() {
 		m := g.memtable.Stats()

@@ -51,7 +51,8 @@ func isIOError(err error) bool {
 
 // withDefaultFormat returns a copy of def that has the defaults of all options that affect how an SSTable is written.
 func withDefaultFormat(def *schema.Table) *schema.Table {
-	plain, defaults := *def, schema.DefaultOptions()
+	plain := *def
+	defaults := schema.DefaultOptions()
 	plain.Options.Compression = defaults.Compression
 	plain.Options.BloomFilterFPChance = defaults.BloomFilterFPChance
 	plain.Options.MinIndexInterval = defaults.MinIndexInterval

@@ -7,10 +7,12 @@ import (
 
 // Merge combines the results of clients that ran parts of one load at the same time. parts must not be empty.
 func Merge(parts []*Result) *Result {
-	all, rate := Sum(parts), uint64(0)
+	all := Sum(parts)
+	rate := uint64(0)
 	all.Seconds, all.Samples = 0, nil
 	for _, p := range parts {
-		all.Seconds, all.Samples = max(all.Seconds, p.Seconds), append(all.Samples, p.Samples...)
+		all.Seconds = max(all.Seconds, p.Seconds)
+		all.Samples = append(all.Samples, p.Samples...)
 		if p.Schedule != nil {
 			rate += p.Schedule.Rate
 			all.Schedule.Rate = rate
@@ -62,7 +64,8 @@ func (c *Counts) UnmarshalBinary(b []byte) error {
 	valid := true
 	next := func() int64 {
 		v, n := binary.Varint(b)
-		b, valid = b[max(n, 0):], valid && n > 0
+		b = b[max(n, 0):]
+		valid = valid && n > 0
 		return v
 	}
 	for *c = (Counts{Sum: next(), Max: next()}); valid && len(b) > 0; {

@@ -507,7 +507,8 @@ const interruptedMax = 2 * time.Second
 // drain waits for the operations in flight to complete. It gives up if the run has stalled, or shortly after ctx is
 // canceled, and returns the number of operations that were still in flight.
 func (r *run) drain(ctx context.Context) int {
-	interrupted, enough := ctx.Done(), (<-chan time.Time)(nil)
+	interrupted := ctx.Done()
+	enough := (<-chan time.Time)(nil)
 	for back := 0; back < r.created; {
 		select {
 		case <-r.free:
@@ -574,7 +575,8 @@ func (r *run) reportIntervals(ended <-chan struct{}) {
 		case <-ticker.C:
 		}
 
-		t, now := r.total(), r.now()
+		t := r.total()
+		now := r.now()
 		if over && !r.cfg.LastInterval {
 			return
 		}

@@ -229,7 +229,8 @@ func (s *slot) prepareAgain() {
 func (l *lane) prepareSince(when int64, kind int) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	conn, last := l.alive(), &l.prepared[kind]
+	conn := l.alive()
+	last := &l.prepared[kind]
 	if conn == nil {
 		return nil
 	}

@@ -132,7 +132,8 @@ func (d *diagnosed) FlushErrors() []error { return d.s.Store.FlushErrors() }
 func (d *diagnosed) LargestSSTable() (table string, bytes int64) {
 	for _, t := range d.s.Store.TableStats() {
 		if t.LargestFile > bytes {
-			table, bytes = t.Table.QualifiedName(), t.LargestFile
+			table = t.Table.QualifiedName()
+			bytes = t.LargestFile
 		}
 	}
 	return table, bytes
@@ -192,7 +193,8 @@ func (s *storage) Shortage() *report.Shortage {
 		PinnedBytes: x.PinnedBytes, UnownedBytes: x.UnownedBytes, DisabledGarbageBytes: x.DisabledGarbageBytes}
 	for _, t := range s.store.Tables() {
 		if t.FileBytes > out.LargestTableBytes && !meta.IsSystemKeyspace(t.Table.Keyspace) {
-			out.LargestTable, out.LargestTableBytes = t.Table.QualifiedName(), t.FileBytes
+			out.LargestTable = t.Table.QualifiedName()
+			out.LargestTableBytes = t.FileBytes
 		}
 	}
 	return out

@@ -94,7 +94,8 @@ func (u *uploader) settings() (report.BackupSettings, bucket.Recipients, error) 
 // archiveLog archives the commit log at the configured interval until ctx is done.
 func (u *uploader) archiveLog(ctx context.Context) {
 	for attempt := 0; ; attempt++ {
-		began, retry := time.Now(), time.Hour
+		began := time.Now()
+		retry := time.Hour
 		if err := u.archive(ctx); errors.Is(err, errUnconfirmed) || errors.Is(err, chain.ErrDiverged) {
 			retry = pause.Backoff{Min: time.Second / 2, Max: 5 * time.Second}.Delay(attempt)
 		}
@@ -129,7 +130,8 @@ func (u *uploader) archive(ctx context.Context) error {
 	}
 	defer u.archiving.Unlock()
 
-	s, began := u.state(), time.Now()
+	s := u.state()
+	began := time.Now()
 	w, err := u.connect(ctx)
 	if err == nil {
 		err = u.admit(ctx, w)
@@ -218,7 +220,8 @@ func (u *uploader) archivePass(ctx context.Context, w *chain.Writer) error {
 		return fmt.Errorf("seal the commit log: %w", err)
 	}
 
-	s, run := u.state(), w.Progress().Run
+	s := u.state()
+	run := w.Progress().Run
 	for full := true; ; {
 		batch, after, err := w.NewBatch(ctx, u.notBefore)
 		if err != nil {
@@ -259,7 +262,8 @@ func (u *uploader) archivePass(ctx context.Context, w *chain.Writer) error {
 
 // gapWhereDisabled passes records to add, but turns chain.NoteDisabled into a gap, which lasts until the next time mark.
 func gapWhereDisabled(add func(*commitlog.Archived) error) func(*commitlog.Archived) error {
-	disabled, inGap := chain.NoteDisabled(), false
+	disabled := chain.NoteDisabled()
+	inGap := false
 	return func(r *commitlog.Archived) error {
 		if r.Kind == commitlog.Note && bytes.Equal(r.Payload, disabled) {
 			inGap = true

@@ -572,7 +572,8 @@ func (u *uploader) status(out *report.BackupNode) {
 	for _, p := range u.pending {
 		out.PendingBytes += p.left
 	}
-	problem, oldest := u.archiveErr, int64(math.MaxInt64)
+	problem := u.archiveErr
+	oldest := int64(math.MaxInt64)
 	for _, t := range chain.Tables(s) {
 		problem = cmp.Or(problem, u.failures[t.ID].err)
 		second := int64(0)

@@ -98,7 +98,8 @@ func (u *uploader) admit(ctx context.Context, w *chain.Writer) error {
 // Identity returns what the backup knows about whether this cluster is a copy of another. diverged is the Unix second
 // since which it is known to be one, or 0. checked is false while this node may still find that out.
 func (b *Backup) Identity(s *meta.State) (diverged int64, checked bool) {
-	settings, u := SettingsOf(s), b.current()
+	settings := SettingsOf(s)
+	u := b.current()
 	if settings.Diverged != nil {
 		return settings.Diverged.Since.Unix(), true
 	}

@@ -238,7 +238,8 @@ func (ins *inspection) findMissing(ctx context.Context, catalog *chain.Catalog, 
 	plan, err := catalog.Plan(ctx, chain.Query{Time: ins.newest})
 	switch {
 	case chain.IsLost(err):
-		ins.missing, ins.unrestorable = err.Error(), true
+		ins.missing = err.Error()
+		ins.unrestorable = true
 	case err != nil:
 		return err
 	case len(plan.Lost) > 0:
@@ -352,7 +353,8 @@ func (b *Backup) pruneIfDue(ctx context.Context, s *meta.State) error {
 // keeps the newest restorable time, so a backup that has stopped working does not expire. Each member prunes its own
 // chain, because only it knows which objects its unfinished base backups will name.
 func (b *Backup) prune(ctx context.Context, settings report.BackupSettings) (horizon int64, sum chain.Pruned, _ error) {
-	s, now := b.opts.Metadata.State(), b.opts.Clock.Steady()
+	s := b.opts.Metadata.State()
+	now := b.opts.Clock.Steady()
 	if settings.Diverged != nil {
 		return 0, sum, errDiverged(settings)
 	}
@@ -483,7 +485,8 @@ func (b *Backup) Metrics() []metrics.Metric {
 			own(func(n report.BackupNode) float64 { return flag(n.Problem != "") })),
 		gauge("backup_diverged", "1 while the backup is stopped because the cluster was rolled back or cloned.",
 			metrics.None, func() (float64, bool) {
-				h, u := b.Health(), b.current()
+				h := b.Health()
+				u := b.current()
 				return flag((h != nil && h.Diverged) || (u != nil && u.divergence() != nil)), h != nil
 			}),
 		gauge("backup_drill_failing", "1 if the last drill has failed, or the scheduled drills are not running.",

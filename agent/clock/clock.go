@@ -135,7 +135,8 @@ func (c *Clock) Now() time.Time {
 // keepAhead). It waits for other members only if the machine's clock has just jumped back.
 func (c *Clock) Micros() int64 {
 	for {
-		last, bound := c.stamps.last.Load(), c.stamps.bound.Load()
+		last := c.stamps.last.Load()
+		bound := c.stamps.bound.Load()
 		now := c.Now().UnixMicro()
 		if (last-now > JumpMin.Microseconds() || c.setBack.Load()) && c.awaitSurvey() {
 			continue
@@ -193,7 +194,8 @@ const passMax = time.Second
 // false, and does nothing, if t is too far in the future.
 func (c *Clock) Pass(t int64) bool {
 	for {
-		last, bound := c.stamps.last.Load(), c.stamps.bound.Load()
+		last := c.stamps.last.Load()
+		bound := c.stamps.bound.Load()
 		switch {
 		case t <= last:
 			return true
@@ -259,7 +261,8 @@ func (c *Clock) writeBounds() {
 	c.mu.Unlock()
 
 	now := c.Now().UnixMicro()
-	stamps, ballots := c.stamps.nextBound(now), c.ballots.bound.Load()
+	stamps := c.stamps.nextBound(now)
+	ballots := c.ballots.bound.Load()
 	// The ballot bound must never be lowered, so a wrong clock would leave it too high for good. To limit that risk,
 	// the bound is advanced with the clock only while ballots are in use.
 	if c.ballots.inUse(now) || c.ballots.last.Load() > ballots {
@@ -292,7 +295,8 @@ func (c *Clock) save(stamps, ballots int64) error {
 
 // Close stores the last timestamp and ballot as the bounds, so that the next start need not wait.
 func (c *Clock) Close() error {
-	stamp, ballot := c.stamps.last.Load(), c.ballots.last.Load()
+	stamp := c.stamps.last.Load()
+	ballot := c.ballots.last.Load()
 	if c.fs == nil || (c.stamps.bound.Load() <= stamp && c.ballots.bound.Load() <= ballot) {
 		return nil
 	}

@@ -179,7 +179,8 @@ func (c *Clock) choose(members []wire.Target, tick int) (out []wire.Target, s *s
 	c.compareLocked()
 
 	all := c.requested != nil || slices.ContainsFunc(c.samples, func(s sample) bool { return !near(s.offset, 0) })
-	free, turns := samplesMax-len(c.samples), 0
+	free := samplesMax - len(c.samples)
+	turns := 0
 	if tick%period == 0 {
 		turns = queriesPerRound
 	}

@@ -254,7 +254,8 @@ func (m *Member) TokenAllocator() func(*meta.State, meta.Node, int) []token.Toke
 
 // allocationFactor returns the replication factor for which the tokens of a new node should be even.
 func (m *Member) allocationFactor(s *meta.State, dc helenus.Datacenter) int {
-	keyspace, factor := m.r.Config.AllocateKeyspace, max(1, m.r.Config.AllocateRF)
+	keyspace := m.r.Config.AllocateKeyspace
+	factor := max(1, m.r.Config.AllocateRF)
 	if keyspace == "" {
 		return factor
 	}

@@ -194,7 +194,8 @@ func notZero(s *setting, field *int, none string) *setting {
 // measured defines a threshold with a unit; an empty value disables it.
 func measured(name string, field *int, units []unit, scale int64) *setting {
 	show := func() string {
-		n, best := int64(*field)*scale, unit{}
+		n := int64(*field) * scale
+		best := unit{}
 		for _, u := range units {
 			if n > 0 && n%u.scale == 0 && u.scale > best.scale {
 				best = u

@@ -107,7 +107,8 @@ type ignoredKeys struct {
 func (l *loader) ignore(key, reason string) {
 	i := slices.IndexFunc(l.ignoredKeys, func(g ignoredKeys) bool { return g.reason == reason })
 	if i < 0 {
-		i, l.ignoredKeys = len(l.ignoredKeys), append(l.ignoredKeys, ignoredKeys{reason: reason})
+		i = len(l.ignoredKeys)
+		l.ignoredKeys = append(l.ignoredKeys, ignoredKeys{reason: reason})
 	}
 	l.ignoredKeys[i].keys = append(l.ignoredKeys[i].keys, key)
 }
@@ -318,7 +319,8 @@ func (l *loader) checkManaged() {
 }
 
 func nearest(name string, known []string) string {
-	best, found := len(name)/3+1, ""
+	best := len(name)/3 + 1
+	found := ""
 	for _, k := range known {
 		if d := distance(name, k); d < best || (d == best && found != "" && k < found) {
 			best, found = d, k

@@ -207,7 +207,8 @@ func New(opts Options) *Coordinator {
 
 	c.writes.New = func() any { return &localWrite{c: c} }
 	c.reads.New = func() any { return &localRead{c: c} }
-	c.deadlines.began, c.deadlines.panics = time.Now(), opts.Panics
+	c.deadlines.began = time.Now()
+	c.deadlines.panics = opts.Panics
 	// Seed the ids from the clock, so that an Ack for a write from before a restart matches no new write.
 	c.forwardedWrites.last = uint64(c.deadlines.began.UnixNano())
 	return c
@@ -234,7 +235,8 @@ func (c *Coordinator) Read(r *Read) {
 	r.keepSpares = false
 	r.failed = nil
 	r.Command.Cancel = r
-	r.Command.Memory, r.oneByOne = r.Memory, len(r.Command.Keys) == 1
+	r.Command.Memory = r.Memory
+	r.oneByOne = len(r.Command.Keys) == 1
 	c.limitLargeRows(r.Command)
 	if r.Memory != nil {
 		r.Command.RowBytesMax /= unreservedShare
@@ -350,7 +352,8 @@ func (c *Coordinator) readDone(r *Read, err error) {
 	}
 	r.Err = readError(err, r.Consistency)
 	r.Took = c.deadlines.now() - r.began
-	took, l := int64(r.Took), &c.stats.Latencies
+	took := int64(r.Took)
+	l := &c.stats.Latencies
 	switch {
 	case r.Command.Keys == nil:
 		l.Ranges.Record(took)

@@ -145,7 +145,8 @@ func (rr *replicatedRead) readMore(c row.Command, mayWait bool, only *replicaCal
 	if only != nil {
 		// There is no spare. The response continues one replica's input to the merge, so another replica's rows would
 		// be counted and repaired as if they were this one's.
-		g.contacts.nodes, g.contacts.blockFor = append(g.contacts.nodes[:0], only.node), 1
+		g.contacts.nodes = append(g.contacts.nodes[:0], only.node)
+		g.contacts.blockFor = 1
 	} else {
 		replicas := rr.p.Replicas(rr.c.opts.Partitioner.Token(c.Keys[0].Bytes))
 		if err := rr.c.chooseContacts(&g.contacts, rr.p, replicas, rr.r.Consistency); err != nil {

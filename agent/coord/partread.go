@@ -260,7 +260,8 @@ func (c *replicaCall) note(call *wire.Call, took time.Duration, send []*replicaC
 // claimLocked grows the read's Claim by a response, and reports whether the Claim pays for it. After an error the read
 // must start again.
 func (r *partRead) claimLocked(m *replica.ReadResponse) (claimed bool, err error) {
-	x, n := r.x, int64(len(m.Data))
+	x := r.x
+	n := int64(len(m.Data))
 	if n > smallResponseBytes {
 		x.lat.rowBytes.Store(n / int64(max(m.Rows, 1)))
 	}

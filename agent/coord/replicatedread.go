@@ -359,7 +359,8 @@ func (rr *replicatedRead) startBatch(signal chan struct{}) (waits bool, err erro
 	}
 	started := rr.partReads[from:]
 	rr.mu.Lock()
-	rr.pending, rr.waits = len(started)+1, signal
+	rr.pending = len(started) + 1
+	rr.waits = signal
 	rr.mu.Unlock()
 	for _, g := range started {
 		rr.startPartRead(g)
@@ -429,7 +430,8 @@ func (rr *replicatedRead) newPart(n int) (g *partRead, ok bool, err error) {
 		g.verb = replica.VerbReadLarge
 		g.bytesMax = smallResponseBytes
 		g.command.MultiReplica = len(from) > 1
-		g.contacts.nodes, g.contacts.blockFor = append(g.contacts.nodes[:0], from...), len(from)
+		g.contacts.nodes = append(g.contacts.nodes[:0], from...)
+		g.contacts.blockFor = len(from)
 		g.prepare(rr, true)
 		return g, true, nil
 	}
@@ -437,7 +439,8 @@ func (rr *replicatedRead) newPart(n int) (g *partRead, ok bool, err error) {
 	if rr.r.Command.TestedLate() {
 		g.command = rr.r.Command.WithoutPredicates()
 	}
-	g.verb, g.bytesMax = replica.VerbReadLarge, min(max(smallResponseBytes, 2*largeResponseBytes/n), largeResponseBytes)
+	g.verb = replica.VerbReadLarge
+	g.bytesMax = min(max(smallResponseBytes, 2*largeResponseBytes/n), largeResponseBytes)
 	if rr.small {
 		g.verb, g.bytesMax = replica.VerbRead, smallResponseBytes
 	}
@@ -454,8 +457,8 @@ func (rr *replicatedRead) newPart(n int) (g *partRead, ok bool, err error) {
 		g.command.Keys = g.key[:]
 		rr.keys = rr.keys[1:]
 		if len(rr.r.Command.Keys) == 1 { // planKeys has already chosen the contacts
-			g.contacts.nodes, g.contacts.blockFor = append(g.contacts.nodes[:0], rr.contacts.nodes...),
-				rr.contacts.blockFor
+			g.contacts.nodes = append(g.contacts.nodes[:0], rr.contacts.nodes...)
+			g.contacts.blockFor = rr.contacts.blockFor
 			g.command.MultiReplica = g.contacts.blockFor > 1
 			g.prepare(rr, false)
 			return g, true, nil

@@ -154,7 +154,8 @@ func (r *Read) deadline() time.Duration {
 // Canceled implements row.Canceler. As in Cassandra, the timeout covers the whole request, however many rows an
 // aggregate or a filter has to read.
 func (r *Read) Canceled() error {
-	now, deadline := r.c.deadlines.now(), r.deadline()
+	now := r.c.deadlines.now()
+	deadline := r.deadline()
 	r.Slow = now-r.began > deadline-now
 	if now < deadline && (r.Abandoned == nil || !r.Abandoned.Load()) {
 		return nil

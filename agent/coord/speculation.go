@@ -36,7 +36,8 @@ func parseSpeculation(s string) speculation {
 	if inner, ok := strings.CutPrefix(u, "MIN("); ok {
 		terms = strings.TrimSuffix(inner, ")")
 	} else if inner, ok := strings.CutPrefix(u, "MAX("); ok {
-		terms, out.max = strings.TrimSuffix(inner, ")"), true
+		terms = strings.TrimSuffix(inner, ")")
+		out.max = true
 	}
 	for _, term := range strings.Split(terms, ",") {
 		term = strings.TrimSpace(term)

@@ -67,7 +67,8 @@ func (c *Coordinator) waitUntilTruncated(ctx context.Context, state *meta.State,
 		return nil // it has been dropped meanwhile
 	}
 
-	ends, asked := make(chan *truncateCall, len(state.Nodes)), 0
+	ends := make(chan *truncateCall, len(state.Nodes))
+	asked := 0
 	for _, n := range p.Topology.Nodes() {
 		if !c.alive(n) {
 			continue

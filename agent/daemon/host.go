@@ -158,7 +158,8 @@ func applyImagePassword(c *config.Config, log *slog.Logger) error {
 	if password != strings.TrimSpace(password) {
 		return fmt.Errorf("%s begins or ends with white space; remove it", imagePasswordVariable)
 	}
-	disk, dir := vfs.NewReal(), c.DataDirectories[0]
+	disk := vfs.NewReal()
+	dir := c.DataDirectories[0]
 	file := vfs.Join(dir, auth.PasswordFile)
 	if _, err := disk.Stat(file); !errors.Is(err, fs.ErrNotExist) {
 		return err // an existing file may be the only record of the superuser's password

@@ -306,7 +306,8 @@ type node struct {
 // the files that were created for it are removed. The exception is trust.ErrUncertain, because the cluster may then
 // know the new key.
 func (s *setup) prepare(c *config.Config, work func(node) error) error {
-	disk, data := vfs.NewReal(), c.DataDirectories[0]
+	disk := vfs.NewReal()
+	data := c.DataDirectories[0]
 	n := node{store: ca.Store{FS: disk, DataDir: data}}
 	metadata := platform.MetadataDir(data)
 

@@ -89,7 +89,8 @@ func (b *batch) addChanges(ctx context.Context, changes []*change) error {
 
 // groupDeletions sets b.deletions, and returns the changes without the further deletions of each range.
 func (b *batch) groupDeletions(changes []*change) []*change {
-	firsts, rest := map[rangeID]*change{}, make([]*change, 0, len(changes))
+	firsts := map[rangeID]*change{}
+	rest := make([]*change, 0, len(changes))
 	b.deletions = map[*change][]*change{}
 	for _, c := range changes {
 		first := c
@@ -210,7 +211,8 @@ func sharedRead(reads []*read, t *schema.Table, replicas []*ring.Node) *read {
 // both the old and the new replicas (rules 5 and 6).
 func (b *batch) chooseReplicas(changes []*change) ([]*ring.Node, error) {
 	t := changes[0].table
-	p, at := b.state.Placement(t.Keyspace), b.state.Partitioner.Token(changes[0].key.Bytes)
+	p := b.state.Placement(t.Keyspace)
+	at := b.state.Partitioner.Token(changes[0].key.Bytes)
 	sets := [2][]*ring.Node{b.def.local(p.Replicas(at)), b.def.local(p.SecondWriteSet(at))}
 	chosen := make([]*ring.Node, 0, len(sets[0]))
 	for _, set := range sets {
@@ -324,7 +326,8 @@ func (b *batch) addRangeDeletion(ctx context.Context, c *change) error {
 		b.addPage(r)
 	}
 	for _, one := range b.deletions[c] {
-		one.applied, one.since = r.includesDeletion(one.written.Deletion), one.second
+		one.applied = r.includesDeletion(one.written.Deletion)
+		one.since = one.second
 		b.events = append(b.events, event{control: rangeDeletion(one, r.progress.below)})
 	}
 	return nil

@@ -305,7 +305,8 @@ func (sp *splitter) add(r *row.Row, s *span) {
 	if sp.byID == nil {
 		sp.byID = map[changeID]*change{}
 	}
-	sp.changes, sp.byID[id] = append(sp.changes, c), c
+	sp.changes = append(sp.changes, c)
+	sp.byID[id] = c
 }
 
 // hasher computes the IDs of changes.

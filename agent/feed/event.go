@@ -279,7 +279,8 @@ func appendQuoted(b, text []byte) []byte {
 	from := 0
 	for i, c := range text {
 		if c == '"' || c == '\\' {
-			b, from = append(append(b, text[from:i]...), '\\'), i
+			b = append(append(b, text[from:i]...), '\\')
+			from = i
 		}
 	}
 	return append(append(b, text[from:]...), '"')

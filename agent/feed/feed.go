@@ -128,7 +128,8 @@ func (f *Feeds) Applied(s *meta.State) {
 
 	v := newView(s, before)
 	defer f.view.Store(v)
-	local, old := v.feedsOn(f.opts.Self), f.allReporters()
+	local := v.feedsOn(f.opts.Self)
+	old := f.allReporters()
 	if len(local)+len(old) == 0 && before != nil {
 		return
 	}

@@ -333,7 +333,8 @@ func appendValue(b []byte, t *types.Type, v []byte) []byte {
 // appendChange appends a write to a row as a JSON object.
 func appendChange(b []byte, t *schema.Table, r *row.Row) []byte {
 	var buffer [writesPerRowMax]int64
-	at, ttl := int64(row.NoTimestamp), r.Liveness.TTL
+	at := int64(row.NoTimestamp)
+	ttl := r.Liveness.TTL
 	for _, one := range writeTimes(buffer[:0], r) {
 		at = max(at, one)
 	}

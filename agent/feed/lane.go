@@ -74,7 +74,8 @@ const (
 )
 
 func newLane(f *Feeds, d *feed, i int, c *counts) *lane {
-	withSchema, slots := sink.KindOf(d.URL) == sink.Kafka && !d.NoSchema, newSlotMap(f.view.Load().Partitioner)
+	withSchema := sink.KindOf(d.URL) == sink.Kafka && !d.NoSchema
+	slots := newSlotMap(f.view.Load().Partitioner)
 	eventsMax := cmp.Or(d.BatchSize, batchEventsMax)
 	l := &lane{
 		Feeds:    f,

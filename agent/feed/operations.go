@@ -127,7 +127,8 @@ func warnOfDeletions(s *meta.State, tables []string) (warnings []string) {
 }
 
 func (f *Feeds) withDefaults(q report.FeedSettings) definition {
-	interval, eventBytes := time.Second/4, int64(16<<20)
+	interval := time.Second / 4
+	eventBytes := int64(16 << 20)
 	switch sink.KindOf(q.URL) {
 	case sink.Kafka:
 		eventBytes = 1000 << 10 // just below a broker's default
@@ -279,7 +280,8 @@ func (f *Feeds) add(s *meta.State, r *record, def definition) error {
 		return err
 	}
 	d := &feed{definition: def, lanes: make([]laneState, def.Lanes), fingerprints: def.fingerprintsIn(s)}
-	d.ID, d.SinkID = feedID(r.nextTerm(f.opts.Clock.Now())), 0
+	d.ID = feedID(r.nextTerm(f.opts.Clock.Now()))
+	d.SinkID = 0
 	d.Diverged, _ = f.opts.Backup.Identity(s)
 	if d.isTail() {
 		d.lanes[0].assign(f.opts.Self.String())

@@ -63,16 +63,19 @@ func (b *batch) newRead(t *schema.Table, replicas []*ring.Node) *read {
 // selectRows adds the sorted changes of a partition.
 func (r *read) selectRows(changes []*change) {
 	command := &r.command
-	command.Keys, command.Filter.Slices = append(command.Keys, changes[0].key), command.Filter.Slices[:0]
+	command.Keys = append(command.Keys, changes[0].key)
+	command.Filter.Slices = command.Filter.Slices[:0]
 	first := 0
 	for i, c := range changes {
 		if i == 0 || compareRows(changes[first], c) != 0 {
-			first, r.targets = i, append(r.targets, new(target))
+			first = i
+			r.targets = append(r.targets, new(target))
 			if !c.written.Static {
 				command.Filter.Slices = append(command.Filter.Slices, row.RowSlice(c.table, c.written.Clustering))
 			}
 		}
-		c.read, c.target = r, r.targets[len(r.targets)-1]
+		c.read = r
+		c.target = r.targets[len(r.targets)-1]
 		c.target.changes = changes[first : i+1]
 	}
 }
@@ -94,7 +97,8 @@ func (r *read) selectRange(deletions []*change) {
 
 // resume skips the pages of a range that an earlier batch has published for the same deletions.
 func (r *read) resume(deletions []*change) {
-	id, ranges := r.deletion.rangeID(), r.batch.published.ranges
+	id := r.deletion.rangeID()
+	ranges := r.batch.published.ranges
 	p := ranges[id]
 	isNew := func(c *change) bool { // as in rule 9
 		since, ok := p.arrivals[c.id]
@@ -238,7 +242,8 @@ func (r *targetReader) readAll(ps row.Partitions) error {
 
 // readPartition reads p to its end, so that all of it is repaired.
 func (r *targetReader) readPartition(p row.Partition) error {
-	key, covering := p.Key().Bytes, p.Deletion()
+	key := p.Key().Bytes
+	covering := p.Deletion()
 	here := func(c *change) bool { return bytes.Equal(c.key.Bytes, key) }
 	err := r.resolve(p.StaticRow(), covering, func(c *change) bool { return here(c) && c.written.Static })
 	for err == nil {
@@ -275,7 +280,8 @@ func (r *targetReader) resolve(current *row.Row, covering row.Deletion, match fu
 		expanded := 0
 		oldest := oldestTombstone(current, covering, r.batch.now)
 		for _, c := range t.changes {
-			c.applied, c.since = r.includes(c, current, covering), min(c.second, oldest)
+			c.applied = r.includes(c, current, covering)
+			c.since = min(c.second, oldest)
 			c.expansion = expansion(row.ColumnsOf(c.table, c.written.Static), c.written.Cells, r.scratch.expansionMax)
 			expanded += c.expansion
 		}

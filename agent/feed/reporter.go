@@ -144,7 +144,8 @@ func (r *reporter) read() (err error) {
 		if d == nil {
 			return errNoFeed(r.created.Name)
 		}
-		tables, ranges := d.tablesIn(s), laneRanges(s.Partitioner, r.created.Lanes)
+		tables := d.tablesIn(s)
+		ranges := laneRanges(s.Partitioner, r.created.Lanes)
 		laneOf := func(table schema.TableID, key []byte) int {
 			if tables[table] == nil {
 				return -1
@@ -183,7 +184,8 @@ func (c *chunk) add(a *commitlog.Archived, laneOf func(schema.TableID, []byte) i
 		if err := codec.Decode(a.Payload, &n); err != nil || n.Scan == nil {
 			return err
 		}
-		c.scans, c.size = append(c.scans, *n.Scan), c.size+len(a.Payload)
+		c.scans = append(c.scans, *n.Scan)
+		c.size = c.size + len(a.Payload)
 	case commitlog.Mutation:
 		c.size++ // so that the cursor also moves through the backlog of other tables
 		m := row.ReadMutation(a.Payload)
@@ -191,7 +193,8 @@ func (c *chunk) add(a *commitlog.Archived, laneOf func(schema.TableID, []byte) i
 			table, key, _ := row.PeekUpdate(update) // the store has checked it
 			if i := laneOf(table, key); i >= 0 {
 				c.updates[i] = field.AppendBlock(types.AppendVInt(c.updates[i], c.end.Second), update)
-				c.first, c.size = cmp.Or(c.first, c.end.Second), c.size+len(update)
+				c.first = cmp.Or(c.first, c.end.Second)
+				c.size = c.size + len(update)
 			}
 		}
 	}

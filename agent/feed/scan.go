@@ -76,7 +76,8 @@ func (l *lane) continueScan(ctx context.Context) bool {
 		}
 		err = l.scanBatch(ctx, s, v.byID(l.id.Feed).scanReason)
 		if errors.Is(err, errMoving) {
-			l.scanAt, err = time.Now().Add(time.Second), nil
+			l.scanAt = time.Now().Add(time.Second)
+			err = nil
 		}
 		if err != nil {
 			return fmt.Errorf("scan: %w", err)
@@ -152,7 +153,8 @@ func (s *scan) percent(p token.Partitioner, lane token.Range, due tableSet) int6
 
 // scanBatch publishes the next pages. It advances l.scan only if the sink has them.
 func (l *lane) scanBatch(ctx context.Context, s *meta.State, reason string) (err error) {
-	b, x := l.newBatch(s), *l.scan
+	b := l.newBatch(s)
+	x := *l.scan
 	b.background = true
 	defer b.releaseRows()
 	isFull := func() bool {
@@ -178,8 +180,10 @@ func (l *lane) scanBatch(ctx context.Context, s *meta.State, reason string) (err
 
 // scanPage adds the events of one read, and moves x past it.
 func (b *batch) scanPage(x *scan, reason string) error {
-	name, p := x.table(&b.def), b.state.Partitioner
-	t, whole := findTable(b.state, name), laneRanges(p, b.def.Lanes)[b.id.Lane]
+	name := x.table(&b.def)
+	p := b.state.Partitioner
+	t := findTable(b.state, name)
+	whole := laneRanges(p, b.def.Lanes)[b.id.Lane]
 	if t == nil || x.Begin == "" || x.fingerprint != fingerprint(b.state, t) {
 		x.start, _ = row.RangeBounds(whole)
 		x.Begin = b.encoder.nextVersion()

@@ -52,7 +52,8 @@ func (f *Feeds) describe(v *view, d *feed, responses polled) report.Feed {
 	var left []int64
 	for _, n := range nodes {
 		if !n.Down {
-			h.LagSeconds, left = max(h.LagSeconds, n.LagSeconds), append(left, n.RetentionLeftBytes)
+			h.LagSeconds = max(h.LagSeconds, n.LagSeconds)
+			left = append(left, n.RetentionLeftBytes)
 		}
 	}
 	if len(left) > 0 {
@@ -98,7 +99,8 @@ func (f *feed) describeNodes(s *meta.State, responses polled) (nodes []report.Fe
 		}
 		status, ok := responses[n.HostID].Feeds[f.ID]
 		shown, host := status.Shown, n.HostID.String()
-		shown.Address, shown.Down = n.Broadcast.Addr().String(), !ok
+		shown.Address = n.Broadcast.Addr().String()
+		shown.Down = !ok
 		for _, l := range f.lanes {
 			if l.Publisher == host {
 				shown.Lanes++

@@ -42,13 +42,15 @@ func (*tail) Close() {}
 func (t *tail) touch() { t.polled.Store(new(time.Now())) }
 
 func (f *Feeds) startTail(ctx context.Context, q report.FeedTail) (report.FeedName, error) {
-	name, t := fmt.Sprintf("tail-%08x", uint32(f.random())), &tail{batches: make(chan []sink.Event)}
+	name := fmt.Sprintf("tail-%08x", uint32(f.random()))
+	t := &tail{batches: make(chan []sink.Event)}
 	t.touch()
 	f.mu.Lock()
 	f.expireTailsLocked()
 	f.tails[name] = t
 	f.mu.Unlock()
-	s, d := f.opts.Metadata.State(), f.withDefaults(report.FeedSettings{
+	s := f.opts.Metadata.State()
+	d := f.withDefaults(report.FeedSettings{
 		Name: name, Tables: []string{q.Table}, URL: tailURL, Lanes: 1, NoInitialScan: true,
 		Limits: report.FeedLimits{RetentionBytes: 1 << 30, EventBytesMax: 1 << 20, OnOversize: report.OversizeKey},
 	})

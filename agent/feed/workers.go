@@ -156,7 +156,8 @@ func (r *retryState) record(err error) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.err == nil {
-		r.since, r.failures = time.Now(), 0
+		r.since = time.Now()
+		r.failures = 0
 	}
 	r.err, r.last = err, time.Now()
 	if err == nil {

@@ -187,7 +187,8 @@ func (h *Hints) store(
 	defer h.mu.Unlock()
 	q := h.queueLocked(to)
 	if !alive && q.downSince == 0 {
-		q.downSince, h.dirty = now.UnixMilli(), true
+		q.downSince = now.UnixMilli()
+		h.dirty = true
 	}
 
 	r := record{began.Millis, began.Epoch, graces.least, mutation}

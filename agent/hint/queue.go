@@ -402,7 +402,8 @@ func (h *Hints) collect(q *queue) {
 		q.oldest = 0
 		h.dirty = true
 	}
-	garbage, last := q.garbage, len(q.segments) == 0
+	garbage := q.garbage
+	last := len(q.segments) == 0
 	q.garbage = nil
 	h.mu.Unlock()
 	if last || (q.active != nil && slices.Contains(garbage, segmentName(q.host, q.active.number))) {

@@ -46,7 +46,8 @@ func needsReaddressing(s *meta.State, host helenus.HostID, mutation []byte, addr
 // writeSets returns the replicas of an update. second is nil unless its partition is moving.
 func writeSets(s *meta.State, t *schema.Table, update []byte) (first, second []*ring.Node) {
 	_, key, _ := row.PeekUpdate(update) // updates has accepted it
-	p, at := s.Placement(t.Keyspace), s.Partitioner.Token(key)
+	p := s.Placement(t.Keyspace)
+	at := s.Partitioner.Token(key)
 	return p.Replicas(at), p.SecondWriteSet(at)
 }
 

@@ -143,7 +143,8 @@ func (h *Hints) updateQueues() {
 		h.mu.Lock()
 		q := h.findLocked(n.HostID)
 		if wasAlive := q == nil || q.downSince == 0; alive != wasAlive {
-			q, since := h.queueLocked(n.HostID), now
+			q := h.queueLocked(n.HostID)
+			since := now
 			if alive {
 				since = 0
 			}

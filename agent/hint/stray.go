@@ -92,7 +92,8 @@ func (h *Hints) searchQueue(ctx context.Context, q *queue) error {
 func (d *delivery) searchSegment(ctx context.Context, s *segment) error {
 	h := d.h
 	h.mu.Lock()
-	pending, size := slices.Clone(s.pending), s.size
+	pending := slices.Clone(s.pending)
+	size := s.size
 	h.mu.Unlock()
 
 	r, err := h.openReader(d.q.host, s, segmentHeader, size)

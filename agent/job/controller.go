@@ -58,7 +58,8 @@ func (r *Runner) control(ctx context.Context, c *Controller) {
 		defer c.Stop()
 	}
 	for ctx.Err() == nil {
-		changed, s := r.opts.States.Changed(), r.opts.States.State()
+		changed := r.opts.States.Changed()
+		s := r.opts.States.State()
 		if err := r.step(ctx, c, s); err == nil {
 			c.wait(ctx, s, changed)
 		} else if ctx.Err() == nil {

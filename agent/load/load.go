@@ -479,7 +479,8 @@ func (loader *Loader) fetchLoad(ctx context.Context, r report.LoadFetchRequest) 
 	if err != nil {
 		return report.Empty{}, err
 	}
-	from, owned := meta.FindNode(l.state, r.From), movement.Owned(l.placement, loader.opts.Members.Self())
+	from := meta.FindNode(l.state, r.From)
+	owned := movement.Owned(l.placement, loader.opts.Members.Self())
 	if from == nil || len(owned) == 0 || r.Session == 0 {
 		return report.Empty{}, errReplicasChanged()
 	}

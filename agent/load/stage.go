@@ -131,7 +131,8 @@ func withIDs(s *meta.State, tables []*schema.Table, id func(i int) schema.TableI
 		if at < 0 {
 			ks := *s.Schema.Keyspaces[live.Keyspace]
 			ks.Tables = map[string]*schema.Table{}
-			at, out = len(out), append(out, &ks)
+			at = len(out)
+			out = append(out, &ks)
 		}
 		t := *live
 		t.SetID(id(i))

@@ -265,7 +265,8 @@ func (l *lookahead) next() ([]token.Range, error) {
 }
 
 func (l *lookahead) start() {
-	s, result := l.steps[0], make(chan error, 1)
+	s := l.steps[0]
+	result := make(chan error, 1)
 	l.running = result
 	go func() { result <- l.compare(s) }()
 }

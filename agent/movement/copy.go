@@ -40,7 +40,8 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 	defer m.copying.Unlock()
 
 	// The release of a donor changes the sources. The next call resumes with them.
-	began, released := s.Movement.CopyEpoch(), len(s.Movement.Released)
+	began := s.Movement.CopyEpoch()
+	released := len(s.Movement.Released)
 	ctx, cancel := m.contextWhile(ctx, func(now *meta.State) bool {
 		runs := now.Movement != nil && now.Movement.Phase != meta.Returning && now.Movement.CopyEpoch() == began
 		// After a replacement was admitted or the metadata recovered, the barrier would reject the rows that are written
@@ -246,7 +247,8 @@ func (m *Mover) round(ctx context.Context, o copyParams, pieces []piece) (left [
 		*batch
 		err error
 	}
-	results, running := make(chan result, fetchesMax), 0
+	results := make(chan result, fetchesMax)
+	running := 0
 	report := func() {
 		if ctx.Err() == nil {
 			status.failed(a.err)
@@ -513,7 +515,8 @@ func (m *Mover) Fetch(
 	total, done func(int64),
 ) error {
 	s := m.opts.Metadata.State()
-	t, n := s.Schema.Table(table), s.Node(from)
+	t := s.Schema.Table(table)
+	n := s.Node(from)
 	if t == nil || n == nil || s.Node(m.opts.Self) == nil {
 		return helenus.Invalid("cannot stream: the table or one of the nodes no longer exists")
 	}

@@ -79,7 +79,8 @@ func splitByDamage(p piece, ranges []token.Range, damaged map[origin]damage) []s
 		d := damaged[origin{p.table.ID, n.HostID}]
 		var next []stretch
 		for _, x := range stretches {
-			rest, with := token.Subtract(x.ranges, d.missing), []*ring.Node{n}
+			rest := token.Subtract(x.ranges, d.missing)
+			with := []*ring.Node{n}
 			next = append(next,
 				stretch{token.Subtract(rest, d.stale), x.missing, x.stale},
 				stretch{token.Intersection(rest, d.stale), x.missing, slices.Concat(x.stale, with)},

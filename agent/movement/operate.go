@@ -59,7 +59,8 @@ func (m *Mover) Ready(ctx context.Context, c meta.BeginMovement) (*meta.State, e
 
 func (m *Mover) ready(ctx context.Context, try func(*meta.State) (*meta.State, error)) (*meta.State, error) {
 	for logged := false; ; logged = true {
-		changed, s := m.opts.Metadata.Changed(), m.opts.Metadata.State()
+		changed := m.opts.Metadata.Changed()
+		s := m.opts.Metadata.State()
 		next, err := try(s)
 		if err == nil || !m.isTransient(s, err) {
 			return next, err

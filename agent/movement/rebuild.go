@@ -141,7 +141,8 @@ func (m *Mover) settle(ctx context.Context, keyspace string) (streamed map[strin
 	streamed = map[string]bool{}
 	began := time.Now()
 	for seen := (*meta.State)(nil); ; {
-		changed, s := m.opts.Metadata.Changed(), m.opts.Metadata.State()
+		changed := m.opts.Metadata.Changed()
+		s := m.opts.Metadata.State()
 		waiting := s.PendingReplications(keyspace)
 		if s.Movement != nil {
 			began = time.Now()

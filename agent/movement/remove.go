@@ -177,7 +177,8 @@ func (p *RemovalPlan) endMovement(s *meta.State, usable nodeSet, r Removal) (_ *
 	dead := slices.DeleteFunc(slices.Clone(r.Hosts),
 		func(id helenus.HostID) bool { return usable(id) || !s.Movement.NeedsDonor(id) })
 	if p.Finishes && len(dead) > 0 {
-		p.step, p.releases = meta.ReleaseDonors{Movement: s.Movement.CopyEpoch(), Hosts: dead}, true
+		p.step = meta.ReleaseDonors{Movement: s.Movement.CopyEpoch(), Hosts: dead}
+		p.releases = true
 		if s, err = meta.Apply(s, p.step); err != nil {
 			return nil, err
 		}
@@ -266,7 +267,8 @@ func (m *Mover) Remove(ctx context.Context, r Removal) error {
 	}
 
 	for {
-		changed, s := m.opts.Metadata.Changed(), m.opts.Metadata.State()
+		changed := m.opts.Metadata.Changed()
+		s := m.opts.Metadata.State()
 		p, err := m.planRemoval(s, r, among(dead))
 		if err != nil && !m.isTransient(s, err) {
 			return m.explainRefusal(s, dead, err)

@@ -112,7 +112,8 @@ func (n *Network) uncompressed(peer helenus.HostID) bool {
 
 // streamed reports whether internode_compression asks for a zstd stream with a peer.
 func (n *Network) streamed(peer helenus.HostID) bool {
-	member, self := n.opts.Log.State().Node(peer), &n.opts.Self
+	member := n.opts.Log.State().Node(peer)
+	self := &n.opts.Self
 	return n.r.Config.InternodeCompression == config.CompressZstd && member != nil &&
 		(member.Datacenter != self.Datacenter || member.Rack != self.Rack)
 }

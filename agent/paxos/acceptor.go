@@ -140,7 +140,8 @@ func (a *Acceptor) prepare(q *wire.Request) {
 
 func (po *prepareOp) decode() (err error) {
 	defer assert.Recover(&err)
-	state, by := po.a.opts.States.State(), po.a.opts.Partitioner
+	state := po.a.opts.States.State()
+	by := po.a.opts.Partitioner
 	find := func(id schema.TableID) *schema.Table { return state.Schema.Table(id) }
 	if po.command, err = po.reader.Read(po.m.Command, find, by); err != nil {
 		return err
@@ -360,7 +361,8 @@ func (po *prepareOp) readTrackingNewest(c *row.Command, mode store.ReadMode, con
 	}
 	seen := row.WatchNewest(ps, po.horizon())
 	err = consume(seen)
-	po.reply.Newest, po.future = max(po.reply.Newest, seen.Timestamp), po.future || seen.Future
+	po.reply.Newest = max(po.reply.Newest, seen.Timestamp)
+	po.future = po.future || seen.Future
 	closeErr := po.a.opts.Store.Finish(ps, err)
 	if err == nil {
 		err = closeErr

@@ -435,7 +435,8 @@ func (a *Acceptor) storeFetched(ctx context.Context, epoch meta.Epoch, fetched [
 func (a *Acceptor) storeInParts(ctx context.Context, epoch meta.Epoch, updates [][]byte) error {
 	const lengthBytes = binary.MaxVarintLen64 // for each update, and for their number
 	for len(updates) > 0 {
-		n, size := 1, len(updates[0])+2*lengthBytes
+		n := 1
+		size := len(updates[0]) + 2*lengthBytes
 		for ; n < len(updates) && size+len(updates[n])+lengthBytes <= a.opts.Store.MutationBytesMax(); n++ {
 			size += len(updates[n]) + lengthBytes
 		}

@@ -20,7 +20,8 @@ import (
 func (po *prepareOp) markDeletedCells(mode store.ReadMode) error {
 	o, r := &po.a.opts, &po.before
 	t, key := po.command.Table, po.command.Keys[0]
-	state, now := o.States.State(), o.Clock.Now().Unix()
+	state := o.States.State()
+	now := o.Clock.Now().Unix()
 	hasUpdate := r.ballot() == r.accepted && len(r.update) > 0 && !row.IsEmptyUpdate(r.update)
 	if r.open() || !hasUpdate || r.hasCurrentUpdate(state, t.ID, key.Bytes, now) {
 		return nil

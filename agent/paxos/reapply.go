@@ -65,10 +65,12 @@ func (a *Acceptor) appliedUpdates(
 		return nil, nil, err
 	}
 
-	s, now := a.opts.States.State(), a.opts.Clock.Now().Unix()
+	s := a.opts.States.State()
+	now := a.opts.Clock.Now().Unix()
 	by := a.opts.Partitioner
 	end := row.Key{Prefix: by.Prefix(until), Bytes: until}
-	wanted, size := m.wanted(), 0
+	wanted := m.wanted()
+	size := 0
 	_, err = a.opts.Ledger.each(ps.Whole(), func(id schema.TableID, key []byte, r *record) (bool, error) {
 		if len(until) > 0 && row.CompareKeys(row.Key{Prefix: by.Prefix(key), Bytes: key}, end, by.CompareTie) > 0 {
 			return false, nil

@@ -72,7 +72,8 @@ func (ls *ledgerScan) scan(r token.Range) (rest []token.Range, err error) {
 	}
 	defer func() { err = cmp.Or(err, reader.Close()) }()
 
-	ps, scratch := reader.Whole(), new(record)
+	ps := reader.Whole()
+	scratch := new(record)
 	var last token.Token
 	for {
 		p, err := ps.Next()
@@ -283,7 +284,8 @@ func (a *Acceptor) applyRepairs(reply *PrepareResponse, table schema.TableID, ke
 	if len(s.RepairRecords)+len(s.Repairs) == 0 {
 		return
 	}
-	at, now := a.opts.Partitioner.Token(key), a.opts.Clock.Now().Unix()
+	at := a.opts.Partitioner.Token(key)
+	now := a.opts.Clock.Now().Unix()
 	if floor := a.floor(s, table, key); !r.ballot().After(floor) {
 		// The floor stands in for the ballot, whether or not the record still exists. Otherwise a deleted record would
 		// look like a partition that never had a round, and a read could mistake that for agreement.

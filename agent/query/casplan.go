@@ -134,7 +134,8 @@ func (p *casPlan) selectColumns(plans []*modifyPlan, looked []*schema.Column) {
 	f := &p.selected
 	f.Statics, f.Regulars = row.NoColumns(plans[0].table)
 	// A single IF EXISTS fails only if the row or static row that it tests is absent, so it never shows its values.
-	onlyExists, tested := len(plans) == 1 && plans[0].ifExists, schema.Static
+	onlyExists := len(plans) == 1 && plans[0].ifExists
+	tested := schema.Static
 	if plans[0].namesRow() {
 		tested = schema.Regular
 	}

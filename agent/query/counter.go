@@ -24,7 +24,8 @@ type counterTerm struct {
 }
 
 func (c *addToCounter) apply(x *execution, m *modifyRun) error {
-	sum, some := int64(0), false
+	sum := int64(0)
+	some := false
 	for _, t := range c.terms {
 		v, err := t.value.Eval(&x.Env, nil)
 		if err != nil {

@@ -94,7 +94,8 @@ func (p *modifyPlan) denylistChange(x *execution) (c meta.EditDenylist, err erro
 
 // checkDenylistSize refuses a key beyond the limits. Cassandra stores such a key, and then ignores it.
 func (ex *execution) checkDenylistSize(c meta.EditDenylist) error {
-	s, all := ex.engine.denylist.Load(), ex.state.Denylist
+	s := ex.engine.denylist.Load()
+	all := ex.state.Denylist
 	for _, key := range c.Add {
 		switch {
 		case all.Contains(meta.DeniedPartition{Keyspace: c.Keyspace, Table: c.Table, Key: key}):

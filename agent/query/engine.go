@@ -159,7 +159,8 @@ type statement interface {
 
 // Execute starts a request. It does not wait for the result; req.Owner is notified at the end.
 func (e *Engine) Execute(req *Request) {
-	req.plan.deadline, req.plan.sessionKeyspace = e.newDeadline(), req.Session.Keyspace
+	req.plan.deadline = e.newDeadline()
+	req.plan.sessionKeyspace = req.Session.Keyspace
 	req.plan.caughtUp = false
 	e.execute(req)
 }

@@ -305,7 +305,8 @@ func (r *selectRun) endGroups(x *execution) error {
 	g := &r.group
 	if r.plan.group.all && !g.open {
 		g.open = true
-		g.Aggregates, g.Firsts = expr.NewAggregates(r.plan.Aggregates), make([][]byte, len(r.plan.Firsts))
+		g.Aggregates = expr.NewAggregates(r.plan.Aggregates)
+		g.Firsts = make([][]byte, len(r.plan.Firsts))
 	}
 	// The iterators have been closed, so the rows that r.view points to are no longer valid.
 	r.view.Row, r.view.Static = nil, nil

@@ -173,7 +173,8 @@ func (ex *execution) guardRequest(p *Protection, s statement) error {
 // guardLevel checks a consistency level against two guardrail lists. It returns an error if the level is among the
 // refused levels, and adds a warning if it is among the warned ones.
 func (ex *execution) guardLevel(kind string, level helenus.Consistency, warned, refused string) error {
-	name, what := level.String(), kind+" consistency levels"
+	name := level.String()
+	what := kind + " consistency levels"
 	list := func(names string) string { return "[" + strings.ReplaceAll(names, " ", ", ") + "]" }
 	switch {
 	case slices.Contains(strings.Fields(refused), name):
@@ -207,7 +208,8 @@ func (ex *execution) warnOnce(text string) {
 // guardPage checks the page size of a SELECT, unless its LIMIT keeps the result within one page.
 func (ex *execution) guardPage(p *selectPlan, rowsMax int) error {
 	size := ex.req.Params.PageSize
-	t, onePage := ex.engine.protection.Load(), p.group == nil && rowsMax <= size
+	t := ex.engine.protection.Load()
+	onePage := p.group == nil && rowsMax <= size
 	if t == nil || !isSet(t.PageSize) || onePage || meta.IsSystemKeyspace(p.Table.Keyspace) {
 		return nil
 	}

@@ -650,7 +650,8 @@ func (m *modifyRun) row(x *execution, p *modifyPlan, components [][]byte) error 
 	if p.makesRow && p.table.Compact == schema.NotCompact {
 		l := row.Liveness{Timestamp: m.timestamp, LocalTime: row.NoDeletionTime}
 		if m.ttl > 0 {
-			l.TTL, l.LocalTime = m.ttl, m.now+int64(m.ttl)
+			l.TTL = m.ttl
+			l.LocalTime = m.now + int64(m.ttl)
 		}
 		m.builder.Liveness(l)
 	}

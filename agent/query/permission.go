@@ -16,7 +16,8 @@ func (ex *execution) access() *sessionAccess { return ex.engine.access(ex.req.Se
 
 // access returns what a session may do under some metadata. It caches the result in the Session.
 func (e *Engine) access(s *Session, state *meta.State) *sessionAccess {
-	a, g := s.access.Load(), e.opts.Auth
+	a := s.access.Load()
+	g := e.opts.Auth
 	if a == nil || !a.rights.ValidFor(state.Roles) {
 		a = &sessionAccess{rights: g.Rights(state.Roles, s.User),
 			refused: g.Check(state.Roles, s.Principal, s.Client.Addr())}

@@ -52,7 +52,8 @@ func (ex *execution) logQueries(err *helenus.Error) {
 		}
 		q.Text, q.Keyspace = s.text, s.keyspace
 		if aboutRoles || mentionsPassword(s.text) {
-			q.Text, values = parse.HideValues(s.text), nil
+			q.Text = parse.HideValues(s.text)
+			values = nil
 		}
 		q.Values, q.Truncated = appendLiterals(q.Values[:0], values, s.markers)
 		ex.engine.opts.Audit.LogQuery(&q)

@@ -44,7 +44,8 @@ func (ex *execution) guardDisks(m *modifyRun) error {
 	stuffed := false
 	for i := range m.builder.Len() {
 		t, key := m.builder.Partition(i)
-		placement, tok := ex.state.Placement(t.Keyspace), o.Partitioner.Token(key)
+		placement := ex.state.Placement(t.Keyspace)
+		tok := o.Partitioner.Token(key)
 		if placement == nil {
 			continue
 		}
@@ -58,7 +59,8 @@ func (ex *execution) guardDisks(m *modifyRun) error {
 		}
 	}
 
-	now, last := ex.started.Unix(), ex.engine.diskWarned.Load()
+	now := ex.started.Unix()
+	last := ex.engine.diskWarned.Load()
 	if stuffed && now-last >= diskWarningSeconds && ex.engine.diskWarned.CompareAndSwap(last, now) {
 		ex.warn("Guardrail replica_disk_usage violated: Replica disk usage exceeds warning threshold")
 	}
@@ -137,7 +139,8 @@ func (ex *execution) guardRow(p *Protection, t *schema.Table, r *row.Row) error 
 		for ; to < len(r.Cells) && r.Cells[to].Column == r.Cells[from].Column; to++ {
 			c := &r.Cells[to]
 			if c.Flags&row.Tombstone == 0 {
-				items, size = items+1, size+cellBytes+len(c.Path)+len(c.Value)
+				items = items + 1
+				size = size + cellBytes + len(c.Path) + len(c.Value)
 				if err := ex.guardTerms(p, t, col, c); err != nil {
 					return err
 				}
@@ -220,7 +223,8 @@ func (ex *execution) guardTimestamp(table string, at int64) error {
 		return nil
 	}
 
-	limits, now := ex.protection(), ex.started.UnixMicro()
+	limits := ex.protection()
+	now := ex.started.UnixMicro()
 	for _, g := range []struct {
 		name, where, reason string
 		threshold           [2]int

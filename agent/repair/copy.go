@@ -97,7 +97,8 @@ func (h holdings) totals() []int64 {
 func (h holdings) lacking(replica, source int, ranges []token.Range) (out []token.Range, bytes int64) {
 	for i, s := range h[source].Sizes {
 		if h[replica].Sizes[i].Bytes <= s.Bytes/copySizeRatio {
-			out, bytes = append(out, ranges[i]), bytes+s.Bytes
+			out = append(out, ranges[i])
+			bytes = bytes + s.Bytes
 		}
 	}
 	return out, bytes
@@ -232,7 +233,8 @@ func (r *Repairs) copy(ctx context.Context, q *wire.Request) (wire.Message, erro
 
 // copyOf returns the copy for m, starting it if necessary. It also drops the copies that are no longer wanted.
 func (r *Repairs) copyOf(m *copyRequest) *copying {
-	name, state := string(m.AppendTo(nil)), r.opts.Metadata.State()
+	name := string(m.AppendTo(nil))
+	state := r.opts.Metadata.State()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for other, c := range r.copying {

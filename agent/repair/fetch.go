@@ -120,7 +120,8 @@ func (se *session) fetchPage(ctx context.Context, at int, q *rowsRequest) (*page
 	}
 	for next := *q; len(a.ResponseID) > 0; {
 		var piece rowsResponse
-		next.ResponseID, next.Offset = a.ResponseID, uint64(len(a.Data))
+		next.ResponseID = a.ResponseID
+		next.Offset = uint64(len(a.Data))
 		switch err := ask(ctx, se.r, se.to[at], verbRows, &next, &piece); {
 		case err != nil:
 			return nil, err
@@ -129,7 +130,8 @@ func (se *session) fetchPage(ctx context.Context, at int, q *rowsRequest) (*page
 		case len(a.Data)+len(piece.Data) > responseBytesMax:
 			return nil, errors.New("a row is larger than 1 GiB: delete it, or some of its collection elements")
 		}
-		a.ResponseID, a.Data = piece.ResponseID, append(a.Data, piece.Data...)
+		a.ResponseID = piece.ResponseID
+		a.Data = append(a.Data, piece.Data...)
 	}
 	rows, partial, err := cutPartialRows(a.Data)
 	if err != nil {

@@ -197,7 +197,8 @@ func (c *remoteCells) Next() (cells []row.Cell, _ error) {
 // fetch returns the next page.
 func (c *remoteCells) fetch() ([]row.Cell, error) {
 	s := c.of.s
-	key, at := c.of.Key(), c.first.Clustering
+	key := c.of.Key()
+	at := c.first.Clustering
 	q := rowsRequest{about: s.request.about, Key: key.Bytes, Until: at.Order, UntilValues: at.Values,
 		AfterCell: c.after}
 	a, err := s.ask(&q)
@@ -217,7 +218,8 @@ func (c *remoteCells) fetch() ([]row.Cell, error) {
 		return nil, err
 	}
 
-	r, inRange := p.StaticRow(), row.Live()
+	r := p.StaticRow()
+	inRange := row.Live()
 	for r == nil && !c.first.Static {
 		u, err := p.Next()
 		if err != nil {

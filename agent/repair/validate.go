@@ -11,7 +11,8 @@ import (
 // repair of their range. No replica should lack such data. If one does, either a disk has lost data or old SSTables
 // were imported. Views are skipped, because each change rewrites a view row with its old timestamps.
 func (se *session) countLostRows(t *schema.Table, mutation []byte) (n int64, err error) {
-	state, p := se.r.opts.Metadata.State(), se.r.opts.Partitioner
+	state := se.r.opts.Metadata.State()
+	p := se.r.opts.Partitioner
 	if !se.s.Preview || t.View != nil || len(state.RepairedTimes(t.ID).Steps) == 0 {
 		return 0, nil
 	}

@@ -134,7 +134,8 @@ func (c *Count) formGroup() (err error) {
 		return nil
 	}
 
-	now, sizeBytes := time.Now(), len(c.Mutation)
+	now := time.Now()
+	sizeBytes := len(c.Mutation)
 	bytesMax := min(groupBytesMax, c.r.opts.Store.MutationBytesMax()/2)
 	behindDeletion := false
 	c.followers = c.queue.takeCounts(groupCountsMax-1, func(o *Count) bool {
@@ -170,7 +171,8 @@ func (c *Count) Partitions(ps row.Partitions) error {
 	id := c.r.opts.Store.CounterID(c.Self, c.State.Partitioner.Token(c.Key().Bytes))
 	// A new table and a TRUNCATE start new shards, because the import of a snapshot may bring back any version of the
 	// old ones.
-	table, hash := c.Table().ID, fnv.New64a()
+	table := c.Table().ID
+	hash := fnv.New64a()
 	_, _ = hash.Write(table[:]) // cannot fail
 	binary.BigEndian.PutUint64(id[:], binary.BigEndian.Uint64(id[:])^hash.Sum64())
 	update, err := c.group.Append(nil, ps, id, c.Now.UnixMicro())

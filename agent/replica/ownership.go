@@ -148,8 +148,10 @@ func Span(p token.Partitioner, tokens []token.Token, start, end row.Bound) (firs
 // misrouted counts and logs a request for a token that this node does not replicate, and returns
 // the request's error.
 func (r *Replica) misrouted(s *meta.State, t *schema.Table, tok token.Token) error {
-	total, text := r.stats.Misrouted.Add(1), s.Partitioner.Format(tok)
-	now, next := time.Now().UnixNano(), r.nextMisroutedLog.Load()
+	total := r.stats.Misrouted.Add(1)
+	text := s.Partitioner.Format(tok)
+	now := time.Now().UnixNano()
+	next := r.nextMisroutedLog.Load()
 	if now >= next && r.nextMisroutedLog.CompareAndSwap(next, now+int64(misroutedLogInterval)) {
 		r.opts.Log.Error("rejected a request for a token that this node does not replicate; please report this bug",
 			"table", t.QualifiedName(), "token", text, "epoch", s.Epoch, "total", total)

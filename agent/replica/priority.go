@@ -60,7 +60,8 @@ func decodeUpdate(s *meta.State, update []byte) *row.Update {
 		return nil
 	}
 
-	t, u := s.Schema.Table(id), new(row.Update)
+	t := s.Schema.Table(id)
+	u := new(row.Update)
 	if t == nil || u.Reset(update, t, s.Partitioner) != nil {
 		return nil
 	}

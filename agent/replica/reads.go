@@ -71,7 +71,8 @@ func (rr *ReadRequest) AppendTo(dst []byte) []byte {
 // Decode implements wire.Message. Command stays encoded, because decoding it needs the schema.
 func (rr *ReadRequest) Decode(b []byte) error {
 	r := field.Read(b)
-	epoch, flags := meta.Epoch(r.Uvint()), r.Flags(readAsked|readTraced|readAllTombstones)
+	epoch := meta.Epoch(r.Uvint())
+	flags := r.Flags(readAsked | readTraced | readAllTombstones)
 	if flags&readAsked == 0 {
 		r.Failf("neither data nor a digest is requested")
 	}

@@ -43,7 +43,8 @@ func (v *viewedWrite) addCopies(f *matview.Feed, streamed *store.Received) {
 
 // readPage returns the view updates for the next page of a row.
 func (r *Replica) readPage(c rowCopy) ([][]byte, error) {
-	page, found := &CopyPage{Copy: c.Copy, PieceBytes: r.ViewPieceBytes()}, false
+	page := &CopyPage{Copy: c.Copy, PieceBytes: r.ViewPieceBytes()}
+	found := false
 	var err error
 	if c.streamed != nil {
 		err = c.streamed.Read(r.ctx, c.Command(), func(ps row.Partitions) error {

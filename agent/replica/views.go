@@ -123,7 +123,8 @@ func (r *Replica) newViewedWrite(w *LocalWrite, deadline time.Time) (*viewedWrit
 
 	if v != nil {
 		slices.Sort(v.queues)
-		v.queues, v.deadline = slices.Compact(v.queues), deadline
+		v.queues = slices.Compact(v.queues)
+		v.deadline = deadline
 		if onlyDeletes(s, w.Mutation) {
 			v.update.Priority = store.Deletes
 		}
@@ -249,7 +250,8 @@ func (v *viewedWrite) stage() (err error) {
 func (v *viewedWrite) stageBatch(id [16]byte, mutation []byte) error {
 	v.staged = append(v.staged, id)
 	v.r.staging.Store(id, nil)
-	t, done := v.state.Schema.Find("system", "batches"), make(stagedWrite, 1)
+	t := v.state.Schema.Find("system", "batches")
+	done := make(stagedWrite, 1)
 	staged := appendBatchRow(nil, t, id, BatchStart(v.state, id).Epoch, mutation, false)
 	w := &store.PendingWrite{Mutation: staged, Owner: done, Deadline: time.Now().Add(writeWaitMax),
 		Priority: v.r.priorityOf(v.w)}
@@ -283,7 +285,8 @@ func (v *viewedWrite) commit(staged bool) {
 	v.stored.SkipDropped = v.w.SkipDropped
 
 	if len(v.update.Batches) > 0 {
-		t, all := v.state.Schema.Find("system", "batches"), [][]byte{v.w.Mutation}
+		t := v.state.Schema.Find("system", "batches")
+		all := [][]byte{v.w.Mutation}
 		for _, b := range v.update.Batches {
 			if staged {
 				b.Mutation = nil
@@ -314,7 +317,8 @@ func (v *viewedWrite) viewsDifferIn(s *meta.State) (differ bool) {
 		return false
 	}
 	eachPartition(v.w.Mutation, func(id schema.TableID, key []byte) {
-		was, now := v.state.Schema.Table(id), s.Schema.Table(id)
+		was := v.state.Schema.Table(id)
+		now := s.Schema.Table(id)
 		if was != nil && now != nil {
 			differ = differ || !slices.Equal(v.r.viewsToUpdate(v.state, was, key), v.r.viewsToUpdate(s, now, key))
 		}

@@ -150,7 +150,8 @@ func (t *timedConn) receive(fd uintptr) bool {
 			t.blocked = true
 			return false
 		}
-		t.n, t.errno = max(0, n), err
+		t.n = max(0, n)
+		t.errno = err
 		if err == nil {
 			t.stamp = stampOf(t.control[:controlled])
 		}

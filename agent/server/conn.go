@@ -250,7 +250,8 @@ const clockEvery = 8
 func (c *conn) beginTime() time.Time {
 	c.sinceRead++
 	if c.sinceRead > clockEvery || c.late || c.server.queue.isOverloaded(c.begins) {
-		c.begins, c.sinceRead = c.server.now(), 0
+		c.begins = c.server.now()
+		c.sinceRead = 0
 	}
 	return c.begins
 }

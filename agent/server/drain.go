@@ -37,7 +37,8 @@ func (s *Server) drain() {
 	defer ticker.Stop()
 
 	for now := began; ; now = <-ticker.C {
-		open, elapsed := s.all(), now.Sub(began)
+		open := s.all()
+		elapsed := now.Sub(began)
 		if len(open) == 0 {
 			return
 		}

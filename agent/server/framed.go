@@ -141,7 +141,8 @@ func (l *Link) readFrame() (frame []byte, err error) {
 	if frame, err = l.readTo(nil, 4); err != nil {
 		return nil, err
 	}
-	size, limit := int(int32(binary.BigEndian.Uint32(frame))), c.server.opts.FrameBytesMax
+	size := int(int32(binary.BigEndian.Uint32(frame)))
+	limit := c.server.opts.FrameBytesMax
 	if size < 0 {
 		return nil, helenus.Errorf(helenus.CodeProtocol, "The unframed transport is not supported; use the framed one")
 	}
@@ -228,7 +229,8 @@ func (l *Link) run(request []byte) (response []byte, failed bool) {
 	defer func() {
 		if caught := assert.Caught(recover()); caught != nil {
 			c.server.opts.Panics.Report(caught, "client", c.session.Client)
-			response, failed = l.handler.Refuse(request, caught), true
+			response = l.handler.Refuse(request, caught)
+			failed = true
 		}
 	}()
 	if c.unauthenticated { // as in CQL, such a client must not use up the memory and the rate of all the others

@@ -57,7 +57,8 @@ func (c *conn) enter(sizeBytes, cost int) (warning string, refused *helenus.Erro
 		return warning, nil
 	}
 
-	limit, memory := c.server.limits.Load().InFlightPerHost, c.server.opts.Budget
+	limit := c.server.limits.Load().InFlightPerHost
+	memory := c.server.opts.Budget
 	if need := int64(cost + c.held); need > memory.Limit() {
 		// Drivers retry Overloaded, which cannot help here.
 		return "", helenus.Invalid("Request of %d bytes needs %d bytes of memory, but all "+

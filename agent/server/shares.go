@@ -99,7 +99,8 @@ func (t *timeSlice) finish(now time.Time) {
 	if t.started.IsZero() {
 		return
 	}
-	took, outcome := now.Sub(t.started), t.outcome.Load()
+	took := now.Sub(t.started)
+	outcome := t.outcome.Load()
 	t.started = time.Time{}
 	if outcome == refusedHot {
 		return // like any rejection, it is free

@@ -274,7 +274,8 @@ func (d *decoder) skipElements(types []byte, depth int) {
 func (d *decoder) fields(name string, n int, tag func(int) (int16, bool), value func(int) reflect.Value) {
 	var seen uint64
 	for typ := byte(d.number(1)); typ != typeStop; typ = byte(d.number(1)) {
-		id, i := int16(d.number(2)), 0
+		id := int16(d.number(2))
+		i := 0
 		for ; i < n; i++ {
 			if known, _ := tag(i); known == id {
 				break
@@ -296,7 +297,8 @@ func (d *decoder) fields(name string, n int, tag func(int) (int16, bool), value 
 
 // length reads the header of a list or map, whose elements must have the given types.
 func (d *decoder) length(types ...byte) int {
-	got, n := d.take(len(types)), d.size()
+	got := d.take(len(types))
+	n := d.size()
 	if n > 0 && !slices.Equal(got, types) {
 		d.fail("a list or map has elements of the wrong type")
 		return 0
@@ -334,7 +336,8 @@ func (d *decoder) value(v reflect.Value) {
 	case typeMap:
 		v.Set(reflect.MakeMap(t))
 		for n := d.length(typeBinary, typeOf(t.Elem())); n > 0 && d.err == nil; n-- {
-			key, element := reflect.New(t.Key()).Elem(), reflect.New(t.Elem()).Elem()
+			key := reflect.New(t.Key()).Elem()
+			element := reflect.New(t.Elem()).Elem()
 			d.value(key)
 			d.value(element)
 			v.SetMapIndex(key, element)

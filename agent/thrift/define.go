@@ -172,7 +172,8 @@ func (p *classParser) components(class, use string) (out []*schema.Column, compo
 			if component == "" {
 				p.err = cmp.Or(p.err, error(helenus.Invalid("The %s %s lacks the type of a component", use, class)))
 			}
-			out, from = append(out, p.simple(component, "component of a "+use)), i+1
+			out = append(out, p.simple(component, "component of a "+use))
+			from = i + 1
 		case c == '(':
 			depth++
 		case c == ')':
@@ -211,12 +212,14 @@ func (def *CfDef) shape() (*shape, error) {
 		return nil, unsupported("declared columns (column_metadata) in %s column families", h.layout)
 	}
 	for _, d := range def.Columns {
-		c, comparator := p.simple(d.Validator, "validator"), h.clustering[0].Type
+		c := p.simple(d.Validator, "validator")
+		comparator := h.clustering[0].Type
 		c.Name = schema.DeclaredName(comparator, d.Name[:min(len(d.Name), math.MaxUint16)])
 		if len(d.Name) == 0 || !slices.Equal(schema.ThriftName(comparator, c.Name), d.Name) {
 			return nil, helenus.Invalid("Column name %#.100x is not valid for comparator %s", d.Name, def.Comparator)
 		}
-		h.declared, h.layout = append(h.declared, c), schema.ThriftDeclared
+		h.declared = append(h.declared, c)
+		h.layout = schema.ThriftDeclared
 	}
 	return h, p.err
 }

@@ -31,7 +31,8 @@ func (s *session) describeSchemaVersions() (map[string][]string, error) {
 	for _, n := range s.state.Nodes {
 		version, known := members.SchemaVersion(n.HostID)
 		if n.HostID == members.Self() {
-			version, known = s.state.SchemaVersion(), true
+			version = s.state.SchemaVersion()
+			known = true
 		}
 		name := "UNREACHABLE"
 		if known {
@@ -106,7 +107,8 @@ func (f *family) describe() CfDef {
 	for _, d := range f.declaredIn(row.AllRows()) {
 		c := ColumnDef{Name: d.name, Validator: classOf(false, d.Column)}
 		if x := f.indexOn(d.Name); x != nil {
-			c.IndexType, c.IndexName = new(indexType(x)), x.Name
+			c.IndexType = new(indexType(x))
+			c.IndexName = x.Name
 		}
 		def.Columns = append(def.Columns, c)
 	}
@@ -154,7 +156,8 @@ func (s *session) describeLocalRing(keyspace string) ([]TokenRange, error) {
 
 // ring lists the ranges with their replicas in one datacenter or, if only is empty, in all.
 func (s *session) ring(keyspace string, only helenus.Datacenter) (out []TokenRange, _ error) {
-	placement, p := s.state.Placement(keyspace), s.state.Partitioner
+	placement := s.state.Placement(keyspace)
+	p := s.state.Partitioner
 	if placement == nil {
 		return nil, helenus.Invalid("No such keyspace: %s", keyspace)
 	}
@@ -209,7 +212,8 @@ func (s *session) describeSplitsEx(name, start, end string, rowsPerSplit int32) 
 	p := s.state.Partitioner
 	var split func(left, right token.Token, parts int)
 	split = func(left, right token.Token, parts int) {
-		rows, middle := rowsInRing*p.Share(left, right), p.Midpoint(left, right)
+		rows := rowsInRing * p.Share(left, right)
+		middle := p.Midpoint(left, right)
 		if rows <= float64(rowsPerSplit) || parts == 1 || middle == left || middle == right {
 			out = append(out, CfSplit{p.Format(left), p.Format(right), int64(rows)})
 			return

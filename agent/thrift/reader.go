@@ -71,7 +71,8 @@ func (r *reader) setLimits() {
 		rows = max(rows, batchCells/10)
 	}
 	// A replica counts a partition as soon as it begins, so the limit must not be reached within the last one.
-	l.Partitions, l.Rows = rows+1, min(rows*l.PerPartition, max(rows, l.PerPartition, batchCells))
+	l.Partitions = rows + 1
+	l.Rows = min(rows*l.PerPartition, max(rows, l.PerPartition, batchCells))
 }
 
 func (r *reader) full() bool { return len(r.rows) >= r.rowsMax }
@@ -202,7 +203,8 @@ func (b *rowBuilder) merge(p row.Partition) (err error) {
 			continue
 		}
 		if order == 0 { // the column had a value before it was declared
-			cell, next = newer(cell, &next.Cells[0]), nil
+			cell = newer(cell, &next.Cells[0])
+			next = nil
 		}
 		err = b.add([][]byte{declared[0].name}, cell)
 		declared = declared[1:]

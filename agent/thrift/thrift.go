@@ -192,7 +192,8 @@ func (s *session) dispatch(h Header, body []byte) (result any, err error) {
 	}
 
 	method := reflect.ValueOf(c.method)
-	args, fields := []reflect.Value{reflect.ValueOf(s)}, []Field(nil)
+	args := []reflect.Value{reflect.ValueOf(s)}
+	fields := []Field(nil)
 	for i := 1; i < method.Type().NumIn(); i++ {
 		arg := reflect.New(method.Type().In(i))
 		args = append(args, arg.Elem())

@@ -256,7 +256,8 @@ func (w *writer) deleteSpan(s span, timestamp int64) error {
 // cas writes the columns in set if the columns in expect have the expected values. If expect is empty, it writes them
 // only if the row has no columns.
 func (s *session) cas(key []byte, name string, expect, set *[]Column, serial, commit Level) (*CASResult, error) {
-	expected, updates := *cmp.Or(expect, new([]Column)), *cmp.Or(set, new([]Column))
+	expected := *cmp.Or(expect, new([]Column))
+	updates := *cmp.Or(set, new([]Column))
 	w, err := s.newWriter(name, key)
 	switch {
 	case err != nil:

@@ -18,7 +18,8 @@ func (t *Tracer) mutation(p *Part) []byte {
 	if p.Session.Command == RepairCommand {
 		ttl = t.opts.RepairTTL
 	}
-	tables, w := t.opts.States.State().Schema, newRowWriter(t.opts.Now(), ttl)
+	tables := t.opts.States.State().Schema
+	w := newRowWriter(t.opts.Now(), ttl)
 
 	w.begin(tables.Find(Keyspace, "sessions"), p.ID)
 	if client := p.Session.Client; client.IsValid() {

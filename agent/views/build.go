@@ -156,7 +156,8 @@ func (b *build) epochOf(s *meta.State) meta.Epoch {
 
 // sendPages reads the rest of the base table, and starts the writes of each page.
 func (b *build) sendPages(ctx context.Context, by token.Partitioner) error {
-	p, read := newPage(b.view), b.written
+	p := newPage(b.view)
+	read := b.written
 	if read.Key != nil {
 		key := row.Key{Prefix: by.Prefix(read.Key), Bytes: read.Key}
 		p.next = row.Bound{Key: key, HasKey: true, Inclusive: read.After != nil}

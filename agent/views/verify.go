@@ -249,7 +249,8 @@ func (b *Builder) differingRows(
 					return nil
 				}
 				d := found[at]
-				d.hashes, d.newest[side] = d.hashes+sign*s.hash(), s.newest
+				d.hashes = d.hashes + sign*s.hash()
+				d.newest[side] = s.newest
 				found[at] = d
 				if _, wanted := kept[at]; look == confirmPasses && !wanted {
 					s.fix, err = fix(s)

@@ -88,7 +88,8 @@ func repairedSince(s *meta.State, up availability, v *schema.Table) int64 {
 	if len(ranges) == 0 {
 		return 0
 	}
-	times, since := s.RepairedTimes(v.View.Base), int64(meta.Never)
+	times := s.RepairedTimes(v.View.Base)
+	since := int64(meta.Never)
 	for _, r := range ranges {
 		since = min(since, times.Least(r))
 	}
@@ -149,9 +150,10 @@ func (b *Builder) verifyAsJob(ctx context.Context, v *schema.Table) {
 			p.Begin(0, "rows")
 			summary, err := limited.Verify(ctx, v, false, p.Add)
 			if errors.Is(err, errLarge) {
-				summary, err = fmt.Sprintf("not verified, because the base table is larger than %d MiB: use "+
+				summary = fmt.Sprintf("not verified, because the base table is larger than %d MiB: use "+
 					"ctl verifyview",
-					watchedBytesMax>>20), nil
+					watchedBytesMax>>20)
+				err = nil
 			}
 			if failure, ok := errors.AsType[*helenus.Error](err); ok && failure.Code == helenus.CodeUnavailable {
 				summary = "not verified, because a quorum of some range is down: start or replace those nodes"

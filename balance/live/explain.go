@@ -158,7 +158,8 @@ func explainDomain(members []member, by string, tolerance float64) []report.Node
 			func(a, b report.LoadCause) int { return cmp.Compare(math.Abs(b.Amount), math.Abs(a.Amount)) })
 
 		// A cause that all nodes share, such as snapshots, does not explain why one of them differs.
-		side, most := math.Copysign(1, n.ActualRatio-1), tolerance/3*part*actual
+		side := math.Copysign(1, n.ActualRatio-1)
+		most := tolerance / 3 * part * actual
 		for _, c := range n.Causes {
 			if c.Cause == report.CauseRanges && math.Abs(n.ExpectedRatio-1) <= tolerance {
 				continue // no plan would change them

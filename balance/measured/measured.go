@@ -103,7 +103,8 @@ func JoinTokens(
 	if err != nil {
 		return nil, err
 	}
-	p, node := newProblem(t), t.Model.ByID[j.ID]
+	p := newProblem(t)
+	node := t.Model.ByID[j.ID]
 	p.start[node], p.movable = tokens, []int{node}
 	s := p.newSearch(0)
 	if s.worst() <= p.tolerance || s.followsTokenShares(node) {
@@ -122,7 +123,8 @@ func (s *state) followsTokenShares(node int) bool {
 	m := s.Model
 	expected := make([]float64, len(s.loads))
 	for _, place := range m.Places {
-		l, sums := s.replay.Layout(place.Domain), s.curves[place].load
+		l := s.replay.Layout(place.Domain)
+		sums := s.curves[place].load
 		for i, right := range l.Tokens {
 			width := balance.Distance(l.Tokens[(i+len(l.Tokens)-1)%len(l.Tokens)], right, m.Size)
 			replicas, _ := place.Replicas(m, l, place.Terms(l), i, nil)

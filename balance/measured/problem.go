@@ -309,7 +309,8 @@ func (s *state) try(a balance.Action) (penalty float64) {
 	for _, t := range s.transfers {
 		i := slices.IndexFunc(s.changes, func(c change) bool { return c.node == t.node })
 		if i < 0 {
-			i, s.changes = len(s.changes), append(s.changes, change{node: t.node})
+			i = len(s.changes)
+			s.changes = append(s.changes, change{node: t.node})
 		}
 		s.changes[i].load += float64(t.sign * (t.curve.load[t.to] - t.curve.load[t.from]))
 		foreign := t.curve.bytesOutside(t.span, t.curve.held[t.node])

@@ -85,7 +85,8 @@ func (s *search) run(steps int) {
 		if s.escapeLocalMinima && stage >= stages/4 {
 			s.stressOutliers()
 		}
-		s.weight, s.threshold = min(s.weight*penaltyGrowth, penaltyLast), s.threshold*cooling
+		s.weight = min(s.weight*penaltyGrowth, penaltyLast)
+		s.threshold = s.threshold * cooling
 	}
 }
 
@@ -139,7 +140,8 @@ func (s *search) propose() {
 	}
 
 	gap := (countUpTo(points, near) + distance) % len(points)
-	left, size := points[(gap+len(points)-1)%len(points)], s.Model.Size
+	left := points[(gap+len(points)-1)%len(points)]
+	size := s.Model.Size
 	width := balance.Distance(left, points[gap], size)
 	to := balance.Advance(left, width.Fraction(1+s.rand.Uint64N(1<<16-1), 1<<16), size)
 

@@ -29,7 +29,8 @@ func Simulate(r *balance.Ring, g balance.Goal, sizes []int) ([]Growth, error) {
 				"and at most %d", size, len(r.Nodes), balance.NodesMax)
 		}
 		goal := g
-		goal.Join, goal.Leave = joiners(r, size-len(r.Nodes)), nil
+		goal.Join = joiners(r, size-len(r.Nodes))
+		goal.Leave = nil
 		p, err := MakePlan(r, goal)
 		if err != nil {
 			return out, fmt.Errorf("balance: simulate %d nodes: %w", size, err)

@@ -231,7 +231,8 @@ func (a *annealer) storedInterval(pl *annealPlace, move, spot int32, seen *int32
 
 	for back := int32(1); int(back) < len(a.spots); back++ {
 		if at--; at < 0 {
-			at, wrap = int32(len(a.spots)-1), pl.total
+			at = int32(len(a.spots) - 1)
+			wrap = pl.total
 		}
 		s := &a.spots[at]
 		if s.move == move || (a.moves[s.move].when < now) != s.isTarget {
@@ -299,7 +300,8 @@ func (a *annealer) setCost(move int32, c annealCost) {
 }
 
 func (a *annealer) run(tries int) {
-	arc, n := 0.0, len(a.moves)-1
+	arc := 0.0
+	n := len(a.moves) - 1
 	for _, pl := range a.places {
 		arc += pl.total / float64(len(a.spots)-n)
 	}

@@ -229,7 +229,8 @@ func (p *problem) stretched(order []int, start balance.Position) []balance.Posit
 	var scratch chainScratch
 	sums := make([]uint64, len(order)+1)
 	topLow, topHigh := p.offsetRange(total, total)
-	topRising, topFalling := p.axis.size.Sub(topLow), topHigh.Sub(p.axis.size)
+	topRising := p.axis.size.Sub(topLow)
+	topFalling := topHigh.Sub(p.axis.size)
 	scratch.clear(topRising)
 
 	for i, m := range order {
@@ -244,7 +245,8 @@ func (p *problem) stretched(order []int, start balance.Position) []balance.Posit
 		if d.Less(low) || high.Less(d) {
 			continue
 		}
-		rising, falling := d.Sub(low), high.Sub(d)
+		rising := d.Sub(low)
+		falling := high.Sub(d)
 		if topRising.Less(rising) || topFalling.Less(falling) {
 			continue
 		}

@@ -145,7 +145,8 @@ func (p *problem) edges(m *matcher, movers []int, free []int, was, will *interva
 			at++
 		}
 
-		first, k := len(m.all), at
+		first := len(m.all)
+		k := at
 		for n := range free {
 			if k == len(free) {
 				k = 0

@@ -162,7 +162,8 @@ func (p *problem) tightChains(y []balance.Position, limit int) []rotation {
 			}
 			keep := p.chainFrom(y, start, group)
 			if len(keep) > most {
-				most, out = len(keep), out[:0]
+				most = len(keep)
+				out = out[:0]
 			}
 			if len(keep) == most {
 				out = append(out, rotation{keep})
@@ -224,7 +225,8 @@ func distinct(all []rotation) (out []rotation) {
 // value, so repeated passes over the sorted tokens visit all pairs in order.
 func (p *problem) chainFrom(y []balance.Position, start int, among []int) []keeper {
 	n := uint64(p.slots())
-	topRising, topFalling := p.axis.size.Sub(p.lo.Times(n)), p.hi.Times(n).Sub(p.axis.size)
+	topRising := p.axis.size.Sub(p.lo.Times(n))
+	topFalling := p.hi.Times(n).Sub(p.axis.size)
 	scratch := p.scratch.Get().(*chainScratch)
 	defer p.scratch.Put(scratch)
 	scratch.clear(topRising)

@@ -83,7 +83,8 @@ func (pl *Planner) mergeLists(lists [][]balance.Action, out []balance.Action) (_
 		p := a.To[0]
 		far := uint64(0)
 		for taken[p] || final[p] {
-			p, far = balance.Advance(p, balance.At(1), pl.Model.Size), far+1
+			p = balance.Advance(p, balance.At(1), pl.Model.Size)
+			far = far + 1
 			if far > uint64(len(taken)+len(final)) {
 				return out, farthest // no token is free; verification will reject the plan
 			}

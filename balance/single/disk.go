@@ -22,7 +22,8 @@ const othersMax = 16
 // the best plan.
 func (pl *Planner) planWithinDisks(ways []solution, total solution, err error) (*balance.Plan, error) {
 	for k := range othersMax {
-		lists, more := make([][]balance.Action, len(ways)), k == 0
+		lists := make([][]balance.Action, len(ways))
+		more := k == 0
 		for i := range ways {
 			all := append([][]balance.Action{ways[i].steps}, ways[i].others...)
 			more = more || k < len(all)
@@ -68,7 +69,8 @@ func (pl *Planner) orderWithinDisks(acts []balance.Action) (out []balance.Action
 			r.Apply(a, nil)
 			fits := true
 			for _, v := range r.Touched {
-				had, has := start[v].Float(), r.Stored[v].Add(r.Loss[v]).Add(r.Uncleaned[v]).Float()
+				had := start[v].Float()
+				has := r.Stored[v].Add(r.Loss[v]).Add(r.Uncleaned[v]).Float()
 				fits = fits && has-had <= budgets[v]
 			}
 			if !fits {

@@ -69,7 +69,8 @@ func (p *problem) solveLarge() solution {
 // only if targets includes every ring that so few moves can reach (all is true), and no node moves twice (once is
 // true). Otherwise the function falls back to weaker bounds that hold for any ring.
 func (p *problem) bound(targets []target, was *intervals, all, once bool) float64 {
-	lacking, drift := 0.0, float64(3*p.drift(was))
+	lacking := 0.0
+	drift := float64(3 * p.drift(was))
 	switch {
 	case !p.axis.uniform && len(p.places) > 1:
 		return p.deficitBound(was)
@@ -250,7 +251,8 @@ func (p *problem) matchMoversIn(t *target, was, will *intervals) {
 	defer p.matchers.Put(m)
 	p.edges(m, t.movers, t.free, was, will)
 	most := m.auction(len(t.at))
-	t.match, t.minBytes = slices.Clone(m.match), 0
+	t.match = slices.Clone(m.match)
+	t.minBytes = 0
 	for k, pl := range p.places {
 		t.minBytes += float64(will.total[k] * float64(min(pl.Factor, len(t.at))))
 	}
@@ -408,9 +410,11 @@ func (p *problem) boundOverRotations(was *intervals, every int) float64 {
 	}
 	slices.Sort(offsets)
 
-	widest, last := 0.0, offsets[(len(offsets)-1)/every*every]-1
+	widest := 0.0
+	last := offsets[(len(offsets)-1)/every*every] - 1
 	for i := 0; i < len(offsets); i += every {
-		widest, last = max(widest, offsets[i]-last), offsets[i]
+		widest = max(widest, offsets[i]-last)
+		last = offsets[i]
 	}
 	between := 0.0
 	for _, total := range was.total {

@@ -111,7 +111,8 @@ func (o *orderer) evaluate(i int) {
 func (o *orderer) rangeCost(c balance.RangeChange) (waste, cost float64) {
 	terms := c.Place.Terms(o.final)
 	size := o.p.m.Size
-	width, left := balance.Distance(c.Left, c.Right, size), c.Left
+	width := balance.Distance(c.Left, c.Right, size)
+	left := c.Left
 	if width.IsZero() {
 		width = size
 	}
@@ -139,7 +140,8 @@ func (o *orderer) rangeCost(c balance.RangeChange) (waste, cost float64) {
 
 		kept, came := o.countReplicas(c)
 		w := c.Place.Between(left, right).Float()
-		waste, cost = waste+float64(w*float64(kept)), cost+float64(w*float64(came))
+		waste = waste + float64(w*float64(kept))
+		cost = cost + float64(w*float64(came))
 		left = right
 	}
 	return waste, cost

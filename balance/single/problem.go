@@ -147,7 +147,8 @@ func (a *axis) split(from, to balance.Position, num, den uint64) balance.Positio
 		}
 		return balance.Advance(from, d.Fraction(num, den), a.size)
 	}
-	d, total := a.c.Measure(a.m, from, to).Big(), a.total.Big()
+	d := a.c.Measure(a.m, from, to).Big()
+	total := a.total.Big()
 	d.Mul(d, new(big.Int).SetUint64(num)).Quo(d, new(big.Int).SetUint64(den))
 	d.Add(d, a.upTo(from))
 	if d.Cmp(total) >= 0 {

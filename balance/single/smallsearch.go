@@ -162,7 +162,8 @@ func (ss *searchSpace) holdings(state *smallState, out []uint64) {
 		holds := out[k*n : k*n+n]
 		clear(holds)
 		var seq, end [smallMembersMax]uint8
-		count, racks := 0, uint32(0)
+		count := 0
+		racks := uint32(0)
 		for i := range ss.at {
 			if at[i] > 0 && m.InDomain(s.node[at[i]-1], pl.Domain) {
 				seq[count], end[count] = at[i]-1, uint8(i)
@@ -275,7 +276,8 @@ func (ss *searchSpace) match(members, free []int, holds []uint64) (sum float64) 
 		at := 0
 		for owner[at] != 0 {
 			used[at] = true
-			next, delta := 0, math.Inf(1)
+			next := 0
+			delta := math.Inf(1)
 			for j := 1; j <= n; j++ {
 				if used[j] {
 					continue

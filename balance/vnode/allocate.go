@@ -134,7 +134,8 @@ func (a *allocator) apply(step balance.Action) {
 
 func (pl *Planner) newView(c *balance.Circle, tokens [][]balance.Position, v int, weight float64) *view {
 	places, seen := pl.counted(c, tokens)
-	n, own := len(tokens), make([][]balance.Position, len(tokens))
+	n := len(tokens)
+	own := make([][]balance.Position, len(tokens))
 	for u := range seen {
 		own[u] = slices.Clone(seen[u])
 	}

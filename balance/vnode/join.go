@@ -56,7 +56,8 @@ func JoinTokens(r *balance.Ring, j balance.Join, count, factor int, seed uint64)
 	case len(held) < factor, isWholeRack && !anyOrder:
 		replicas, mode = 1, balance.ModePrimary
 	case isWholeRack:
-		replicas, mode = len(racks)-1, balance.ModeReplicated
+		replicas = len(racks) - 1
+		mode = balance.ModeReplicated
 	}
 	a, err := joinAllocator(r, j, count, replicas, mode)
 	if err != nil {

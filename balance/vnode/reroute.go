@@ -85,9 +85,11 @@ func (r *rerouter) measure(k int) {
 	switch {
 	case a.token >= 0:
 		back := s.shifted(a.token, !a.forward)
-		a.capacity, a.cost = s.maxShift(a.token, a.forward)*a.rate, 1
+		a.capacity = s.maxShift(a.token, a.forward) * a.rate
+		a.cost = 1
 		if back > 0 {
-			a.capacity, a.cost = min(a.capacity, back*a.rate), -1
+			a.capacity = min(a.capacity, back*a.rate)
+			a.cost = -1
 		}
 	case a.forward: // the node gives data away
 		a.capacity = s.held[a.to] - s.lo[a.to]

@@ -123,7 +123,8 @@ func (s *shifter) gain(i int, forward bool) (way, worth, bytes float64) {
 		sign = -1
 	}
 
-	limit, want := s.maxShift(i, forward), 0.0
+	limit := s.maxShift(i, forward)
+	want := 0.0
 	for _, e := range s.effect[i] {
 		rate := e.rate * sign
 		held := s.held[e.node]

@@ -123,7 +123,8 @@ func (pl *Planner) tokenMovesTo(part float64) (*balance.Plan, error) {
 		tokens[v] = nil
 	}
 
-	bound, known := 0.0, len(pl.Goal.Join)+len(pl.Goal.Leave) == 0
+	bound := 0.0
+	known := len(pl.Goal.Join)+len(pl.Goal.Leave) == 0
 	for i := range pl.Circles {
 		known = known && pl.countsStored(&pl.Circles[i])
 		pl.band = 1
@@ -216,7 +217,8 @@ func (pl *Planner) evenOut(c *balance.Circle, tokens [][]balance.Position) (acts
 		if jumps++; !ok || jumps > jumpsPerNode*len(c.Nodes) {
 			return acts
 		}
-		acts, shifts = pl.appendMoves(acts, []balance.Action{a}, tokens), 0
+		acts = pl.appendMoves(acts, []balance.Action{a}, tokens)
+		shifts = 0
 	}
 }
 

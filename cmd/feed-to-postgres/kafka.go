@@ -169,7 +169,8 @@ func (r *reader) listOffsets(ctx context.Context, topic string, partitions int, 
 	asked := kmsg.ListOffsetsRequestTopic{Topic: topic}
 	for i := range partitions {
 		p := kmsg.NewListOffsetsRequestTopicPartition()
-		p.Partition, p.Timestamp = int32(i), timestamp
+		p.Partition = int32(i)
+		p.Timestamp = timestamp
 		asked.Partitions = append(asked.Partitions, p)
 	}
 	request := kmsg.NewPtrListOffsetsRequest()

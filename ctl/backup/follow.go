@@ -122,7 +122,8 @@ func (f *follower) attach(ctx context.Context, n operation.Node, id, key string)
 
 // follow prints the progress of a job until it ends, and then its result. It returns an error unless the job succeeds.
 func (f *follower) follow(ctx context.Context, n operation.Node, now report.Restore) (err error) {
-	watch, printed := f.command()+" watch "+now.ID, ""
+	watch := f.command() + " watch " + now.ID
+	printed := ""
 	for id := now.ID; now.State == report.Running && !f.background; {
 		// Unless it is overwritten, a line is printed only when more than the time estimate has changed.
 		if line := progressLine(now, f.c.Terminal); line != printed && f.c.Output == "text" {

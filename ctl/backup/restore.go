@@ -195,7 +195,8 @@ func printPlan(w io.Writer, p report.RestorePlan) {
 
 	var tables, nodes [][]string
 	for _, t := range p.Tables {
-		size, effect := bytesize.Format(t.Bytes), "is created"
+		size := bytesize.Format(t.Bytes)
+		effect := "is created"
 		if t.View {
 			size = "(view)"
 		}

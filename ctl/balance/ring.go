@@ -108,7 +108,8 @@ func applyLoad(r *balance.Ring, load *report.RingLoad, g *balance.Goal, optional
 	var missing *balance.Impossible
 	err := live.Apply(r, load, g)
 	if errors.As(err, &missing) && optional {
-		g.By, r.Notes = balance.MeasureTokens, append(r.Notes, "these are token shares: "+missing.Reason)
+		g.By = balance.MeasureTokens
+		r.Notes = append(r.Notes, "these are token shares: "+missing.Reason)
 		return live.Apply(r, load, g)
 	}
 	return err

@@ -27,7 +27,8 @@ nodes all use it. A node's share follows its disk capacity for bytes, and its co
 unless it has a weight.`,
 		Args: cli.MaxArgs(0),
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			given, change := cmd.Flags().Changed, report.BalanceGoalChange{Weights: map[string]string{}}
+			given := cmd.Flags().Changed
+			change := report.BalanceGoalChange{Weights: map[string]string{}}
 			if !slices.ContainsFunc([]string{"by", "tolerance", "weight", "window", "min-size"}, given) {
 				return b.askGoal(cmd.Context(), nil, printGoal)
 			}
@@ -179,7 +180,8 @@ func printGoal(w io.Writer, s report.BalanceGoalStatus) {
 }
 
 func printAutomatic(w io.Writer, s report.BalanceGoalStatus) {
-	g, state := s.Goal.WithDefaults(), "off"
+	g := s.Goal.WithDefaults()
+	state := "off"
 	if g.Automatic {
 		budget := "the size of the data"
 		if g.BudgetBytes > 0 {

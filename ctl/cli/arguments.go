@@ -65,6 +65,7 @@ func (c *Context) splitHost(flags *pflag.FlagSet) (hasPort bool, _ error) {
 	case flags.Changed("port") && int(port) != c.Port:
 		return false, Usagef("--host %s and --port %d name different ports", c.Host, c.Port)
 	}
-	c.Host, c.Port = host, int(port)
+	c.Host = host
+	c.Port = int(port)
 	return true, nil
 }

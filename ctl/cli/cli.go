@@ -131,7 +131,8 @@ func Build(env Env, modules ...Module) (root *cobra.Command, args []string) {
 	env.reminder = cmp.Or(env.reminder, new(reminder))
 	env.Name = cmp.Or(env.Name, "ctl")
 	c := &Context{Env: env, modules: modules, names: map[string]string{}}
-	root, args = c.root(), env.Args
+	root = c.root()
+	args = env.Args
 	for _, m := range modules {
 		root.AddCommand(m.Commands(c)...)
 		if m.RewriteArgs != nil {

@@ -40,7 +40,8 @@ func (r *route) probe(ctx context.Context, l link) (*link, error) {
 		return nil, err
 	}
 
-	want, got := r.login.currentRoster().ClusterID, l.identity.ClusterID
+	want := r.login.currentRoster().ClusterID
+	got := l.identity.ClusterID
 	if want != "" && got != "" && got != want {
 		return nil, Errorf("the node at %s belongs to another cluster than %s; if %[2]s is gone, run ctl logout %[2]s",
 			l.address, r.cluster.Name)

@@ -199,7 +199,8 @@ type manifest struct {
 
 func (b *bundle) write(ctx context.Context, w io.Writer, sources []source) error {
 	compressed := gzip.NewWriter(w)
-	b.archive, b.missing = tar.NewWriter(compressed), []string{}
+	b.archive = tar.NewWriter(compressed)
+	b.missing = []string{}
 	g, collecting := errgroup.WithContext(ctx)
 	g.SetLimit(concurrency)
 	for _, s := range sources {

@@ -25,7 +25,8 @@ whole event. The command uses a temporary feed that never scans, so it does not 
 rows, TRUNCATE, imports or restores.`,
 		Args: oneArg,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			ctx, n := cmd.Context(), c.Node()
+			ctx := cmd.Context()
+			n := c.Node()
 			name, err := operation.FeedTail.Ask(ctx, n, report.FeedTail{Table: args[0]})
 			if err != nil {
 				return err

@@ -36,7 +36,8 @@ var (
 // launchForCCM does what Cassandra's bin/cassandra does: it starts a node in the background, and writes its process ID
 // to the file after -p. args begins with the path of helenus-agent.
 func launchForCCM(c *cli.Context, args []string) error {
-	conf, pidAt := c.Getenv("CASSANDRA_CONF"), slices.Index(args, "-p")+1
+	conf := c.Getenv("CASSANDRA_CONF")
+	pidAt := slices.Index(args, "-p") + 1
 	if conf == "" || pidAt < 2 || pidAt == len(args) {
 		return cli.Usagef("bin/cassandra needs CASSANDRA_CONF and -p FILE; start the node with ccm")
 	}
@@ -134,14 +135,16 @@ func (n *ccmNode) seeds() (string, error) {
 	}
 
 	started, _ := fs.Glob(os.DirFS(cluster.Name()), "*/data0/"+marker) // the pattern is valid
-	own, alone := filepath.Join(n.dir, "data0", marker), true
+	own := filepath.Join(n.dir, "data0", marker)
+	alone := true
 	for _, name := range started {
 		if path := filepath.Join(cluster.Name(), name); path != own {
 			address, err := os.ReadFile(path)
 			if err != nil {
 				return "", err
 			}
-			others, alone = append(others, string(address)), false
+			others = append(others, string(address))
+			alone = false
 		}
 	}
 

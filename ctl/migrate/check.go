@@ -423,7 +423,8 @@ func (m *Migration) classify(ctx context.Context, s *survey, st *state) error {
 		return err
 	}
 
-	inPaxos, newBytes := slices.Concat(samples...), int64(0)
+	inPaxos := slices.Concat(samples...)
+	newBytes := int64(0)
 	for _, t := range s.tables {
 		known := cmp.Or(st.Tables[t.String()], &tableState{})
 		reasons := slices.Clone(known.Pause)
@@ -446,7 +447,8 @@ func (m *Migration) classify(ctx context.Context, s *survey, st *state) error {
 
 		f := TableFinding{Name: t.String(), Bytes: s.stats.sum(s.ring.local, t.name, storedBytes), Pause: reasons,
 			State: st.describe(t)}
-		s.Tables, s.pause[t.name] = append(s.Tables, f), reasons
+		s.Tables = append(s.Tables, f)
+		s.pause[t.name] = reasons
 		if len(reasons) > 0 && !known.Done {
 			newBytes += f.Bytes
 			if known.isBaseUsable(t, time.Now()) {

@@ -314,7 +314,8 @@ again to load the data. Tables that need a pause are loaded into hidden copies; 
 			if o.DualWriters, err = parsePrefixes(dualWriters); err != nil {
 				return err
 			}
-			o.Files, o.BytesPerSec = co.files, int64(throttleMiB)<<20
+			o.Files = co.files
+			o.BytesPerSec = int64(throttleMiB) << 20
 			return co.loadData(ctx, o)
 		}),
 	}

@@ -39,7 +39,8 @@ func differences(subject string, source, target definitions) Comparison {
 }
 
 func (c *Comparison) add(difference string) {
-	c.Different, c.Examples = c.Different+1, append(c.Examples, difference)
+	c.Different = c.Different + 1
+	c.Examples = append(c.Examples, difference)
 }
 
 // compareSchema compares the selected tables and their keyspaces, and checks that the target has built their views.
@@ -125,7 +126,8 @@ func (m *Migration) compareRoles(ctx context.Context, s *survey, show func(Compa
 	if err != nil {
 		return fmt.Errorf("target: %w", err)
 	}
-	s.Datacenter, s.targetMembers = cmp.Or(m.Datacenter, s.from.datacenter), ring.Members
+	s.Datacenter = cmp.Or(m.Datacenter, s.from.datacenter)
+	s.targetMembers = ring.Members
 	s.renameDatacenter()
 	own := []string{defaultRole, m.Target.Role} // each cluster may have its own administrator
 	show(differences("roles", s.access.definitions(own, s.covers), ours.definitions(own, s.covers)))

@@ -135,7 +135,8 @@ func (v *verifier) secondary() int {
 // lowestTimestamp returns the lowest timestamp that beats the secondary's differing cells and is not below the
 // primary's. If those cells show no timestamps, it uses the other cells of the row. If none does, it returns false.
 func (v *verifier) lowestTimestamp(p pair) (lowest int64, isKnown bool) {
-	want, have := p[1-v.secondary()], p[v.secondary()]
+	want := p[1-v.secondary()]
+	have := p[v.secondary()]
 	var differing, all []int64
 	for i := range v.cells {
 		bounds := slices.Clone(cellOf(want, i).writeTimes)
@@ -250,7 +251,8 @@ func (f *fixer) fixCell(c column, want, have cell) {
 		return
 	}
 
-	column, t := types.QuoteName(c.name), cmp.Or(want.typ, have.typ)
+	column := types.QuoteName(c.name)
+	t := cmp.Or(want.typ, have.typ)
 	// The types in a result do not say whether they are frozen.
 	multiCell := (t.IsCollection() || t.Kind == types.UDT) && !strings.HasPrefix(c.typ, "frozen<")
 	switch {

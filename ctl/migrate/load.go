@@ -184,7 +184,8 @@ func (l *loader) reconcile(ctx context.Context) (err error) {
 	}
 
 	for _, t := range l.unloaded() {
-		known, existing := l.of(t), l.to.tables[t.String()]
+		known := l.of(t)
+		existing := l.to.tables[t.String()]
 		if existing == nil || !existing.isLoading() || len(t.statements(existing)) > 0 {
 			return cli.Errorf("table %s on the target is missing, lacks columns or is not marked as loading: run ctl "+
 				"migrate load --schema", t)
@@ -229,7 +230,8 @@ func (l *loader) reconcile(ctx context.Context) (err error) {
 // isStillLoaded reports whether the target's table is the one that an unfinished run has filled. The operator may have
 // dropped or truncated it since, in order to start again.
 func (l *loader) isStillLoaded(ctx context.Context, t *table) (bool, error) {
-	known, existing := l.of(t), l.to.tables[t.String()]
+	known := l.of(t)
+	existing := l.to.tables[t.String()]
 	if existing == nil {
 		return false, nil
 	}
@@ -375,7 +377,8 @@ func (l *loader) loadTables(ctx context.Context) error {
 			}
 		}
 
-		known.Partial, known.Loaded = false, len(known.Pause) == 0
+		known.Partial = false
+		known.Loaded = len(known.Pause) == 0
 		if !known.Loaded {
 			known.Base = known.Snapshot.Began
 			known.BaseBytes = bytes

@@ -114,7 +114,8 @@ func (m *Migration) closeProgress(p *progress, interrupted bool) {
 // of returns the progress of a table, and must not be called during a scan. Unless an earlier run has begun the same
 // table, all of ranges is unread.
 func (p *progress) of(s *survey, t *table, ranges []token.Range) *tableProgress {
-	identity, count := load.Digest(t.digest(), s.to.tables[t.String()].digest()), len(projections(t, s.from))
+	identity := load.Digest(t.digest(), s.to.tables[t.String()].digest())
+	count := len(projections(t, s.from))
 	known := p.Tables[t.String()]
 	if known != nil && known.Identity == identity && len(known.Unread) == count &&
 		!slices.Contains(slices.Concat(known.Unread...), nil) {

@@ -36,9 +36,11 @@ func projections(t *table, source *catalog) (out []*projection) {
 		p := &projection{table: t, partitioner: source.partitioner, static: static, key: t.key}
 		distinct := "DISTINCT "
 		if !static {
-			p.key, distinct = slices.Concat(t.key, t.clustering), ""
+			p.key = slices.Concat(t.key, t.clustering)
+			distinct = ""
 		}
-		p.selection, p.width = "SELECT "+distinct+quotedNames(p.key), len(p.key)
+		p.selection = "SELECT " + distinct + quotedNames(p.key)
+		p.width = len(p.key)
 
 		for _, c := range t.others {
 			if c.static != static {

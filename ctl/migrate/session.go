@@ -161,7 +161,8 @@ func (s *session) pages(ctx context.Context, q query) iter.Seq2[*page, error] {
 	return func(yield func(*page, error) bool) {
 		var state []byte
 		for failures := 0; ; {
-			p, last := &page{sent: time.Now()}, false
+			p := &page{sent: time.Now()}
+			last := false
 			err := s.send(ctx, q, func(ctx context.Context, conn *client.Conn, req *proto.Request) error {
 				req.Params.PagingState = state
 				result, err := conn.Do(ctx, req)

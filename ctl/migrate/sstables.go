@@ -62,7 +62,8 @@ func (s *survey) directories(member report.Member, t *table) (dirs []string) {
 	for _, dir := range s.stats[member.HostID][t.name].DataDirectories {
 		// Cassandra 3 reports only a pattern. The directory has no ID in its name if the table is older than 2.1.
 		if prefix, ok := strings.CutSuffix(dir, "-*"); ok {
-			dirs, dir = append(dirs, fmt.Sprintf("%s-%x", prefix, t.id())), prefix
+			dirs = append(dirs, fmt.Sprintf("%s-%x", prefix, t.id()))
+			dir = prefix
 		}
 		dirs = append(dirs, dir)
 	}
@@ -93,7 +94,8 @@ func (l *loader) listSnapshot(ctx context.Context, member report.Member, t *tabl
 			if err := json.Unmarshal([]byte(text), &manifest); err != nil {
 				return nil, fmt.Errorf("cannot parse %s/%s: %w", dir, manifestName, err)
 			}
-			manifests, listed = manifests+1, append(listed, manifest.Files...)
+			manifests = manifests + 1
+			listed = append(listed, manifest.Files...)
 		}
 
 		for prefix, files := range byPrefix(sizes) {
@@ -107,7 +109,8 @@ func (l *loader) listSnapshot(ctx context.Context, member report.Member, t *tabl
 			name, owned := prefix+dataSuffix, l.ring.owned[t.keyspace][member.HostID]
 			// Cassandra can reuse a name after a restart, so the identity includes the size and the checksum.
 			id := load.Digest(member.HostID, name, files[name], small[prefix+"Digest.crc32"], owned)
-			out, found[name] = append(out, &batch{member.Address, []remote{{dir, prefix, files}}, owned, id}), true
+			out = append(out, &batch{member.Address, []remote{{dir, prefix, files}}, owned, id})
+			found[name] = true
 		}
 	}
 
@@ -161,7 +164,8 @@ func (l *loader) joinLegacyCounters(ctx context.Context, member report.Member, i
 		case !ok || sstable.ConversionOf(l.FS, local, d) != sstable.ConvertTogether:
 			out = append(out, b)
 		case joined == nil:
-			joined, out = b, append(out, b)
+			joined = b
+			out = append(out, b)
 		default:
 			joined.sstables, joined.id = append(joined.sstables, b.sstables...), load.Digest(joined.id, b.id)
 		}
@@ -329,7 +333,8 @@ func (l *loader) loadBatch(ctx context.Context, t *tableState, b *batch, to oper
 			return err
 		}
 	}
-	version, staged := cmp.Or(t.StagedVersion, t.Version), t.StagedVersion != ""
+	version := cmp.Or(t.StagedVersion, t.Version)
+	staged := t.StagedVersion != ""
 	// The table was created or emptied through Target.Node, and another node may not have applied that yet.
 	request := report.LoadPlanRequest{Keyspace: t.Keyspace, Table: t.Table, Staged: staged}
 	if plan, err := operation.LoadPlan.Ask(ctx, to, request); err != nil || plan.Version != version {

@@ -251,7 +251,8 @@ func (t *table) statements(existing *table) (out []string) {
 		out = append(out, t.setGCMode(schema.GCLoading))
 	}
 
-	alter, removed := "ALTER TABLE "+t.quoted(), map[string]bool{}
+	alter := "ALTER TABLE " + t.quoted()
+	removed := map[string]bool{}
 	for _, r := range t.dropped {
 		at, _ := r["dropped_time"].(time.Time)
 		c := column{name: r.Text("column_name"), typ: r.Text("type"), static: r.Text("kind") == "static"}

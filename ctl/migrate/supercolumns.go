@@ -16,7 +16,8 @@ func (p *projection) forSource() *projection {
 		return p
 	}
 	out := *p
-	out.bySuperColumn, out.width = true, len(p.key)+len(declared)
+	out.bySuperColumn = true
+	out.width = len(p.key) + len(declared)
 	out.selection = "SELECT " + quotedNames(p.key[:len(p.key)-1]) + `, "", ` + quotedNames(declared) +
 		" FROM " + p.table.quoted()
 	return &out

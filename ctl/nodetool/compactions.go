@@ -192,7 +192,8 @@ func addActiveCompactions(t *cli.Columns, s report.CompactionStats, human, verbo
 	var left int64
 	for _, a := range s.Active {
 		share := fmt.Sprintf("%.2f%%", 100*ratio(float64(a.CompletedBytes), float64(a.TotalBytes)))
-		unit, scaled := cmp.Or(a.Unit, "bytes"), human && a.Unit == ""
+		unit := cmp.Or(a.Unit, "bytes")
+		scaled := human && a.Unit == ""
 		done, total := formatBytes(a.CompletedBytes, scaled), formatBytes(a.TotalBytes, scaled)
 		if verbose {
 			t.Add(a.Keyspace, a.Table, a.ID, share, a.Kind, done, strconv.Itoa(a.SSTables), total,

@@ -32,7 +32,8 @@ func callWithFormat[Response any](
 	shape func(Response) any,
 ) *cobra.Command {
 	cmd := call(c, o, noArgs, layout)
-	getFormat, original := addFormatFlag(cmd), cmd.RunE
+	getFormat := addFormatFlag(cmd)
+	original := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		format, err := getFormat()
 		if err != nil {

@@ -130,7 +130,8 @@ func setGuardrailsCmd(c *cli.Context) *cobra.Command {
 			return cli.Usagef("setguardrailsconfig requires a guardrail and its values")
 		}
 
-		ctx, values := cmd.Context(), args[1:]
+		ctx := cmd.Context()
+		values := args[1:]
 		g, err := findGuardrail(ctx, c.Target(), args[0])
 		if err != nil {
 			return err

@@ -77,7 +77,8 @@ func formatCache(c report.Cache) string {
 	if c.Requests > 0 {
 		rate = fmt.Sprintf("%.3f", float64(c.Hits)/float64(c.Requests))
 	}
-	size, capacity := "size "+bytesize.Format(c.SizeBytes), "capacity "+bytesize.Format(c.CapacityBytes)
+	size := "size " + bytesize.Format(c.SizeBytes)
+	capacity := "capacity " + bytesize.Format(c.CapacityBytes)
 	if c.Name == "network" {
 		if c.OverflowBytes != nil {
 			size += ", overflow size: " + bytesize.Format(*c.OverflowBytes)

@@ -77,7 +77,8 @@ func printMetadata(c *cli.Context, w io.Writer, m report.Metadata) {
 	endpoint := func(v report.Voter) string { return net.JoinHostPort(v.Address, strconv.Itoa(v.Port)) }
 	sort.Slice(voters, func(i, j int) bool { return addressLess(endpoint(voters[i]), endpoint(voters[j])) })
 	for _, v := range voters {
-		address, role := c.Endpoint(v.Address, v.Port), "follower"
+		address := c.Endpoint(v.Address, v.Port)
+		role := "follower"
 		if v.Leader {
 			leader, role = address, "leader"
 		}

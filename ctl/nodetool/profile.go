@@ -109,7 +109,8 @@ func profileRequest(args []string, o profileOptions) (report.ProfileRequest, err
 		if err != nil || n < 1 {
 			return r, cli.Usagef("%q is not a duration in milliseconds", args[len(args)-1])
 		}
-		r.Millis, args = n, args[:len(args)-1]
+		r.Millis = n
+		args = args[:len(args)-1]
 	}
 	if len(args) > 2 {
 		return r, cli.Usagef("Invalid arguments, either [keyspace table/* duration] or [keyspace table/*] or " +

@@ -94,7 +94,8 @@ func takeSnapshot(ctx context.Context, c *cli.Context, w *snapshotFlags) error {
 				"you must not also specify keyspaces to snapshot") //nolint:staticcheck // nodetool's message
 		}
 		list := strings.ReplaceAll(w.list, " ", "")
-		w.Tables, what = strings.Split(list, ","), "["+list+"]"
+		w.Tables = strings.Split(list, ",")
+		what = "[" + list + "]"
 	}
 
 	if err := c.CheckTarget(ctx); err != nil {

@@ -76,12 +76,14 @@ func printLargePartitions(w io.Writer, t *report.TableStats, indent string, huma
 	if len(t.LargePartitions) == 0 {
 		return
 	}
-	rows, width := [][2]string{{"Key", "Size"}}, len("Key")
+	rows := [][2]string{{"Key", "Size"}}
+	width := len("Key")
 	for _, p := range t.LargePartitions {
 		if strings.ContainsFunc(p.Key, unicode.IsControl) { // a key must not control the terminal
 			p.Key = strconv.Quote(p.Key)
 		}
-		rows, width = append(rows, [2]string{p.Key, formatBytes(p.Bytes, human)}), max(width, len(p.Key))
+		rows = append(rows, [2]string{p.Key, formatBytes(p.Bytes, human)})
+		width = max(width, len(p.Key))
 	}
 	fmt.Fprintf(w, "%sTop partitions by size:\n", indent)
 	for _, r := range rows {

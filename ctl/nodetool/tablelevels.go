@@ -30,14 +30,16 @@ func strategyLines(t *report.TableStats) (out [][2]string) {
 // levelsOf returns the SSTable count and size of each level. A level over its target is printed as "count/target".
 func levelsOf(t *report.TableStats) (counts, bytes []string) {
 	for level := range levelsShown {
-		count, size := 0, int64(0)
+		count := 0
+		size := int64(0)
 		if level < len(t.Levels) {
 			count = t.Levels[level]
 		}
 		if level < len(t.LevelBytes) {
 			size = t.LevelBytes[level]
 		}
-		text, most := strconv.Itoa(count), 4.
+		text := strconv.Itoa(count)
+		most := 4.
 		if level > 0 {
 			most = math.Pow(float64(t.Fanout), float64(level))
 		}

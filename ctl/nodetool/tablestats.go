@@ -394,7 +394,8 @@ func sortTables(tables []report.TableStats, key string) {
 func tablesShape(tables []report.TableStats, human bool) any {
 	out := map[string]any{"total_number_of_tables": len(tables)}
 	perKeyspace(tables, func(keyspace string, of []report.TableStats) {
-		k, byName := sumOf(of), map[string]any{}
+		k := sumOf(of)
+		byName := map[string]any{}
 		for i := range of {
 			one := map[string]any{}
 			for _, s := range tableStats() {

@@ -105,7 +105,8 @@ func (r *blockersReport) fill(x *tool, found []transfer.Location) error {
 	for _, blocked := range compact.ExpiryBlockers(infos, state, compact.Options{}) {
 		for _, id := range blocked.By {
 			b := byID[id]
-			b.Blocks, b.BlockedBytes = append(b.Blocks, byID[blocked.ID].timeSpan), b.BlockedBytes+blocked.Bytes
+			b.Blocks = append(b.Blocks, byID[blocked.ID].timeSpan)
+			b.BlockedBytes = b.BlockedBytes + blocked.Bytes
 		}
 	}
 

@@ -161,7 +161,8 @@ func (j *jsonFormat) instant(t, perSecond int64) {
 	j.b = append(j.b, j.secondText...)
 	if micros > 0 {
 		// The leading 1 keeps the zeros after it, and then makes room for the point.
-		point, digits := len(j.b), 1e6+micros
+		point := len(j.b)
+		digits := 1e6 + micros
 		if micros%1000 == 0 {
 			digits /= 1000
 		}

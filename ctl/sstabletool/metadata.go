@@ -91,7 +91,8 @@ their rows show whether those are frozen. Dates are in UTC.`,
 }
 
 func metadataOf(t *sstable.Table, path string, gcBefore int64) *metadata {
-	s, def := t.Meta(), t.Schema()
+	s := t.Meta()
+	def := t.Schema()
 	m := &metadata{
 		Path: path, Partitioner: s.Partitioner, FilterChance: s.FilterChance,
 		MinTimestamp: s.MinTimestamp, MaxTimestamp: s.MaxTimestamp,
@@ -113,7 +114,8 @@ func metadataOf(t *sstable.Table, path string, gcBefore int64) *metadata {
 }
 
 func edgeOf(t *sstable.Table, key row.Key, clustering [][]byte) edge {
-	p, def := t.Partitioner(), t.Schema()
+	p := t.Partitioner()
+	def := t.Schema()
 	e := edge{Token: p.Format(p.Token(key.Bytes)), Key: def.FormatKey(key.Bytes), Clustering: []string{}}
 	for i, v := range clustering[:min(len(clustering), len(def.Clustering))] {
 		e.Clustering = append(e.Clustering, string(def.Clustering[i].Type.AppendPlain(nil, v)))

@@ -59,7 +59,8 @@ func rewriteArgs(args []string) []string {
 		return args
 	}
 	numeric := map[string]string{"-o": "--min-tombstones", "-u": "--current-timestamp"}
-	out, keyFlag := slices.Clone(args[:2]), ""
+	out := slices.Clone(args[:2])
+	keyFlag := ""
 	for i := 2; i < len(args); i++ {
 		arg := args[i]
 		switch hasValue := i+1 < len(args); {
@@ -69,9 +70,11 @@ func rewriteArgs(args []string) []string {
 		case keyFlag != "" && (!strings.HasPrefix(arg, "-") || isNumber(arg)):
 			out = append(out, keyFlag, arg)
 		case args[1] == "partitions" && numeric[arg] != "" && hasValue && isNumber(args[i+1]):
-			keyFlag, out = "", append(out, numeric[arg])
+			keyFlag = ""
+			out = append(out, numeric[arg])
 		default:
-			keyFlag, out = "", append(out, arg)
+			keyFlag = ""
+			out = append(out, arg)
 		}
 	}
 	return out
@@ -216,7 +219,8 @@ func (tl *tool) forEach(ctx context.Context, paths []string, do func(transfer.Lo
 			return ctx.Err()
 		case err != nil:
 			printf(tl.Err, "ctl: %s: %v\n", dataPath(at), err)
-			all, failed = append(all, failure{dataPath(at), err.Error()}), failed+1
+			all = append(all, failure{dataPath(at), err.Error()})
+			failed = failed + 1
 		case tl.Output == "text":
 			r.print(tl.Out)
 		default:

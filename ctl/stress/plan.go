@@ -234,7 +234,8 @@ func readRuns(files []string) (runs [2]*report.Series, err error) {
 func interleaved(ctx context.Context, c *cli.Context, args []string) (runs [2]*report.Series, err error) {
 	var nodes []string
 	for len(args) > 1 && args[0] == "--nodes" {
-		nodes, args = append(nodes, args[1]), args[2:]
+		nodes = append(nodes, args[1])
+		args = args[2:]
 	}
 	flags := map[string]string{"--slice": "5s", "--rounds": "6"}
 	if args, err = extractFlags(args, flags); err != nil {

@@ -148,7 +148,8 @@ func workloadCmd(c *cli.Context, kind string, more func(*cobra.Command, *stressF
 }
 
 func (f *stressFlags) register(cmd *cobra.Command) {
-	flags, w := cmd.Flags(), &f.cfg.Workload
+	flags := cmd.Flags()
+	w := &f.cfg.Workload
 	flags.StringSliceVar(&f.nodes, "node", nil,
 		"Contact points, as host or host:port (default: the node that ctl manages, or 127.0.0.1)")
 	flags.StringSliceVar(&f.clients, "clients", nil, "Generate the load on these hosts, through ssh")

@@ -26,7 +26,8 @@ func greeting(c *cli.Context) string { return "ctl stress worker " + c.Version +
 func workerCmd(c *cli.Context) *cobra.Command {
 	return &cobra.Command{Use: "worker", Hidden: true, Args: cli.MaxArgs(0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			in, out := bufio.NewReader(c.In), escape.Raw(c.Out)
+			in := bufio.NewReader(c.In)
+			out := escape.Raw(c.Out)
 			fmt.Fprint(out, greeting(c))
 			var tls cli.TLSOptions
 			line, _ := in.ReadBytes('\n') // an incomplete line is not valid JSON

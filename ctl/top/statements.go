@@ -85,7 +85,8 @@ func (f *statementFlags) choose(all *report.Statements) {
 
 // printStatements prints two lines for each statement, because its text can be long.
 func printStatements(w io.Writer, all *report.Statements) {
-	columns, sum := overview.StatementColumns(), all.Sum()
+	columns := overview.StatementColumns()
+	sum := all.Sum()
 	header := []string{"SHARE"}
 	for _, c := range columns {
 		header = append(header, strings.ToUpper(c.Title))

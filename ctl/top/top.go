@@ -200,7 +200,8 @@ func screen(c *overview.Cluster, width, height int, s style) []string {
 		lines = append(lines, paint("! ")+truncate(r.Text+" "+r.Do, width-2))
 	}
 
-	work, tables := c.Work(), c.UserTables()
+	work := c.Work()
+	tables := c.UserTables()
 	overview.Busiest(tables)
 	// The nodes have priority, but must leave one row each for jobs, statements and busy tables. All sections share the
 	// rest.

@@ -68,7 +68,8 @@ func (r *Refusals) Check(step Step, violation error, attrs ...any) error {
 
 func (r *Refusals) report(step Step, violation error, attrs []any) {
 	total := r.counts[step].Add(1)
-	now, next := time.Now().UnixNano(), r.nextLog[step].Load()
+	now := time.Now().UnixNano()
+	next := r.nextLog[step].Load()
 	if now >= next && r.nextLog[step].CompareAndSwap(next, now+int64(refusalLogInterval)) {
 		fields := []any{"step", step.String(), "error", violation, "total", total}
 		r.Log.Error("refused a step that could destroy data", append(fields, attrs...)...)

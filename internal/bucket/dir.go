@@ -58,7 +58,8 @@ func (d *Dir) Put(ctx context.Context, name string, r io.Reader) error {
 	if err != nil {
 		return d.explain("write", name, err)
 	}
-	temp, in := path.Join(d.root, tempDir, rand.Text()), &source{r: contextReader{ctx, r}}
+	temp := path.Join(d.root, tempDir, rand.Text())
+	in := &source{r: contextReader{ctx, r}}
 	defer func() { _ = d.fs.Remove(temp) }() // if this fails, removeStale tries again
 	err = d.write(temp, in)
 	if in.err != nil {

@@ -52,10 +52,12 @@ func Lookup(name string) (bytes int64, ok bool) {
 
 // Parse parses a whole number of bytes, or a whole number with a unit, such as "16MiB". It accepts what Exact returns.
 func Parse(text string) (bytes int64, ok bool) {
-	digits, scale := text, int64(1)
+	digits := text
+	scale := int64(1)
 	for _, u := range units {
 		if number, ok := strings.CutSuffix(text, u.Name); ok {
-			digits, scale = strings.TrimSpace(number), u.Bytes
+			digits = strings.TrimSpace(number)
+			scale = u.Bytes
 		}
 	}
 	n, err := strconv.ParseInt(digits, 10, 64)

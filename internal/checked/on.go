@@ -60,7 +60,8 @@ func jitter() {
 	}
 	var caller [1]uintptr
 	runtime.Callers(3, caller[:])
-	debt, now := &sleepDebt[caller[0]%uintptr(len(sleepDebt))], time.Now().UnixNano()
+	debt := &sleepDebt[caller[0]%uintptr(len(sleepDebt))]
+	now := time.Now().UnixNano()
 	if *debt < now {
 		*debt = max(*debt, now-sleepBurst*int64(sleepInterval)) + int64(sleepInterval)
 		time.Sleep(rand.N(sleepMax))

@@ -40,7 +40,8 @@ func (r *LZ4Recut) Next(chunk []byte) {
 // lz4ReadLength decodes a length from its nibble n and any extra length bytes at b[i:].
 func lz4ReadLength(b []byte, i, n int) (length, next int) {
 	for more := n == lz4Nibble; more && i < len(b); i++ {
-		n, more = n+int(b[i]), b[i] == 255
+		n = n + int(b[i])
+		more = b[i] == 255
 	}
 	return n, i
 }
@@ -55,10 +56,12 @@ func (r *LZ4Recut) Compress(dst, src []byte) (int, error) {
 	d, anchor := lz4PrefixSize, 0
 	take := func(matches []lz4Match, shift int) {
 		for _, m := range matches {
-			at, offset := int(m.at)+shift, int(m.offset)
+			at := int(m.at) + shift
+			offset := int(m.offset)
 			from, to := max(at, offset), min(at+int(m.n), len(src)-lz4TailBytes)
 			if to-from >= lz4MatchMin && from <= len(src)-lz4StartEnd {
-				d, anchor = lz4Sequence(dst, d, src, anchor, from, offset, to-from), to
+				d = lz4Sequence(dst, d, src, anchor, from, offset, to-from)
+				anchor = to
 			}
 		}
 	}

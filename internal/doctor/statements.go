@@ -60,7 +60,8 @@ type advice struct{ evidence, why, fix string }
 // eachStatement turns a check of one statement into a rule. The check returns nil if it finds nothing.
 func eachStatement(check func(*workload, *report.Statement) *advice) func(*Cluster) []report.Finding {
 	return func(c *Cluster) (out []report.Finding) {
-		w, more := newWorkload(c), 0
+		w := newWorkload(c)
+		more := 0
 		for _, s := range w.statements {
 			a := check(w, s)
 			switch {

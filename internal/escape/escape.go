@@ -117,9 +117,11 @@ func escaped(text []byte, multiline, styled bool) []byte {
 		r, size := utf8.DecodeRune(rest)
 		switch {
 		case r == utf8.RuneError && size == 1:
-			out, copied = fmt.Appendf(append(out, text[copied:i]...), `\x%02x`, rest[0]), i+size
+			out = fmt.Appendf(append(out, text[copied:i]...), `\x%02x`, rest[0])
+			copied = i + size
 		case unicode.In(r, unicode.Cc, unicode.Zl, unicode.Zp, unicode.Bidi_Control):
-			out, copied = fmt.Appendf(append(out, text[copied:i]...), `\u%04x`, r), i+size
+			out = fmt.Appendf(append(out, text[copied:i]...), `\u%04x`, r)
+			copied = i + size
 		}
 		i += size
 	}

@@ -106,7 +106,8 @@ func (v view) iterator(f *frame) func() (any, bool) {
 		unsupported("iterating over a HashMap or HashSet with these keys (use LinkedHashMap or LinkedHashSet)")
 	}
 	f.step(len(d.order))
-	rest, changes := d.live(), d.changes
+	rest := d.live()
+	changes := d.changes
 	if d.hashed {
 		mask := uint32(len(d.buckets) - 1)
 		slices.SortStableFunc(rest, func(a, b *entry) int { return cmp.Compare(a.hash&mask, b.hash&mask) })
@@ -224,7 +225,8 @@ func (d *dict) remove(key any) any {
 func (f *frame) clear(d *dict) {
 	f.step(len(d.buckets) / 16)
 	clear(d.buckets)
-	d.index, d.order = make(map[any]*entry), nil
+	d.index = make(map[any]*entry)
+	d.order = nil
 	d.changes++
 }
 

@@ -95,7 +95,8 @@ func (c *compiler) declare(v variable) int {
 		c.fail("variable %s is already defined", v.name)
 	}
 	v.slot = c.vars
-	c.scope, c.vars = append(c.scope, v), c.vars+1
+	c.scope = append(c.scope, v)
+	c.vars = c.vars + 1
 	return v.slot
 }
 
@@ -271,7 +272,8 @@ func (c *compiler) effects() statement {
 func (c *compiler) jump(keyword string) statement {
 	switch {
 	case keyword == "return":
-		x, t := c.expression(), javaType(c.signature.Returns)
+		x := c.expression()
+		t := javaType(c.signature.Returns)
 		if x.typ.primitive() {
 			t = t.unboxed() // unbox the result type, so that `return 0` can widen to a bigint
 		}
@@ -323,7 +325,8 @@ func (c *compiler) condition() operand {
 func (c *compiler) branch() statement {
 	test := c.condition()
 	before := c.path
-	then, otherwise := c.statement(), sequence(nil)
+	then := c.statement()
+	otherwise := sequence(nil)
 	after := c.path
 	c.path = before
 	if c.accept("else") {
@@ -401,7 +404,8 @@ func (c *compiler) forLoop() statement {
 	test := constant(tBoolean, true)
 	update := sequence(nil)
 	if c.is("final") || c.atType() {
-		final, t := c.accept("final"), c.typ()
+		final := c.accept("final")
+		t := c.typ()
 		if c.peek(1).text == ":" {
 			return c.forEach(variable{name: c.name(), typ: t, final: final})
 		}
@@ -431,7 +435,8 @@ func (c *compiler) forEach(v variable) statement {
 	if (class != "[]" && !class.extends("Collection")) || len(args) == 0 {
 		c.fail("for-each is not applicable to %s", of.typ)
 	}
-	slot, before := c.declare(v), c.path
+	slot := c.declare(v)
+	before := c.path
 	item := c.assigned(operand{typ: args[0], eval: func(f *frame) any { return f.vars[slot] }}, v.typ)
 	body, _ := c.loopBody()
 	c.path = before
@@ -499,10 +504,12 @@ func (c *compiler) catches(body statement, before path) statement {
 	var caught []typ
 	var handlers []func(*frame, *Exception) flow // one per element of caught
 	for c.accept("catch") {
-		leave, after := c.nest(), c.path
+		leave := c.nest()
+		after := c.path
 
 		c.expect("(")
-		v, first := variable{final: c.accept("final")}, len(caught)
+		v := variable{final: c.accept("final")}
+		first := len(caught)
 		for more := true; more; more = c.accept("|") {
 			if v.typ = c.typ(); !v.typ.extends("Throwable") || slices.ContainsFunc(caught, v.typ.extends) {
 				c.fail("%s is not an exception or has already been caught", v.typ)
@@ -516,7 +523,8 @@ func (c *compiler) catches(body statement, before path) statement {
 		c.expect(")")
 
 		c.path = before
-		slot, handler := c.declare(v), c.block()
+		slot := c.declare(v)
+		handler := c.block()
 		for len(handlers) < len(caught) {
 			handlers = append(handlers, func(f *frame, e *Exception) flow { f.vars[slot] = e; return handler(f) })
 		}

@@ -273,7 +273,8 @@ func generateDigits(rest, unit, margin *big.Int, exp10, width int, twoDigits boo
 		return n
 	}
 
-	ten, digit := big.NewInt(10), new(big.Int)
+	ten := big.NewInt(10)
+	digit := new(big.Int)
 	tenUnits := new(big.Int).Mul(unit, ten)
 	var digits int64
 	var low, high bool

@@ -69,7 +69,8 @@ func (c *compiler) expression() operand {
 	defer c.nest()()
 	if v := c.find(c.peek(0).text); v != nil && !v.final && c.peek(1).text == "=" {
 		c.at += 2
-		x, slot := c.assigned(c.expression(), v.typ), v.slot
+		x := c.assigned(c.expression(), v.typ)
+		slot := v.slot
 		c.path.unassigned &^= v.blank
 		return operand{typ: v.typ, effect: true, eval: func(f *frame) any {
 			f.step(1)
@@ -87,7 +88,8 @@ func (c *compiler) expression() operand {
 	c.assignable(to)
 	x := c.assigned(c.expression(), to.typ)
 	return operand{typ: to.typ, effect: true, eval: func(f *frame) any {
-		at, v := to.place(f), x.eval(f)
+		at := to.place(f)
+		v := x.eval(f)
 		*at() = v
 		return v
 	}}
@@ -204,7 +206,8 @@ func (c *compiler) binary(level int) operand {
 	}
 	x := c.binary(level + 1)
 	for slices.Contains(levels[level], c.peek(0).text) {
-		op, before := c.next().text, c.path
+		op := c.next().text
+		before := c.path
 		x = c.operator(op, x, c.binary(level+1))
 		if op == "&&" || op == "||" {
 			c.path = before
@@ -466,7 +469,8 @@ func (c *compiler) postfix(x operand) operand {
 		class, args := x.typ.split()
 		switch {
 		case c.accept("."):
-			name, of := c.name(), x
+			name := c.name()
+			of := x
 			if c.is("(") {
 				x = c.call(x.typ, name, &of)
 			} else if class == "[]" && name == "length" {
@@ -488,7 +492,8 @@ func (c *compiler) postfix(x operand) operand {
 func element(t typ, array, index operand) operand {
 	place := func(f *frame) func() *any {
 		f.step(1)
-		v, i := array.eval(f), index.eval(f).(int32)
+		v := array.eval(f)
+		i := index.eval(f).(int32)
 		return func() *any {
 			l := notNull(v).(*list)
 			checkIndex("ArrayIndexOutOfBoundsException", i, len(l.items))

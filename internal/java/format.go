@@ -51,7 +51,8 @@ func parseFormat(format str, args []typ) (out []directive) {
 			args = args[1:]
 		}
 
-		out, rest = append(out, d), rest[i+len(m[0]):]
+		out = append(out, d)
+		rest = rest[i+len(m[0]):]
 	}
 }
 
@@ -102,7 +103,8 @@ func (f *frame) format(r *resolved, format str, args *list) str {
 		if d.has("-") {
 			s, padding = padding, s
 		}
-		out, rest = f.print(f.print(out, padding), s), rest[1:]
+		out = f.print(f.print(out, padding), s)
+		rest = rest[1:]
 	}
 	return out
 }

@@ -100,7 +100,8 @@ func (fu *Function) Call(env Env, state *Value, args [][]byte) (Value, error) {
 
 		out.size, out.allocated = state.size, out.allocated+state.allocated+env.Bytes-f.Bytes
 		if out.allocated > out.size {
-			out.size, out.allocated = addSize(0, out.value), 0
+			out.size = addSize(0, out.value)
+			out.allocated = 0
 			if out.size > sizeMax {
 				raise(ErrBytes)
 			}

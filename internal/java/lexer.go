@@ -142,7 +142,8 @@ func scanQuoted(src string, i int) (token, int, error) {
 	for rest != "" && rest[0] != quote && rest[0] != '\n' && rest[0] != '\r' {
 		_, n := utf8.DecodeRuneInString(rest)
 		if rest[0] != '\\' {
-			value, rest = append(value, newStr(rest[:n])...), rest[n:]
+			value = append(value, newStr(rest[:n])...)
+			rest = rest[n:]
 			continue
 		}
 
@@ -156,7 +157,8 @@ func scanQuoted(src string, i int) (token, int, error) {
 		} else if e[1] == 'u' {
 			unit, _ = strconv.ParseUint(e[2:], 16, 16)
 		}
-		value, rest = append(value, char(unit)), rest[len(e):]
+		value = append(value, char(unit))
+		rest = rest[len(e):]
 	}
 
 	if rest == "" || rest[0] != quote {

@@ -194,7 +194,8 @@ func (c *compiler) resolve(owner typ, name string, static bool, args []operand) 
 		known = append(known, m.signature)
 	}
 
-	what, hint := "the method "+string(owner)+"."+name, ""
+	what := "the method " + string(owner) + "." + name
+	hint := ""
 	if name == "new" {
 		what = "the constructor " + string(owner)
 	}

@@ -47,7 +47,8 @@ func parseRegex(pattern str) *regex {
 			unsupported("the pattern %q at %q", pattern, rest)
 		}
 		r.branches = r.branches || t == "|" || (previous == ")" && strings.ContainsAny(t[:1], "*+?{"))
-		previous, rest = t, rest[len(t):]
+		previous = t
+		rest = rest[len(t):]
 
 		switch {
 		case t == ".":
@@ -191,7 +192,8 @@ func (f *frame) replaceRegex(s, pattern, to str, limit int) str {
 	done := 0
 	for _, m := range re.FindAllStringSubmatchIndex(text, limit) {
 		f.allocate(2 * (len(template) + strings.Count(template, "$")*(m[1]-m[0])))
-		out, done = re.ExpandString(append(out, text[done:m[0]]...), template, text, m), m[1]
+		out = re.ExpandString(append(out, text[done:m[0]]...), template, text, m)
+		done = m[1]
 	}
 	return newStr(string(out) + text[done:])
 }

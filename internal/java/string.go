@@ -168,12 +168,14 @@ func (f *frame) replace(s, from, to str) str {
 		if i < 0 {
 			return f.print(out, s)
 		}
-		out, s = f.print(f.print(out, s[:i]), to), s[i+len(from):]
+		out = f.print(f.print(out, s[:i]), to)
+		s = s[i+len(from):]
 		if len(from) == 0 {
 			if len(s) == 0 {
 				return out
 			}
-			out, s = f.print(out, s[:1]), s[1:]
+			out = f.print(out, s[:1])
+			s = s[1:]
 		}
 	}
 }

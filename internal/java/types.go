@@ -113,7 +113,8 @@ func typeList(s string) (out []typ) {
 		case c == '>':
 			depth--
 		case c == ',' && depth == 0 && i > start:
-			out, start = append(out, typ(strings.TrimSpace(s[start:i]))), i+1
+			out = append(out, typ(strings.TrimSpace(s[start:i])))
+			start = i + 1
 		}
 	}
 	return out

@@ -103,7 +103,8 @@ func (r *Roles) GroupsOf(a netip.Addr) (out []string) {
 				continue
 			}
 			if p.Bits() > longest {
-				longest, out = p.Bits(), nil
+				longest = p.Bits()
+				out = nil
 			}
 			if !slices.Contains(out, name) {
 				out = append(out, name)

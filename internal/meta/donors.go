@@ -46,7 +46,8 @@ func (m *Movement) NeedsDonor(id helenus.HostID) bool {
 // HandsOff reports whether a node passes its hints and batches on to other nodes instead of keeping them. That holds
 // for a leaving donor once reads have switched, and for any node that is no longer a member.
 func (s *State) HandsOff(id helenus.HostID) bool {
-	n, m := s.Node(id), s.Movement
+	n := s.Node(id)
+	m := s.Movement
 	if n == nil {
 		return s.Founded()
 	}

@@ -207,7 +207,8 @@ func (e EndLoad) apply(s *State) (*State, error) {
 	if err != nil {
 		return nil, err
 	}
-	r, until := p.record(), e.Now+p.loadGrace()
+	r := p.record()
+	until := e.Now + p.loadGrace()
 	ends := func(l Load) bool { return e.Name == "" || l.Name == e.Name }
 	// Ending all loads also corrects the grace periods that a wrong clock has made too long.
 	isTooLong := func(x LoadCap) bool { return e.Name == "" && x.Until > e.Now+p.loadGrace()+PurgeMargin }

@@ -40,7 +40,8 @@ func (f Found) apply(s *State) (*State, error) {
 }
 
 func (ins Install) apply(s *State) (*State, error) {
-	n, changed := s.clone(), false
+	n := s.clone()
+	changed := false
 	for _, ks := range ins.Keyspaces {
 		if _, err := ring.NewStrategy(ks.Replication.Class, ks.Replication.Options); err != nil {
 			return nil, fmt.Errorf("meta: keyspace %s cannot be installed: %w", ks.Name, err)
@@ -50,12 +51,14 @@ func (ins Install) apply(s *State) (*State, error) {
 		}
 		have := n.Schema.Keyspaces[ks.Name]
 		if have == nil {
-			n.Schema, changed = n.Schema.With(ks), true
+			n.Schema = n.Schema.With(ks)
+			changed = true
 			continue
 		}
 		for _, name := range slices.Sorted(maps.Keys(ks.Tables)) {
 			if have.Tables[name] == nil {
-				have, changed = have.WithTable(ks.Tables[name]), true
+				have = have.WithTable(ks.Tables[name])
+				changed = true
 			}
 		}
 		n.Schema = n.Schema.With(have)

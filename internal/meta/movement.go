@@ -304,7 +304,8 @@ func (s *State) startMovement(old *State, m *Movement, running []helenus.HostID,
 
 	// The donors must be set before the receivers are computed. A node that receives data only from a donor would
 	// otherwise be missing from Waits, and the donor would delete a range that it has not streamed.
-	m.Donors, m.Released = s.donors(running), nil
+	m.Donors = s.donors(running)
+	m.Released = nil
 	if m.Waits = s.receivers(); len(m.Waits) == 0 {
 		m.Phase, s.readersChange = Switched, true
 	}
@@ -346,7 +347,8 @@ func (s *State) checkEnoughNodes(after *ring.Topology) error {
 		}
 		before, _ := s.rings()
 		for _, dc := range before.Datacenters() {
-			factor, stay := strategy.FactorIn(dc), after.Size(dc)
+			factor := strategy.FactorIn(dc)
+			stay := after.Size(dc)
 			had := before.Size(dc)
 			if _, ok := strategy.(*ring.Network); !ok {
 				stay, had = countTokenOwners(after), countTokenOwners(before)
@@ -490,7 +492,8 @@ func (c Copied) apply(s *State) (*State, error) {
 	if i < 0 || s.Movement.Phase != Copying {
 		return s, nil
 	}
-	n, m := s.clone(), *s.Movement
+	n := s.clone()
+	m := *s.Movement
 	m.Waits = slices.Delete(slices.Clone(m.Waits), i, i+1)
 	// Reads switch only when the last receiver has its data. Before that, a quorum of the new replicas may lack an
 	// acknowledged write.
@@ -674,7 +677,8 @@ func (l AcceptLoss) apply(s *State) (*State, error) {
 	if err := s.inMovement(l.Movement); err != nil {
 		return nil, err
 	}
-	n, m := s.clone(), *s.Movement
+	n := s.clone()
+	m := *s.Movement
 	m.Lost = slices.Clone(m.Lost)
 	for _, id := range l.Hosts {
 		if !slices.Contains(m.Lost, id) {

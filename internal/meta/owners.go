@@ -22,7 +22,8 @@ func (s *State) checkOwners(next *State) error {
 	}
 	compared := map[[2]*ring.Placement]bool{} // keyspaces share their placements
 	for _, ks := range s.Schema.Sorted() {
-		was, is := s.Placement(ks.Name), next.Placement(ks.Name)
+		was := s.Placement(ks.Name)
+		is := next.Placement(ks.Name)
 		pair := [2]*ring.Placement{was, is}
 		if was == is || compared[pair] || len(ks.Tables) == 0 || IsSystemKeyspace(ks.Name) {
 			continue

@@ -263,7 +263,8 @@ func (o ObsoleteCells) IsRecent(micros, now int64) bool {
 // graceWarning warns if a statement has changed the gc_grace_seconds of a table whose tombstones do not depend on it,
 // or if the new value has ended their wait for a repair.
 func graceWarning(old, new *State, keyspace, name string) []string {
-	was, t := old.Schema.Find(keyspace, name), new.Schema.Find(keyspace, name)
+	was := old.Schema.Find(keyspace, name)
+	t := new.Schema.Find(keyspace, name)
 	if was == nil || t == nil || was.Options.GCGraceSeconds == t.Options.GCGraceSeconds {
 		return nil
 	}

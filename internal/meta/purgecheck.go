@@ -13,7 +13,8 @@ import (
 // options, loads and repair times do.
 func (p PurgePolicy) CheckHorizon(now int64, horizon token.Times) error {
 	s, t := p.s, p.t
-	mode, grace := t.Options.GCMode(), int64(t.Options.GCGraceSeconds)
+	mode := t.Options.GCMode()
+	grace := int64(t.Options.GCGraceSeconds)
 	latest := now - grace
 	switch {
 	case t.Staged, mode == schema.GCLoading, mode == schema.GCDisabled:

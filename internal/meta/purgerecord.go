@@ -100,7 +100,8 @@ func (p PurgePolicy) allowances() iter.Seq[Allowance] {
 // A table whose allowance isBrief could never be restored by that rule. Its first hour does not count, and neither does
 // the time for which a load from that hour suspends purging.
 func (p PurgePolicy) hasAllTombstones(now int64) bool {
-	r, emptied := p.record(), p.emptiedAt(now)
+	r := p.record()
+	emptied := p.emptiedAt(now)
 	for a := range p.allowances() {
 		oldest := emptied - PurgeMargin
 		if a.isBrief() {
@@ -192,14 +193,16 @@ func (s *State) recordPurgeHorizons(old *State, now int64) {
 	isRecovery := len(s.Recoveries) > len(old.Recoveries)
 	for _, ks := range s.Schema.Sorted() {
 		for _, t := range ks.SortedTables() {
-			was, is := old.PurgePolicyOf(t.ID), s.PurgePolicy(t)
+			was := old.PurgePolicyOf(t.ID)
+			is := s.PurgePolicy(t)
 			if was.t == nil {
 				continue
 			}
 			switch {
 			case isRecovery && is.WaitsForRepair():
 				// The lost voters may have known of later repairs, and of their cutoffs.
-				r, delay := is.record(), max(is.grace(), PurgeMargin)
+				r := is.record()
+				delay := max(is.grace(), PurgeMargin)
 				r.addAllowance(Allowance{Limit: now - delay, Delay: delay, ByAge: true, Changed: s.Epoch})
 				s.setPurgeRecord(r)
 			case was.Mode() != is.Mode(), was.grace() != is.grace(), was.RecordsLoads() != is.RecordsLoads():

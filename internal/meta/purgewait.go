@@ -27,7 +27,8 @@ type PurgeWait struct {
 
 // Wait returns what prevents the purge horizon from reaching the given time, horizon, in all ranges.
 func (p PurgePolicy) Wait(horizon, now int64) PurgeWait {
-	w, r := PurgeWait{GraceUntil: horizon + p.current().Delay}, p.record()
+	w := PurgeWait{GraceUntil: horizon + p.current().Delay}
+	r := p.record()
 	for _, l := range r.Running {
 		if l.Cap < horizon {
 			w.RunningLoad = l.Name

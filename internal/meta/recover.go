@@ -164,7 +164,8 @@ func replicasDiffer(a, b *ring.Placement) bool {
 func (d *Divergence) compareColumns(t, other *schema.Table) {
 	for _, c := range slices.Concat(t.Statics, t.Regulars) {
 		name := "column " + t.QualifiedName() + "." + c.Name
-		byID, byName := other.ColumnByID(c.ID), other.Column(c.Name)
+		byID := other.ColumnByID(c.ID)
+		byName := other.Column(c.Name)
 		switch {
 		case byName == nil: // no SSTable with this column could be opened
 			d.Conflicts = append(d.Conflicts, name)

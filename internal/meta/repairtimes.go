@@ -128,7 +128,8 @@ func (s *State) recordRepairs(repairs []Repair) {
 		}
 		r := &s.RepairRecords[i]
 
-		next, since := raise.by(r.Times, covering[id], repairTime), r.Since
+		next := raise.by(r.Times, covering[id], repairTime)
+		since := r.Since
 		if since == neverRepaired {
 			since = covering[id][0].Before + covering[id][0].LoweredBy
 		}

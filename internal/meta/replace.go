@@ -53,7 +53,8 @@ func (s *State) IsBeingReplaced(id helenus.HostID) bool {
 
 // replaceable returns the dead member that a new node replaces, or an error if it cannot be replaced.
 func (s *State) replaceable(node *Node) (*Node, error) {
-	dead, rival := s.Replaced(node), s.ReplacementOf(node.Replaces)
+	dead := s.Replaced(node)
+	rival := s.ReplacementOf(node.Replaces)
 	switch {
 	case dead == nil:
 		return nil, fmt.Errorf("meta: node %s cannot replace %s, which is not a member", node.HostID, node.Replaces)

@@ -72,7 +72,8 @@ func (r *Roles) Inherited(name string) []*Role {
 	for i := 0; i < len(out); i++ {
 		for _, above := range out[i].MemberOf {
 			if !seen[above] {
-				out, seen[above] = append(out, r.byName[above]), true
+				out = append(out, r.byName[above])
+				seen[above] = true
 			}
 		}
 	}

@@ -126,12 +126,14 @@ func (stage Stage) apply(s *State) (*State, error) {
 		staged[ks.Name] = bare
 	}
 
-	n.Schema, n.Staging = s.Schema.WithStaged(nil), nil
+	n.Schema = s.Schema.WithStaged(nil)
+	n.Staging = nil
 	if len(staged) == 0 {
 		return n, nil
 	}
 
-	n.Schema, n.Staging = s.Schema.WithStaged(staged), &Staging{Job: stage.Job.Job.Kind, Epoch: s.Epoch + 1}
+	n.Schema = s.Schema.WithStaged(staged)
+	n.Staging = &Staging{Job: stage.Job.Job.Kind, Epoch: s.Epoch + 1}
 	if !n.StagedInPlace() || s.WritersEpoch > stage.Planned {
 		return nil, errReplicasChange
 	}
@@ -150,7 +152,8 @@ func (p Publish) apply(s *State) (*State, error) {
 		return nil, errReplicasChange
 	}
 
-	n.Schema, n.Staging = s.Schema.WithStaged(nil), nil
+	n.Schema = s.Schema.WithStaged(nil)
+	n.Staging = nil
 	builds, keyspaces := slices.Clone(s.ViewBuilds), slices.Clone(p.Keyspaces)
 	for i, ks := range keyspaces {
 		if keyspaces[i], err = s.unstage(ks); err != nil {
@@ -232,7 +235,8 @@ func (r *Roles) Export(keep string) *RoleImport {
 
 // with returns the roles after an import in the given epoch.
 func (r *Roles) with(in *RoleImport, epoch Epoch) *Roles {
-	next, kept := r.clone(), r.Inherited(in.Keep)
+	next := r.clone()
+	kept := r.Inherited(in.Keep)
 	isKept := func(name string) bool { return slices.Contains(kept, r.Find(name)) }
 	for _, imported := range in.Roles {
 		if isKept(imported.Name) {

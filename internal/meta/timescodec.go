@@ -56,7 +56,8 @@ func encodeTimes(lists []token.Times) (bounds []token.Token, encoded [][]byte) {
 func decodeTimes(bounds []token.Token, encoded [][]byte) ([]token.Times, error) {
 	lists := make([]token.Times, len(encoded))
 	for i, b := range encoded {
-		r, rest := field.Read(b), bounds
+		r := field.Read(b)
+		rest := bounds
 		var steps []token.Step
 		var time int64
 		for r.OK() && r.Len() > 0 {

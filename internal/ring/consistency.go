@@ -73,7 +73,8 @@ func CheckLive(
 // number of live replicas. Cassandra 5.0 always reports 0 here, because it swaps two arguments.
 func checkEach(s *Network, replicas []*Node, alive func(*Node) bool) error {
 	for _, dc := range s.Datacenters() {
-		required, live := quorum(s.factors[dc]), countAliveIn(replicas, dc, alive)
+		required := quorum(s.factors[dc])
+		live := countAliveIn(replicas, dc, alive)
 		if live < required {
 			err := helenus.Unavailable(helenus.EachQuorum, required, live)
 			err.Message += " in DC " + string(dc)

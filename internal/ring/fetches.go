@@ -125,7 +125,8 @@ func withDonor(fetches []RangeFetch, h *Handover, donor *Node) []RangeFetch {
 		}
 		to := slices.MinFunc(h.To, func(a, b *Node) int { return cost(a) - cost(b) })
 		if i = fetchOf(to); i < 0 {
-			i, fetches = len(fetches), append(fetches, RangeFetch{Range: h.Range, To: to})
+			i = len(fetches)
+			fetches = append(fetches, RangeFetch{Range: h.Range, To: to})
 		}
 	}
 	fetches[i].Donors = append(fetches[i].Donors, donor)

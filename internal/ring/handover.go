@@ -20,7 +20,8 @@ type Handover struct {
 func Handovers(from, to *Placement) (out []Handover) {
 	same := sameStrategy(from.Strategy, to.Strategy)
 	for _, arc := range rangesBetween(mergeTokens(from.Topology.tokens, to.Topology.tokens)) {
-		old, now := from.Replicas(arc.Right), to.Replicas(arc.Right)
+		old := from.Replicas(arc.Right)
+		now := to.Replicas(arc.Right)
 		if len(old) > 0 && !(same && sameNodes(old, now)) {
 			out = append(out, Handover{arc, old, now, from.Strategy, to.Strategy})
 		}
@@ -84,7 +85,8 @@ func (h *Handover) CoveredBy(has func(*Node) bool) bool {
 		}
 	}
 
-	factor, present := h.fromStrategy.Factor(), count(h.From, has)
+	factor := h.fromStrategy.Factor()
+	present := count(h.From, has)
 	if !short || present >= quorum(factor) {
 		return true
 	}

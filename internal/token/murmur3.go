@@ -61,7 +61,8 @@ func (s *Murmur3Stream) Add(b []byte) {
 		if at := s.n % 16; at > 0 || len(b) < n {
 			block, n = s.block[:], copy(s.block[at:], b)
 		}
-		b, s.n = b[n:], s.n+uint64(n)
+		b = b[n:]
+		s.n = s.n + uint64(n)
 		if s.n%16 == 0 {
 			s.h1, s.h2 = mixBlock(s.h1, s.h2, binary.LittleEndian.Uint64(block), binary.LittleEndian.Uint64(block[8:]))
 		}

@@ -59,7 +59,8 @@ func mergeWhile(samples []Sample, joins func(first, next Sample, sum float64) bo
 		for i, sum := 0, 0.0; i < n && sum < merged.Amount/2; i++ {
 			merged.Token, sum = samples[i].Token, sum+samples[i].Amount
 		}
-		out, samples = append(out, merged), samples[n:]
+		out = append(out, merged)
+		samples = samples[n:]
 	}
 	return out
 }

@@ -134,7 +134,8 @@ func (times Times) With(ranges []Range, time int64) Times { return times.WithInt
 
 // WithInto is like With, but stores the result's steps in buffer if they fit. buffer must not overlap times.Steps.
 func (times Times) WithInto(buffer []Step, ranges []Range, time int64) Times {
-	ranges, time = Normalize(ranges), time-times.Plus
+	ranges = Normalize(ranges)
+	time = time - times.Plus
 	out := Times{Steps: slices.Grow(buffer[:0], len(times.Steps)+2*len(ranges)), Plus: times.Plus}
 	old, was := times.Steps, int64(0) // the steps that are left, and the time before the first of them
 	// advance copies the steps before the token to, raised to floor. It then skips a step that starts exactly there.
@@ -186,7 +187,8 @@ func (times Times) Equal(y Times) bool {
 // time.
 func (times Times) Parts(r Range) iter.Seq2[Range, int64] {
 	return func(yield func(Range, int64) bool) {
-		i, time := times.after(r.Left), int64(0)
+		i := times.after(r.Left)
+		time := int64(0)
 		if i > 0 {
 			time = times.Steps[i-1].Time
 		}

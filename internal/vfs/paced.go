@@ -140,7 +140,8 @@ func (p *Paced) shrink(u *unlinked) bool {
 	if p.isShort() || !isOnlyUser(u.file) {
 		return false
 	}
-	began, size := p.now(), max(u.size-shrinkBytes, 0)
+	began := p.now()
+	size := max(u.size-shrinkBytes, 0)
 	// A journal would collect the steps, and free all their blocks with its next commit.
 	if u.file.Truncate(size) != nil || u.file.Sync() != nil {
 		return false

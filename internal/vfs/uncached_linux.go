@@ -48,7 +48,8 @@ func (f *realFile) ReadUncachedAt(b []byte, offset int64) error {
 			return ErrNotUncached
 		}
 		n = copy(b, buf[skip:n])
-		b, offset = b[n:], offset+int64(n)
+		b = b[n:]
+		offset = offset + int64(n)
 	}
 	return nil
 }
@@ -126,7 +127,8 @@ func (w *directWriter) writeCached(b []byte) error {
 func (w *directWriter) Sync() error {
 	w.wg.Wait()
 	if w.err == nil {
-		w.err, w.filled = w.writeCached(w.filling[:w.filled]), 0
+		w.err = w.writeCached(w.filling[:w.filled])
+		w.filled = 0
 	}
 	if w.err != nil {
 		return w.err

@@ -73,7 +73,8 @@ func WriteDurablyAt(f File, b []byte, offset int64) error {
 		if err != nil || n == len(b) {
 			return err
 		}
-		b, offset = b[n:], offset+int64(n)
+		b = b[n:]
+		offset = offset + int64(n)
 	}
 	if _, err := f.WriteAt(b, offset); err != nil {
 		return err

@@ -56,7 +56,8 @@ func Parse(text string) (w Window, err error) {
 // Open reports whether now lies in the window.
 func (w Window) Open(now time.Time) bool {
 	now = now.UTC()
-	minute, today := now.Hour()*60+now.Minute(), int(now.Weekday())
+	minute := now.Hour()*60 + now.Minute()
+	today := int(now.Weekday())
 	if w.from < w.to {
 		return w.days[today] && w.from <= minute && minute < w.to
 	}

@@ -39,7 +39,8 @@ func set(m yaml.MapSlice, path []string, value any) yaml.MapSlice {
 	}
 	if len(path) > 1 {
 		inner, _ := m[i].Value.(yaml.MapSlice)
-		inner, value = set(inner, path[1:], value), nil
+		inner = set(inner, path[1:], value)
+		value = nil
 		if len(inner) > 0 {
 			value = inner
 		}

@@ -109,7 +109,8 @@ func (c *Cache) Reserve(k Key, size int) Handle {
 		s := &c.shards[c.shardOf(k)]
 		s.mu.Lock()
 		if i := s.allocLocked(class); i != noSlot {
-			s.slots[i].size, s.slots[i].pins = int32(size), 1
+			s.slots[i].size = int32(size)
+			s.slots[i].pins = 1
 			h := Handle{shard: s, slot: i, data: s.bytesLocked(i)}
 			s.mu.Unlock()
 			return h

@@ -129,7 +129,8 @@ func (l *Log) appendForArchive(body []byte) (Position, int64, error) {
 			l.putBodyLocked(g, body)
 		}
 	}
-	pos, done := l.appended, make(chanWaiter, 1)
+	pos := l.appended
+	done := make(chanWaiter, 1)
 	waits := l.awaitLocked(done)
 	l.mu.Unlock()
 	if waits {

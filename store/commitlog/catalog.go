@@ -115,7 +115,8 @@ func (c *catalog) applyEntry(kind byte, b []byte) bool {
 		c.segments[h.id] = catalogSegment{h, int(u64(b[28:]))}
 		return h.check() == nil
 	case entryCovered:
-		table, upTo := TableID(b), Position{u64(b[16:]), u32(b[24:])}
+		table := TableID(b)
+		upTo := Position{u64(b[16:]), u32(b[24:])}
 		if c.covered[table].Compare(upTo) < 0 {
 			c.covered[table] = upTo
 		}

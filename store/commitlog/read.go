@@ -103,7 +103,8 @@ func (r *reader) readSegment(seg readableSegment) error {
 	s, from := &scanner{log: r.log, seg: seg.foundSegment}, seg.blockSize
 	if seg.id == r.after.Segment {
 		// An open gap makes the scanner look for the first record that starts in the block.
-		s.gap, from = &gap{}, max(from, r.after.Offset/seg.blockSize*seg.blockSize)
+		s.gap = &gap{}
+		from = max(from, r.after.Offset/seg.blockSize*seg.blockSize)
 		r.lost = r.lost || r.after.Offset >= seg.end // the end of the segment was lost after it had been read
 	}
 	err = s.blocks(f, from, seg.end, func(pos Position, body []byte) error {

@@ -136,7 +136,8 @@ func (s *scanner) openGap(off, block uint32, reason string) {
 		off = s.recordAt
 		s.record = s.record[:0]
 	}
-	s.gap, s.faulty = &gap{from: off, block: block, group: s.expectedGroup(), reason: reason}, true
+	s.gap = &gap{from: off, block: block, group: s.expectedGroup(), reason: reason}
+	s.faulty = true
 }
 
 // bad handles a block that fails its checksum or does not belong at this place in the segment. It opens a gap, or
@@ -144,11 +145,13 @@ func (s *scanner) openGap(off, block uint32, reason string) {
 func (s *scanner) bad(off uint32, block []byte) {
 	reason, solid := "block checksum mismatch", true
 	if off >= s.fileSize {
-		reason, solid = fmt.Sprintf("file is truncated to %d bytes", s.fileSize), false
+		reason = fmt.Sprintf("file is truncated to %d bytes", s.fileSize)
+		solid = false
 	} else if blank(block) {
 		reason, solid = "block is all zeros", false
 	} else if h, _, ok := parseBlock(block); ok && h.segment != s.seg.id {
-		reason, solid = fmt.Sprintf("block belongs to segment %d", h.segment), false
+		reason = fmt.Sprintf("block belongs to segment %d", h.segment)
+		solid = false
 	}
 	s.faulty = true
 	if s.gap == nil {
@@ -170,7 +173,8 @@ func (s *scanner) add(d Corruption) {
 	if s.seg.slot != nil {
 		d.File = s.log.slotPath(s.seg.slot.number)
 	}
-	s.corruptions, s.faulty = append(s.corruptions, d), true
+	s.corruptions = append(s.corruptions, d)
+	s.faulty = true
 }
 
 // finishSealed reports the gaps of a segment with a known end. All of it was durable, so every gap is corruption.

@@ -125,7 +125,8 @@ func (l *Log) finish(g *group, err error) {
 		if len(l.queue) == 0 {
 			l.stalled = nil
 		}
-		l.synced, g.seg.durable = g.last, g.start+uint32(len(g.buf))
+		l.synced = g.last
+		g.seg.durable = g.start + uint32(len(g.buf))
 		l.stats.Syncs++
 		l.stats.BytesWritten += uint64(len(g.buf))
 	}

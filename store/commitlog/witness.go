@@ -84,7 +84,8 @@ func (l *Log) checkReached(ends []uint32, stats *ReplayStats) error {
 		return err
 	}
 
-	newest, reached := l.found.live[len(ends)-1], l.witness.reached
+	newest := l.found.live[len(ends)-1]
+	reached := l.witness.reached
 	end := Position{newest.id, ends[len(ends)-1]}
 	isReported := func(d Corruption) bool { return d.Segment == newest.id && d.To >= end.Offset && d.LosesWrites() }
 	if reached.Compare(end) >= 0 && !slices.ContainsFunc(stats.Corruptions, isReported) {
@@ -196,7 +197,8 @@ func (l *Log) firstSegment() (uint64, error) {
 	if len(l.found.live) > 0 || l.opts.Witness == "" {
 		return 1, nil
 	}
-	name, restarts := vfs.Join(filepath.Dir(l.opts.Witness), restartsName), uint32(1)
+	name := vfs.Join(filepath.Dir(l.opts.Witness), restartsName)
+	restarts := uint32(1)
 	b, err := restartsEnvelope.Read(l.fs, name)
 	switch {
 	case err == nil && len(b) == 4:

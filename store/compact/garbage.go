@@ -111,7 +111,8 @@ func closeAll(versions []row.Partition) (err error) {
 
 func (u *unshadowed) closeOther() (err error) {
 	if u.other != nil {
-		err, u.other = u.other.Close(), nil
+		err = u.other.Close()
+		u.other = nil
 	}
 	return err
 }

@@ -237,7 +237,8 @@ func (l *levels) pickLevelZero(s State, o Options) (chosen []Info, level int) {
 		if anyBusy(above) || len(overlapping(chosen, busy, s)) > 0 {
 			return nil, 0
 		}
-		chosen, level = append(chosen, above...), 1
+		chosen = append(chosen, above...)
+		level = 1
 	} else {
 		chosen = lowestTier(chosen, s, o)
 	}

@@ -335,7 +335,8 @@ func (r *reclaimer) membersAround(center, seed *Info, group []Info) (members []*
 	}
 
 	// The output goes to the highest level of the inputs, and covers the span of all of them.
-	level, all := highestLevel(members), center.span()
+	level := highestLevel(members)
+	all := center.span()
 	for _, t := range members {
 		all = span{min(all.first, t.First.Prefix), max(all.last, t.Last.Prefix)}
 	}

@@ -138,7 +138,8 @@ func (j *Job) writeShards(ctx context.Context, txn *sstable.Txn) ([]sstable.Desc
 
 	outputs := make([][]sstable.Descriptor, len(shards))
 	g, ctx := errgroup.WithContext(ctx)
-	running, ended := 0, make(chan struct{}, len(shards))
+	running := 0
+	ended := make(chan struct{}, len(shards))
 	o := j.writerOptions(ctx, txn)
 	for i, s := range shards {
 		for running > 0 && (len(ended) > 0 || j.Workers == nil || running >= j.Workers()) {

@@ -112,7 +112,8 @@ func NextStep(inputs []*sstable.Table, spaceBytes int64) (step []*sstable.Table,
 		return inputs, nil
 	}
 
-	sets, left := connected(inputs, spanOf), spaceBytes
+	sets := connected(inputs, spanOf)
+	left := spaceBytes
 	for _, set := range sets {
 		if left -= Bytes(set); left < 0 {
 			break

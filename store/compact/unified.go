@@ -114,7 +114,8 @@ func (u *Unified) parse(k, v string) (err error) {
 // factor n), N (the same as L2 and T2), or a plain integer. It returns the integer form, in which L10 is -8 and T4 is
 // 2.
 func parseScaling(word string) (int, error) {
-	kind, factor := word[:min(1, len(word))], word[min(1, len(word)):]
+	kind := word[:min(1, len(word))]
+	factor := word[min(1, len(word)):]
 	switch kind {
 	case "N":
 		return 0, nil
@@ -266,7 +267,8 @@ func (r ownedRanges) density(tables []Info, keys int64) float64 {
 
 // unifiedLevels groups SSTables by level.
 func (o *Options) unifiedLevels(tables []Info, owned ownedRanges, s State) (out [][]Info) {
-	u, keys := &o.Unified, int64(0)
+	u := &o.Unified
+	keys := int64(0)
 	for i := range tables {
 		keys += tables[i].Keys
 	}
@@ -279,7 +281,8 @@ func (o *Options) unifiedLevels(tables []Info, owned ownedRanges, s State) (out 
 	base := max(1<<20, flushed) * (1 - 0.9/float64(u.fanout(0)))
 	for _, t := range tables {
 		density := owned.density([]Info{t}, keys)
-		level, most := 0, base*float64(u.fanout(0))
+		level := 0
+		most := base * float64(u.fanout(0))
 		for ; density >= most; most *= float64(u.fanout(level)) {
 			level++
 		}
@@ -332,7 +335,8 @@ type overlapSet struct {
 
 // overThreshold returns the sets of SSTables in a level that have reached the overlap threshold.
 func (u *Unified) overThreshold(level int, tables []Info, s State) (out []overlapSet) {
-	all, end := sections(tables, s), 0
+	all := sections(tables, s)
+	end := 0
 	for i := 0; i < len(all); i++ {
 		if len(all[i]) < u.threshold(level) {
 			continue
@@ -412,7 +416,8 @@ func (u *Unified) choose(x *overlapSet) []Info {
 
 // pickUnified picks the set with the highest overlap, preferring lower levels on ties.
 func pickUnified(group []Info, s State, o Options) *Task {
-	owned, idle := ownedRangesOf(s), idleOf(group)
+	owned := ownedRangesOf(s)
+	idle := idleOf(group)
 	var best *overlapSet
 	for level, tables := range o.unifiedLevels(idle, owned, s) {
 		for _, x := range o.Unified.overThreshold(level, tables, s) {

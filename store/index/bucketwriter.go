@@ -146,7 +146,8 @@ func (w *bucketWriter) writeRun() (err error) {
 		if block = w.buffer[i].pack(block, 0); len(block) >= bucketBlockBytes || i == len(w.buffer)-1 {
 			w.packed = binary.BigEndian.AppendUint32(w.packed, uint32(len(block)))
 			w.packed = binary.BigEndian.AppendUint32(w.packed, crc32.ChecksumIEEE(block))
-			w.packed, block = append(w.packed, block...), block[:0]
+			w.packed = append(w.packed, block...)
+			block = block[:0]
 		}
 	}
 
@@ -224,7 +225,8 @@ func (r *runReader) readBlock() error {
 	if crc32.ChecksumIEEE(r.buf) != binary.BigEndian.Uint32(header[4:]) {
 		return errors.New("checksum mismatch")
 	}
-	r.block, r.offset = field.Read(r.buf), r.offset+runHeaderBytes+int64(size)
+	r.block = field.Read(r.buf)
+	r.offset = r.offset + runHeaderBytes + int64(size)
 	return nil
 }
 

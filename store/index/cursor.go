@@ -301,7 +301,8 @@ func (cursor *Cursor) filterPartition(k row.Key, filter *row.Filter) error {
 	}
 
 	within := filter.Slices
-	rowsMax, sizeBytes := cursor.pointReadRows(), 0
+	rowsMax := cursor.pointReadRows()
+	sizeBytes := 0
 	cursor.slices = cursor.slices[:0]
 	for cursor.hasNext && bytes.Equal(cursor.nextEntry.Key.Bytes, k.Bytes) {
 		order := cursor.nextEntry.Order

@@ -131,7 +131,8 @@ func (l entryList) seekToken(least uint64) (first uint64, found bool, err error)
 			return 0, false, err
 		}
 		if !l[i].ended {
-			first, found = min(first, token), true
+			first = min(first, token)
+			found = true
 		}
 	}
 	return first, found, nil

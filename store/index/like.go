@@ -92,7 +92,8 @@ func (index *Index) likeSpans(p *row.Predicate) (out []Span) {
 	some := false
 	index.likes.Terms(pattern.Text, func(text []byte) bool {
 		if !some || len(text) > len(longest) {
-			longest, some = bytes.Clone(text), true
+			longest = bytes.Clone(text)
+			some = true
 		}
 		return true
 	})

@@ -109,7 +109,8 @@ func (n *nearestSearch) findNearest() (err error) {
 
 // rankFewMatches opens n.filter for the predicates of c. If only a few rows match, it ranks them all and returns true.
 func (n *nearestSearch) rankFewMatches(choices Choices, c *row.Command) (done bool, err error) {
-	from, rows := n.from, int64(0)
+	from := n.from
+	rows := int64(0)
 	for _, f := range from.Files.Tables() {
 		rows += f.Meta().Rows
 	}
@@ -207,7 +208,8 @@ func (n *nearestSearch) floor() float32 {
 
 // rankCandidate ranks a candidate's row, unless it is known not to match.
 func (n *nearestSearch) rankCandidate(e Entry) error {
-	by, kept := n.t.storage.opts.Partitioner, len(n.seen)
+	by := n.t.storage.opts.Partitioner
+	kept := len(n.seen)
 	inRange := n.c.Start.AfterStart(e.Key, by) && n.c.End.BeforeEnd(e.Key, by)
 	filtered := n.filter != nil && n.filter.complete()
 	if !inRange || (filtered && !n.filter.accepts(tagOf(e))) {

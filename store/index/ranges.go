@@ -107,7 +107,8 @@ func (f *entryFinder) appendFileRange(parts []entryIterator, set fileSource, s S
 		return append(parts, sorted), nil
 	}
 
-	size, filter := shape.bucketEntries(level), f.filterFor(s)
+	size := shape.bucketEntries(level)
+	filter := f.filterFor(s)
 	for first := from / size * size; first < upTo; first += size {
 		p, err := set.get(Key(bucketKey(level, first/size)), filter)
 		if p == nil {

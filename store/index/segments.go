@@ -48,7 +48,8 @@ type segmentWriter struct {
 // writeSegments writes the vector index of an SSTable.
 func (se *Set) writeSegments(ctx context.Context, x *Index, f *sstable.Table) error {
 	def := se.def.Load()
-	col, open := def.ColumnByID(x.Vectors.Column), row.Bound{Open: true}
+	col := def.ColumnByID(x.Vectors.Column)
+	open := row.Bound{Open: true}
 	ps := scanWhole(fileSource{f, sstable.ReadOptions{Sequential: true, Table: def}}, open, open, def,
 		columnFilter(def, col, row.AllRows(), nil))
 	w := &segmentWriter{
@@ -75,7 +76,8 @@ func (w *segmentWriter) Next() (row.Partition, error) {
 			return nil, err
 		}
 	}
-	key, e := blockKey(w.segment, uint32(w.next)), Entry{}
+	key := blockKey(w.segment, uint32(w.next))
+	e := Entry{}
 	block, added := w.builder.Block(w.next)
 	w.next++
 	if added >= 0 {
@@ -90,7 +92,8 @@ func (w *segmentWriter) buildSegment() error {
 	if err != nil {
 		return err
 	}
-	w.builder, w.entries = vector.NewBuilder(similarity, w.x.Vectors.Dimension), nil
+	w.builder = vector.NewBuilder(similarity, w.x.Vectors.Dimension)
+	w.entries = nil
 	w.segment, w.next = w.segment+1, 0
 	var arena row.Arena
 	for left := w.bytesMax; !w.builder.Full(left); {

@@ -49,7 +49,8 @@ func (f *Feed) newCopy(views []*schema.Table, known *row.Row, deletion row.Delet
 	c.command.Now = f.now
 	c.command.AllTimestamps = true
 	c.command.Keys = []row.Key{{Prefix: f.keys[0].Prefix, Bytes: arena.Bytes(f.keys[0].Bytes)}}
-	c.command.Filter.Slices, c.command.Filter.PieceBytes = row.AllRows(), row.PieceBytes
+	c.command.Filter.Slices = row.AllRows()
+	c.command.Filter.PieceBytes = row.PieceBytes
 	if len(f.base.Clustering) > 0 {
 		c.command.Filter.Slices[0] = row.RowSlice(f.base, c.known.Clustering)
 	}
@@ -147,7 +148,8 @@ func (f *Feed) neededCells(r, written *row.Row, bytesMax int) (_ *row.Row, parti
 				continue
 			}
 			if size += row.CellBytes + len(c.Path) + len(c.Value); size > bytesMax && !partial {
-				kept, partial = slices.DeleteFunc(kept, unneeded), true
+				kept = slices.DeleteFunc(kept, unneeded)
+				partial = true
 			}
 			if partial && unneeded(c) {
 				continue

@@ -73,7 +73,8 @@ func (a *arena) grow(chunks [][]byte, size int) [][]byte {
 	want := firstChunkBytes
 	a.used = arenaAlign // so that no ref is 0
 	if n := len(chunks); n > 0 {
-		want, a.used = min(2*len(chunks[n-1]), chunkBytesMax), 0
+		want = min(2*len(chunks[n-1]), chunkBytesMax)
+		a.used = 0
 	}
 	grown := append(chunks[:len(chunks):len(chunks)], a.chunk(max(want, size+a.used)))
 	a.chunks.Store(&grown)

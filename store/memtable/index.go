@@ -122,7 +122,8 @@ func lowerBound(s []uint64, x, first, next uint64) int {
 		}
 	} else {
 		for step := 4; lo > 0; step *= 2 {
-			hi, lo = lo, max(lo-step, 0)
+			hi = lo
+			lo = max(lo-step, 0)
 			if s[lo] < x {
 				lo++
 				break

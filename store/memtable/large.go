@@ -203,10 +203,12 @@ func (w *largeWriter) row(n ref, r *row.Row) error {
 // mergeInPieces continues largeWriter.row, whose result so far is in w.data, once the versions from base on are too
 // large to be decoded as a whole. It merges them in one pass, and so has to assume that none overwrites another.
 func (w *largeWriter) mergeInPieces(n, base ref) error {
-	versions, size := [][]byte{w.data}, len(w.data)
+	versions := [][]byte{w.data}
+	size := len(w.data)
 	for ; base != 0 && len(w.rows.data(base)) <= 2*size; base = w.rows.base(base) {
 		below := w.rows.data(base)
-		versions, size = append(versions, below), size+len(below)
+		versions = append(versions, below)
+		size = size + len(below)
 		w.s.stats.Wasted += int64(len(below) + versionData)
 	}
 	rows := make([]*row.Row, len(versions))

@@ -166,7 +166,8 @@ func (s *smallReader) reset(record []byte, t *schema.Table, prefix uint64, f row
 	at := smallKey + len(s.key.Bytes)
 	s.body = record[at : at+int(binary.LittleEndian.Uint32(record[recordBodyLen:]))]
 
-	s.deletion, s.static = row.Live(), nil
+	s.deletion = row.Live()
+	s.static = nil
 	if record[1]&flagDeleted != 0 {
 		s.deletion = getDeletion(s.body)
 		s.body = s.body[16:]

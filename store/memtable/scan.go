@@ -47,7 +47,8 @@ func (m *Memtable) All(t *schema.Table) row.Partitions {
 // groups side by side.
 func (m *Memtable) Part(t *schema.Table, part, parts int) (ps row.Partitions, count int) {
 	s := m.All(t).(*scan)
-	s.shard, s.endShard = part*len(m.shards)/parts, (part+1)*len(m.shards)/parts
+	s.shard = part * len(m.shards) / parts
+	s.endShard = (part + 1) * len(m.shards) / parts
 	for i := s.shard; i < s.endShard; i++ {
 		sh := &m.shards[i]
 		sh.mu.RLock()

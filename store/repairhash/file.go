@@ -141,7 +141,8 @@ func (s *savedHashes) decode(text []byte) error {
 	// Leave spare capacity for new partitions.
 	s.entries = slices.Grow(s.entries[:0], int(count+count/16))[:count]
 
-	rest, before := in.Rest(), s.first-1
+	rest := in.Rest()
+	before := s.first - 1
 	for i := range s.entries {
 		e := &s.entries[i]
 		if len(rest) < entryHeadBytes {

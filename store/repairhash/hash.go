@@ -288,7 +288,8 @@ func (h *hashing) hashGrid(ctx context.Context, g *Grid) error {
 	}
 	for i := range saved.entries {
 		e := &saved.entries[i]
-		p, leaf := saved.details.of(e), uint64(0)
+		p := saved.details.of(e)
+		leaf := uint64(0)
 		if width > 0 {
 			leaf = (e.prefix - saved.first) / width
 		}

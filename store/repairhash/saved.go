@@ -66,7 +66,8 @@ func (d hashDetails) of(e *savedHash) partitionHash {
 func (d *hashDetails) set(e *savedHash, p *partitionHash) {
 	e.sum = p.sum
 	if p.partitions == 1 && p.expires|p.deleted == 0 && len(p.large) == 0 && p.bytes <= math.MaxUint32 {
-		e.bytes, e.detail = uint32(p.bytes), plainHash
+		e.bytes = uint32(p.bytes)
+		e.detail = plainHash
 		return
 	}
 	*d = append(*d, *p)
@@ -178,7 +179,8 @@ func (h *hashing) updateSaved(ctx context.Context, s span) (*savedHashes, error)
 		}
 	}
 
-	old, changed := h.loadHashFiles(s), false
+	old := h.loadHashFiles(s)
+	changed := false
 	for _, piece := range h.usablePieces(old, next) {
 		entries, err := h.carryOver(piece, files)
 		if err != nil {
@@ -263,7 +265,8 @@ func comparePrefix(e savedHash, prefix uint64) int { return cmp.Compare(e.prefix
 // stale if the set of its sources has changed, or if something in its partitions has expired or become purgeable.
 func (h *hashing) carryOver(piece *savedHashes, files []*sstable.Table) ([]savedHash, error) {
 	var bitNow [64]uint64 // maps each source bit of the piece to its current bits
-	gone, kept := uint64(inMemtable), make([]bool, len(files))
+	gone := uint64(inMemtable)
+	kept := make([]bool, len(files))
 	for old, id := range piece.files {
 		i := slices.IndexFunc(files, func(f *sstable.Table) bool { return f.Fingerprint() == id })
 		if i < 0 {
@@ -343,7 +346,8 @@ func addSource(list []tokenSources, prefixes []uint64, source uint64) []tokenSou
 	out := make([]tokenSources, 0, len(list)+len(prefixes))
 	for _, prefix := range prefixes {
 		for len(list) > 0 && list[0].prefix <= prefix {
-			out, list = append(out, list[0]), list[1:]
+			out = append(out, list[0])
+			list = list[1:]
 		}
 		if len(out) == 0 || out[len(out)-1].prefix != prefix {
 			out = append(out, tokenSources{prefix: prefix})
@@ -391,7 +395,8 @@ func withSources(entries []savedHash, added []tokenSources, detail uint32) []sav
 func (h *hashing) readStale(ctx context.Context, entries []savedHash, files []*sstable.Table) (read bool, err error) {
 	var ranges []token.Range
 	var stale []*savedHash
-	sources, last := uint64(0), -2
+	sources := uint64(0)
+	last := -2
 	for i := range entries {
 		e := &entries[i]
 		if e.detail != staleHash {

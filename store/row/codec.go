@@ -366,7 +366,8 @@ func (e *Encoding) readRow(c *field.Reader, flags byte, s *Scratch) {
 	if !r.Static {
 		r.Clustering = e.readOrdered(c, len(e.Table.Clustering), false, false, s)
 	}
-	s.body, s.paths = c.Peek(), false
+	s.body = c.Peek()
+	s.paths = false
 
 	last := previousTimes{e.Timestamp, e.LocalTime, 0}
 	if flags&flagLiveness != 0 {
@@ -573,7 +574,8 @@ func (e *Encoding) readCell(c *field.Reader, static bool, out *Cell, last *previ
 	out.Timestamp = last.timestamp
 	if timed {
 		if flags&cellSameTTL == 0 {
-			last.localTime, last.ttl = c.Vint()+e.LocalTime, 0
+			last.localTime = c.Vint() + e.LocalTime
+			last.ttl = 0
 			if flags&cellExpiring != 0 {
 				last.ttl = readTTL(c)
 			}

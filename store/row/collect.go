@@ -130,7 +130,8 @@ func (co *Collector) collect(to *collectedRow, r *Row) (*Row, error) {
 			c := cells[i]
 			if c.Column != column {
 				co.endSample(to, from)
-				column, from = c.Column, len(to.row.Cells)
+				column = c.Column
+				from = len(to.row.Cells)
 			}
 
 			isSelected := co.c.Filter.selectsCell(r.Static, &c)
@@ -192,7 +193,8 @@ func (sa *sample) add(c *Cell, arrival, size int) (grown int) {
 	at := int32(len(sa.cells))
 	switch {
 	case len(sa.cells) < size:
-		sa.cells, grown = slices.Grow(sa.cells, 1)[:at+1], CellBytes
+		sa.cells = slices.Grow(sa.cells, 1)[:at+1]
+		grown = CellBytes
 		sa.cells[at].path = sa.cells[at].path[:0]
 	case c.Timestamp <= sa.cells[sa.oldest[0]].Timestamp:
 		return 0

@@ -116,7 +116,8 @@ func appendShards(dst []shard, context []byte) []shard {
 	// A negative count means that Cassandra streamed the context from another node. The shards that were local on that
 	// node count as copies here.
 	copied := n < 0
-	n, context = markBytes*max(n, -n), context[markBytes:]
+	n = markBytes * max(n, -n)
+	context = context[markBytes:]
 	if n > len(context) {
 		return dst
 	}
@@ -137,7 +138,8 @@ func appendShards(dst []shard, context []byte) []shard {
 			}
 			marks = marks[markBytes:]
 		}
-		dst, context = append(dst, s), context[shardBytes:]
+		dst = append(dst, s)
+		context = context[shardBytes:]
 	}
 	return dst
 }

@@ -298,7 +298,8 @@ func (p *countedPartition) applyIncrements(r, before *Row) []Cell {
 			clock, part := CounterPart(c.Value, s.id)
 			// The clock must exceed that of the existing shard. It is also at least the clock that the caller derives
 			// from the current time, so that it keeps increasing even if a deletion has removed the existing shard.
-			s.clock, s.part = max(s.clock, clock+1), part
+			s.clock = max(s.clock, clock+1)
+			s.part = part
 		}
 
 		// The new shard replaces this node's old one in a merge, so it must hold the total. The increment alone would

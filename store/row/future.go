@@ -221,7 +221,8 @@ func (r *Row) raiseAbove(old *Row, active Deletion) bool {
 		raise(&r.Liveness.Timestamp, max(old.Liveness.Timestamp, old.deletionOf(noColumn, active).Timestamp))
 	}
 	for i := range r.Cells {
-		c, replaced := &r.Cells[i], int64(NoTimestamp)
+		c := &r.Cells[i]
+		replaced := int64(NoTimestamp)
 		if j, found := slices.BinarySearchFunc(old.Cells, c,
 			func(a Cell, b *Cell) int { return compareCells(&a, b) }); found {
 			replaced = old.Cells[j].Timestamp

@@ -3,7 +3,8 @@ package row
 // PackMutations combines consecutive mutations into ones of up to about bytesMax. It does not split a larger one.
 func PackMutations(mutations [][]byte, bytesMax int) (packed [][]byte, _ error) {
 	for len(mutations) > 0 {
-		count, size := 1, len(mutations[0])
+		count := 1
+		size := len(mutations[0])
 		for count < len(mutations) && size+len(mutations[count]) <= bytesMax {
 			size += len(mutations[count])
 			count++

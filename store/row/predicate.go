@@ -285,7 +285,8 @@ func (e *evaluator) partition(k Key, static *Row) bool {
 		switch p.Column.Kind {
 		case schema.PartitionKey:
 			if !split {
-				e.parts, split = types.SplitKey(e.parts[:0], k.Bytes, len(e.t.PartitionKey)), true
+				e.parts = types.SplitKey(e.parts[:0], k.Bytes, len(e.t.PartitionKey))
+				split = true
 			}
 			if p.Column.Position >= len(e.parts) || !p.value(e.parts[p.Column.Position]) {
 				return false

@@ -136,7 +136,8 @@ func (e *deletionEvidence) find(d Deletion) *seenRange {
 func (e *deletionEvidence) checkRange(
 	t *schema.Table, read []Slice, start [][]byte, startInclusive bool, end [][]byte, endInclusive bool, d Deletion,
 ) error {
-	ts, descending := t.ClusteringTypes(), t.ClusteringReversed()
+	ts := t.ClusteringTypes()
+	descending := t.ClusteringReversed()
 	e.bounds = slices.Grow(e.bounds[:0], 2*len(e.position))
 	e.bounds = types.AppendBound(e.bounds, ts, descending, start, len(start) > 0 && !startInclusive)
 	split := len(e.bounds)

@@ -266,7 +266,8 @@ func (rd *RepairDiff) diffPieces(merged *Row) error {
 		return err
 	}
 
-	piece.Deletion, piece.Complex = Live(), nil
+	piece.Deletion = Live()
+	piece.Complex = nil
 	return merged.EachPiece(func(cells []Cell) error {
 		for len(cells) > 0 {
 			n := len(cells)
@@ -433,7 +434,8 @@ func (rd *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
 		version = &Row{Liveness: NoLiveness(), Deletion: Live()}
 	}
 
-	mask, columns := rd.filter.columns(merged.Static), ColumnsOf(rd.table, merged.Static)
+	mask := rd.filter.columns(merged.Static)
+	columns := ColumnsOf(rd.table, merged.Static)
 	if !merged.Liveness.IsEmpty() && merged.Liveness != version.Liveness {
 		rd.beginRow(s, merged)
 		s.b.Liveness(merged.Liveness)

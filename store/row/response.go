@@ -349,7 +349,8 @@ func (re *Response) begin(p Partition) {
 	re.rows = 0
 	re.rowComplete = false
 	re.cut = false
-	re.cover, re.deleted = Live(), false
+	re.cover = Live()
+	re.deleted = false
 	static := p.StaticRow()
 	// A partition deletion is sent even if the partition has no rows here, because other replicas may still have the
 	// rows that it covers.
@@ -387,7 +388,8 @@ func (re *Response) begin(p Partition) {
 func (re *Response) normalizeBounds(reversed bool) {
 	for i := range re.slices {
 		s := &re.slices[i]
-		end, with := &s.Start, byte(orderAfter)
+		end := &s.Start
+		with := byte(orderAfter)
 		if reversed {
 			end, with = &s.End, orderBefore
 		}
@@ -418,7 +420,8 @@ func (re *Response) inSlices() bool { return re.at >= 0 && re.at < len(re.slices
 
 // emit emits a row or marker if it is inside the slices. It returns false once u is past the last slice.
 func (re *Response) emit(u *Unfiltered, hashFrom int) bool {
-	order, reversed := u.order(), re.c.Filter.Reversed
+	order := u.order()
+	reversed := re.c.Filter.Reversed
 	for re.inSlices() && re.pastSlice(order) {
 		re.leaveSlice()
 	}
@@ -587,8 +590,10 @@ func (re *Response) row(r *Row, hashFrom int) {
 		if re.singleRow && isComplete(out, f.Regulars, re.regularsWanted, re.c.Now) {
 			key := binaryBlock(re.hashed[hashFrom:])
 			re.hashed = re.hashed[:hashFrom+key]
-			re.form.out.Deletion, re.form.out.Complex = Live(), nil
-			out.Deletion, out.Complex = Live(), nil
+			re.form.out.Deletion = Live()
+			re.form.out.Complex = nil
+			out.Deletion = Live()
+			out.Complex = nil
 			re.rowComplete = true
 		}
 		re.hashed = re.he.AppendRow(re.hashed, out)

@@ -146,7 +146,8 @@ func (p *responsePartition) begin(b []byte, c *Command, by token.Partitioner) er
 	p.deletion = Live()
 	p.static = nil
 	p.open = Live()
-	p.reversed, p.flat = c.Filter.Reversed, len(c.Table.Clustering) == 0
+	p.reversed = c.Filter.Reversed
+	p.flat = len(c.Table.Clustering) == 0
 	p.rows = 0
 	p.last = p.last[:0]
 	p.values = nil
@@ -257,7 +258,8 @@ func (p *responsePartition) edge() (*Unfiltered, error) {
 		return nil, c.Err()
 	}
 	m.AfterPrefix = m.Bound.Order[len(m.Bound.Order)-1] == orderAfter
-	p.rest, p.scratch.u = c.Peek(), Unfiltered{Marker: m}
+	p.rest = c.Peek()
+	p.scratch.u = Unfiltered{Marker: m}
 	return &p.scratch.u, p.checkOrder(&p.scratch.u)
 }
 
@@ -276,7 +278,8 @@ func (p *responsePartition) checkOrder(u *Unfiltered) error {
 	p.last = append(p.last[:0], order...)
 	p.rows++
 	if u.Row != nil {
-		p.values, p.size = u.Row.Clustering.Values, len(p.e.Table.Clustering)
+		p.values = u.Row.Clustering.Values
+		p.size = len(p.e.Table.Clustering)
 	}
 	if m := u.Marker; m != nil {
 		p.values, p.size = m.Bound.Values, m.Size

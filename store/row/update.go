@@ -193,7 +193,8 @@ func (u *Update) reset(b []byte, e Encoding, prefix uint64) error {
 	}
 	u.e = e
 	u.e.Timestamp, u.e.LocalTime = c.Vint(), c.Vint()
-	u.deletion, u.hasStatic = Live(), flags&updateStatic != 0
+	u.deletion = Live()
+	u.hasStatic = flags&updateStatic != 0
 	if flags&updateDeletion != 0 {
 		u.deletion = u.e.readDeletion(&c)
 	}
@@ -356,7 +357,8 @@ func (u *Update) checkOrder(un *Unfiltered) error {
 	if u.started && bytes.Compare(order, u.last) <= 0 {
 		return errors.New("rows out of order")
 	}
-	u.last, u.started = append(u.last[:0], order...), true
+	u.last = append(u.last[:0], order...)
+	u.started = true
 	switch {
 	case un.Row != nil && un.Row.Static:
 		return errors.New("unexpected static row")

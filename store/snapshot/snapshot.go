@@ -382,7 +382,8 @@ func (c *Catalog) exists(t Table, tag string) bool {
 // link takes the snapshot of one table. The caller holds mutex.
 func (c *Catalog) link(t Table, tag string, ttl time.Duration) (err error) {
 	assert.That(len(t.Dirs) > 0 && t.Schema != nil, "snapshot: table without directories or schema")
-	dirs, def := snapshotDirs(t.Dirs, tag), t.Def
+	dirs := snapshotDirs(t.Dirs, tag)
+	def := t.Def
 	dir := dirs[0] // holds the manifest
 	defer func() {
 		if err != nil {

@@ -222,7 +222,8 @@ func (f *blockFile) unpack(at storedBlock, raw, dst []byte) error {
 
 // unpack verifies a chunk's trailing checksum and decompresses the chunk into dst.
 func (c *compressionInfo) unpack(codec compress.Codec, raw, dst []byte) error {
-	payload, sum := raw[:len(raw)-chunkSumSize], raw[len(raw)-chunkSumSize:]
+	payload := raw[:len(raw)-chunkSumSize]
+	sum := raw[len(raw)-chunkSumSize:]
 	if got, want := crc32.ChecksumIEEE(payload), binary.BigEndian.Uint32(sum); got != want {
 		return fmt.Errorf("chunk checksum mismatch: got %08x, expected %08x", got, want)
 	}

@@ -84,6 +84,7 @@ func (l *largeRow) resume(d *rowDecoder, after *row.Cell) error {
 	b.after = row.Cell{Column: after.Column, PathOrder: bytes.Clone(after.PathOrder)}
 	l.w.f.bookmarks.add(b)
 	l.first, l.pieces = b.at, 0
-	d.row.Complex, d.row.Pieces = append(d.row.Complex, b.complex...), l
+	d.row.Complex = append(d.row.Complex, b.complex...)
+	d.row.Pieces = l
 	return nil
 }

@@ -114,7 +114,8 @@ func (s blockSums) loaded() (blockSums, error) {
 	if s.file == nil {
 		return s, nil
 	}
-	out, err := blockSums{bytes: s.bytes, block: s.block, sums: make([]uint32, s.blocks())}, s.file.verify()
+	out := blockSums{bytes: s.bytes, block: s.block, sums: make([]uint32, s.blocks())}
+	err := s.file.verify()
 	for i := 0; i < len(out.sums) && err == nil; i++ {
 		out.sums[i], err = s.sum(int64(i), false)
 	}
@@ -201,7 +202,8 @@ func (c checksums) encode(copied componentCopies) []byte {
 
 // decodeChecksums verifies and decodes a whole Checksums.db.
 func decodeChecksums(b []byte) (checksums, componentCopies, error) {
-	r, copied := bytes.NewReader(b), componentCopies{}
+	r := bytes.NewReader(b)
+	copied := componentCopies{}
 	if err := verifyChecksums(r, r.Size()); err != nil {
 		return nil, nil, err
 	}
@@ -219,7 +221,8 @@ func verifyChecksums(r io.ReaderAt, size int64) error {
 	if size < 4 {
 		return errChecksum
 	}
-	h, want := crc32.New(castagnoli), make([]byte, 4)
+	h := crc32.New(castagnoli)
+	want := make([]byte, 4)
 	if _, err := io.Copy(h, io.NewSectionReader(r, 0, size-4)); err != nil {
 		return err
 	}
@@ -248,7 +251,8 @@ func scanChecksums(r io.ReaderAt, size int64, paged *checksumsFile) (checksums, 
 	next := func(n int64) *decoder { // reads the next n bytes into d
 		from := skip(n).from
 		if d.err == nil {
-			d.all, d.at = make([]byte, n), 0
+			d.all = make([]byte, n)
+			d.at = 0
 			if got, err := r.ReadAt(d.all, from); got < len(d.all) {
 				d.err = &readError{string(Checksums), from, err}
 			}

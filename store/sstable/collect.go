@@ -123,11 +123,13 @@ func (c *collector) rowCells(r *row.Row, cells []row.Cell) {
 // the bound's number of components. For a row, size is negative.
 func (c *collector) cover(at *row.Clustering, size int) {
 	if c.minOrder == nil || bytes.Compare(at.Order, c.minOrder) < 0 {
-		c.minOrder, c.minSize = append(c.minOrder[:0], at.Order...), size
+		c.minOrder = append(c.minOrder[:0], at.Order...)
+		c.minSize = size
 		c.meta.MinClustering = keepValues(c.meta.MinClustering, at.Values)
 	}
 	if c.maxOrder == nil || bytes.Compare(at.Order, c.maxOrder) > 0 {
-		c.maxOrder, c.maxSize = append(c.maxOrder[:0], at.Order...), size
+		c.maxOrder = append(c.maxOrder[:0], at.Order...)
+		c.maxSize = size
 		c.meta.MaxClustering = keepValues(c.meta.MaxClustering, at.Values)
 	}
 }
@@ -186,7 +188,8 @@ func coveredPrefix(ts []*types.Type, size int, block []byte) (out [][]byte) {
 // decoded, so that their cells were never seen. The minimums and maximums are those of the source. The counts are those
 // of the source, scaled by the fraction of its partitions that was copied.
 func (m *Meta) inherit(from *Meta) {
-	n, all := m.Partitions(), max(from.Partitions(), 1)
+	n := m.Partitions()
+	all := max(from.Partitions(), 1)
 	m.MinTimestamp, m.MaxTimestamp = from.MinTimestamp, from.MaxTimestamp
 	m.MinLocalTime, m.MaxLocalTime = from.MinLocalTime, from.MaxLocalTime
 	m.MinTTL, m.MaxTTL = from.MinTTL, from.MaxTTL

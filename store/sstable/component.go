@@ -129,7 +129,8 @@ func newDataWriter(out *componentWriter, c Chunking) (*dataWriter, error) {
 // setChunkSize sets the uncompressed chunk size and allocates pending. The buffer is somewhat larger than a chunk,
 // because the row that completes a chunk usually extends beyond it.
 func (w *dataWriter) setChunkSize(chunkBytes int) {
-	w.block, w.pending = chunkBytes, make([]byte, 0, chunkBytes+4<<10)
+	w.block = chunkBytes
+	w.pending = make([]byte, 0, chunkBytes+4<<10)
 }
 
 // size returns the uncompressed size.

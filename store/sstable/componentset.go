@@ -230,7 +230,8 @@ func (cs *componentSet) newFile(c Component, size int64) *blockFile {
 // residentFile returns a blockFile that serves a component from content, which has been verified.
 func (cs *componentSet) residentFile(c Component, content []byte) *blockFile {
 	f := cs.newFile(c, int64(len(content)))
-	f.file, f.resident = bytes.NewReader(content), content
+	f.file = bytes.NewReader(content)
+	f.resident = content
 	return f
 }
 

@@ -142,7 +142,8 @@ func decodeCompression(d *decoder, fileBytes int64, l layout) (*compressionInfo,
 		c.Options[k] = d.utf()
 	}
 
-	c.ChunkBytes, c.MaxStored = int(d.i32()), math.MaxInt32
+	c.ChunkBytes = int(d.i32())
+	c.MaxStored = math.MaxInt32
 	if l.cassandra3 {
 		delete(c.Options, "crc_check_chance") // It was a compression option before 3.0, and upgraded tables keep it.
 	} else {

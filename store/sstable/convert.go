@@ -160,7 +160,8 @@ func (h *header) withThriftNames(def *schema.Table) (*schema.Table, []int32) {
 		name := schema.DeclaredName(comparator, []byte(hc.name))
 		if c := cmp.Or(def.Column(name), def.Column(hc.name)); c != nil && c.Kind == schema.Static {
 			renamed := *c
-			renamed.Name, positions[hc.name] = hc.name, int32(c.Position)
+			renamed.Name = hc.name
+			positions[hc.name] = int32(c.Position)
 			other.Statics = append(other.Statics, &renamed)
 		}
 		for _, d := range def.Dropped {

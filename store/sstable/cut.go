@@ -41,7 +41,8 @@ func Cut(tables []*Table, p token.Partitioner, ranges []token.Range, leastBytes,
 		}
 	}
 	slices.SortFunc(candidates, token.Token.Compare)
-	best, least := first, int64(math.MaxInt64)
+	best := first
+	least := int64(math.MaxInt64)
 	for _, at := range slices.Insert(candidates, 0, first) {
 		if divided := dividedBytes(spans, at); divided < least {
 			best, least = at, divided

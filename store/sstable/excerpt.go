@@ -350,7 +350,8 @@ func (e *Excerpt) ReadAt(b []byte, offset int64) (n int, err error) {
 		if err != nil {
 			return n, fmt.Errorf("sstable: excerpt of %v: %w", e.t.o.Descriptor, err)
 		}
-		n, offset = n+k, offset+int64(k)
+		n = n + k
+		offset = offset + int64(k)
 	}
 	if n < len(b) {
 		return n, io.EOF

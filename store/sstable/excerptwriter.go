@@ -94,7 +94,8 @@ func (w *ExcerptWriter) Write(p []byte) (int, error) {
 			continue
 		}
 		k := min(w.need-len(w.buf), len(p))
-		w.buf, p = append(w.buf, p[:k]...), p[k:]
+		w.buf = append(w.buf, p[:k]...)
+		p = p[k:]
 		if len(w.buf) == w.need {
 			unit := w.buf
 			w.buf = w.buf[:0]
@@ -290,7 +291,8 @@ func (w *ExcerptWriter) beginBlocks(d *decoder) error {
 		w.plain = make([]byte, 0, w.block)
 	}
 
-	w.o.Bases, w.o.DataBytes = meta.Bases(), w.left
+	w.o.Bases = meta.Bases()
+	w.o.DataBytes = w.left
 	if w.w, err = NewWriter(w.o); err != nil {
 		return err
 	}
@@ -430,7 +432,8 @@ func (w *ExcerptWriter) writeBlock(stored, data []byte, reusable bool) {
 	if size := len(stored) - chunkSumSize; reusable && w.info.Class == compress.NameLZ4 && size > w.block-w.block/8 &&
 		int64(size) < int64(w.info.MaxStored) {
 		w.recut.Next(stored[:size])
-		w.recut.Tail, w.dense = len(to.pending), true
+		w.recut.Tail = len(to.pending)
+		w.dense = true
 	}
 	to.pending = append(to.pending, data...)
 	if before && w.dense {

@@ -183,7 +183,8 @@ type filterFile struct {
 
 func openFilter(file *blockFile) (*filterFile, error) {
 	d := file.decoderAt(0, filterHeadBytes)
-	hashes, words := d.u32(), int64(d.u32())
+	hashes := d.u32()
+	words := int64(d.u32())
 	if hashes < 1 || hashes > filterHashesMax || words < 1 || filterHeadBytes+8*words != file.size ||
 		bits.OnesCount64(uint64(file.blockSize)) != 1 {
 		d.failf("invalid bloom filter: %d hashes, %d words in %d bytes", hashes, words, file.size)
@@ -257,7 +258,8 @@ func (t *Table) checkFilter() error {
 	var r spanReader
 	for from, step := int64(filterHeadBytes), t.o.Limits.writer(); from < f.file.size; from += step {
 		to := min(from+step, f.file.size)
-		piece, first := f.file.resident, uint64(from-filterHeadBytes)*8
+		piece := f.file.resident
+		first := uint64(from-filterHeadBytes) * 8
 		var err error
 		if piece != nil {
 			piece = piece[from:to]

@@ -178,7 +178,8 @@ func (h *header) resolve(t *schema.Table, older bool) (*mapping, error) {
 
 func resolveColumns(t *schema.Table, in []headerColumn, now []*schema.Column, older bool) ([]fileColumn, error) {
 	out := make([]fileColumn, len(in))
-	last, known := int32(-1), make(map[string]bool, len(in))
+	last := int32(-1)
+	known := make(map[string]bool, len(in))
 	for i, hc := range in {
 		if known[hc.name] {
 			return nil, fmt.Errorf("duplicate column %q", hc.name)
@@ -202,12 +203,14 @@ func resolveColumns(t *schema.Table, in []headerColumn, now []*schema.Column, ol
 		dropped := false // possibly at NoTimestamp
 		for j := range t.Dropped {
 			if t.Dropped[j].Name == hc.name {
-				f.droppedAt, dropped = max(f.droppedAt, t.Dropped[j].DroppedMicros), true
+				f.droppedAt = max(f.droppedAt, t.Dropped[j].DroppedMicros)
+				dropped = true
 			}
 		}
 		for _, c := range now {
 			if c.Name == hc.name {
-				f.column, f.position = c, int32(c.Position)
+				f.column = c
+				f.position = int32(c.Position)
 			}
 		}
 

@@ -100,7 +100,8 @@ func (p *partition) takeLarge(reader **largeRow, d *rowDecoder, h *head) (*row.U
 func (l *largeRow) open(d *rowDecoder, h *head) error {
 	l.w.meter, l.err = l.p.filter.Meter, nil
 	l.columns, l.selected = d.columnsOf(h.static)
-	l.flags, l.end = h.flags, l.p.w.pos+int64(h.total)
+	l.flags = h.flags
+	l.end = l.p.w.pos + int64(h.total)
 	l.w.seek(l.p.w.pos + int64(h.bodyAt))
 	// There are at most seven numbers before the list of columns, and one for each column.
 	c, err := l.peek((7 + len(l.columns)) * types.UnsignedVIntMax)
@@ -339,7 +340,8 @@ func (l *largeRow) copy(from int, n uint64) (int, error) {
 			}
 			l.metered += more
 		}
-		l.copied, from = append(make([]byte, 0, size), l.copied[from:]...), 0
+		l.copied = append(make([]byte, 0, size), l.copied[from:]...)
+		from = 0
 	}
 	for left := int(n); left > 0; {
 		b, err := l.w.peek(1)
@@ -347,7 +349,8 @@ func (l *largeRow) copy(from int, n uint64) (int, error) {
 			return from, err
 		}
 		b = b[:min(len(b), left)]
-		l.copied, left = append(l.copied, b...), left-len(b)
+		l.copied = append(l.copied, b...)
+		left = left - len(b)
 		l.w.skip(len(b))
 	}
 	return from, nil
@@ -362,7 +365,8 @@ func (l *largeRow) decodeCell(f *fileColumn, cell []byte) error {
 		if l.hasLast && bytes.Compare(l.lastOrder, order) >= 0 {
 			err = errElementOrder
 		}
-		l.lastOrder, l.hasLast = append(l.lastOrder[:0], order...), true
+		l.lastOrder = append(l.lastOrder[:0], order...)
+		l.hasLast = true
 	}
 	if err != nil {
 		return l.p.corrupt(fmt.Errorf("column %s: %w", f.name, err))
@@ -452,7 +456,8 @@ func (w *Writer) encodeLarge(r *row.Row, previous int64) error {
 
 // encodePieces writes the columns of a large row. starts has the bytes that precede the cells of each column.
 func (w *Writer) encodePieces(r *row.Row, starts [][]byte) error {
-	columns, started := w.rows.columns(r.Static), 0
+	columns := w.rows.columns(r.Static)
+	started := 0
 	startColumns := func(n int) {
 		for ; started < n; started++ {
 			w.data.pending = append(w.data.pending, starts[started]...)

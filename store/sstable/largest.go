@@ -51,7 +51,8 @@ func (t *Table) LargestPartitions(ctx context.Context, minBytes int64, count int
 	}
 	err := t.eachEntry(func(_ int64, e *indexEntry, _ uint64) error {
 		endAt(e.dataPos)
-		key, start = append(key[:0], e.key...), e.dataPos
+		key = append(key[:0], e.key...)
+		start = e.dataPos
 		return ctx.Err()
 	})
 	if err != nil {

@@ -39,7 +39,8 @@ func (h header) withFrozenUDTs(selected func(name string) bool) (_ header, diffe
 		for i, c := range columns {
 			ct, _, err := types.ParseClass(c.class)
 			if err == nil && ct.Kind == types.UDT && ct.IsMultiCell() && selected(c.name) {
-				columns[i].class, differs = ct.Freeze().ClassName(false), true
+				columns[i].class = ct.Freeze().ClassName(false)
+				differs = true
 			}
 		}
 	}

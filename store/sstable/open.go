@@ -338,7 +338,8 @@ func (t *Table) eachEntry(fn func(at int64, e *indexEntry, prefix uint64) error)
 		if !first && compareKeys(p, lastPrefix, last, prefix, e.key) >= 0 {
 			return t.index.corrupt(at, errIndexOrder)
 		}
-		lastPrefix, last = prefix, append(last[:0], e.key...)
+		lastPrefix = prefix
+		last = append(last[:0], e.key...)
 		if err := fn(at, &e, prefix); err != nil {
 			return err
 		}

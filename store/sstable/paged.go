@@ -59,7 +59,8 @@ func (f *blockFile) copyAt(dst []byte, offset int64, nonBlocking bool) error {
 		}
 		n := copy(dst, h.Bytes()[offset%f.blockSize:])
 		h.Release()
-		dst, offset = dst[n:], offset+int64(n)
+		dst = dst[n:]
+		offset = offset + int64(n)
 	}
 	return nil
 }

@@ -32,7 +32,8 @@ func (s indexSegment) location(i int) (pos int64, inIndex bool) {
 
 // find returns the index of the first entry whose prefix is at least prefix.
 func (s indexSegment) find(prefix uint64) int {
-	lo, n := 0, s.len()
+	lo := 0
+	n := s.len()
 	for n > 0 {
 		half := n / 2
 		if s.prefix(lo+half) < prefix {

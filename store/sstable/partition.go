@@ -89,7 +89,8 @@ func (p *partition) openAt(v *schemaView, e *indexEntry, prefix uint64, filter *
 	p.start = e.dataPos
 	p.prefix = prefix
 	p.err = nil
-	p.anyKey, p.key = e.key == nil, append(p.key[:0], e.key...)
+	p.anyKey = e.key == nil
+	p.key = append(p.key[:0], e.key...)
 	p.slice = 0
 	p.inside = false
 	p.open = row.Live()

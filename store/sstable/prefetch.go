@@ -29,7 +29,8 @@ func (r *blockRun) visit(i, blockBytes int64) (from, to int64) {
 	if length < runBlocksMin || r.prefetched-r.next > ahead/2 {
 		return 0, 0
 	}
-	from, r.prefetched = max(r.next, r.prefetched), r.next+ahead
+	from = max(r.next, r.prefetched)
+	r.prefetched = r.next + ahead
 	return from, r.prefetched
 }
 

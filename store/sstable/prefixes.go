@@ -42,12 +42,14 @@ func (t *Table) Fingerprint() uint64 {
 	if sum := t.fingerprint.Load(); sum != 0 {
 		return sum
 	}
-	h, m := crc64.New(crc64.MakeTable(crc64.ECMA)), t.meta
+	h := crc64.New(crc64.MakeTable(crc64.ECMA))
+	m := t.meta
 	// Include the timestamp and TTL bounds as well as the checksums of Data. Data stores times relative to a base, so
 	// two SSTables with different times can have identical Data files.
 	_, _ = fmt.Fprintln(h, t.o.Descriptor, m.MinTimestamp, m.MaxTimestamp, m.MinLocalTime, m.MaxLocalTime, m.MinTTL,
 		m.MaxTTL)
-	sums, b := t.files.sums[Data], make([]byte, 0, 4)
+	sums := t.files.sums[Data]
+	b := make([]byte, 0, 4)
 	for i, n := int64(0), sums.blocks(); i < n; i++ {
 		if i == fingerprintBlocks && n > 2*fingerprintBlocks {
 			_, _ = fmt.Fprintln(h, sums.bytes)

@@ -120,7 +120,8 @@ func (pi *promotedIndex) parse(l layout) error {
 		return pi.w.f.corrupt(pi.entry.promoted, errPromoted)
 	}
 
-	pi.count, pi.infos = int(count), pi.entry.promoted+int64(c.at)
+	pi.count = int(count)
+	pi.infos = pi.entry.promoted + int64(c.at)
 	pi.offsets = pi.entry.promoted + pi.entry.size - 4*int64(count)
 	if pi.offsets <= pi.infos {
 		return pi.w.f.corrupt(pi.entry.promoted, errPromoted)
@@ -156,8 +157,10 @@ func (pi *promotedIndex) at(i int) ([]byte, error) {
 
 // prefix reads a clustering from an IndexInfo and returns its byte-comparable form.
 func (pi *promotedIndex) prefix(c *byteCursor, p *partition) ([]byte, error) {
-	ts, reversed := p.d.table.ClusteringTypes(), p.d.table.ClusteringReversed()
-	kind, size := c.byte(), len(ts)
+	ts := p.d.table.ClusteringTypes()
+	reversed := p.d.table.ClusteringReversed()
+	kind := c.byte()
+	size := len(ts)
 	after, bound := boundAfter(kind)
 	if bound {
 		n := c.take(2)

@@ -102,7 +102,8 @@ func (p *partition) skipReverse(end []byte) {
 
 // loadBlock finds the row offsets of block n and the range deletion open at its end.
 func (p *partition) loadBlock(n int) error {
-	from, size := p.w.pos, int64(-1)
+	from := p.w.pos
+	size := int64(-1)
 	p.open = row.Live()
 	if p.index.count > 0 {
 		info, err := p.index.info(p, n)

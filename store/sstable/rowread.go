@@ -143,7 +143,8 @@ func (r *rowDecoder) head(b []byte, h *head) (ok bool, err error) {
 	if size > uint64(r.limits.row()) { // limits what a corrupt length can make us buffer
 		return false, fmt.Errorf("invalid row size %d", size)
 	}
-	h.bodyAt, h.total = c.at, c.at+int(size)
+	h.bodyAt = c.at
+	h.total = c.at + int(size)
 	if h.flags&flagMarker != 0 && r.layout.longDeletionTime {
 		return measureMarker(&c, h)
 	}
@@ -194,7 +195,8 @@ func (r *rowDecoder) markerHead(c *byteCursor, h *head) (bool, error) {
 
 // clustering reads a values block and computes its byte-comparable form.
 func (r *rowDecoder) clustering(c *byteCursor, size int, h *head) (bool, error) {
-	ts, reversed := r.table.ClusteringTypes(), r.table.ClusteringReversed()
+	ts := r.table.ClusteringTypes()
+	reversed := r.table.ClusteringReversed()
 	bound := h.flags&flagMarker != 0
 	if size == 0 && !bound {
 		return true, nil
@@ -413,9 +415,11 @@ func (r *rowDecoder) readSubset(c *byteCursor, n int, all bool) error {
 
 	// A large subset lists the columns that are present if there are fewer than n/2, and otherwise those that are
 	// missing.
-	listed, value := int(v), false
+	listed := int(v)
+	value := false
 	if n-int(v) < n/2 {
-		listed, value = n-int(v), true
+		listed = n - int(v)
+		value = true
 		clear(r.present)
 	}
 

@@ -45,7 +45,8 @@ func (s *salvage) begin(of *schema.Table) (err error) {
 	if s.view, err = t.viewOf(of); err != nil {
 		return err
 	}
-	s.p, s.withoutIndex = t.newPartition(), t.layout.trie
+	s.p = t.newPartition()
+	s.withoutIndex = t.layout.trie
 	s.doubtsIndex = t.foreign && t.checkDataVerifiable() == nil
 	s.p.w.open(t.data, ReadOptions{Sequential: true})
 	s.p.index.w.open(t.index, ReadOptions{Sequential: true})

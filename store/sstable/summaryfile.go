@@ -204,7 +204,8 @@ func (s *samples) read(page int, nonBlocking bool, fn func(cache.Words)) error {
 func (s *summary) decodePage(page int, dst []byte) error {
 	r := s.reader(ReadOptions{Sequential: true})
 	defer r.close()
-	first, n := page*pageSamples, len(dst)/16
+	first := page * pageSamples
+	n := len(dst) / 16
 	binary.LittleEndian.PutUint64(dst[16*n:], uint64(s.indexBytes))
 	var last []byte
 	var lastPrefix uint64

@@ -365,7 +365,8 @@ func (t *Table) Get(key row.Key, filter *row.Filter, o ReadOptions) (row.Partiti
 		return nil, err
 	}
 
-	p, want := t.partition(o), pointLookup{key, filter, v}
+	p := t.partition(o)
+	want := pointLookup{key, filter, v}
 	found, err := t.find(p, at, want)
 	if !found && err == nil && prefix == key.Prefix {
 		// The sample has the key's token prefix. Usually it is the key itself, so the sampled keys, which are not

@@ -15,7 +15,8 @@ func (r *tableRange) nextInData() (found bool, err error) {
 	if r.filter.Reversed {
 		return false, fmt.Errorf("sstable: %v cannot be read in reverse", r.t.o.Descriptor)
 	}
-	p, at := r.p, int64(0)
+	p := r.p
+	at := int64(0)
 	if r.last.any {
 		if err := p.skipRest(); err != nil {
 			return false, err

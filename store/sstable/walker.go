@@ -33,7 +33,8 @@ func (wa *walker) begin(w *Writer, m *Meta) error {
 	if err != nil {
 		return err
 	}
-	wa.w, wa.statics = w, len(m.header.statics) > 0
+	wa.w = w
+	wa.statics = len(m.header.statics) > 0
 	wa.d = rowDecoder{layout: w.layout, bases: m.header.bases, table: table, unordered: true, limits: w.o.Limits}
 	return nil
 }
@@ -41,7 +42,8 @@ func (wa *walker) begin(w *Writer, m *Meta) error {
 // feed consumes the next bytes of Data.
 func (wa *walker) feed(b []byte) error {
 	if wa.toSkip >= int64(len(b)) {
-		wa.toSkip, wa.at = wa.toSkip-int64(len(b)), wa.at+int64(len(b))
+		wa.toSkip = wa.toSkip - int64(len(b))
+		wa.at = wa.at + int64(len(b))
 		return nil
 	}
 	wa.at += wa.toSkip
@@ -98,7 +100,8 @@ func (wa *walker) next(b []byte) (int64, error) {
 		return 0, errFlags
 	}
 
-	w, end := wa.w, wa.at+int64(h.total)-wa.start
+	w := wa.w
+	end := wa.at + int64(h.total) - wa.start
 	switch {
 	case h.end:
 		w.block.end(end, w)

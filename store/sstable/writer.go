@@ -184,7 +184,8 @@ func (w *Writer) append(p row.Partition) error {
 	if err != nil {
 		return err
 	}
-	deletion, static := p.Deletion(), p.StaticRow()
+	deletion := p.Deletion()
+	static := p.StaticRow()
 	if u == nil && static == nil && deletion.IsLive() {
 		return nil
 	}
@@ -259,7 +260,8 @@ func (w *Writer) startPartition(key row.Key, deletion row.Deletion) error {
 	if err := w.checkWideDeletion(deletion); err != nil {
 		return err
 	}
-	w.lastPrefix, w.lastKey = key.Prefix, append(w.lastKey[:0], key.Bytes...)
+	w.lastPrefix = key.Prefix
+	w.lastKey = append(w.lastKey[:0], key.Bytes...)
 	w.stats.startPartition(key.Bytes, deletion)
 	return nil
 }

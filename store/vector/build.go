@@ -86,7 +86,8 @@ func (b *Builder) Build(ctx context.Context) (blocks int, err error) {
 		return 0, err
 	}
 
-	probes, point := b.newProbes(), make([]float32, b.width)
+	probes := b.newProbes()
+	point := make([]float32, b.width)
 	for i := range b.members {
 		if i%1024 == 0 && ctx.Err() != nil {
 			return 0, ctx.Err()
@@ -225,7 +226,8 @@ func (b *Builder) newProbes() []probe {
 }
 
 func (p *probe) offer(m *member, point []float32) {
-	d, at := distance(point, p.encoded), len(p.neighbors)
+	d := distance(point, p.encoded)
+	at := len(p.neighbors)
 	for at > 0 && d < p.neighbors[at-1].distance {
 		at--
 	}

@@ -118,7 +118,8 @@ func (s *Search) Add(blocks Blocks) error {
 
 	stretch(s.stretched, s.point, s.stretchFor(&g.header))
 	var centroids []centroid
-	nearest, size := float32(math.Inf(1)), radiiBytes+4*s.width
+	nearest := float32(math.Inf(1))
+	size := radiiBytes + 4*s.width
 	for page := range g.Pages {
 		if b, err = blocks.Block(1 + page); err != nil {
 			return err
@@ -128,7 +129,8 @@ func (s *Search) Add(blocks Blocks) error {
 		}
 		for ; len(b) > 0; b = b[size:] {
 			d := sqrt(distance(s.stretched, b[radiiBytes:size]))
-			centroids, nearest = append(centroids, centroid{d, floatAt(b), floatAt(b[4:])}), min(nearest, d)
+			centroids = append(centroids, centroid{d, floatAt(b), floatAt(b[4:])})
+			nearest = min(nearest, d)
 		}
 	}
 
@@ -217,7 +219,8 @@ func (s *Search) scan(l list, floor float32) error {
 		return errBlock
 	}
 	c := Candidate{Segment: l.segment, Block: 1 + g.Pages + g.Lists + binary.LittleEndian.Uint32(b)}
-	factor, rounding := s.stretchFor(&g.header), s.rounding(g)
+	factor := s.stretchFor(&g.header)
+	rounding := s.rounding(g)
 	d, margin := max(0, l.distance-rounding), errorFactor*l.distance+rounding*sqrt(float32(s.width))
 	for b = b[4:]; len(b) > 0; b, c.Block = b[size:], c.Block+1 {
 		word := binary.LittleEndian.Uint64(b)
@@ -239,7 +242,8 @@ func (s *Search) scan(l list, floor float32) error {
 // dot returns the dot product of the query's point with a member's signs.
 func (s *Search) dot(signs []byte) (sum float32) {
 	for i := 0; i < len(signs); i += 8 {
-		t, b := (*[8][256]float32)(s.sums[i:]), (*[8]byte)(signs[i:])
+		t := (*[8][256]float32)(s.sums[i:])
+		b := (*[8]byte)(signs[i:])
 		sum += (t[0][b[0]] + t[1][b[1]]) + (t[2][b[2]] + t[3][b[3]]) + (t[4][b[4]] + t[5][b[5]]) +
 			(t[6][b[6]] + t[7][b[7]])
 	}

@@ -41,7 +41,8 @@ func (c *Campaign) startWorkers(ctx context.Context) (err error) {
 	var g errgroup.Group
 	for i, host := range c.Own.Clients {
 		w, own := &worker{host: host}, a
-		c.workers, own.Share = append(c.workers, w), ops.Share{Index: i, Count: len(c.Own.Clients)}
+		c.workers = append(c.workers, w)
+		own.Share = ops.Share{Index: i, Count: len(c.Own.Clients)}
 		g.Go(func() error {
 			conn, err := c.env.Worker(ctx, host)
 			if err != nil {
@@ -86,7 +87,8 @@ func (w *worker) receive(due time.Duration) (r reply, err error) {
 
 // orderFor returns one worker's part of a run.
 func orderFor(share ops.Share, load loadSpec, cfg *stress.Config) (*runOrder, error) {
-	nodes, count := len(cfg.Addresses), float64(share.Count)
+	nodes := len(cfg.Addresses)
+	count := float64(share.Count)
 	o := &runOrder{
 		Load:        load,
 		Connections: nodes * int(max(share.Of(uint64(cfg.Connections/nodes)), 1)),
@@ -167,7 +169,8 @@ func (c *Campaign) prepareWorkers(ctx context.Context, load loadSpec, cfg *stres
 
 // collect merges the workers' intervals, one from each at a time, until all have sent their results.
 func (c *Campaign) collect(cfg *stress.Config, stop func()) ([]*stress.Result, error) {
-	results, merged := make([]*stress.Result, len(c.workers)), stress.Interval{}
+	results := make([]*stress.Result, len(c.workers))
+	merged := stress.Interval{}
 	c.clientLoad = ClientLoad{}
 
 	for {

@@ -80,9 +80,11 @@ func CompareRuns(w io.Writer, a, b *report.Series) error {
 			fmt.Fprintf(w, "%-28s not measured in both runs\n", d.Name)
 			continue
 		case d.Worse:
-			verdict, worse = "WORSE", append(worse, d.Name)
+			verdict = "WORSE"
+			worse = append(worse, d.Name)
 		case d.Significant:
-			verdict, better = "better", append(better, d.Name)
+			verdict = "better"
+			better = append(better, d.Name)
 		}
 		fmt.Fprintf(w, "%-28s %12.3f %12.3f %+8.1f%%  %-22s %s\n", d.Name, d.A, d.B, 100*d.Change,
 			fmt.Sprintf("%+.1f%% to %+.1f%%", 100*d.Low, 100*d.High), verdict)
@@ -180,7 +182,8 @@ func Interleaved(
 		s.Own.JSON = ""
 		s.Own.CSV = ""
 		s.Duration, s.Partitions = slice, 0
-		s.Log.Interval, s.Log.NoSummary = max(slice/10, 100*time.Millisecond), true
+		s.Log.Interval = max(slice/10, 100*time.Millisecond)
+		s.Log.NoSummary = true
 		if s.Rate.Threads == 0 {
 			return runs, errors.New("a comparison needs -rate threads=")
 		}

@@ -25,7 +25,8 @@ const openLoopInFlightMax = 1 << 15
 // setConcurrency translates a cassandra-stress thread count, which is a number of operations in flight, into the
 // Connections, Depth and InFlight of cfg.
 func (c *Campaign) setConcurrency(cfg *stress.Config, threads int) {
-	nodes, good := len(c.addresses), perConnection
+	nodes := len(c.addresses)
+	good := perConnection
 	if c.Mode.Pending > 0 {
 		good = min(good, c.Mode.Pending)
 	}
@@ -39,7 +40,8 @@ func (c *Campaign) setConcurrency(cfg *stress.Config, threads int) {
 	}
 	if p := c.Preset; p != nil {
 		// Every node gets the same number of connections. Round down, because fewer connections batch more requests.
-		cfg.Connections, cfg.InFlight = max(p.Connections/nodes, 1)*nodes, threads
+		cfg.Connections = max(p.Connections/nodes, 1) * nodes
+		cfg.InFlight = threads
 	}
 	cfg.Depth = (cfg.InFlight + cfg.Connections - 1) / cfg.Connections
 }

@@ -231,7 +231,8 @@ const settleTimeout = 2 * time.Minute
 // settle gives the cluster time to finish the compactions from earlier trials. It waits until the compaction backlog is
 // empty or has stopped shrinking. It looks only at the node of the control connection.
 func (c *Campaign) settle(ctx context.Context) {
-	least, calm := math.Inf(1), 0
+	least := math.Inf(1)
+	calm := 0
 	for begin := c.env.Now(); c.env.Now().Sub(begin) < settleTimeout && calm < 2; {
 		left := readVirtualTables(ctx, c.conn)[compactLeft]
 		if left == 0 {

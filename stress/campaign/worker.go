@@ -64,7 +64,8 @@ func Work(ctx context.Context, env Env, in io.Reader, out io.Writer) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	decoder, replies := gob.NewDecoder(in), gob.NewEncoder(out)
+	decoder := gob.NewDecoder(in)
+	replies := gob.NewEncoder(out)
 	var a assignment
 	if err := decoder.Decode(&a); err != nil {
 		return fmt.Errorf("read the coordinator's assignment: %w", err)
@@ -146,7 +147,8 @@ func (c *Campaign) accept(ctx context.Context, a *assignment) (err error) {
 
 // obey runs one load and returns the last reply. It ignores errors in sending replies, because the input then ends too.
 func (c *Campaign) obey(ctx context.Context, o *runOrder, orders <-chan order, replies *gob.Encoder) (reply, error) {
-	cfg, stop := c.config(), make(chan struct{})
+	cfg := c.config()
+	stop := make(chan struct{})
 	cfg.Connections = o.Connections
 	cfg.InFlight = o.InFlight
 	cfg.Depth = (o.InFlight + o.Connections - 1) / o.Connections

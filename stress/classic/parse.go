@@ -81,7 +81,8 @@ func commandFirst(all []string) []string {
 			n = 1
 		}
 		n = min(n, len(all))
-		moved, all = append(moved, all[:n]...), all[n:]
+		moved = append(moved, all[:n]...)
+		all = all[n:]
 	}
 	return append(slices.Clone(all), moved...)
 }
@@ -100,7 +101,8 @@ func Shown(args []string) string {
 // Parse parses a command line without the program name. Usage errors have the type *Error.
 func Parse(args []string) (*Settings, error) {
 	s := defaults()
-	s.Line, s.Args = Shown(args), args
+	s.Line = Shown(args)
+	s.Args = args
 	seen := map[string]bool{}
 	s.given.words = seen
 
@@ -155,7 +157,8 @@ func Parse(args []string) (*Settings, error) {
 		if next < 0 {
 			return nil, usageError("", "Unknown option %s; available: %s", rest[i], strings.Join(optionNames(), " "))
 		}
-		at, count = options()[next], 0
+		at = options()[next]
+		count = 0
 		if seen[at.name] {
 			return nil, usageError(at.name, "%s is given twice", at.name)
 		}

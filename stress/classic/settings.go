@@ -279,7 +279,8 @@ func Preset(cfg *preset.Config) *Settings {
 	s.NoWarmup = true
 	s.Nodes.Addresses = cfg.Addresses
 	s.Rate.Threads, s.Rate.Fixed = cfg.InFlight, cfg.Rate
-	s.Partitions, s.Duration = int64(min(cfg.Operations, math.MaxInt64)), cfg.Duration
+	s.Partitions = int64(min(cfg.Operations, math.MaxInt64))
+	s.Duration = cfg.Duration
 	s.Log.Interval, s.Errors.Ignore = cfg.Interval, true
 	if cfg.LZ4 {
 		s.Mode.Compression = "lz4"

@@ -126,7 +126,8 @@ var exponentialSums = func() (sums []float64) {
 }()
 
 func (e exponential) sample(r *javaRandom) float64 {
-	whole, u := 0.0, r.float64()
+	whole := 0.0
+	u := r.float64()
 	for u < 0.5 && u > 0 {
 		whole += exponentialSums[0]
 		u *= 2

@@ -28,7 +28,8 @@ func log(x float64) float64 {
 	carry := (high + 0x95f64) & 0x100000
 	x = math.Float64frombits(uint64(uint32(high|(carry^0x3ff00000)))<<32 | bits&0xffffffff)
 	k += carry >> 20
-	f, dk := x-1, float64(k)
+	f := x - 1
+	dk := float64(k)
 
 	if (0xfffff & (2 + high)) < 3 { // |f| < 2^-20
 		if f == 0 {

@@ -25,7 +25,8 @@ func ParseRatio(text string) (Ratio, error) {
 	}
 	divisor, err := strconv.ParseFloat(strings.TrimSpace(text[i+1:]), 64)
 	if n, wrong := ParseInt(text[i+1:]); wrong == nil { // accept suffixes, as in 10m
-		divisor, err = float64(n), nil
+		divisor = float64(n)
+		err = nil
 	}
 	if err != nil || !(divisor > 0) {
 		return Ratio{}, fmt.Errorf("%q: the divisor %q must be a positive number", text, text[i+1:])

@@ -219,7 +219,8 @@ func buildUniform(p *params) func() Dist {
 
 func buildGaussian(p *params) func() Dist {
 	low, high := p.bounds()
-	mean, edge := float64(low+high)/2, 3.0
+	mean := float64(low+high) / 2
+	edge := 3.0
 	deviation := float64(high-low) / 2 / edge
 	switch len(p.parts) {
 	case 0:
@@ -254,7 +255,8 @@ func buildExponential(p *params) func() Dist {
 
 func buildWeibull(p *params, steps bool) func() Dist {
 	low, high := p.bounds()
-	shape, quanta := p.positive("the shape"), 0
+	shape := p.positive("the shape")
+	quanta := 0
 	if steps {
 		quanta = int(p.positive("the number of quanta"))
 		if quanta < 1 || quanta > 1<<20 {

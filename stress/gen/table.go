@@ -131,7 +131,8 @@ func (t *Table) rowsWritten() int {
 		return t.rows
 	}
 	// Compute the position of the last row as cassandra-stress does, from average sizes.
-	position, rest := make([]int, last+1), t.most
+	position := make([]int, last+1)
+	rest := t.most
 	for i := range position {
 		below := 1
 		for _, n := range t.averages[i+1:] {

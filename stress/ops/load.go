@@ -245,7 +245,8 @@ func (o *operation) Begin(n uint64) (int, *proto.Request) {
 	if script := o.load.opt.Script; script != nil {
 		o.step = script.Step(uint64(o.load.opt.Share.position(int64(n))))
 		o.now = o.step.Kind
-		o.lastRequest, o.recheck.found = o.actions[o.now].begin(), nil
+		o.lastRequest = o.actions[o.now].begin()
+		o.recheck.found = nil
 		return o.now, o.lastRequest
 	}
 	for range len(o.actions) + 1 {
@@ -261,7 +262,8 @@ func (o *operation) Begin(n uint64) (int, *proto.Request) {
 			return o.now, request
 		}
 		// This kind has nothing to read yet, or only incomplete partitions remain, so try the next kind.
-		o.left, o.now = 1, (o.now+1)%len(o.actions)
+		o.left = 1
+		o.now = (o.now + 1) % len(o.actions)
 	}
 	return o.now, nil
 }

@@ -54,7 +54,8 @@ func (a *queryAction) inline() {
 	text, rest := a.request.Text[:0], a.text.text
 	for i, v := range a.values {
 		before, after, _ := strings.Cut(rest, "?")
-		text, rest = append(text, before...), after
+		text = append(text, before...)
+		rest = after
 		switch a.rows.Column(a.indexes[i]).Type.Kind {
 		case types.BigInt:
 			text = strconv.AppendInt(text, int64(binary.BigEndian.Uint64(v.Bytes)), 10)
@@ -64,5 +65,6 @@ func (a *queryAction) inline() {
 			text = append(append(append(text, '\''), v.Bytes...), '\'')
 		}
 	}
-	a.request.Text, a.request.Params.Values = append(text, rest...), nil
+	a.request.Text = append(text, rest...)
+	a.request.Params.Values = nil
 }

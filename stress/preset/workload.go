@@ -88,9 +88,11 @@ func (w *Workload) Step(n uint64) ops.Step {
 	rows := uint64(1)
 	switch kind {
 	case Missing:
-		partition, rows = absent(partition), 0
+		partition = absent(partition)
+		rows = 0
 	case Slice:
-		row, rows = min(row, w.Table.Rows-w.SliceRows), w.SliceRows
+		row = min(row, w.Table.Rows-w.SliceRows)
+		rows = w.SliceRows
 	}
 	return ops.Step{Kind: index, Seed: int64(partition), Row: int(row), Rows: int(rows)}
 }

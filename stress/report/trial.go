@@ -28,12 +28,14 @@ const (
 
 // Fail marks the trial as failed, and adds a reason.
 func (t *Trial) Fail(cause Cause, text string) {
-	t.Verdict, t.Reasons = Failed, append(t.Reasons, Reason{cause, text})
+	t.Verdict = Failed
+	t.Reasons = append(t.Reasons, Reason{cause, text})
 }
 
 // String returns the verdict, with the reasons for a failure.
 func (t *Trial) String() string {
-	text, separator := string(t.Verdict), ": "
+	text := string(t.Verdict)
+	separator := ": "
 	for _, r := range t.Reasons {
 		text, separator = text+separator+r.Text, "; "
 	}

@@ -238,7 +238,8 @@ func (n *node) arithmetic() (all []Figure) {
 	}
 
 	addFailure := func(name string, f Failure) {
-		busiest, surge := n.busiest(), f.surge(n.nodes)
+		busiest := n.busiest()
+		surge := f.surge(n.nodes)
 		add(name, "%v of %v × %v = %v", percent(busiest.Used()), busiest.Name, surge, percent(busiest.Used()*surge))
 	}
 	if n.need.Survive == NodeFailure {

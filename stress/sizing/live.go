@@ -238,7 +238,8 @@ func (a *Assessment) checkZones(o *Observation) {
 			replicas++
 			if !down[at.HostID] {
 				racks[at.Rack]++
-				up, largest = up+1, max(largest, racks[at.Rack])
+				up = up + 1
+				largest = max(largest, racks[at.Rack])
 			}
 		}
 		return replicas > 0 && up-largest <= replicas/2
@@ -274,7 +275,8 @@ func (a *Assessment) advise(horizon time.Duration) {
 	known := true
 	for _, h := range a.Resources {
 		if _, seen := factors[h.Name]; !seen {
-			worst, known = append(worst, h), known && h.growth != nil
+			worst = append(worst, h)
+			known = known && h.growth != nil
 		}
 		factors[h.Name] = max(factors[h.Name], (h.ZoneDown+max(*cmp.Or(h.growth, new(0.0)), 0)*days(horizon))/h.Limit)
 	}

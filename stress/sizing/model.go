@@ -443,7 +443,8 @@ func (n *node) backupBytes() float64 {
 		return 0
 	}
 	return sum(n.parts, func(p *part) float64 {
-		stored, written := p.storedBytes()/p.share, p.dailyWrites()*p.replicas
+		stored := p.storedBytes() / p.share
+		written := p.dailyWrites() * p.replicas
 		return stored + days(n.need.Retention)*(written+min(written*(1+p.rewrites()), stored))
 	})
 }

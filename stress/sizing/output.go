@@ -177,7 +177,8 @@ func (c *chart) add(label, text string, parts ...float64) {
 	for _, p := range parts {
 		sum += p
 	}
-	c.Bars, c.Full = append(c.Bars, bar{label, text, parts}), max(c.Full, sum)
+	c.Bars = append(c.Bars, bar{label, text, parts})
+	c.Full = max(c.Full, sum)
 }
 
 func (p *Plan) charts() []*chart {

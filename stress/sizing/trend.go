@@ -31,7 +31,8 @@ func requests(s *report.Series) []float32 {
 func (n *ObservedNode) peak(of func(*report.Series) []float32) float64 {
 	highest := -1.0
 	for _, h := range []*report.History{&n.Short, &n.Long, &n.Trend} {
-		values, width := of(&h.Series), steps(h, time.Minute)
+		values := of(&h.Series)
+		width := steps(h, time.Minute)
 		for i := max(len(values)-steps(h, 7*day), 0); i+width <= len(values); i++ {
 			if window := values[i : i+width]; slices.Min(window) >= 0 {
 				highest = max(highest, mean(window))

@@ -380,7 +380,8 @@ func (v *verifier) readHosts(ctx context.Context) ([]host, error) {
 func (v *verifier) compareMachines(hosts []host) {
 	m := v.candidate.machine
 	for _, h := range hosts {
-		cores, memory := float64(h.usage.Cores), float64(h.MemoryBytes)/gib
+		cores := float64(h.usage.Cores)
+		memory := float64(h.MemoryBytes) / gib
 		if cores == math.Ceil(m.VCPUs) && math.Abs(memory/m.MemoryGiB-1) <= sameWithin {
 			continue
 		}

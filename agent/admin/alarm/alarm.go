@@ -166,7 +166,8 @@ func (a *Alarm) diagnose(ctx context.Context) (findings, bool) {
 // announce posts the confirmed findings that are new, and the announced ones that were not found any more. After a
 // failure, the next run posts them again.
 func (a *Alarm) announce(ctx context.Context, s *meta.State, confirmed, found findings) {
-	appeared, cleared := confirmed.without(a.announced), a.announced.without(found)
+	appeared := confirmed.without(a.announced)
+	cleared := a.announced.without(found)
 	if a.opts.Webhook == nil || len(appeared)+len(cleared) == 0 {
 		return
 	}

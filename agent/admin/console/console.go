@@ -246,7 +246,8 @@ func (c *Console) look(ctx context.Context, q overview.Request) (*overview.Clust
 		return nil, err
 	}
 	defer c.overviewsLock.Release(1)
-	now, key := c.opt.Now(), overviewKey{q, operation.CallerOf(ctx).Level}
+	now := c.opt.Now()
+	key := overviewKey{q, operation.CallerOf(ctx).Level}
 	if g, ok := c.overviews[key]; ok && now.Sub(g.at) < overviewTTL {
 		return g.cluster, nil
 	}

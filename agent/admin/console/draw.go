@@ -50,7 +50,8 @@ func ring(nodes []overview.Node, first int, load *ringLoad) template.HTML {
 	fmt.Fprintf(&w, `<svg class="ring" viewBox="-262 -200 524 400" role="img" aria-label="%d nodes on the ring">`,
 		len(nodes))
 
-	weights, sum := make([]float64, len(nodes)), 0.0
+	weights := make([]float64, len(nodes))
+	sum := 0.0
 	for i := range nodes {
 		if deviation, ok := load.deviation(nodes[i].HostID); ok {
 			weights[i] = 1 + deviation
@@ -75,7 +76,8 @@ func ring(nodes []overview.Node, first int, load *ringLoad) template.HTML {
 	at := 0.0
 	for i := range nodes {
 		n, width := &nodes[i], weights[i]/total
-		color, detail := fmt.Sprint("n", (first+i)%hues), ""
+		color := fmt.Sprint("n", (first+i)%hues)
+		detail := ""
 		if deviation, ok := load.deviation(n.HostID); ok {
 			color, detail = load.Heat(deviation), multiple(deviation)
 		}

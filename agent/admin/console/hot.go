@@ -89,7 +89,8 @@ func (c *Console) hotPartitions(ctx context.Context, _ *http.Request, out *conte
 
 // profile samples all live nodes concurrently and merges the results. Nodes that fail are listed on the page.
 func (c *Console) profile(ctx context.Context, members []report.Member) *hotPage {
-	page, found := &hotPage{}, make([]report.Profile, len(members))
+	page := &hotPage{}
+	found := make([]report.Profile, len(members))
 	failures := make([]string, len(members))
 	var wg sync.WaitGroup
 	for i := range members {

@@ -111,7 +111,8 @@ func (c matrixCell) Detail() string {
 
 // matrixOf builds the matrix of nodes that are sorted by datacenter and rack.
 func matrixOf(nodes []overview.Node) matrix {
-	m, rowOf := matrix{ByRack: len(nodes) > matrixNodesMax}, map[string]int{}
+	m := matrix{ByRack: len(nodes) > matrixNodesMax}
+	rowOf := map[string]int{}
 	for i := range nodes {
 		n := &nodes[i]
 		name := n.Name()

@@ -65,7 +65,8 @@ type statementCell struct {
 
 func newStatementTable(all *report.Statements, view statementView, now time.Time) statementTable {
 	t := statementTable{Now: now}
-	columns, statements := overview.StatementColumns(), slices.Clone(all.Statements)
+	columns := overview.StatementColumns()
+	statements := slices.Clone(all.Statements)
 	sorted := max(slices.IndexFunc(columns, func(c overview.StatementColumn) bool { return c.Key == view.Sort }), 0)
 	columns[sorted].Sort(statements)
 	for i, c := range columns {

@@ -129,14 +129,16 @@ func (r *Recorder) Run(ctx context.Context) error {
 func stepAt(t time.Time, step time.Duration) int64 { return t.Unix() / int64(step/time.Second) }
 
 func (r *Recorder) record(now time.Time) {
-	step, host := stepAt(now, shortStep), r.opts.Host()
+	step := stepAt(now, shortStep)
+	host := r.opts.Host()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	node := r.tracksLocked(Subject{})
 	counted := make(map[string]requests, len(r.counted))
 	r.opts.Tables(func(s Subject) {
-		name, one := s.name(), read(step, s)
+		name := s.name()
+		one := read(step, s)
 		if !s.System {
 			before := r.counted[name]
 			r.replica.reads += max(one.reads.Count-before.reads, 0)
@@ -168,7 +170,8 @@ func (r *Recorder) record(now time.Time) {
 
 // tracksLocked returns the history of a subject, or nil if too many tables are tracked.
 func (r *Recorder) tracksLocked(s Subject) *tracks {
-	t, width := r.tracked[s.name()], tableColumns
+	t := r.tracked[s.name()]
+	width := tableColumns
 	if s.Table == "" {
 		width = nodeColumns
 	}
@@ -238,7 +241,8 @@ func (t *tracks) activity() report.TableActivity {
 	out := report.TableActivity{Keyspace: t.keyspace, Table: t.table}
 	// The rates are added to those of other nodes, so they must cover the whole minute even if this node was down for
 	// a part of it.
-	steps, known := float32(0), false
+	steps := float32(0)
+	known := false
 	for p := range slices.Chunk(newest(t.short.values, int(time.Minute/shortStep)*tableColumns), tableColumns) {
 		steps++
 		if p[reads] == unknown {

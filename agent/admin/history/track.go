@@ -105,7 +105,8 @@ func (t *track) push(rows []float32) {
 // within the step.
 func between(before, now *reading) (row [nodeColumns]float32) {
 	seconds := float64(now.step-before.step) * shortStep.Seconds()
-	read, written := now.reads.Since(&before.reads), now.writes.Since(&before.writes)
+	read := now.reads.Since(&before.reads)
+	written := now.writes.Since(&before.writes)
 	rate := func(n int64) float32 { return float32(float64(max(n, 0)) / seconds) }
 	micros := func(s *metrics.Snapshot, p float64) float32 {
 		if s.Count <= 0 {

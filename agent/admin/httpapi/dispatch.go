@@ -33,7 +33,8 @@ func (s *Server) dispatch(
 		s.opt.Audit.Record(r)
 	}
 
-	need, what := op.LevelOf(request), op.Name
+	need := op.LevelOf(request)
+	what := op.Name
 	if need > op.Level {
 		what += " with --lose-writes"
 	}

@@ -139,9 +139,11 @@ func diskBusy(dir string) (seconds float64, ok bool) {
 // MeasureHost measures the machine, this process, and the volumes that hold dirs. address is the node's address.
 func MeasureHost(dirs []string, address netip.Addr) history.Host {
 	h := history.UnknownHost()
-	h.MemoryBytes, h.DiskBusySeconds = MemoryBytes(), map[string]float64{}
+	h.MemoryBytes = MemoryBytes()
+	h.DiskBusySeconds = map[string]float64{}
 	if all, err := cpu.Times(false); err == nil && len(all) == 1 {
-		h.BusySeconds, h.StolenSeconds = busySeconds(all[0]), all[0].Steal
+		h.BusySeconds = busySeconds(all[0])
+		h.StolenSeconds = all[0].Steal
 		h.CPUSeconds = h.BusySeconds + all[0].Idle + all[0].Iowait + all[0].Steal
 	}
 

@@ -42,7 +42,8 @@ func metricValue(labels []string, v metrics.Value) report.MetricValue {
 	}
 	// The mean of an empty histogram is NaN, which JSON cannot encode.
 	if h := v.Histogram; h != nil && h.Count > 0 {
-		out.Number, out.Count = h.Mean(), h.Count
+		out.Number = h.Mean()
+		out.Count = h.Count
 		out.Percentiles = map[string]float64{}
 		for _, p := range percentiles {
 			out.Percentiles[p.name] = float64(h.Percentile(p.p))

@@ -164,7 +164,8 @@ func (s *Server) form(next http.HandlerFunc) http.Handler {
 }
 
 func (s *Server) login(w http.ResponseWriter, r *http.Request) {
-	name, next := r.PostForm.Get("username"), ownPath(r.PostForm.Get("next"))
+	name := r.PostForm.Get("username")
+	next := ownPath(r.PostForm.Get("next"))
 	version := s.opt.Auth.PasswordVersion(name) // first, so that a concurrent change ends the session
 	p, err := s.opt.Auth.LoginPassword(r.Context(), remoteAddr(r), name, r.PostForm.Get("password"))
 	c, err := s.loggedIn(r, operation.ViaConsole, name, p, err)
@@ -180,7 +181,8 @@ func (s *Server) login(w http.ResponseWriter, r *http.Request) {
 	}
 	var random [sessionTokenBytes]byte
 	s.opt.Rand(random[:])
-	token, now := base64.RawURLEncoding.EncodeToString(random[:]), s.opt.Now()
+	token := base64.RawURLEncoding.EncodeToString(random[:])
+	now := s.opt.Now()
 	s.sessions.add(session{key: sha256.Sum256([]byte(token)), principal: p, password: version, began: now, used: now})
 	http.SetCookie(w, cookieFor(r, token))
 	redirect(w, next)

@@ -271,7 +271,8 @@ func (a *Admin) repairMetrics() []metrics.Metric {
 // tombstonesKept emits, for each table, the age of the oldest tombstone that this node may have to keep. Tables that
 // were never repaired are omitted.
 func (a *Admin) tombstonesKept(emit func(metrics.Value)) {
-	s, now := a.opts.Members.State(), a.opts.Now().Unix()
+	s := a.opts.Members.State()
+	now := a.opts.Now().Unix()
 	owned := map[*ring.Placement][]token.Range{}
 	for _, ks := range s.Schema.Sorted() {
 		p := s.Placement(ks.Name)
@@ -283,7 +284,8 @@ func (a *Admin) tombstonesKept(emit func(metrics.Value)) {
 			if _, known := owned[p]; !known {
 				owned[p] = movement.Owned(p, a.opts.Members.Self())
 			}
-			before, least := policy.Horizon(now), now
+			before := policy.Horizon(now)
+			least := now
 			for _, r := range owned[p] {
 				least = min(least, before.Least(r))
 			}

@@ -41,7 +41,8 @@ func (a *Admin) outboundView() (out []system.Record) {
 		}
 		var up, requests, queued int64
 		for _, l := range p.Lanes {
-			requests, queued = requests+int64(l.InFlight), queued+int64(l.Queued)
+			requests = requests + int64(l.InFlight)
+			queued = queued + int64(l.Queued)
 			if l.State == "up" {
 				up++
 			}

@@ -98,7 +98,8 @@ const anonymous = "anonymous"
 
 // network implements ctl netstats.
 func (a *Admin) network(context.Context, report.Empty) (report.Network, error) {
-	stats, traffic := a.opts.Coord.Stats(), a.opts.Wire.Stats()
+	stats := a.opts.Coord.Stats()
+	traffic := a.opts.Wire.Stats()
 	out := report.Network{
 		Mode:              a.opts.Service.Mode(),
 		RepairsTried:      stats.Mismatches.Load(),

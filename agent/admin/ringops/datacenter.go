@@ -308,7 +308,8 @@ const (
 func (a *Admin) planRemoval(
 	ctx context.Context, s *meta.State, r report.DatacenterRequest,
 ) (plan replicationPlan, err error) {
-	me, nodes := s.Node(a.opts.Members.Self()), nodesIn(s, r.Name)
+	me := s.Node(a.opts.Members.Self())
+	nodes := nodesIn(s, r.Name)
 	if me == nil {
 		return plan, a.opts.Members.ErrNotMember()
 	}
@@ -344,9 +345,11 @@ func (a *Admin) planRemoval(
 // withdraw removes a datacenter from a keyspace's replication. A system keyspace that has no other replicas moves to
 // the datacenter given by the argument home.
 func (p *replicationPlan) withdraw(s *meta.State, ks *schema.Keyspace, datacenter, home string) error {
-	system, options := meta.IsSystemKeyspace(ks.Name), maps.Clone(ks.Replication.Options)
+	system := meta.IsSystemKeyspace(ks.Name)
+	options := maps.Clone(ks.Replication.Options)
 	if !byDatacenter(ks) {
-		factor, stay := factorOf(options[ring.FactorOption]), len(s.Nodes)-len(nodesIn(s, datacenter))
+		factor := factorOf(options[ring.FactorOption])
+		stay := len(s.Nodes) - len(nodesIn(s, datacenter))
 		if !system && factor > stay && stay < len(s.Nodes) {
 			return report.Errorf(report.Conflict, "keyspace %s has %d replicas, but the node count would drop to %d: "+
 				"lower its replication factor (ctl replication)", ks.Name, factor, stay)

@@ -245,7 +245,8 @@ func (a *Admin) dataMovement(ctx context.Context, _ report.Empty) (report.DataMo
 		for _, k := range m.Before {
 			out.Keyspaces = append(out.Keyspaces, k.Keyspace)
 		}
-		out.Phase, out.Began = m.Phase.String(), uint64(m.Began)
+		out.Phase = m.Phase.String()
+		out.Began = uint64(m.Began)
 		for _, id := range m.Waits {
 			out.Waits = append(out.Waits, nodeName(s, id))
 		}

@@ -96,7 +96,8 @@ func (a *Admin) streamed(ctx context.Context, begun *meta.State) string {
 			}
 		}
 	}
-	bytes, unknown := int64(0), 0
+	bytes := int64(0)
+	unknown := 0
 	for _, id := range receivers {
 		m, err := members.Query(ctx, a.opts.Members, id.String(), operation.Movement)
 		if err == nil && m.Received != nil && m.Received.Began == uint64(begun.Movement.Began) {

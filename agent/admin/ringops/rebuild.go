@@ -24,7 +24,8 @@ func (a *Admin) rebuild(ctx context.Context, r report.RebuildRequest, p *job.Pro
 	}
 	// the obstacle may be transient; otherwise Rebuild reports it
 	copies, _ := a.opts.Mover.PreviewRebuild(what)
-	what.Job, what.Notify = p.ID(), p.SetSummary
+	what.Job = p.ID()
+	what.Notify = p.SetSummary
 	expected := a.estimate(ctx, copies).Bytes
 	return withProgress(ctx, p, func(context.Context) (done, total int64) {
 		done, total = a.opts.Mover.Progress()

@@ -71,7 +71,8 @@ func (a *Admin) remove(
 ) error {
 	a.opts.Members.AwaitPeers(ctx) // a node that has not been heard from yet must not be declared lost
 
-	partitioner, atRisk := a.opts.Members.State().Partitioner, rangesAtRisk{}
+	partitioner := a.opts.Members.State().Partitioner
+	atRisk := rangesAtRisk{}
 	var notes []string
 	say := func(last string) {
 		lines := slices.Concat(notes, atRisk.lines(partitioner, r), []string{last})
@@ -125,7 +126,8 @@ func (a *Admin) previewRemovalIn(ctx context.Context, s *meta.State, r movement.
 	if plan.Begun != nil {
 		copies = plan.Begun.Copies()
 	}
-	out, atRisk := a.receivers(ctx, copies), rangesAtRisk{}
+	out := a.receivers(ctx, copies)
+	atRisk := rangesAtRisk{}
 	switch {
 	case plan.Aborts:
 		out.Notes = append(out.Notes, "The movement in progress would be aborted first.")

@@ -73,7 +73,8 @@ func FitTokens(
 	if err != nil {
 		return nil, err
 	}
-	machine.HostID, machine.FreeBytes = joins.HostID.String(), machine.CapacityBytes
+	machine.HostID = joins.HostID.String()
+	machine.FreeBytes = machine.CapacityBytes
 	load.Nodes = append(slices.Clone(load.Nodes), machine)
 	var goal balance.Goal
 	if err := live.Apply(r, &load, &goal); err != nil || !r.Sampled() {

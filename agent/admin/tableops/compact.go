@@ -77,7 +77,8 @@ func (a *Admin) compactSelected(ctx context.Context, r report.CompactRequest, pu
 
 // selectionOf validates a request, and translates it for one table.
 func selectionOf(r report.CompactRequest, t *schema.Table, by token.Partitioner) (sel store.Selection, err error) {
-	ranged, keyed := r.StartToken+r.EndToken != "", len(r.Keys) > 0
+	ranged := r.StartToken+r.EndToken != ""
+	keyed := len(r.Keys) > 0
 	ambiguous := (ranged && keyed) || (len(r.Files) > 0 && (ranged || keyed))
 	if ambiguous {
 		return sel, errors.New("choose the SSTables by a token range, by partition keys or by files, not by several")
@@ -172,7 +173,8 @@ func (a *Admin) eachTable(
 
 // beginFiles sets the total of p to the size of the tables' SSTables, and returns that size for each table.
 func (a *Admin) beginFiles(tables []*schema.Table, p *job.Progress) map[schema.TableID]int64 {
-	sizes, total := map[schema.TableID]int64{}, int64(0)
+	sizes := map[schema.TableID]int64{}
+	total := int64(0)
 	for _, f := range a.opts.Store.TableStats() {
 		sizes[f.Table.ID] = f.FileBytes
 	}

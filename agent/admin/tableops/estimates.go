@@ -60,7 +60,8 @@ func (e Estimates) estimates(wanted func(keyspace string) bool, add func(kind st
 		if ks.Virtual || ks.Replication.Class == ring.LocalName || !wanted(ks.Name) || state.Placement(ks.Name) == nil {
 			continue
 		}
-		primary, local := primaryRanges(state, ks.Name, self), localPrimaryRanges(state, self)
+		primary := primaryRanges(state, ks.Name, self)
+		local := localPrimaryRanges(state, self)
 		for _, t := range ks.Tables {
 			record := func(kind string, ranges []token.Range, found []store.Estimate) {
 				for i, r := range ranges {

@@ -73,7 +73,8 @@ const keySampleMax = 100_000
 // sampleKeys lists the tokens of sampled partitions in this node's primary ranges, so that the samples of all nodes
 // together cover the ring once.
 func (a *Admin) sampleKeys(context.Context, report.Empty) (report.KeySample, error) {
-	state, self := a.opts.Members.State(), a.opts.Members.Self()
+	state := a.opts.Members.State()
+	self := a.opts.Members.Self()
 	if !state.Founded() {
 		return report.KeySample{}, a.opts.Members.ErrNotMember()
 	}

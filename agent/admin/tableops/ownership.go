@@ -17,7 +17,8 @@ import (
 // verifyOwnership returns an error if this node stores partitions of a table outside the token ranges that it
 // replicates. Such partitions are invisible to reads and to repair.
 func (a *Admin) verifyOwnership(ctx context.Context, t *schema.Table) error {
-	s, self := a.opts.Members.State(), a.opts.Members.Self()
+	s := a.opts.Members.State()
+	self := a.opts.Members.Self()
 	p := s.Placement(t.Keyspace)
 	if p == nil {
 		return nil // dropped

@@ -227,7 +227,8 @@ func (a *Admin) stopCompactions(_ context.Context, r report.StopCompactionsReque
 }
 
 func (a *Admin) compactionStats(context.Context, report.Empty) (report.CompactionStats, error) {
-	now, stats := a.opts.Now(), a.opts.Store.Stats()
+	now := a.opts.Now()
+	stats := a.opts.Store.Stats()
 	out := report.CompactionStats{
 		Concurrent:      a.opts.Settings.Config().ConcurrentCompactors,
 		Pending:         []report.PendingCompactions{},
@@ -341,7 +342,8 @@ func (a *Admin) profile(ctx context.Context, r report.ProfileRequest) (report.Pr
 
 	ids, byID := []schema.TableID{}, map[schema.TableID]*schema.Table{}
 	for _, t := range tables {
-		ids, byID[t.ID] = append(ids, t.ID), t
+		ids = append(ids, t.ID)
+		byID[t.ID] = t
 	}
 	found, err := a.opts.Store.Profile(ctx, ids, time.Duration(r.Millis)*time.Millisecond, r.Capacity)
 	if errors.Is(err, store.ErrProfiling) {

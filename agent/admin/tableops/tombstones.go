@@ -88,7 +88,8 @@ func wastes(bytes int64, r *store.Retention) bool {
 
 // retention reports the deleted and expired data of a table, and explains why it is kept.
 func (a *Admin) retention(t *schema.Table) report.Retention {
-	r, state := a.opts.Store.Retention(t.ID), a.opts.Members.State()
+	r := a.opts.Store.Retention(t.ID)
+	state := a.opts.Members.State()
 	out := report.Retention{Mode: state.PurgePolicy(t).Mode(), Retained: r.Retained + r.Unrepaired,
 		Purgeable: r.Purgeable, ExpiredBytes: r.Expired.Bytes + r.Blocked.Bytes}
 	out.WastesSpace = wastes(out.ExpiredBytes, &r)
@@ -115,7 +116,8 @@ func (a *Admin) retention(t *schema.Table) report.Retention {
 // horizonHold explains what keeps the purge horizon of a table from reaching r.Horizon.
 func (a *Admin) horizonHold(state *meta.State, t *schema.Table, r *store.Retention) (h report.Hold) {
 	policy := state.PurgePolicy(t)
-	mode, wait := policy.Mode(), policy.Wait(r.Horizon, a.opts.Clock.Now().Unix())
+	mode := policy.Mode()
+	wait := policy.Wait(r.Horizon, a.opts.Clock.Now().Unix())
 	switch {
 	case r.Receiving:
 		return report.Hold{Why: "SSTables that are being streamed or imported may have the deleted rows",
@@ -404,7 +406,8 @@ func viewKey(state *meta.State, t *schema.Table) *report.ViewKey {
 
 // staleAwaits returns the report.TableTrouble.StaleAwaits of each table.
 func (a *Admin) staleAwaits() map[schema.TableID][]string {
-	state, out := a.opts.Members.State(), map[schema.TableID][]string{}
+	state := a.opts.Members.State()
+	out := map[schema.TableID][]string{}
 	isSelf := func(n *ring.Node) bool { return n.HostID == a.opts.Members.Self() }
 	for _, l := range a.opts.Store.Losses() {
 		placement := state.Placement(l.Table.Keyspace)
@@ -435,7 +438,8 @@ func (a *Admin) unpurged(free int64) map[schema.TableID]*report.Unpurged {
 		table *schema.Table
 		bytes int64
 	}
-	state, now := a.opts.Members.State(), a.opts.Clock.Now().Unix()
+	state := a.opts.Members.State()
+	now := a.opts.Clock.Now().Unix()
 	var all []overdue
 	var total int64
 	for _, info := range a.opts.Store.Tables() {
@@ -485,7 +489,8 @@ func (a *Admin) unpurgedHold(state *meta.State, t *schema.Table, r *store.Retent
 
 // longSuspension describes a suspension of a table's purging that has lasted for suspensionMax, or returns nil.
 func (a *Admin) longSuspension(t *schema.Table) *report.Suspension {
-	policy, now := a.opts.Members.State().PurgePolicy(t), a.opts.Clock.Now()
+	policy := a.opts.Members.State().PurgePolicy(t)
+	now := a.opts.Clock.Now()
 	since := time.Unix(policy.SuspendedAt(), 0).UTC()
 	if policy.SuspendedAt() == 0 || now.Sub(since) < suspensionMax {
 		return nil
@@ -496,7 +501,8 @@ func (a *Admin) longSuspension(t *schema.Table) *report.Suspension {
 
 // hasLargePartitions reports whether largePartitions may find any in a table.
 func (a *Admin) hasLargePartitions(f *store.TableStats) bool {
-	c, n := &a.opts.Settings.Config().Partitions, len(f.Sizes)
+	c := &a.opts.Settings.Config().Partitions
+	n := len(f.Sizes)
 	return c.Listed && n > 0 && f.Sizes[n-1].End >= c.ListedBytesMin
 }
 

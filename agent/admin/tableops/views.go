@@ -48,7 +48,8 @@ func (a *Admin) latencyView(of func(*store.Counters) *metrics.Recent) func() []s
 	rounded := func(v float64) float64 { return math.Round(v*1000) / 1000 }
 	return a.tableView(func(f *store.TableStats, r system.Record) {
 		h := of(f.Counters)
-		all, lately := h.Snapshot(), h.Window()
+		all := h.Snapshot()
+		lately := h.Window()
 		seconds := min(a.opts.Now().Sub(a.opts.Started), metrics.RecentSpan).Seconds()
 		r["count"], r["per_second"] = all.Count, rounded(float64(lately.Count)/max(seconds, 1))
 		r["p50th_ms"] = rounded(float64(lately.Percentile(0.5)) / 1e6)

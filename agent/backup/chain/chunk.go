@@ -49,7 +49,8 @@ func (u *unpacker) next(r io.Reader, bytesMax int64) ([]byte, error) {
 	}
 	// The buffer grows only as bytes arrive, so that a corrupt length allocates nothing.
 	for u.packed = u.packed[:0]; int64(len(u.packed)) < packed; {
-		at, more := len(u.packed), int(min(packed-int64(len(u.packed)), 1<<20))
+		at := len(u.packed)
+		more := int(min(packed-int64(len(u.packed)), 1<<20))
 		u.packed = slices.Grow(u.packed, more)[:at+more]
 		if _, err := io.ReadFull(r, u.packed[at:]); errors.Is(err, io.EOF) {
 			return nil, io.ErrUnexpectedEOF
@@ -131,7 +132,8 @@ func (b *Batch) Add(r *commitlog.Archived) error {
 
 func (b *Batch) endBlock() {
 	if len(b.records) > 0 {
-		b.blocks, b.records = pack(b.blocks, b.records), b.records[:0]
+		b.blocks = pack(b.blocks, b.records)
+		b.records = b.records[:0]
 	}
 }
 

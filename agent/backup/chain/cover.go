@@ -251,7 +251,8 @@ func (c *chain) appendBoundaries(out []int64, r *run) []int64 {
 	var content meta.Epoch
 	for _, s := range c.states {
 		if r.holds(s.end, s.start) && s.content != content {
-			out, content = append(out, s.start), s.content
+			out = append(out, s.start)
+			content = s.content
 		}
 	}
 	for _, breaks := range c.breaks {

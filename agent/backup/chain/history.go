@@ -208,7 +208,8 @@ func (c *Catalog) ChooseHistory(ctx context.Context, number int, q Query, v View
 // counts even if it cannot restore that time, because the caller may still have meant it.
 func chooseAmong(histories []HistoryWindows, time int64, v Viewer) (*Catalog, error) {
 	var candidates []HistoryWindows
-	restorable, fallback := false, histories[len(histories)-1].Catalog
+	restorable := false
+	fallback := histories[len(histories)-1].Catalog
 	for _, h := range histories {
 		if h.Number == v.History {
 			fallback = h.Catalog
@@ -217,7 +218,8 @@ func chooseAmong(histories []HistoryWindows, time int64, v Viewer) (*Catalog, er
 		covers := slices.ContainsFunc(h.Windows, func(w Window) bool { return time == 0 || w.holds(time) })
 		existed := h.Began < time && (continues || time <= h.mayReach(histories))
 		if covers || existed || time == 0 {
-			candidates, restorable = append(candidates, h), restorable || covers
+			candidates = append(candidates, h)
+			restorable = restorable || covers
 		}
 	}
 	if len(candidates) == 0 {

@@ -111,7 +111,8 @@ func layoutOf(s *meta.State, settings Settings) *layout {
 		p := s.Placement(t.Keyspace)
 		i := slices.Index(placements, p)
 		if i < 0 {
-			i, placements = len(placements), append(placements, p)
+			i = len(placements)
+			placements = append(placements, p)
 			l.Placements = append(l.Placements, placementOf(p, nodes))
 		}
 		l.Tables = append(l.Tables, layoutTable{

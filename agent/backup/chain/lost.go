@@ -93,7 +93,8 @@ func (c *Catalog) CheckChains(ctx context.Context, want []Uploaded) error {
 
 func (c *Catalog) checkChain(ctx context.Context, want Uploaded) error {
 	missing := func(what, prefix string) error { return fmt.Errorf("%s in %s: %w", what, prefix, bucket.ErrNotFound) }
-	one, sequence := c.chain(want.Host), sequencePrefix(want.Host)
+	one := c.chain(want.Host)
+	sequence := sequencePrefix(want.Host)
 	if one == nil || one.lastRun() == nil || one.lastRun().seal < want.Archived {
 		return missing("the end of the commit log archive", sequence)
 	}

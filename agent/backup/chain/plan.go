@@ -442,7 +442,8 @@ func (l *layout) indexOf(host helenus.HostID) int {
 
 // chunks returns the chunks with the log after a position and before the moment.
 func (m moment) chunks(ctx context.Context, b bucket.Bucket, from commitlog.Position) (out []Chunk, _ error) {
-	reached, seal := from, int64(0)
+	reached := from
+	seal := int64(0)
 	err := m.list(ctx, b, m.numberBefore(m.run, from), m.run.last, func(e entry) error {
 		if e.kind != chunkEntry || e.truncated() {
 			return nil
@@ -453,7 +454,8 @@ func (m moment) chunks(ctx context.Context, b bucket.Bucket, from commitlog.Posi
 		if e.start < m.time && e.after.Compare(reached) <= 0 {
 			seal = max(seal, e.seal)
 			if e.end.Compare(reached) > 0 {
-				out, reached = append(out, Chunk{e.name(), e.size}), e.end
+				out = append(out, Chunk{e.name(), e.size})
+				reached = e.end
 			}
 		}
 		return nil

@@ -38,7 +38,8 @@ func (w *Writer) Prune(ctx context.Context, horizon int64, pending []Base) (sum 
 		return sum, err
 	}
 
-	keep, keepClaims := uint64(0), 1
+	keep := uint64(0)
+	keepClaims := 1
 	if r := old.runAt(horizon); r == nil && w.departed {
 		// The last claim stays as long as the history, because it stops a copy of the node's disks.
 		keep = old.last + 1
@@ -54,7 +55,8 @@ func (w *Writer) Prune(ctx context.Context, horizon int64, pending []Base) (sum 
 			if err := w.bucket.Delete(ctx, sequencePrefix(old.host)+e.name()); err != nil {
 				return err
 			}
-			sum.Objects, sum.Bytes = sum.Objects+1, sum.Bytes+max(e.size, 0)
+			sum.Objects = sum.Objects + 1
+			sum.Bytes = sum.Bytes + max(e.size, 0)
 			return nil
 		})
 	}
@@ -79,7 +81,8 @@ func (w *Writer) Prune(ctx context.Context, horizon int64, pending []Base) (sum 
 			if err := w.bucket.Delete(ctx, filesPrefix(old.host)+name); err != nil {
 				return sum, err
 			}
-			sum.Objects, sum.Bytes = sum.Objects+1, sum.Bytes+max(size, 0)
+			sum.Objects = sum.Objects + 1
+			sum.Bytes = sum.Bytes + max(size, 0)
 		}
 	}
 

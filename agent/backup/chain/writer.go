@@ -143,7 +143,8 @@ func encryptTo(w io.Writer, r io.Reader, to bucket.Recipients) error {
 }
 
 func (m manifest) upload() upload {
-	content, sum := pack(nil, codec.Append(nil, m)), fnv.New64a()
+	content := pack(nil, codec.Append(nil, m))
+	sum := fnv.New64a()
 	sum.Write(content)
 	return upload{entry: entry{kind: manifestEntry, hash: sum.Sum64()}, plain: content, manifest: m}
 }

@@ -431,7 +431,8 @@ func (w *worker) load(ctx context.Context, buf []byte, id schema.TableID, update
 // itself. Their rows reach the right replicas like all others. Each chain is handled separately, because each knew of
 // different truncations.
 func (w *worker) applyBatches(ctx context.Context) error {
-	batches, at := w.scratch(batchesTable), time.Unix(w.job.Point.Time, 0)
+	batches := w.scratch(batchesTable)
+	at := time.Unix(w.job.Point.Time, 0)
 	var buf []byte
 	err := w.scan(batches, []token.Range{token.Whole()}, func(ps row.Partitions) error {
 		return batchlog.EachUpdate(ps, batches, at.Unix(), func(began meta.WriteStart, update []byte) error {
@@ -439,7 +440,8 @@ func (w *worker) applyBatches(ctx context.Context) error {
 			if err != nil {
 				return fatalError{err}
 			}
-			t, s := w.src.state.Schema.Table(id), w.src.state
+			t := w.src.state.Schema.Table(id)
+			s := w.src.state
 			if t == nil || !w.restores(id) ||
 				s.PurgePolicy(t).Late(s.Partitioner.Token(key), began) == meta.LateRefused ||
 				s.PurgePolicy(t).Expired(began, at.UnixMilli()) {

@@ -117,7 +117,8 @@ func newSample(
 
 	for _, t := range tables {
 		if bytes[t.ID] <= bytesMax && len(x.Tables) < drillTablesMax {
-			x.Tables, bytesMax = append(x.Tables, t.ID), bytesMax-bytes[t.ID]
+			x.Tables = append(x.Tables, t.ID)
+			bytesMax = bytesMax - bytes[t.ID]
 		}
 	}
 	if x.Tables == nil {

@@ -208,7 +208,8 @@ func omitReusedNames(in *meta.RoleImport, live *meta.Roles, backup, after *schem
 		}
 	}
 	for i, shared := range in.Roles {
-		role, current := *shared, cmp.Or(live.Find(shared.Name), &meta.Role{})
+		role := *shared
+		current := cmp.Or(live.Find(shared.Name), &meta.Role{})
 		role.Grants = nil
 		for _, g := range shared.Grants {
 			if reused[g.Resource] {

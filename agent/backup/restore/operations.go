@@ -110,7 +110,8 @@ func (r *Restorer) status(s *meta.State, j *run) report.Restore {
 	out.Steps = len(j.Steps)
 
 	var inStep, done, total int64
-	hosts, workers := members(s), r.workers(s, j)
+	hosts := members(s)
+	workers := r.workers(s, j)
 	for i, x := range r.poll(s, hosts, pollRequest{}) {
 		if x.Leading != "" {
 			out.Waiting = append(out.Waiting, x.Leading)

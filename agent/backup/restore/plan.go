@@ -128,7 +128,8 @@ func (r *Restorer) findPoint(ctx context.Context, s *meta.State, d *draft) (err 
 	if d.plan, err = src.Plan(ctx, query); err != nil {
 		return err
 	}
-	d.Point, d.shown.Warnings = d.plan.Point, append(d.shown.Warnings, d.plan.Warnings...)
+	d.Point = d.plan.Point
+	d.shown.Warnings = append(d.shown.Warnings, d.plan.Warnings...)
 	if err = src.readPoint(ctx, d.Point); err != nil {
 		return err
 	}
@@ -152,7 +153,8 @@ func (d *draft) warn(format string, args ...any) {
 
 // describe checks that a draft fits into the cluster, and completes d.shown.
 func (r *Restorer) describe(d *draft) error {
-	s, m := r.opts.Metadata.State(), r.newMask()
+	s := r.opts.Metadata.State()
+	m := r.newMask()
 	keyspaces, warnings, err := d.keyspaces(d.src.state, s, m)
 	switch {
 	case err != nil:
@@ -168,7 +170,8 @@ func (r *Restorer) describe(d *draft) error {
 	p.Cluster = d.src.Cluster.Name
 	p.Time = time.Unix(d.Point.Time, 0).UTC()
 	p.History = d.src.History
-	p.DownloadBytes, p.Warnings = a.Steps[0].Bytes, append(p.Warnings, warnings...)
+	p.DownloadBytes = a.Steps[0].Bytes
+	p.Warnings = append(p.Warnings, warnings...)
 	if d.Asked.Roles {
 		p.Roles = len(d.src.state.Roles.Sorted())
 	}
@@ -338,7 +341,8 @@ func (d *draft) describeSchema(before, after *schema.Schema, keyspaces []*schema
 	for _, ks := range keyspaces {
 		for _, t := range ks.SortedTables() {
 			hasBuilds = hasBuilds || t.View != nil || len(t.Indexes) > 0
-			from, now := d.src.state.Schema.Table(m.apply(t.ID)), after.Table(t.ID)
+			from := d.src.state.Schema.Table(m.apply(t.ID))
+			now := after.Table(t.ID)
 			old := before.Find(ks.Name, now.Name)
 			d.shown.Tables = append(d.shown.Tables, report.RestoreTable{
 				From:     from.QualifiedName(),

@@ -131,7 +131,8 @@ func (r *Restorer) work(ctx context.Context, s *meta.State) error {
 	if isFatal(err) {
 		var lost lostChainError
 		errors.As(err, &lost)
-		r.progress.Failure, r.progress.Lost = explain(err), lost.host
+		r.progress.Failure = explain(err)
+		r.progress.Lost = lost.host
 		return nil
 	}
 	r.progress.Waiting = explain(err)

@@ -61,7 +61,8 @@ func (c *Catalog) awaitRetired(ctx context.Context, r *meta.Retirement) error {
 		return nil
 	}
 	for {
-		changed, view := c.opts.Gossip.Changed(), c.opts.Gossip.View()
+		changed := c.opts.Gossip.Changed()
+		view := c.opts.Gossip.View()
 		hasApplied := func(n *ring.Node) bool {
 			if n.HostID == c.opts.Cluster.Self() {
 				return c.State().Epoch >= r.Epoch

@@ -27,7 +27,8 @@ func (c *core) choose(rng *rand.Rand, seeds []helenus.Endpoint) []wire.Target {
 	if len(live)+len(rest) == 0 {
 		return nil
 	}
-	all, liveCount := len(live)+len(rest), len(live)
+	all := len(live) + len(rest)
+	liveCount := len(live)
 	out := draw(rng, &live, nil, fanout)
 	if missing := fanout - len(out); missing > 0 {
 		out = draw(rng, &rest, out, missing)
@@ -43,7 +44,8 @@ func (c *core) choose(rng *rand.Rand, seeds []helenus.Endpoint) []wire.Target {
 // draw moves up to n random targets from one list to the other.
 func draw(rng *rand.Rand, from *[]wire.Target, out []wire.Target, n int) []wire.Target {
 	for ; n > 0 && len(*from) > 0; n-- {
-		i, last := rng.IntN(len(*from)), len(*from)-1
+		i := rng.IntN(len(*from))
+		last := len(*from) - 1
 		out = append(out, (*from)[i])
 		(*from)[i] = (*from)[last]
 		*from = (*from)[:last]

@@ -343,7 +343,8 @@ func (c *core) detectFailures(at time.Duration) {
 		if n.liveness != Up {
 			continue
 		}
-		phi, silence := n.arrivals.phi(at), (at - n.arrivals.last).Round(time.Millisecond)
+		phi := n.arrivals.phi(at)
+		silence := (at - n.arrivals.last).Round(time.Millisecond)
 		switch {
 		case phi > c.threshold:
 			c.mark(n, Down, fmt.Sprintf("no heartbeat for %v (phi %.1f)", silence, phi), at)

@@ -373,7 +373,8 @@ func (g *Gossip) mergePacket(in *packet, from helenus.HostID, out *packet) {
 	if g.stopped.Load() {
 		return
 	}
-	epoch, now := g.opts.Epoch(), g.now()
+	epoch := g.opts.Epoch()
+	now := g.now()
 	g.mu.Lock()
 	g.core.setEpoch(epoch)
 	heard := g.core.merge(in.deltas, from, now)
@@ -416,7 +417,8 @@ func (g *Gossip) buildAck(in *packet, from helenus.HostID, out *packet) {
 		out.reset() // gossip is disabled: neither send nor request state
 		return
 	}
-	epoch, now := g.opts.Epoch(), g.now()
+	epoch := g.opts.Epoch()
+	now := g.now()
 	g.counts.received.Add(1)
 	g.counts.bytesIn.Add(uint64(in.size()))
 	g.mu.Lock()

@@ -183,7 +183,8 @@ func readValues(r *field.Reader) []value {
 		case !utf8.ValidString(v.text):
 			r.Failf("value is not UTF-8: key %d", v.key)
 		}
-		last, list = v.key, append(list, v)
+		last = v.key
+		list = append(list, v)
 	}
 	return list
 }

@@ -156,7 +156,8 @@ func (l *Lineage) Claim(to helenus.HostID) []byte {
 // Check implements wire.LineageCheck.
 func (l *Lineage) Check(from helenus.HostID, claim []byte) (generation uint64, err error) {
 	r := field.Read(claim)
-	ofSelf, theirs := readMark(&r), readHistory(&r)
+	ofSelf := readMark(&r)
+	theirs := readHistory(&r)
 	if err := r.Done("cannot decode the peer's generation"); err != nil || len(theirs) == 0 {
 		return 0, err
 	}

@@ -206,7 +206,8 @@ func (d *Directory) AwaitPeers(ctx context.Context) {
 	timeout := time.NewTimer(meetTimeout)
 	defer timeout.Stop()
 	for !d.waited.Load() {
-		changed, view := d.opts.Gossip.Changed(), d.opts.Gossip.View()
+		changed := d.opts.Gossip.Changed()
+		view := d.opts.Gossip.View()
 		if !slices.ContainsFunc(Peers(d.State(), d.Self()), func(t wire.Target) bool {
 			e := view.Endpoint(t.ID)
 			return e == nil || e.Liveness == gossip.Unknown

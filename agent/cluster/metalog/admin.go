@@ -28,7 +28,8 @@ func (a *Admin) metadataStatus(ctx context.Context, _ report.Empty) (report.Meta
 }
 
 func (a *Admin) reportMetadata(ctx context.Context) report.Metadata {
-	st, state := a.Log.Status(), a.Log.State()
+	st := a.Log.Status()
+	state := a.Log.State()
 	st.Leader = a.Log.leader(ctx)
 	out := report.Metadata{Epoch: uint64(st.Epoch), Level: uint64(st.Level), Member: st.Member, Waiting: st.Waiting,
 		Problem: st.Problem, Term: st.Term, Applied: st.Applied, Voters: []report.Voter{},

@@ -236,7 +236,8 @@ func (l *Log) load() (r replayed, err error) {
 
 // readSnapshot reads the snapshot. It returns the empty State if there is no snapshot or if reading fails.
 func (l *Log) readSnapshot() (*meta.State, history, error) {
-	name, none := l.path(snapshotName), meta.New(l.cfg.Local)
+	name := l.path(snapshotName)
+	none := meta.New(l.cfg.Local)
 	b, err := snapshotEnvelope.Read(l.fs, name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return none, history{}, nil

@@ -71,7 +71,8 @@ const (
 )
 
 func (lo *loop) init(l *Log) {
-	lo.l, lo.wake = l, make(chan struct{}, 1)
+	lo.l = l
+	lo.wake = make(chan struct{}, 1)
 }
 
 // post queues a function for the loop. It returns false if the loop is not running.

@@ -112,7 +112,8 @@ func (l *Log) checkMajority(
 // leader returns the leader, or zero if there is none. A node has to ask the voters if it is not one of them, or has no
 // link to the leader.
 func (l *Log) leader(ctx context.Context) helenus.HostID {
-	s, known := l.State(), l.Status().Leader
+	s := l.State()
+	known := l.Status().Leader
 	followsLeader := s.IsVoter(l.self) && known != (helenus.HostID{})
 	if followsLeader || s.Node(l.self) == nil || !s.HasLiveMajority(l.loop.alive) {
 		return known

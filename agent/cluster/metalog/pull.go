@@ -111,7 +111,8 @@ func (pu *puller) ask(p *loop, to wire.Target) {
 
 func (d *download) next(req *pullRequest) {
 	if d != nil {
-		req.Snapshot, req.Offset = d.at.Epoch, uint64(len(d.b))
+		req.Snapshot = d.at.Epoch
+		req.Offset = uint64(len(d.b))
 	}
 }
 
@@ -184,7 +185,8 @@ func (l *Log) checkSnapshot(have, whole *meta.State) error {
 	if have.ClusterID != whole.ClusterID {
 		return fmt.Errorf("cluster: the snapshot belongs to cluster %s", helenus.HostID(whole.ClusterID))
 	}
-	me, then := have.Node(l.self), whole.Node(l.self)
+	me := have.Node(l.self)
+	then := whole.Node(l.self)
 	if me != nil && then != nil && (then.Datacenter != me.Datacenter || then.Rack != me.Rack) {
 		return errors.New("cluster: the snapshot does not match this node's registration")
 	}
@@ -276,7 +278,8 @@ func (lo *loop) answerPull(req *pullRequest) (*pullResponse, error) {
 			if size += len(e.Payload); size > pieceBytes && len(out.Entries) > 0 {
 				break
 			}
-			out.Entries, out.Last = append(out.Entries, e), e.Hash
+			out.Entries = append(out.Entries, e)
+			out.Last = e.Hash
 		}
 		return out, nil
 	case req.Have.Epoch == pub.state.Epoch, skipped && !recovered:

@@ -172,7 +172,8 @@ func memoryOf(r *raftRecord, voters int) *raft.MemoryStorage {
 	// The commit index is saved only along with other changes, so the stored one may be below the snapshot's index.
 	// Clamp it to the range that raft expects.
 	first := r.Base.GetMetadata().GetIndex()
-	term, vote := max(r.Hard.GetTerm(), r.Base.GetMetadata().GetTerm()), r.Hard.GetVote()
+	term := max(r.Hard.GetTerm(), r.Base.GetMetadata().GetTerm())
+	vote := r.Hard.GetVote()
 	commit := min(max(r.Hard.GetCommit(), first), first+uint64(len(r.Entries)))
 	hard := &raftpb.HardState{Term: &term, Vote: &vote, Commit: &commit}
 	_ = mem.SetHardState(hard) // always nil
@@ -205,7 +206,8 @@ func (f *raftFile) rewrite(r *raftRecord) error {
 	if f.file, err = f.l.fs.OpenReadWrite(f.l.path(f.name)); err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}
-	f.frames, f.bytes = 1, len(b)
+	f.frames = 1
+	f.bytes = len(b)
 	return nil
 }
 

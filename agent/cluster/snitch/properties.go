@@ -65,7 +65,8 @@ func (p *properties) parse(data []byte) error {
 
 	seen := make(map[string]int)
 	for i := 0; i < len(lines); i++ {
-		text, at := strings.TrimLeft(lines[i], blanks), i+1
+		text := strings.TrimLeft(lines[i], blanks)
+		at := i + 1
 		if text == "" || text[0] == '#' || text[0] == '!' {
 			continue
 		}

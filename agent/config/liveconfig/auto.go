@@ -159,7 +159,8 @@ func HeapLimitBytes(cfg config.Config, hostBytes int64) int64 {
 // Describe returns the loaded settings with automatic values resolved for a machine.
 func Describe(loaded *config.Loaded, m Machine) []config.Origin {
 	cfg := auto(loaded.Config, m)
-	byName, out := resolvedValues(&cfg), slices.Clone(loaded.Origins)
+	byName := resolvedValues(&cfg)
+	out := slices.Clone(loaded.Origins)
 	for i := range out {
 		if v, ok := byName[out[i].Name]; ok {
 			out[i].Value = v

@@ -179,7 +179,8 @@ func hotSettings() map[string]hot {
 // List returns every setting with its effective value and its origin.
 func (s *Settings) List() []report.Setting {
 	now := s.live.Load()
-	decided, hot := resolvedValues(&s.opts.Config), hotSettings()
+	decided := resolvedValues(&s.opts.Config)
+	hot := hotSettings()
 	out := []report.Setting{}
 	for _, o := range s.opts.Origins {
 		one := report.Setting{Name: o.Name, Value: o.Value, From: now.origin(o.Name, o.From)}
@@ -243,7 +244,8 @@ func (s *Settings) changeHints(r report.HintChange, state *meta.State) (report.H
 	}
 	s.changing.Lock()
 	defer s.changing.Unlock()
-	hints, was := s.changeHandoff(r), s.live.Load()
+	hints := s.changeHandoff(r)
+	was := s.live.Load()
 	changed := maps.Clone(was.changed)
 	for name, given := range map[string]bool{
 		"hinted_handoff_enabled":  r.Enabled != nil,

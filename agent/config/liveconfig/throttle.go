@@ -41,7 +41,8 @@ func (t *Throttle) set(bytesPerSec int64) {
 	if t.limiter != nil {
 		close(t.changed)
 	}
-	t.limiter, t.changed = nil, make(chan struct{})
+	t.limiter = nil
+	t.changed = make(chan struct{})
 	if bytesPerSec > 0 {
 		t.limiter = rate.NewLimiter(rate.Limit(bytesPerSec), 0)
 	}

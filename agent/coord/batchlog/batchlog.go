@@ -372,7 +372,8 @@ func (b *finishedBatches) add(c *Log, node *ring.Node, id [16]byte) {
 	first := len(b.removals) == 0
 	i := slices.IndexFunc(b.removals, func(r batchRemoval) bool { return r.node == node })
 	if i < 0 {
-		i, b.removals = len(b.removals), append(b.removals, batchRemoval{node: node})
+		i = len(b.removals)
+		b.removals = append(b.removals, batchRemoval{node: node})
 	}
 	b.removals[i].ids = append(b.removals[i].ids, id)
 	b.mu.Unlock()

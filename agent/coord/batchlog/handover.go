@@ -94,7 +94,8 @@ func (o *handingOver) next() {
 		return
 	}
 	asked := o.keepers[:min(batchlogNodesMax, len(o.keepers))]
-	o.keepers, o.open = o.keepers[len(asked):], len(asked)
+	o.keepers = o.keepers[len(asked):]
+	o.open = len(asked)
 	for _, n := range asked {
 		k := &batchlogNode{c: o.c, node: n, done: o.responded}
 		k.sendMutation(o.epoch, o.entry, o.c.cluster.WriteTimeout())

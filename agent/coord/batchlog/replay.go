@@ -354,7 +354,8 @@ func (l *Log) updatesOf(b *storedBatch) (updates [][]byte, ok bool) {
 func (l *Log) removeBatch(id [16]byte) error {
 	s := l.opts.States.State()
 	t := s.Schema.Find("system", "batches")
-	now, micros := l.opts.Clock.Now(), l.opts.Clock.Micros()
+	now := l.opts.Clock.Now()
+	micros := l.opts.Clock.Micros()
 	mutation := appendBatchRemoval(nil, t, now, micros, id)
 	done := make(replica.WriteResult, 1)
 	l.opts.Replica.Write(&replica.LocalWrite{Epoch: s.Epoch, Mutation: mutation, Priority: store.Essential,

@@ -88,7 +88,8 @@ const leaseWaitersMax = 256
 
 func (t *leaseTable) handle(q *wire.Request) {
 	m := q.Message.(*LeaseRequest)
-	name, from := string(m.Table[:])+string(m.Key), q.From
+	name := string(m.Table[:]) + string(m.Key)
+	from := q.From
 	if action := m.Action; action != LeaseAcquire {
 		q.Reply(&LeaseResponse{})
 		if action == LeaseRelease {

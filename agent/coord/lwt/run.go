@@ -141,7 +141,8 @@ func (r *paxosRun) prepareRequest(b paxos.Ballot) func(v *paxosCall) wire.Messag
 	bytesMax := roundBytes << (3 * r.enlarged)
 	// Half of the limit is left for the row that ends a response.
 	bytesMax = min(bytesMax, max(c.RowBytesMax/2, enlargedBytesMin))
-	encoded, written := row.AppendCommand(nil, &c), []byte(nil)
+	encoded := row.AppendCommand(nil, &c)
+	written := []byte(nil)
 	if r.written != nil {
 		written = row.AppendCommand(nil, r.written)
 	}
@@ -265,7 +266,8 @@ func (r *paxosRun) noteFailure(v *paxosCall) (stale bool) {
 		return true
 	}
 	if !replica.IsNoResponse(reason) {
-		r.failures, r.failure = append(r.failures, helenus.Failure{From: v.node.Endpoint, Reason: reason}), v.err
+		r.failures = append(r.failures, helenus.Failure{From: v.node.Endpoint, Reason: reason})
+		r.failure = v.err
 	}
 	return false
 }

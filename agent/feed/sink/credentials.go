@@ -42,7 +42,8 @@ func (e Env) readProperties(name string, known []string) (credentials, error) {
 	}
 
 	file := "feeds/" + name + ".properties"
-	text, err := []byte(nil), fs.ErrNotExist
+	text := []byte(nil)
+	err := fs.ErrNotExist
 	if e.ReadFile != nil {
 		text, err = e.ReadFile(file)
 	}

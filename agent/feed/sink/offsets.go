@@ -78,7 +78,8 @@ func (k *kafka) endOffsets(ctx context.Context, names []string) (map[string][]in
 		topic := kmsg.ListOffsetsRequestTopic{Topic: name}
 		for i := range count {
 			p := kmsg.NewListOffsetsRequestTopicPartition()
-			p.Partition, p.Timestamp = int32(i), latestOffset
+			p.Partition = int32(i)
+			p.Timestamp = latestOffset
 			topic.Partitions = append(topic.Partitions, p)
 		}
 		request.Topics = append(request.Topics, topic)

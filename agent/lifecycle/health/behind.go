@@ -46,7 +46,8 @@ func (m *Monitor) checkLag(l *lag) error {
 // if there are none. Comparing with them leaves the clients a node to go to: a change that no node can apply stops
 // none.
 func (m *Monitor) peersEpoch() meta.Epoch {
-	view, stored := m.opts.Gossip.View(), m.opts.Cluster.State()
+	view := m.opts.Gossip.View()
+	stored := m.opts.Cluster.State()
 	var epochs []meta.Epoch
 	for _, n := range stored.Nodes {
 		isPeer := n.HostID != m.opts.Cluster.Self() && n.Datacenter == m.opts.Node.Datacenter

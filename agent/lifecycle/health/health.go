@@ -226,7 +226,8 @@ func (m *Monitor) CheckLoad() error {
 		what string
 		of   *metrics.Recent
 	}{{"reads", &l.Reads}, {"writes", &l.Writes}} {
-		lately, ever := one.of.Window(), one.of.Snapshot()
+		lately := one.of.Window()
+		ever := one.of.Snapshot()
 		now := time.Duration(lately.Percentile(0.99))
 		if lately.Count >= requestsMin && now > slowMin && now > slowerMax*time.Duration(ever.Percentile(0.99)) {
 			return fmt.Errorf("%s take %s (p99)", one.what, now.Round(time.Millisecond))

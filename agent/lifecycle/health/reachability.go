@@ -106,11 +106,13 @@ func (m *Monitor) checkReachability(running, blocked []helenus.HostID) error {
 	if len(blocked) == 0 {
 		return nil
 	}
-	s, view := m.opts.Cluster.State(), m.opts.Gossip.View()
+	s := m.opts.Cluster.State()
+	view := m.opts.Gossip.View()
 	var localBlocked []*meta.Node
 	local, serving := 0, false
 	for _, id := range running {
-		n, e := s.Node(id), view.Endpoint(id)
+		n := s.Node(id)
+		e := view.Endpoint(id)
 		if n == nil || e == nil || n.Datacenter != m.opts.Node.Datacenter {
 			continue
 		}

@@ -90,7 +90,8 @@ func (w *Watcher) readCounters() counters {
 
 // Sample ends a window. It must not be called concurrently with itself.
 func (w *Watcher) Sample() {
-	now, state := w.readCounters(), w.opts.States.State()
+	now := w.readCounters()
+	state := w.opts.States.State()
 	next := window{values: now.since(&w.last), peers: w.opts.Wire.TakeLatencies()}
 	w.last = now
 
@@ -175,7 +176,8 @@ func networkMicros(l wire.Latency) float64 {
 }
 
 func vitalsOf(recent []window, neighbors []helenus.HostID) *vitals {
-	v, values := new(vitals), make([]float64, len(recent))
+	v := new(vitals)
+	values := make([]float64, len(recent))
 	for q := range v.of {
 		for i := range recent {
 			values[i] = recent[i].values[q]

@@ -42,7 +42,8 @@ func (re *Rebalancer) showGoal(context.Context, report.Empty) (out report.Balanc
 }
 
 func (re *Rebalancer) changeGoal(ctx context.Context, c report.BalanceGoalChange) (report.BalanceGoalStatus, error) {
-	s, latest := re.opts.Metadata.State(), re.goal
+	s := re.opts.Metadata.State()
+	latest := re.goal
 	if err := checkFounded(s); err != nil {
 		return report.BalanceGoalStatus{}, err
 	}

@@ -78,7 +78,8 @@ func groupsOf(s *meta.State) (out []*group) {
 			i := slices.IndexFunc(out, func(g *group) bool { return g.matches(&d) })
 			if i < 0 {
 				d.KeyspaceBytes = map[string]int64{}
-				i, out = len(out), append(out, &group{Density: d, placement: p})
+				i = len(out)
+				out = append(out, &group{Density: d, placement: p})
 			}
 			out[i].Keyspaces = append(out[i].Keyspaces, ks.Name)
 		}
@@ -110,7 +111,8 @@ func (re *Rebalancer) measureNode(ctx context.Context, q report.NodeLoadRequest)
 	if err != nil {
 		return out, err
 	}
-	me, meter := s.Node(re.opts.Self), re.opts.Store.LoadMeter
+	me := s.Node(re.opts.Self)
+	meter := re.opts.Store.LoadMeter
 	if changed := q.Epoch != 0 && s.ReadersEpoch > meta.Epoch(q.Epoch); me == nil || changed {
 		return out, report.Errorf(report.Conflict, "the ring has changed since epoch %d; try again", q.Epoch)
 	}

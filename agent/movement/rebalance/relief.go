@@ -34,7 +34,8 @@ func (re *Rebalancer) relief(ctx context.Context, _ report.Empty) (report.Relief
 		return out, report.Errorf(report.Conflict, "%v", err)
 	}
 
-	byBalancing, byGrowing := now.Relief(), grown.Relief()
+	byBalancing := now.Relief()
+	byGrowing := grown.Relief()
 	if !v.staysMeasurable(len(v.goal.Join)) {
 		byGrowing = nil
 	}

@@ -55,7 +55,8 @@ func (re *Rebalancer) watch(ctx context.Context, s *meta.State) error {
 	}
 
 	goal, before, err := re.goal.Load(s)
-	now, after := re.opts.Now(), time.Duration(goal.WithDefaults().AfterSeconds)*time.Second
+	now := re.opts.Now()
+	after := time.Duration(goal.WithDefaults().AfterSeconds) * time.Second
 	if re.watched.measured.IsZero() {
 		re.watched.measured = now
 	}
@@ -170,7 +171,8 @@ func (re *Rebalancer) startAutomatic(ctx context.Context, s *meta.State, v *view
 		return err
 	}
 
-	goal, now := v.load.Goal.WithDefaults(), re.opts.Now()
+	goal := v.load.Goal.WithDefaults()
+	now := re.opts.Now()
 	within := func(since *time.Time, d time.Duration) bool { return since != nil && now.Sub(*since).Abs() < d }
 	switch after := time.Duration(goal.AfterSeconds) * time.Second; {
 	case within(&skew.Since, after):

@@ -162,7 +162,8 @@ type corruptError struct {
 }
 
 func (e *corruptError) Error() string {
-	name, source := e.table.QualifiedName(), e.cause.To.Addr.Addr()
+	name := e.table.QualifiedName()
+	source := e.cause.To.Addr.Addr()
 	if e.cause.Code == codeLost {
 		return fmt.Sprintf("%s has lost data of %s: see ctl recover there", source, name)
 	}

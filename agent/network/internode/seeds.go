@@ -107,7 +107,8 @@ func parseSeeds(texts []string, storagePort int) ([]seedName, error) {
 			if err != nil {
 				return nil, fmt.Errorf("seed %s: %q is not a port", text, port)
 			}
-			name.host, name.port = host, uint16(n)
+			name.host = host
+			name.port = uint16(n)
 		}
 		out = append(out, name)
 	}

@@ -520,7 +520,8 @@ func (inb *inbound) respond(r *Request, h header, b *Block) {
 	if b == nil {
 		inb.appendLocked(h, r.enc.payload)
 	} else if !inb.closed {
-		inb.blocks, inb.unwritten = append(inb.blocks, b), inb.unwritten+size
+		inb.blocks = append(inb.blocks, b)
+		inb.unwritten = inb.unwritten + size
 	}
 	inb.queued.Add(r.Memory.Take())
 	if !inb.draining && !inb.writing {
@@ -578,7 +579,8 @@ func (inb *inbound) writeLocked() {
 			inb.out = inb.spare[:0]
 			inb.spare = nil
 			inb.unwritten += len(b)
-			held, prepaid := inb.queued.Take(), inb.prepaid
+			held := inb.queued.Take()
+			prepaid := inb.prepaid
 			inb.sendLocked(b)
 			inb.prepaid -= prepaid
 			held.Release()

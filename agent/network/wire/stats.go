@@ -84,7 +84,8 @@ func (w *Wire) Inbound() map[helenus.HostID]InboundStats {
 // Stats returns the current statistics.
 func (w *Wire) Stats() Stats {
 	w.mu.Lock()
-	order, inbound := w.order, len(w.inbound)
+	order := w.order
+	inbound := len(w.inbound)
 	w.mu.Unlock()
 
 	f := Stats{Inbound: inbound, Accepted: w.stats.accepted.Load(), Refused: w.stats.refused.Load(),
@@ -134,7 +135,8 @@ func (l *link) facts(now time.Duration) LaneStats {
 	defer l.mu.Unlock()
 	f := LaneStats{Lane: l.lane, State: l.state.String(), InFlight: l.calls.used(), Queued: len(l.out) + l.unwritten}
 	if l.state == linkDown && l.refusal != nil {
-		f.Error, f.RetryIn = l.refusal.Reason, max(0, l.retryAt-now)
+		f.Error = l.refusal.Reason
+		f.RetryIn = max(0, l.retryAt-now)
 	}
 	return f
 }

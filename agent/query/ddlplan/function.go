@@ -109,7 +109,8 @@ func (pl *Planner) planCreateFunction(s *parse.CreateFunction) (*Definition, err
 	d := define("CREATED", "FUNCTION", ks, f.Name,
 		ddl.CreateFunction{Function: f, OrReplace: s.OrReplace, IfNotExists: s.IfNotExists})
 	d.Event.Args = ddl.TypeTexts(f.Args)
-	d.Function, d.orReplace = pl.functionResource(ks, f.Name, f.Args), s.OrReplace
+	d.Function = pl.functionResource(ks, f.Name, f.Args)
+	d.orReplace = s.OrReplace
 	return d, nil
 }
 
@@ -142,7 +143,8 @@ func (pl *Planner) planCreateAggregate(s *parse.CreateAggregate) (*Definition, e
 	d := define("CREATED", "AGGREGATE", ks, a.Name,
 		ddl.CreateAggregate{Aggregate: a, OrReplace: s.OrReplace, IfNotExists: s.IfNotExists})
 	d.Event.Args = ddl.TypeTexts(a.Args)
-	d.Function, d.orReplace = pl.functionResource(ks, a.Name, a.Args), s.OrReplace
+	d.Function = pl.functionResource(ks, a.Name, a.Args)
+	d.orReplace = s.OrReplace
 	d.Executes = []meta.Resource{pl.functionResource(ks, a.State, append([]*types.Type{a.StateType}, a.Args...))}
 	if a.Final != "" {
 		d.Executes = append(d.Executes, pl.functionResource(ks, a.Final, state))

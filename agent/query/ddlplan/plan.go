@@ -127,7 +127,8 @@ func (d *Definition) Result(before, after *meta.State, change meta.Change, now t
 
 // cdcWarnings warns if a statement has turned on the option cdc of a table.
 func cdcWarnings(before, after *schema.Schema, event *SchemaChange) []string {
-	old, t := before.Find(event.Keyspace, event.Name), after.Find(event.Keyspace, event.Name)
+	old := before.Find(event.Keyspace, event.Name)
+	t := after.Find(event.Keyspace, event.Name)
 	if t == nil || !t.Options.CDC || (old != nil && old.Options.CDC) {
 		return nil
 	}

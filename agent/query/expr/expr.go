@@ -250,7 +250,8 @@ func (e *CallExpr) Eval(x *Env, r *Row) (Value, error) {
 				return v, err
 			}
 		}
-		args, work = append(args, v.Bytes), work+len(v.Bytes)
+		args = append(args, v.Bytes)
+		work = work + len(v.Bytes)
 	}
 
 	if e.Fn.bigNumbers { // these can be slow for small arguments

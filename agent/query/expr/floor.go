@@ -71,7 +71,8 @@ func floor(of, startOf types.Kind, v [][]byte) ([]byte, error) {
 		}
 	}
 
-	ms, start := millisOf(of)(v[0]), int64(0)
+	ms := millisOf(of)(v[0])
+	start := int64(0)
 	if len(v) > 2 {
 		start = millisOf(startOf)(v[2])
 	}

@@ -138,11 +138,13 @@ func maskText(name string, hides func(i, begin, end int) bool) func([]*types.Typ
 			return nil, err
 		}
 
-		out, i := make([]byte, 0, size), 0
+		out := make([]byte, 0, size)
+		i := 0
 		for _, r := range string(v[0]) {
 			units := utf16.RuneLen(r)
 			if !hides(i, begin, end) && !hides(i+units-1, begin, end) {
-				out, i = utf8.AppendRune(out, r), i+units
+				out = utf8.AppendRune(out, r)
+				i = i + units
 				continue
 			}
 			for range units {

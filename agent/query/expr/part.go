@@ -198,7 +198,8 @@ func (c *Compiler) selectedPart(e parse.Expr, s *Scope) (Expr, *types.Type, erro
 	if s == nil {
 		return nil, nil, helenus.Invalid("Columns are not allowed here: %s", c.Text(e))
 	}
-	inner, want := within(e), (*types.Type)(nil)
+	inner := within(e)
+	want := (*types.Type)(nil)
 	if tuple, ok := inner.(*parse.TupleLit); ok && len(tuple.Elems) == 1 {
 		want, _ = c.Known(tuple.Elems[0], s) // a parenthesized expression, not a tuple
 	}

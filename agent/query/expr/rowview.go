@@ -119,7 +119,8 @@ func (ro *Row) cellValue(r *row.Row, col *schema.Column) []byte {
 		return ro.userType(cs, col)
 	}
 
-	start, n := len(ro.Scratch), 0
+	start := len(ro.Scratch)
+	n := 0
 	ro.Scratch = append(ro.Scratch, 0, 0, 0, 0)
 	for i := range cs {
 		c := &cs[i]
@@ -153,7 +154,8 @@ func orEmpty(b []byte) []byte {
 
 // userType assembles a non-frozen user type from its cells, whose paths are field numbers.
 func (ro *Row) userType(cs []row.Cell, col *schema.Column) []byte {
-	start, next := len(ro.Scratch), 0
+	start := len(ro.Scratch)
+	next := 0
 	for i := range cs {
 		c := &cs[i]
 		if !c.IsLive(ro.Now) || len(c.Path) != 2 {

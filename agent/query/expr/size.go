@@ -123,7 +123,8 @@ func (s *jsonSize) add(m *Meter, t *types.Type, v []byte) error {
 	case t.Kind == types.Text || t.Kind == types.ASCII:
 		addJSONString(s, v)
 	case t.Kind == types.Blob || t.Kind == types.Custom:
-		s.bytes, s.quotes = s.bytes+2*len(v), s.quotes+2
+		s.bytes = s.bytes + 2*len(v)
+		s.quotes = s.quotes + 2
 	case len(t.Elems) > 0:
 		return s.addElements(m, t, v)
 	case isBigNumber(t):
@@ -131,7 +132,8 @@ func (s *jsonSize) add(m *Meter, t *types.Type, v []byte) error {
 		s.bytes += 3*len(v) + 8 + len(v)*len(v)/(8<<10)
 		return checkNumber(v, jsonNumberBytesMax)
 	default:
-		s.bytes, s.quotes = s.bytes+3*len(v)+8, s.quotes+2
+		s.bytes = s.bytes + 3*len(v) + 8
+		s.quotes = s.quotes + 2
 	}
 	return nil
 }
@@ -143,12 +145,14 @@ func (s *jsonSize) addElements(m *Meter, t *types.Type, v []byte) error {
 		if t.Kind == types.UDT && i < len(t.FieldNames) { // missing fields are shown as null
 			ok = true
 			addJSONString(s, t.FieldNames[i])
-			s.bytes, s.quotes = s.bytes+len(`"\"\"": `), s.quotes+4
+			s.bytes = s.bytes + len(`"\"\"": `)
+			s.quotes = s.quotes + 4
 		}
 		if !ok {
 			return nil
 		}
-		before, elem := s.quotes, t.Elems[i%len(t.Elems)]
+		before := s.quotes
+		elem := t.Elems[i%len(t.Elems)]
 		if err := s.add(m, elem, e); err != nil {
 			return err
 		}
@@ -160,7 +164,8 @@ func (s *jsonSize) addElements(m *Meter, t *types.Type, v []byte) error {
 }
 
 func addJSONString[S string | []byte](s *jsonSize, text S) {
-	s.bytes, s.quotes = s.bytes+len(text), s.quotes+2
+	s.bytes = s.bytes + len(text)
+	s.quotes = s.quotes + 2
 	for i := range len(text) {
 		switch c := text[i]; {
 		case c == '"' || c == '\\':
@@ -168,7 +173,8 @@ func addJSONString[S string | []byte](s *jsonSize, text S) {
 		case c == '\n' || c == '\t' || c == '\r':
 			s.bytes, s.quotes = s.bytes+1, s.quotes+1
 		case c < ' ':
-			s.bytes, s.quotes = s.bytes+len(`u0000`), s.quotes+1
+			s.bytes = s.bytes + len(`u0000`)
+			s.quotes = s.quotes + 1
 		}
 	}
 }

@@ -75,9 +75,11 @@ func (s *Session) warnIdle(t *parse.GrantPermission, on meta.Resource, all meta.
 	if role == nil {
 		return
 	}
-	idle, text := all&role.Permissions(on), "already"
+	idle := all & role.Permissions(on)
+	text := "already"
 	if t.Revoke {
-		idle, text = all&^role.Permissions(on), "not"
+		idle = all &^ role.Permissions(on)
+		text = "not"
 	}
 	if idle != 0 {
 		s.Warn("Role '" + t.Grantee + "' was " + text + " granted " + idle.String() + " on " + on.String())

@@ -196,7 +196,8 @@ func rowOf(cmd *row.Command, rec Record) (*row.Row, error) {
 		}
 		r.Cells = slices.Grow(r.Cells, len(cells))
 		for _, cell := range cells {
-			cell.Column, cell.LocalTime = int32(i), row.NoDeletionTime
+			cell.Column = int32(i)
+			cell.LocalTime = row.NoDeletionTime
 			r.Cells = append(r.Cells, cell)
 		}
 	}

@@ -159,7 +159,8 @@ func droppedColumnRecords(table *schema.Table) (out []Record) {
 
 func indexRecords(table *schema.Table) (out []Record) {
 	for _, x := range table.Indexes {
-		kind, options := "COMPOSITES", map[string]string{"target": x.Target()}
+		kind := "COMPOSITES"
+		options := map[string]string{"target": x.Target()}
 		if x.Custom {
 			kind, options["class_name"] = "CUSTOM", x.Using
 			maps.Copy(options, x.Options)

@@ -160,7 +160,8 @@ func (r *recovery) fitsBeside(f *findings) bool {
 // mayHaveOnlyCopies reports whether the node has served ranges under a ring that the cluster's history lacks. The
 // cluster's replicas then do not vouch for its rows.
 func (f *findings) mayHaveOnlyCopies() bool {
-	own, s := f.member.Log.State(), f.cluster()
+	own := f.member.Log.State()
+	s := f.cluster()
 	if s == nil || f.isNew() {
 		return false
 	}

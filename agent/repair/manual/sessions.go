@@ -23,7 +23,8 @@ import (
 // repairSessions lists the repairs running anywhere in the cluster. With q.All it adds the finished ones that this node
 // coordinated.
 func (a *Admin) repairSessions(_ context.Context, q report.RepairQuery) (out report.RepairSessions, err error) {
-	state, now := a.opts.Members.State(), a.opts.Now()
+	state := a.opts.Members.State()
+	now := a.opts.Now()
 	in, within, err := a.asked(q)
 	if err != nil {
 		return out, err

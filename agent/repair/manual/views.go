@@ -36,7 +36,8 @@ func (a *Admin) coordinated() (out []system.Record) {
 	state := a.opts.Members.State()
 	ended := map[meta.RepairID]bool{}
 	for _, e := range a.opts.Repairs.Ended() {
-		r, status := sessionRecord(state, &e.Repair, e.At), "success"
+		r := sessionRecord(state, &e.Repair, e.At)
+		status := "success"
 		if e.Err != nil {
 			status, r["failure_cause"] = "failure", strings.ToValidUTF8(e.Err.Error(), "")
 		}
@@ -44,7 +45,8 @@ func (a *Admin) coordinated() (out []system.Record) {
 		r["status"] = status
 		r["state_"+status+"_timestamp"] = e.At
 		r["last_updated_at"] = e.At
-		out, ended[e.ID] = append(out, r), true
+		out = append(out, r)
+		ended[e.ID] = true
 	}
 	for i := range state.Repairs {
 		if r := &state.Repairs[i]; r.Host == a.opts.Members.Self() && !ended[r.ID] {

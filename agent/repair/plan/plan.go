@@ -332,7 +332,8 @@ func (c *Cluster) completeReview(r Review, oldest, never Piece) Review {
 func (c *Cluster) OldestRepairs(host helenus.HostID) map[int]time.Time {
 	out := map[int]time.Time{}
 	for _, tables := range c.cohorts() {
-		t, least := &c.Tables[tables[0]], int64(math.MaxInt64)
+		t := &c.Tables[tables[0]]
+		least := int64(math.MaxInt64)
 		for _, set := range t.Ring.Sets {
 			if slices.Contains(set.Hosts, host) {
 				for _, r := range set.Ranges {

@@ -249,7 +249,8 @@ func (s *Scheduler) progressOf(e ended) plan.Outcome {
 
 // lead is the leader's step. It plans only if something has changed or the planner's wake-up time has come.
 func (s *Scheduler) lead(ctx context.Context, _ *meta.State) error {
-	v, now := s.view(), s.opts.Now()
+	v := s.view()
+	now := s.opts.Now()
 	if !v.state.Founded() {
 		return nil
 	}
@@ -447,7 +448,8 @@ var outcomes = map[plan.Outcome]string{
 func request(v *view, session *run, epoch meta.Epoch) report.RepairTask {
 	r := report.RepairTask{LimitSeconds: int64(sessionLimit / time.Second)}
 	if session.repair != (meta.RepairID{}) {
-		r.Repair, r.Epoch = session.repair.String(), uint64(epoch)
+		r.Repair = session.repair.String()
+		r.Epoch = uint64(epoch)
 	}
 	for _, id := range session.Tables {
 		r.Tables = append(r.Tables, v.state.Schema.Table(id).QualifiedName())

@@ -107,11 +107,14 @@ func createdAt(s *meta.State, t *schema.Table) time.Time {
 
 // ringOf groups the ranges of a placement by their replicas.
 func ringOf(p *ring.Placement, awaitsRepair bool) *plan.Ring {
-	moving, arcs := movingRanges(p), p.Ranges()
-	out, sets := &plan.Ring{Sets: make([]*plan.Set, 0, len(arcs))}, make(map[string]*plan.Set, len(arcs))
+	moving := movingRanges(p)
+	arcs := p.Ranges()
+	out := &plan.Ring{Sets: make([]*plan.Set, 0, len(arcs))}
+	sets := make(map[string]*plan.Set, len(arcs))
 	var key []byte
 	for _, arc := range arcs {
-		replicas, isMoving := hosts(arc.Replicas), moving(arc)
+		replicas := hosts(arc.Replicas)
+		isMoving := moving(arc)
 		key = strconv.AppendBool(key[:0], isMoving)
 		for _, h := range replicas {
 			key = append(key, h[:]...)

@@ -72,7 +72,8 @@ func appendValues(b []byte, values []string, truncated *bool) []byte {
 			*truncated = true
 			break
 		}
-		b, start = appendField(b, start, v, left, truncated), `,"`
+		b = appendField(b, start, v, left, truncated)
+		start = `,"`
 	}
 	return append(b, ']')
 }

@@ -137,11 +137,13 @@ func appendField(b []byte, start, value string, bytesMax int, truncated *bool) [
 	b = append(b, start...)
 	end := len(b) + bytesMax
 	for value != "" {
-		n, most := 0, min(len(value), end-len(b))
+		n := 0
+		most := min(len(value), end-len(b))
 		for n < most && value[n]-' ' < 0x7f-' ' && value[n] != '"' && value[n] != '\\' {
 			n++
 		}
-		b, value = append(b, value[:n]...), value[n:]
+		b = append(b, value[:n]...)
+		value = value[n:]
 		if value == "" {
 			break
 		}

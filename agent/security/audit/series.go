@@ -68,7 +68,8 @@ func (s *series) write(lines []byte, now time.Time, l limits) (written int, err 
 		if err := s.append(fit); err != nil {
 			return written, err
 		}
-		written, lines = written+len(fit), lines[len(fit):]
+		written = written + len(fit)
+		lines = lines[len(fit):]
 	}
 	return written, nil
 }

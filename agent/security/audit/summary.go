@@ -86,7 +86,8 @@ func (s *summary) admit(r *Record) (first bool) {
 	}
 
 	if first = s.timer == nil; first {
-		s.timer, s.since = time.AfterFunc(summaryWindow, s.endWindow), r.Time
+		s.timer = time.AfterFunc(summaryWindow, s.endWindow)
+		s.since = r.Time
 		s.events, s.parties = map[Record]*Record{}, map[party]*partyCounts{}
 	}
 

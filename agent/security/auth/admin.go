@@ -20,7 +20,8 @@ func (a *Admin) Handlers() operation.Handlers {
 }
 
 func (a *Admin) cidrGroups(_ context.Context, r report.CIDRRequest) (out report.CIDRGroups, err error) {
-	roles, names := a.Metadata.State().Roles, []string(nil)
+	roles := a.Metadata.State().Roles
+	names := []string(nil)
 	if r.Address == "" {
 		names = roles.CIDRGroups()
 	} else {

@@ -164,7 +164,8 @@ func (id *Identity) Identify(c *x509.Certificate) (host helenus.HostID, revoked 
 // Issued reports whether c is a valid client certificate of this cluster: the cluster issued it, it has not expired,
 // and it has not been revoked.
 func (id *Identity) Issued(c *x509.Certificate) bool {
-	s, fingerprint := id.view.Load().security, pki.Fingerprint(c.Raw)
+	s := id.view.Load().security
+	fingerprint := pki.Fingerprint(c.Raw)
 	return s != nil && id.opts.Now().Before(c.NotAfter) &&
 		slices.ContainsFunc(s.Clients,
 			func(issued meta.ClientCertificate) bool { return issued.Certificate == fingerprint })
@@ -210,7 +211,8 @@ const backdating = time.Hour
 func (id *Identity) Certificate() (*tls.Certificate, error) {
 	id.mu.Lock()
 	defer id.mu.Unlock()
-	v, now := id.view.Load(), id.opts.Now()
+	v := id.view.Load()
+	now := id.opts.Now()
 	if id.cert != nil && id.certOf == v {
 		// The age is negative if the clock has been set back since.
 		if age := now.Sub(id.cert.Leaf.NotBefore) - backdating; age >= 0 && age < id.opts.Lifetime/2 {

@@ -82,7 +82,8 @@ func (keeper *Keeper) update(ctx context.Context, edit edit) (*meta.State, error
 		if v.secrets == nil {
 			return nil, report.Errorf(report.Overloaded, "this node does not have the cluster's CA yet; retry")
 		}
-		next, now := v.security.Clone(), keeper.opts.Now()
+		next := v.security.Clone()
+		now := keeper.opts.Now()
 		if err := edit(keeper.opts.Metadata.State(), next, v.secrets); err != nil {
 			return nil, err
 		}
@@ -138,7 +139,8 @@ func (keeper *Keeper) maintain(ctx context.Context, state *meta.State) error {
 		return nil
 	}
 
-	v, own := keeper.id.view.Load(), keeper.id.key.public(keeper.opts.Self)
+	v := keeper.id.view.Load()
+	own := keeper.id.key.public(keeper.opts.Self)
 	if v.security != nil && v != keeper.written {
 		if err := keeper.id.save(); err != nil {
 			return err

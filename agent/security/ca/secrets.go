@@ -105,7 +105,8 @@ func rekey(s *meta.Security, authority *pki.Authority) error {
 	if err != nil {
 		return err
 	}
-	s.Chain, s.Rekey = authority.Chain(), false
+	s.Chain = authority.Chain()
+	s.Rekey = false
 	s.Secrets = aead.Seal(nil, nil, codec.Append(nil, encodedSecrets{text, randomBytes(keyBytes)}), nil)
 	for i := range s.Nodes {
 		if err := share(&s.Nodes[i], dataKey); err != nil {

@@ -183,7 +183,8 @@ func (s Store) eraseKey() error {
 // no longer needed once the node is a member.
 func (id *Identity) save() error {
 	id.mu.Lock()
-	v, host := id.view.Load(), id.host
+	v := id.view.Load()
+	host := id.host
 	id.mu.Unlock()
 	return id.opts.Store.write(saved{Host: host, Security: v.security, Epoch: v.epoch, Settings: id.saved.Settings})
 }

@@ -26,7 +26,8 @@ func (dr *drawing) shares(d *DC) {
 	}
 	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(d.Nodes[a].RackIndex, d.Nodes[b].RackIndex) })
 
-	part, spots := 1/float64(len(order)), make([]float64, len(order))
+	part := 1 / float64(len(order))
+	spots := make([]float64, len(order))
 	var tags []tag
 	for k, i := range order {
 		n := &d.Nodes[i]

@@ -304,7 +304,8 @@ func (dr *drawing) moves(d *DC) {
 				at(radius, to-turn), at(radius, to), at(end, to))
 		}
 
-		class, few := "m f", len(all) <= badgesMax
+		class := "m f"
+		few := len(all) <= badgesMax
 		if few {
 			class = "m"
 		}

@@ -225,9 +225,11 @@ const labelWidth = 6
 // circle draws one datacenter. With a plan, the inner ring is the current state and the outer ring the result.
 func (v *View) circle(d *DC, s Style) string {
 	radius := ringRadius(d.tokenCount(), s.Width)
-	cols, rows := int(radius)+2*labelWidth+2, int(radius/2)+5
+	cols := int(radius) + 2*labelWidth + 2
+	rows := int(radius/2) + 5
 	c := newCanvas(cols, rows, s.ASCII)
-	cx, cy := float64(cols)-0.5, float64(rows)*2-0.5
+	cx := float64(cols) - 0.5
+	cy := float64(rows)*2 - 0.5
 	outer, inner := radius, radius*0.66
 	if v.Plan {
 		v.drawRing(c, d, false, cx, cy, inner, 1)

@@ -125,14 +125,18 @@ func fromModifiedUTF8(text []byte) string {
 	}
 	var units []uint16
 	for len(text) > 0 {
-		unit, size := uint16(text[0]), 1
+		unit := uint16(text[0])
+		size := 1
 		switch {
 		case unit >= 0xe0 && len(text) >= 3:
-			unit, size = unit<<12|uint16(text[1]&0x3f)<<6|uint16(text[2]&0x3f), 3
+			unit = unit<<12 | uint16(text[1]&0x3f)<<6 | uint16(text[2]&0x3f)
+			size = 3
 		case unit >= 0xc0 && len(text) >= 2:
-			unit, size = unit&0x1f<<6|uint16(text[1]&0x3f), 2
+			unit = unit&0x1f<<6 | uint16(text[1]&0x3f)
+			size = 2
 		}
-		units, text = append(units, unit), text[size:]
+		units = append(units, unit)
+		text = text[size:]
 	}
 	return string(utf16.Decode(units))
 }
@@ -177,7 +181,8 @@ func (d *decoder) tagged(tag byte) any {
 
 // remember assigns the next handle to the value that read returns.
 func (d *decoder) remember(read func() any) any {
-	i, before := len(d.handles), d.budget
+	i := len(d.handles)
+	before := d.budget
 	d.handles = append(d.handles, handle{})
 	v := read()
 	d.handles[i].value = v

@@ -40,7 +40,8 @@ func (n *Node) sample(ctx context.Context) (*sample, error) {
 	if err != nil {
 		return nil, err
 	}
-	s, b := &sample{cpu: -1, processCPU: -1, tables: map[table]*[2]report.Histogram{}}, n.batch()
+	s := &sample{cpu: -1, processCPU: -1, tables: map[table]*[2]report.Histogram{}}
+	b := n.batch()
 	loads := []*report.Histogram{&s.reads, &s.writes, &s.ranges}
 	for i, scope := range []string{"Read", "Write", "RangeSlice"} {
 		b.histogram(loads[i], clientRequests+scope, "Latency").optional()

@@ -164,7 +164,8 @@ func (n *Node) snapshot(ctx context.Context, r report.SnapshotRequest) (report.E
 	if err := n.accept(r, "name keyspaces tables skip_flush ttl_seconds"); err != nil {
 		return report.Empty{}, err
 	}
-	options, what := map[string]string{"skipFlush": strconv.FormatBool(r.SkipFlush)}, r.Keyspaces
+	options := map[string]string{"skipFlush": strconv.FormatBool(r.SkipFlush)}
+	what := r.Keyspaces
 	if len(r.Tables) > 0 {
 		what = r.Tables
 	}

@@ -228,7 +228,8 @@ func (r *repairRun) poll(ctx context.Context) error {
 		return fmt.Errorf("the node no longer knows repair #%d; run it again", r.number)
 	case len(status) == 0: // it is still queued, or has run for more than a day; a restart would end the subscription
 	case status[0] == "FAILED":
-		r.problem, r.finished = cmp.Or(r.problem, strings.Join(status[1:], "; "), "failed"), true
+		r.problem = cmp.Or(r.problem, strings.Join(status[1:], "; "), "failed")
+		r.finished = true
 	case status[0] == "COMPLETED":
 		r.finished = true
 	}

@@ -302,7 +302,8 @@ func (n *Node) describeRing(ctx context.Context, r report.KeyspaceRequest) (repo
 		}
 		one, native := report.TokenRange{Start: parts[1], End: parts[2]}, strings.Split(parts[3], ", ")
 		for i, replica := range replicaText.FindAllStringSubmatch(line, len(native)) {
-			at, clients := parseEndpoint(replica[1]), parseAddress(native[i], nativePort)
+			at := parseEndpoint(replica[1])
+			clients := parseAddress(native[i], nativePort)
 			one.Replicas = append(one.Replicas, report.Replica{Address: at.address, Port: at.port, HostID: ids[at],
 				NativeAddress: clients.address, NativePort: clients.port, Datacenter: replica[2], Rack: replica[3]})
 		}

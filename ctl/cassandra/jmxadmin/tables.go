@@ -126,7 +126,8 @@ func (n *Node) tableStats(ctx context.Context, r report.TablesRequest) (report.T
 		b.tableSizes(t.metrics(), s)
 		b.offHeap(t.metrics(), s)
 		b.tableMetrics(t.metrics(), s)
-		partitions, compaction := b.partitions(t.metrics(), s), b.compaction(t, s)
+		partitions := b.partitions(t.metrics(), s)
+		compaction := b.compaction(t, s)
 		return func() {
 			partitions()
 			compaction()

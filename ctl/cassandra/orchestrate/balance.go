@@ -341,7 +341,8 @@ func (c *Cluster) cleanUp(ctx context.Context, owed *cleanup) error {
 			pause.For(ctx, pollInterval)
 			continue
 		}
-		owed.Done, tries = append(owed.Done, m.HostID), 0
+		owed.Done = append(owed.Done, m.HostID)
+		tries = 0
 		if err := c.save(balanceFile, owed); err != nil {
 			return err
 		}

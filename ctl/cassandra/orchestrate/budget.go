@@ -36,7 +36,8 @@ func (rs *repairScope) bytes(tables [][16]byte, ranges ...token.Range) (sum int6
 
 // fitBudget reduces a session to the start of its first range and table, and as many of the others as fit.
 func (re *repairer) fitBudget(s *plan.Session) {
-	tables, limit := slices.Clone(s.Tables[:1]), re.budget(s.Tables[0])
+	tables := slices.Clone(s.Tables[:1])
+	limit := re.budget(s.Tables[0])
 	first := s.Ranges[0]
 	for re.bytes(tables, first) > limit {
 		middle := re.partitioner.Midpoint(first.Left, first.Right)

@@ -216,7 +216,8 @@ func (re *repairer) start(ctx context.Context, sessions *sync.WaitGroup, s *plan
 
 	request, ranges := re.request, re.cut(s.Ranges)
 	request.Keyspace, request.Tables = re.names(s.Tables)
-	n, partitioner := re.node(s.Runner.String()), re.partitioner
+	n := re.node(s.Runner.String())
+	partitioner := re.partitioner
 	address := re.member(s.Runner.String()).Address
 	send := func(e event) {
 		select {
@@ -226,7 +227,8 @@ func (re *repairer) start(ctx context.Context, sessions *sync.WaitGroup, s *plan
 	}
 
 	sessions.Go(func() {
-		began, end := time.Now(), event{session: s, outcome: plan.Done}
+		began := time.Now()
+		end := event{session: s, outcome: plan.Done}
 		for _, r := range ranges {
 			request.StartToken, request.EndToken = partitioner.Format(r.Left), partitioner.Format(r.Right)
 			if end.outcome, end.err = repairRange(ctx, n, request); end.err != nil {

@@ -119,10 +119,12 @@ func cellsOf(samples []balance.Sample, tokens []balance.Position) (cells []cell)
 		for ; len(tokens) > 0 && tokens[0].Less(c.right); tokens = tokens[1:] {
 			if c.left.Less(tokens[0]) {
 				first, rest := c.split(tokens[0])
-				cells, c = append(cells, first), rest
+				cells = append(cells, first)
+				c = rest
 			}
 		}
-		cells, left = append(cells, c), s.At
+		cells = append(cells, c)
+		left = s.At
 	}
 	return cells
 }
@@ -130,7 +132,8 @@ func cellsOf(samples []balance.Sample, tokens []balance.Position) (cells []cell)
 // fit scales the samples in each token range until they add up to what each node has stored, as nearly as possible.
 // This is Richardson-Lucy deconvolution, which converges even if the nodes' sizes contradict each other.
 func fit(m *balance.Model, p *balance.Placement, stored []float64) (out []balance.Sample) {
-	l, prior := m.NewLayout(p.Domain, balance.NewReplay(m).Tokens), p.Load.Bytes
+	l := m.NewLayout(p.Domain, balance.NewReplay(m).Tokens)
+	prior := p.Load.Bytes
 	if len(l.Tokens) == 0 {
 		return nil
 	}
@@ -148,7 +151,8 @@ func fit(m *balance.Model, p *balance.Placement, stored []float64) (out []balanc
 		replicas[i], _ = p.Replicas(m, l, p.Terms(l), i, nil)
 	}
 
-	after, total := slices.Clone(before), 0.0
+	after := slices.Clone(before)
+	total := 0.0
 	for range fitRounds {
 		fitted := make([]float64, len(stored))
 		for i, nodes := range replicas {

@@ -234,7 +234,8 @@ func hostOf(text string) helenus.HostID {
 // names returns the keyspace and the names of tables that share a session.
 func (rs *repairScope) names(ids [][16]byte) (keyspace string, tables []string) {
 	for _, id := range ids {
-		keyspace, tables = rs.byID[id].keyspace, append(tables, rs.byID[id].table)
+		keyspace = rs.byID[id].keyspace
+		tables = append(tables, rs.byID[id].table)
 	}
 	return keyspace, tables
 }
@@ -248,7 +249,8 @@ func (rs *repairScope) cut(ranges []token.Range) (out []token.Range) {
 				break
 			}
 			if t != r.Left {
-				out, r.Left = append(out, token.Range{Left: r.Left, Right: t}), t
+				out = append(out, token.Range{Left: r.Left, Right: t})
+				r.Left = t
 			}
 		}
 		out = append(out, r)
@@ -291,7 +293,8 @@ func (re *repairer) done() float64 {
 			}
 		}
 		size := float64(re.sizes[t.ID] + emptyBytes)
-		done, all = done+size*shares[t.RepairedAt.ID()], all+size
+		done = done + size*shares[t.RepairedAt.ID()]
+		all = all + size
 	}
 	return done / all / max(re.partitioner.Share(re.wanted.Left, re.wanted.Right), math.SmallestNonzeroFloat64)
 }
@@ -341,8 +344,8 @@ func (re *repairer) checkpoint() error {
 			j.Repaired = append(j.Repaired, entry)
 		}
 		name := re.byID[t.ID]
-		j.Repaired[i].Tables, j.Replication[name.keyspace] = append(j.Repaired[i].Tables, name.String()),
-			name.replication
+		j.Repaired[i].Tables = append(j.Repaired[i].Tables, name.String())
+		j.Replication[name.keyspace] = name.replication
 	}
 	return re.save(re.file, &j)
 }

@@ -115,7 +115,8 @@ func (s *Shell) copyData(ctx context.Context, argument string) error {
 		o.columns = append(o.columns, identifier(c.Name))
 	}
 
-	began, table := time.Now(), o.table
+	began := time.Now()
+	table := o.table
 	if !strings.Contains(table, ".") {
 		table = s.keyspace + "." + table
 	}

@@ -80,7 +80,8 @@ func (f *csvFormat) read(in *bufio.Reader) (fields []string, lines int, err erro
 		case quoted:
 			field = append(field, c)
 		case c == f.delimiter:
-			fields, field = append(fields, string(field)), field[:0]
+			fields = append(fields, string(field))
+			field = field[:0]
 		case c == '\n':
 			return append(fields, strings.TrimSuffix(string(field), "\r")), lines, nil
 		default:

@@ -40,7 +40,8 @@ func (s *splitter) next() (statement string, line int, ok bool) {
 	if end < 0 {
 		return "", 0, false
 	}
-	statement, line = strings.TrimSpace(s.text[:end]), s.from
+	statement = strings.TrimSpace(s.text[:end])
+	line = s.from
 	s.drop(end)
 	if statement == ";" {
 		return s.next()

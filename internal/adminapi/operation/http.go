@@ -68,7 +68,8 @@ func (s *Spec) ContentType() string {
 // Encode returns the HTTP path, with its query, and the body of a request. Decode is the inverse.
 func (s *Spec) Encode(request any) (path string, body io.Reader, err error) {
 	path = Prefix + s.Path
-	v, query := reflect.ValueOf(request), url.Values{}
+	v := reflect.ValueOf(request)
+	query := url.Values{}
 	for _, f := range Fields(s.Request) {
 		field := v.Field(f.Index)
 		switch {

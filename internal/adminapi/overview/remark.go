@@ -41,7 +41,8 @@ func SlowResources(m *report.Member) string {
 
 // Summary describes in one line how many nodes are up.
 func (c *Cluster) Summary() string {
-	down, total := 0, len(c.Nodes)
+	down := 0
+	total := len(c.Nodes)
 	for i := range c.Nodes {
 		if c.Nodes[i].Liveness != report.Up {
 			down++

@@ -58,9 +58,11 @@ func (a *Analysis) Terms(text []byte, each func(term []byte) bool) {
 	for len(text) > 0 {
 		var term []byte
 		if a.Split == Delimited {
-			end, size := bytes.IndexRune(text, a.Delimiter), utf8.RuneLen(a.Delimiter)
+			end := bytes.IndexRune(text, a.Delimiter)
+			size := utf8.RuneLen(a.Delimiter)
 			if end < 0 {
-				end, size = len(text), 0
+				end = len(text)
+				size = 0
 			}
 			term, text = text[:end], text[end+size:]
 		} else {

@@ -189,7 +189,8 @@ func (p *parser) check() Check {
 	c := Check{Left: p.name()}
 	if p.accept(tokLParen) {
 		p.expect(tokRParen)
-		c.Left, c.Function = strings.ToUpper(c.Left), true
+		c.Left = strings.ToUpper(c.Left)
+		c.Function = true
 	}
 	c.Op = p.comparison()
 	if c.Value = p.literal(); c.Value == nil {

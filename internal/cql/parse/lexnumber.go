@@ -80,7 +80,8 @@ func (l *lexer) duration(start, i int) token {
 
 // unit returns the length of the duration unit at i, or 0.
 func (l *lexer) unit(i int) int {
-	c, d := l.at(i)|0x20, l.at(i+1)|0x20
+	c := l.at(i) | 0x20
+	d := l.at(i+1) | 0x20
 	switch {
 	case c == 'm' && (d == 'o' || d == 's'), (c == 'u' || c == 'n') && d == 's':
 		return 2

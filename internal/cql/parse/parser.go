@@ -116,7 +116,8 @@ func (p *parser) peek() kind {
 		return tokStop
 	}
 	if !p.peeked {
-		p.ahead, p.peeked = p.lexer.next(), true
+		p.ahead = p.lexer.next()
+		p.peeked = true
 	}
 	return p.ahead.kind
 }

@@ -112,7 +112,8 @@ func (d *Decoder) Buffer() []byte {
 		// The caller has not consumed all envelopes of the current segment. d.segment may still point into the old
 		// buffer, so that buffer must not be overwritten.
 		d.buf = append(make([]byte, 0, d.end-d.start+readBusy), d.unread()...)
-		d.start, d.end = 0, len(d.buf)
+		d.start = 0
+		d.end = len(d.buf)
 		d.buf = d.buf[:cap(d.buf)]
 	}
 

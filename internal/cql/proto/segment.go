@@ -66,7 +66,8 @@ func payloadCRC(b []byte) uint32 { return crc32.Update(crc32Seed, crc32.IEEETabl
 // putSegmentHeader writes a segment header to the start of b. size is the size of the payload as sent. plainSize is
 // used only with LZ4: it is the size before compression, or 0 if the payload is sent uncompressed.
 func putSegmentHeader(b []byte, f Framing, size, plainSize int, selfContained bool) {
-	h, flag := uint64(size), 17
+	h := uint64(size)
+	flag := 17
 	if f == FramingLZ4 {
 		h |= uint64(plainSize) << 17
 		flag = 34

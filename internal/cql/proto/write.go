@@ -96,7 +96,8 @@ func (p Payload) AppendEntry(key string, value []byte) Payload {
 func (p Payload) Get(key string) []byte {
 	r := reader{b: p}
 	for n := int(r.u16()); n > 0 && r.err == nil; n-- {
-		k, v := r.short(), r.bytes()
+		k := r.short()
+		v := r.bytes()
 		if string(k) == key {
 			return v
 		}

@@ -156,7 +156,8 @@ func (w *Writer) seal() {
 
 func (w *Writer) close(selfContained bool) {
 	payload := w.buf[w.payload:]
-	size, plainSize := len(payload), 0
+	size := len(payload)
+	plainSize := 0
 	if w.framing == FramingLZ4 {
 		codec := compress.LZ4Block()
 		w.scratch = sized(w.scratch, codec.CompressBound(size))

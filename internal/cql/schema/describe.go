@@ -155,7 +155,8 @@ func (t *Table) createAndRename(key *Column) string {
 	} else {
 		before.Clustering[key.Position] = &renamed
 	}
-	alter, name := "\nALTER TABLE "+t.quotedName(), types.QuoteName(key.Name)
+	alter := "\nALTER TABLE " + t.quotedName()
+	name := types.QuoteName(key.Name)
 	text := before.Finish().
 		CreateStatement(true) +
 		alter + " RENAME " + types.QuoteName(

@@ -162,9 +162,11 @@ func appendByName(dst, columns []*Column) []*Column {
 	a, b := columns[:second], columns[second:]
 	for len(a) > 0 && len(b) > 0 {
 		if compareSigned(a[0].Name, b[0].Name) < 0 {
-			dst, a = append(dst, a[0]), a[1:]
+			dst = append(dst, a[0])
+			a = a[1:]
 		} else {
-			dst, b = append(dst, b[0]), b[1:]
+			dst = append(dst, b[0])
+			b = b[1:]
 		}
 	}
 	return append(append(dst, a...), b...)

@@ -222,7 +222,8 @@ func divideDecimal(op byte, x, y *inf.Dec) ([]byte, error) {
 func remainder(x, y *inf.Dec) *inf.Dec {
 	scale := max(x.Scale(), y.Scale())
 	times, rest := new(big.Int).QuoRem(rescaled(x, scale), rescaled(y, scale), new(big.Int))
-	ten, digit := big.NewInt(10), new(big.Int)
+	ten := big.NewInt(10)
+	digit := new(big.Int)
 	for ; scale > x.Scale(); scale-- {
 		times.QuoRem(times, ten, digit)
 		if digit.Sign() != 0 {
@@ -242,7 +243,8 @@ func stripped(d *inf.Dec) *inf.Dec {
 	if d.Sign() == 0 {
 		return inf.NewDec(0, 0)
 	}
-	n, scale := new(big.Int).Set(d.UnscaledBig()), d.Scale()
+	n := new(big.Int).Set(d.UnscaledBig())
+	scale := d.Scale()
 	ten := big.NewInt(10)
 	rest := new(big.Int)
 	quotient := new(big.Int)

@@ -315,7 +315,8 @@ func appendTimestamp(b []byte, millis int64) []byte {
 
 func appendYear(b []byte, year int64) []byte {
 	if year < 0 {
-		b, year = append(b, '-'), -year
+		b = append(b, '-')
+		year = -year
 	} else if year > 9999 {
 		b = append(b, '+')
 	}

@@ -149,13 +149,15 @@ func appendEscaped(dst, v []byte) []byte {
 	for _, c := range v {
 		switch {
 		case c != 0 && inRun:
-			dst, inRun = append(dst, 0xff, c), false
+			dst = append(dst, 0xff, c)
+			inRun = false
 		case c != 0:
 			dst = append(dst, c)
 		case inRun:
 			dst = append(dst, 0xfe)
 		default:
-			dst, inRun = append(dst, 0), true
+			dst = append(dst, 0)
+			inRun = true
 		}
 	}
 	if inRun {

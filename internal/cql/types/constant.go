@@ -252,7 +252,8 @@ func (t *Type) parseFloat(text string) ([]byte, error) {
 // parseDecimal parses a decimal. It keeps trailing zeros, so 1.10 has scale 2.
 func parseDecimal(text string) ([]byte, error) {
 	bad := func() ([]byte, error) { return nil, badValue("unable to make BigDecimal from '%s'", text) }
-	mantissa, exponent := text, int64(0)
+	mantissa := text
+	exponent := int64(0)
 	if i := strings.IndexAny(text, "eE"); i >= 0 {
 		v, err := strconv.ParseInt(text[i+1:], 10, 32)
 		if err != nil {

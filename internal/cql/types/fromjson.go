@@ -32,7 +32,8 @@ func (o JSONObject) Get(name string) (value any, ok bool) {
 
 // unique merges the members that have the same name, in place. The first keeps its position and takes the last value.
 func (o JSONObject) unique() JSONObject {
-	out, at := o[:0], make(map[string]int)
+	out := o[:0]
+	at := make(map[string]int)
 	for _, m := range o {
 		if i, repeated := at[m.Name]; repeated {
 			out[i].Value = m.Value

@@ -81,13 +81,15 @@ func (e *Elements) Next() (v []byte, ok bool) {
 			e.failed = true
 			return nil, false
 		}
-		n, e.rest = int(u), e.rest[used:]
+		n = int(u)
+		e.rest = e.rest[used:]
 	case e.size == sizeInt32:
 		if len(e.rest) < 4 {
 			e.failed = true
 			return nil, false
 		}
-		n, e.rest = int(int32(binary.BigEndian.Uint32(e.rest))), e.rest[4:]
+		n = int(int32(binary.BigEndian.Uint32(e.rest)))
+		e.rest = e.rest[4:]
 	}
 
 	if n > len(e.rest) {

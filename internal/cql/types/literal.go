@@ -180,9 +180,11 @@ func appendJavaFloat(b []byte, f float64, size int) []byte {
 // but round away only the digits below a quarter of the distance to the next floating-point number.
 func appendJavaWhole(b []byte, f float64, size int) []byte {
 	if f < 0 {
-		b, f = append(b, '-'), -f
+		b = append(b, '-')
+		f = -f
 	}
-	precision, unit := 53, uint64(1)
+	precision := 53
+	unit := uint64(1)
 	if size == 32 {
 		precision = 24
 	}

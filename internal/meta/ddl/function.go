@@ -166,7 +166,8 @@ func bindAggregate(ks *schema.Keyspace, a *schema.Aggregate) error {
 	}
 
 	args := append([]*types.Type{a.StateType}, a.Args...)
-	state, what := ks.Functions[schema.Signature(a.State, args)], full(a.State, args)
+	state := ks.Functions[schema.Signature(a.State, args)]
+	what := full(a.State, args)
 	switch {
 	case state == nil && ks.Aggregates[schema.Signature(a.State, args)] != nil:
 		return invalid("State function %s isn't a scalar function", what)

@@ -74,7 +74,8 @@ func CheckMergedFunctions(before, after, in *schema.Keyspace) error {
 	for _, f := range in.SortedFunctions() {
 		for _, table := range MaskedWith(in, f.Name) {
 			// While a function masks the live columns, it can change only with the permission to alter their table.
-			trusted, now := stillMasks(f, in.Tables[table], before.Tables[table]), after.Functions[f.Signature()]
+			trusted := stillMasks(f, in.Tables[table], before.Tables[table])
+			now := after.Functions[f.Signature()]
 			fits := now != nil && now.Returns.String() == f.Returns.String()
 			if !fits || (!trusted && !slices.Equal(overloads(after, f.Name), overloads(in, f.Name))) {
 				return invalid("Cannot add table %s.%s: function %s, which masks a column, exists with another "+

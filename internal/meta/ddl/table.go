@@ -197,7 +197,8 @@ func (c CreateTable) order(t *schema.Table, columns map[string]*schema.Column) e
 func isCounter(c *schema.Column) bool { return c.Type.Kind == types.Counter }
 
 func (c CreateTable) counters(t *schema.Table) error {
-	n, all := 0, slices.Concat(t.Statics, t.Regulars)
+	n := 0
+	all := slices.Concat(t.Statics, t.Regulars)
 	for _, col := range all {
 		if col.Type.Kind == types.Counter {
 			n++

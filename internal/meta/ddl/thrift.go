@@ -80,7 +80,8 @@ func checkThriftLayout(t *schema.Table) error {
 	switch layout {
 	case schema.ThriftSuper:
 		oneValue := len(t.Regulars) == 1 && len(t.Statics) == 0 && !t.Regulars[0].IsComplex()
-		fits, needs = oneValue && len(t.Clustering) == 2 && t.View == nil, "two clustering columns and one value"
+		fits = oneValue && len(t.Clustering) == 2 && t.View == nil
+		needs = "two clustering columns and one value"
 	case schema.ThriftComposite:
 		fits, needs = t.Compact == schema.Dense, "COMPACT STORAGE and clustering columns"
 	case schema.ThriftDeclared:

@@ -120,7 +120,8 @@ func (m *Mem) applyLocked(changes ...nameChange) {
 
 // bindLocked binds a clean path to a node, or removes it if n is nil.
 func (m *Mem) bindLocked(name string, n *node) {
-	dir, base := filepath.Dir(name), filepath.Base(name)
+	dir := filepath.Dir(name)
+	base := filepath.Base(name)
 	if old := m.names[name]; old != nil {
 		old.links--
 	}
