@@ -209,16 +209,30 @@ func (e *experiment) overwrite(ctx context.Context) (loads []float64, _ error) {
 			continue
 		}
 
-		if err := e.cluster.emptyCaches(ctx, e.keyspace); err != nil {
-			return nil, err
-		}
-		t, err := e.try(ctx, reader, e.warmupProbe(coldProbeReads))
+		blocks, err := e.countColdLoads(ctx, reader)
 		if err != nil {
 			return nil, err
 		}
-		loads = append(loads, float64(t.used.BlockLoads))
+		loads = append(loads, blocks)
 	}
 	return loads, nil
+}
+
+// countColdLoads returns the blocks that coldProbeReads load into empty caches. It takes the lower of two counts,
+// because a node may sample its garbage after a flush, which loads blocks too.
+func (e *experiment) countColdLoads(ctx context.Context, reader *campaign.Campaign) (float64, error) {
+	fewest := math.Inf(1)
+	for range 2 {
+		if err := e.cluster.emptyCaches(ctx, e.keyspace); err != nil {
+			return 0, err
+		}
+		t, err := e.try(ctx, reader, e.warmupProbe(coldProbeReads))
+		if err != nil {
+			return 0, err
+		}
+		fewest = min(fewest, float64(t.used.BlockLoads))
+	}
+	return fewest, nil
 }
 
 func (e *experiment) warmupProbe(reads int64) campaign.Probe {
