@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -132,13 +133,13 @@ func (l *leaser) check(ctx context.Context, members []report.Member) error {
 		return nil
 	}
 	verdict, err := operation.CheckMaintenance.Ask(ctx, l.node, l.request(members))
+	l.warnOfSlowNode(verdict.Slow)
 	if err == nil && verdict.Obstacle != "" {
 		return refusal{verdict}
 	}
 	if verdict.Warning != "" {
 		l.warning.Do(func() { fmt.Fprintf(l.c.Err, "Warning: %s\n", verdict.Warning) })
 	}
-	l.warnOfSlowNode(verdict.Slow)
 	return err
 }
 
@@ -147,8 +148,10 @@ func (l *leaser) warnOfSlowNode(text string) {
 	l.printing.Lock()
 	defer l.printing.Unlock()
 
-	if text != "" && text != l.lastSlow {
-		l.lastSlow = text
+	// The figures after the colon change while a command waits.
+	finding, _, _ := strings.Cut(text, ": ")
+	if text != "" && finding != l.lastSlow {
+		l.lastSlow = finding
 		fmt.Fprintf(l.c.Err, "Warning: %s\n", text)
 	}
 }

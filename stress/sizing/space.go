@@ -23,6 +23,8 @@ const (
 	// A node notices expired rows within noticeDelay, and overwrites when they reach noticeShare of a table.
 	noticeDelay = time.Hour
 	noticeShare = 1.0 / 16
+	// sampleError is by how much its samples may underestimate the garbage.
+	sampleError = 0.1
 
 	// paxosRoundBytes is what a round in system.paxos takes besides its row. An early repair purges the rounds of a
 	// table once they exceed both the table and a shard, and they may grow to paxosGrowth times that until it ends.
@@ -151,8 +153,11 @@ func (n *node) temporaryBytes() float64 {
 }
 
 // headroomBytes returns the free space below which the node refuses inserts. The commit log is in reservedBytes.
-func (n *node) headroomBytes() float64 {
-	return n.memory()*flushShare + n.compactionBytes() + float64(diskbudget.DeleteShare(int64(n.neededBytes())))
+func (n *node) headroomBytes() float64 { return n.idleHeadroomBytes() + n.memory()*flushShare }
+
+// idleHeadroomBytes is headroomBytes right after a flush.
+func (n *node) idleHeadroomBytes() float64 {
+	return n.compactionBytes() + float64(diskbudget.DeleteShare(int64(n.neededBytes())))
 }
 
 // fixedBytes returns all that the disk holds besides garbage.
@@ -161,20 +166,19 @@ func (n *node) fixedBytes() float64 { return n.neededBytes()*(1+hashShare) + res
 // requiredGiB returns the smallest disk on which the node neither refuses writes nor has to reclaim all the time.
 func (n *node) requiredGiB() float64 {
 	byFill := sum(n.parts, func(p *part) float64 { return p.space.needed() / p.fillMax() }) + reservedBytes
-	return max(byFill, n.fixedBytes()+n.slackBytes()) / gib
+
+	free := max(diskbudget.TightHeadrooms*n.headroomBytes(), n.headroomBytes()+n.temporaryBytes())
+	return max(byFill, n.fixedBytes()+n.lingeringBytes()+free) / gib
 }
 
-// slackBytes returns the space that the budgets for garbage must leave.
-func (n *node) slackBytes() float64 {
-	free := max(diskbudget.TightHeadrooms*n.headroomBytes(), n.headroomBytes()+n.temporaryBytes())
-	return sum(n.parts, (*part).lingeringGarbage) + free
-}
+func (n *node) lingeringBytes() float64 { return sum(n.parts, (*part).lingeringGarbage) }
 
 // predictGarbage divides the garbage that a disk of some size keeps among the tables, and finds what reclaiming it
 // rewrites.
 func (n *node) predictGarbage(diskGiB float64) {
 	unneeded := max(diskGiB, n.requiredGiB())*gib - n.fixedBytes()
-	budget := min(float64(diskbudget.VolumeGarbageMax(int64(unneeded))), unneeded-n.slackBytes())
+	budget := min(float64(diskbudget.VolumeGarbageMax(int64(unneeded))),
+		unneeded-n.lingeringBytes()-diskbudget.TightHeadrooms*n.idleHeadroomBytes())
 	wanted := sum(n.parts, (*part).garbageMax)
 
 	for i := range n.parts {
@@ -193,7 +197,9 @@ func (n *node) predictGarbage(diskGiB float64) {
 }
 
 // storedBytes returns the size of a table's SSTables at their largest.
-func (p *part) storedBytes() float64 { return p.space.needed() + p.garbage + p.lingeringGarbage() }
+func (p *part) storedBytes() float64 {
+	return p.space.needed() + p.garbage*(1+sampleError) + p.lingeringGarbage()
+}
 
 // usedBytes returns the highest use of the disk.
 func (n *node) usedBytes() float64 {

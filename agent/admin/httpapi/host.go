@@ -194,6 +194,7 @@ func MeasurePressure() slowness.HostCounters {
 	}
 	if u := new(unix.Rusage); unix.Getrusage(unix.RUSAGE_SELF, u) == nil {
 		c.Used = time.Duration(u.Utime.Nano() + u.Stime.Nano())
+		c.Written = int64(u.Oublock) * 512 //nolint:unconvert // its type depends on the platform
 	}
 	c.Segments, c.Retransmitted, _ = tcpSegments() // both are 0 if they are unknown
 	return c

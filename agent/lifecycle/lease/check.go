@@ -56,13 +56,15 @@ func (d *decision) verdict() report.MaintenanceVerdict {
 		found = append(found, d.checkRange(r, checked, replicas)...)
 	}
 	found = append(found, d.checkVoters(checked), d.checkMajority(), d.checkHints(ranges, checked, replicas))
-	if v := worst(found); v.Obstacle != "" {
-		return v
+
+	v := worst(found)
+	if v.Obstacle == "" {
+		v = report.MaintenanceVerdict{Warning: d.warning(ranges, checked)}
 	}
-	return report.MaintenanceVerdict{
-		Warning: d.warning(ranges, checked),
-		Slow:    d.slowWarning(ranges, checked, replicas),
-	}
+
+	// A slow node may be the cause of an obstacle, such as the hints for the writes that it has missed.
+	v.Slow = d.slowWarning(ranges, checked, replicas)
+	return v
 }
 
 // slowWarning names a slow replica without which some range would not meet the level once the nodes have stopped.

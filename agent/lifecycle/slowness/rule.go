@@ -14,6 +14,8 @@ const (
 	ratioMin = 5
 	// A node with more than loadRatioMax times the load of its peers is busy, and not slow.
 	loadRatioMax = 2
+	// Fewer bytes per second than this keep no disk busy.
+	writtenFloor = 1 << 20
 
 	// Below these values, a difference does not matter to clients.
 	syncFloorMicros      = 20_000
@@ -81,9 +83,13 @@ func (d *datacenter) standsOut(value float64, q quantity, own *vitals, floor flo
 	return usual >= 0 && value >= floor && value >= ratioMin*usual
 }
 
-// isOutlier reports whether a member's sustained value stands out, and a higher load does not explain that.
-func (d *datacenter) isOutlier(own *vitals, q, load quantity, floor float64) bool {
-	return d.standsOut(own.of[q].sustained, q, own, floor) && own.of[load].mean <= loadRatioMax*d.usual(load, own)
+// isOutlier reports whether a member's sustained value stands out, and none of its loads is high enough to explain that.
+func (d *datacenter) isOutlier(own *vitals, q quantity, floor float64, loads ...quantity) bool {
+	explains := func(load quantity) bool {
+		mean := own.of[load].mean
+		return mean > loadRatioMax*d.usual(load, own) && (load != writtenBytes || mean >= writtenFloor)
+	}
+	return d.standsOut(own.of[q].sustained, q, own, floor) && !slices.ContainsFunc(loads, explains)
 }
 
 // judge returns the resources in which a member is slow.
@@ -94,7 +100,7 @@ func (d *datacenter) judge(id helenus.HostID) (found []report.Slowness) {
 	}
 
 	// A node that is suspended finds all its other resources slow too.
-	if d.isOutlier(v, cpuLost, cpuUsed, cpuLostFloor) {
+	if d.isOutlier(v, cpuLost, cpuLostFloor, cpuUsed) {
 		add(report.SlowCPU, "it loses %.0f%% of the time to a CPU quota or the hypervisor, and its peers %.0f%%",
 			100*v.of[cpuLost].sustained, 100*d.usual(cpuLost, v))
 		return found
@@ -103,11 +109,11 @@ func (d *datacenter) judge(id helenus.HostID) (found []report.Slowness) {
 		return nil
 	}
 
-	if d.isOutlier(v, syncMicros, logBytes, syncFloorMicros) {
+	if d.isOutlier(v, syncMicros, syncFloorMicros, writtenBytes) {
 		add(report.SlowCommitLog, "a sync takes %v, and %v on its peers", duration(v.of[syncMicros].sustained),
 			duration(d.usual(syncMicros, v)))
 	}
-	if d.isOutlier(v, deviceReadMicros, deviceReads, readFloorMicros) {
+	if d.isOutlier(v, deviceReadMicros, readFloorMicros, deviceReads, writtenBytes) {
 		add(report.SlowDataDisk, "a read takes %v, and %v on its peers", duration(v.of[deviceReadMicros].sustained),
 			duration(d.usual(deviceReadMicros, v)))
 	}

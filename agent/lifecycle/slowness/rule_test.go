@@ -9,6 +9,7 @@ import (
 
 	"helenus"
 	"helenus/agent/network/wire"
+	"helenus/internal/metrics"
 )
 
 // node is what a node measures in each window.
@@ -22,7 +23,7 @@ func healthyNodes(count int) []node {
 	nodes := make([]node, count)
 	for i := range nodes {
 		nodes[i] = node{
-			values: [quantities]float64{syncMicros: 900, deviceReadMicros: 700, logBytes: 5000, deviceReads: 10,
+			values: [quantities]float64{syncMicros: 900, deviceReadMicros: 700, writtenBytes: 5000, deviceReads: 10,
 				cpuUsed: 0.1},
 			network: slices.Repeat([]time.Duration{400 * time.Microsecond}, count),
 			fastest: slices.Repeat([]time.Duration{200 * time.Microsecond}, count),
@@ -134,6 +135,13 @@ func TestRule(t *testing.T) {
 			n[0].values[cpuUsed], n[0].values[cpuLost] = 2, 0.5
 			n[0].values[syncMicros] = 50_000
 		}, ""},
+		"a compaction": {func(n []node) {
+			n[0].values[syncMicros], n[0].values[deviceReadMicros] = 80_000, 80_000
+			n[0].values[writtenBytes] = 8 << 20
+		}, ""},
+		"slow syncs beside small flushes": {func(n []node) {
+			n[0].values[syncMicros], n[0].values[writtenBytes] = 80_000, 100_000
+		}, "[0 commit log disk]"},
 		"many more reads": {func(n []node) { n[0].values[deviceReadMicros], n[0].values[deviceReads] = 50_000, 3000 }, ""},
 	} {
 		for _, count := range []int{3, 60} {
@@ -176,6 +184,34 @@ func TestInvalidVitalsAreIgnored(t *testing.T) {
 	for _, text := range []string{"", "1,2", valid + ",1", valid + ",1,ab", "NaN" + valid[1:], "1e99" + valid[1:]} {
 		if parseVitals(text) != nil {
 			t.Errorf("%q is accepted", text)
+		}
+	}
+}
+
+func TestSlowReadsStandWhileNodeIsAvoided(t *testing.T) {
+	var l readLatency
+	isHighAfter := func(reads int, micros int64) bool {
+		var h metrics.Histogram
+		for range reads {
+			h.Record(micros)
+		}
+		return l.next(h.Snapshot()) >= readFloorMicros
+	}
+
+	if isHighAfter(samplesMin-1, 90_000) || !isHighAfter(samplesMin, 90_000) {
+		t.Fatal("the first high value needs samplesMin reads")
+	}
+	if !isHighAfter(0, 0) || !isHighAfter(1, 90_000) {
+		t.Fatal("a high value was dropped without a fast read")
+	}
+	if isHighAfter(1, 300) || isHighAfter(0, 0) {
+		t.Fatal("a fast read has not ended the high value")
+	}
+
+	isHighAfter(samplesMin, 90_000)
+	for i := range heldWindowsMax + 1 {
+		if isHighAfter(0, 0) != (i < heldWindowsMax) {
+			t.Fatalf("after %d windows without a read, the value is %v", i+1, l.micros)
 		}
 	}
 }

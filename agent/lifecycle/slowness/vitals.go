@@ -27,7 +27,7 @@ const (
 	cpuLost                          // the fraction of the time that was throttled or stolen
 
 	// The loads that could explain a slow resource, per second.
-	logBytes
+	writtenBytes
 	deviceReads
 	cpuUsed
 

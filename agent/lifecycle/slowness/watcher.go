@@ -29,6 +29,7 @@ const (
 type HostCounters struct {
 	Used                    time.Duration // CPU time of the process
 	Lost                    time.Duration // throttled by a CPU quota, or stolen from the mean CPU
+	Written                 int64         // bytes that the process has written to files
 	Segments, Retransmitted int64         // of TCP
 }
 
@@ -45,7 +46,9 @@ type Options struct {
 // Watcher measures this node, and judges all members. It is safe for concurrent use.
 type Watcher struct {
 	opts Options
-	last counters // used only by Sample
+	// These are used only by Sample.
+	last  counters
+	reads readLatency
 
 	mu      checked.Mutex                       // guards the fields below
 	recent  []window                            // oldest first
@@ -93,6 +96,7 @@ func (w *Watcher) Sample() {
 	now := w.readCounters()
 	state := w.opts.States.State()
 	next := window{values: now.since(&w.last), peers: w.opts.Wire.TakeLatencies()}
+	next.values[deviceReadMicros] = w.reads.next(now.reads.Since(&w.last.reads))
 	w.last = now
 
 	maps.DeleteFunc(next.peers, func(id helenus.HostID, _ wire.Latency) bool { return state.Node(id) == nil })
@@ -122,7 +126,7 @@ func (w *Watcher) neighbors(s *meta.State) (ids []helenus.HostID) {
 	return ids
 }
 
-// since returns the quantities of a window, except those of the network between nodes.
+// since returns the quantities of a window, except the latencies of device reads and of the network.
 func (c *counters) since(before *counters) (values [quantities]float64) {
 	median := func(s metrics.Snapshot) float64 {
 		if s.Count < samplesMin {
@@ -133,8 +137,7 @@ func (c *counters) since(before *counters) (values [quantities]float64) {
 	seconds := max(c.at.Sub(before.at), time.Millisecond).Seconds()
 
 	values[syncMicros] = median(c.syncs.Since(&before.syncs))
-	values[logBytes] = float64(c.logBytes-before.logBytes) / seconds
-	values[deviceReadMicros] = median(c.reads.Since(&before.reads))
+	values[writtenBytes] = max(float64(c.logBytes-before.logBytes), float64(c.host.Written-before.host.Written)) / seconds
 	values[deviceReads] = float64(c.reads.Count-before.reads.Count) / seconds
 
 	values[cpuUsed] = (c.host.Used - before.host.Used).Seconds() / seconds
@@ -148,6 +151,31 @@ func (c *counters) since(before *counters) (values [quantities]float64) {
 		values[retransmitted] = float64(c.host.Retransmitted-before.host.Retransmitted) / float64(segments)
 	}
 	return values
+}
+
+// readLatency follows the median of the device reads. Coordinators avoid a node whose reads are slow, which leaves it
+// hardly any reads to measure. So a high median stands until any read replaces it, or for heldWindowsMax.
+type readLatency struct {
+	micros float64
+	held   int // windows without a read
+}
+
+// heldWindowsMax is ten minutes, after which the dynamic snitch has tried a node again.
+const heldWindowsMax = 40
+
+// next returns the value for a window with some reads.
+func (l *readLatency) next(reads metrics.Snapshot) float64 {
+	wasHigh := l.micros >= readFloorMicros
+
+	switch {
+	case reads.Count >= samplesMin || (wasHigh && reads.Count > 0):
+		*l = readLatency{micros: float64(reads.Percentile(0.5))}
+	case wasHigh && l.held < heldWindowsMax:
+		l.held++
+	default:
+		*l = readLatency{micros: unused}
+	}
+	return l.micros
 }
 
 // networkTimes returns the mean and the least network time to some peers, in microseconds. The mean leaves out the

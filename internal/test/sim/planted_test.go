@@ -231,7 +231,7 @@ var plants = []plant{
 			" && have.checkpoint >= m.checkpoint", ""}}},
 	{"a diverged node follows a recovery", "metadata", "internal/test/sim:^TestRecoveryOnPartitionedNode$",
 		`column b was never written`, []edit{
-			{"agent/cluster/metalog/diverged.go", "if d == nil {", "if true {"}}},
+			{"agent/cluster/metalog/diverged.go", "case e.Divergence != nil:", "case false:"}}},
 	{"a replacement does not inherit the vote", "metadata", "internal/test/sim:^TestReplacementInheritsVote$",
 		`voters during the replacement`, []edit{
 			{"internal/meta/voters.go", "if s.Movement == nil || len(s.Voters) == 1 {", "if true {"}}},
@@ -500,7 +500,8 @@ var plants = []plant{
 		`delivering \d+ hints has stored`,
 		[]edit{{"agent/hint/readdress.go", "if addressedIn == s.WritersEpoch {", "if false {"}}},
 	{"a missing SSTable is no loss", "recovery", "store:^TestLostSSTablesAreRefetched$",
-		`an SSTable deleted: key \d+ has`, []edit{{"store/manifest.go", "t.recordLoss(lost)", "t.recordLoss(Loss{})"}}},
+		`an SSTable deleted: key \d+ has`,
+		[]edit{{"store/manifest.go", "if _, isPresent := entries[name]; isPresent {", "if true {"}}},
 	{"a refetch merges the old data", "recovery", "internal/test/sim:^TestLostTombstonesDoNotBringRowsBack$",
 		`checksum mismatch`, []edit{{"store/refetch.go", "r.removeOld(ctx)", "ctx.Err()"}}},
 	{"a refetch does not reject earlier writes", "recovery", "internal/test/sim:^TestRecoveryKeepsWriteInFlight$",
