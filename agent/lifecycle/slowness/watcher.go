@@ -137,7 +137,10 @@ func (c *counters) since(before *counters) (values [quantities]float64) {
 	seconds := max(c.at.Sub(before.at), time.Millisecond).Seconds()
 
 	values[syncMicros] = median(c.syncs.Since(&before.syncs))
-	values[writtenBytes] = max(float64(c.logBytes-before.logBytes), float64(c.host.Written-before.host.Written)) / seconds
+	values[writtenBytes] = max(
+		float64(c.logBytes-before.logBytes),
+		float64(c.host.Written-before.host.Written),
+	) / seconds
 	values[deviceReads] = float64(c.reads.Count-before.reads.Count) / seconds
 
 	values[cpuUsed] = (c.host.Used - before.host.Used).Seconds() / seconds
