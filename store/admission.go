@@ -42,10 +42,11 @@ const (
 // admission refuses the writes that do not fit into the space budget. It has its own goroutine, because writes
 // could overrun the headroom during one long flush.
 type admission struct {
-	store     *Store
-	current   atomic.Pointer[allowance] // never nil
-	woken     chan struct{}
-	mustFlush atomic.Bool // asks the flusher to flush all memtables
+	store      *Store
+	current    atomic.Pointer[allowance] // never nil
+	woken      chan struct{}
+	mustFlush  atomic.Bool // asks the flusher to flush all memtables
+	hasRefused atomic.Bool // since the last measurement, although the disk was not full then
 
 	flushedAt time.Time // when update last asked for a flush
 }
@@ -59,7 +60,6 @@ type allowance struct {
 	isFull bool
 
 	takenBytes atomic.Int64 // by the writes since the measurement
-	hasRefused atomic.Bool
 }
 
 // unlimitedAllowance is for volumes that cannot be measured. Flushes and compactions report that error.
@@ -82,7 +82,7 @@ func (a *admission) admit(p WritePriority, bytes int) error {
 	}
 
 	now.takenBytes.Add(-charge)
-	now.hasRefused.Store(true)
+	a.hasRefused.Store(true)
 	return &fullError{&now.best}
 }
 
@@ -160,7 +160,12 @@ func (a *admission) update() {
 		return
 	}
 
-	next := a.nextAllowance(volumes)
+	hasRefused := a.hasRefused.Swap(false)
+	next := a.nextAllowance(volumes, hasRefused)
+	if hasRefused && !next.isFull && !a.isFull() {
+		s.opts.Log.Warn("some writes were refused because the disk is full or nearly so; see ctl doctor", "directory",
+			next.best.Dirs[0], "free_bytes", next.best.FreeBytes, "headroom_bytes", next.best.Headroom.Bytes())
+	}
 	a.publish(next)
 
 	// Rows take more space in a memtable than in an SSTable. Flushing early keeps that error below the hysteresis, so
@@ -180,7 +185,7 @@ func (a *admission) update() {
 	}
 }
 
-func (a *admission) nextAllowance(volumes []VolumeSpace) *allowance {
+func (a *admission) nextAllowance(volumes []VolumeSpace, hasRefused bool) *allowance {
 	trimmed := slices.Clone(volumes)
 	for i := range trimmed {
 		if trimmed[i].hasLog {
@@ -190,7 +195,7 @@ func (a *admission) nextAllowance(volumes []VolumeSpace) *allowance {
 	next := &allowance{volumes: volumes, best: *roomiest(trimmed)}
 
 	var spareBytesMin int64
-	if last := a.current.Load(); last.isFull || last.hasRefused.Load() {
+	if a.isFull() || hasRefused {
 		spareBytesMin = next.best.resumeBytes()
 	}
 	next.isFull = next.best.SpareBytes() < spareBytesMin

@@ -214,16 +214,24 @@ func errDropped(id schema.TableID) error {
 // IsDropped reports whether an operation has failed because its table was dropped or truncated.
 func IsDropped(err error) bool { return errors.As(err, new(droppedError)) }
 
+// refusedError is the error of a write that has reached neither the commit log nor a memtable.
+type refusedError struct{ error }
+
+func (e refusedError) Unwrap() error { return e.error }
+
+// IsRefused reports whether a write has certainly had no effect, because the disk was already full or failed.
+func IsRefused(err error) bool { return errors.As(err, new(refusedError)) }
+
 // findTargets resolves the table of each update. It fails if writes are refused, or if a table does not exist and
 // SkipDropped is not set.
 func (w *PendingWrite) findTargets() (err error) {
 	s := w.store
 	defer assert.Recover(&err)
 	if err := s.health.refusal(w); err != nil {
-		return err
+		return refusedError{err}
 	}
 	if err := s.admission.admit(w.Priority, len(w.Mutation)); err != nil {
-		return err
+		return refusedError{err}
 	}
 
 	for m := row.ReadMutation(w.Mutation); ; {

@@ -37,6 +37,7 @@ type counterPartition struct {
 	state   *meta.State
 	target  Target
 	leader  *ring.Node
+	refused []*ring.Node // earlier leaders that had no space for the delta
 	request CountRequest
 	call    wire.Call
 	counted bool // a remote leader has applied the delta in the generation that request names
@@ -71,7 +72,7 @@ func (c *Coordinator) writeCounters(w *Write) {
 func (p *counterPartition) start() {
 	c := p.op.c
 	left := time.Until(p.op.end)
-	if p.leader = c.leader(&p.target); p.leader == nil || left <= 0 {
+	if p.leader = c.leader(p.candidates()); p.leader == nil || left <= 0 {
 		p.done(replica.WriteTimeout(p.request.Level, helenus.WriteCounter, 0,
 			ring.BlockFor(p.request.Level, p.target.placement.Strategy, c.opts.Datacenter)))
 		return
@@ -85,6 +86,20 @@ func (p *counterPartition) start() {
 	}
 	p.call = wire.Call{Verb: VerbCount, Request: &p.request, Timeout: left, Owner: p}
 	c.opts.Wire.Call(target(p.leader), &p.call)
+}
+
+// candidates returns the replicas that may lead. One that has refused is replaced only within its datacenter, against
+// which a leader evaluates the consistency level.
+func (p *counterPartition) candidates() *Target {
+	if len(p.refused) == 0 {
+		return &p.target
+	}
+
+	isExcluded := func(n *ring.Node) bool {
+		return n.Datacenter != p.refused[0].Datacenter ||
+			slices.ContainsFunc(p.refused, func(other *ring.Node) bool { return other.HostID == n.HostID })
+	}
+	return &Target{replicas: slices.DeleteFunc(slices.Clone(p.target.replicas), isExcluded)}
 }
 
 // leader chooses the replica that applies a counter update: this node if it is a replica, and otherwise the nearest
@@ -122,8 +137,8 @@ func (p *counterPartition) CallDone(call *wire.Call) {
 	p.done(nil)
 }
 
-// done completes the update of this partition. If the leader did nothing because the replicas have changed, or the table
-// has been truncated, it retries with a new leader instead.
+// done completes the update of this partition. If the leader did nothing because the replicas have changed, the table
+// has been truncated or its disk is full, it retries with a new leader instead.
 func (p *counterPartition) done(err error) {
 	op, c := p.op, p.op.c
 	if c.isStale(err) {
@@ -131,6 +146,17 @@ func (p *counterPartition) done(err error) {
 		c.whenNewerState(p.state, c.deadlines.now()+time.Until(op.end), p.retryAt)
 		return
 	}
+
+	// Gossip takes some seconds to tell that a replica has become full.
+	if err != nil && replica.ReasonOf(err) == replica.ReasonCannotLead {
+		p.refused = append(p.refused, p.leader)
+		if c.leader(p.candidates()) != nil {
+			p.start()
+			return
+		}
+		err = replica.Failed(replica.ReasonDiskFull, "%s", err.Error())
+	}
+
 	op.mu.Lock()
 	if err != nil && op.err == nil {
 		op.err = p.clientError(err)

@@ -380,3 +380,33 @@ func TestCounterBatchWithDroppedTable(t *testing.T) {
 			}
 		})
 }
+
+// TestFullCounterLeaderIsReplaced fills one replica after the other, unknown to the coordinators.
+func TestFullCounterLeaderIsReplaced(t *testing.T) {
+	run(t, spec{places: "dc1/r1 dc1/r2 dc1/r3 dc1/r4", keyspaces: map[string]string{"ks": "3"},
+		latency: time.Millisecond}, func(c *nodes) {
+		k := c.key(0)
+		fill := func(i int) {
+			u, _ := c.all[i].fs.DiskUsage("/") // the root exists
+			c.all[i].fs.SetCapacity(int64(u.Total - u.Free))
+			time.Sleep(2 * time.Second)
+		}
+
+		for full := range 2 {
+			fill(full)
+			for coordinator := range c.all {
+				if err := c.add(coordinator, helenus.One, "ks", k, 1); err != nil {
+					t.Fatalf("through node %d, beside %d full replicas: %v", coordinator, full+1, err)
+				}
+			}
+		}
+
+		fill(2)
+		if err := c.add(3, helenus.One, "ks", k, 1); err == nil || !strings.Contains(err.Error(), "DISK_FULL") {
+			t.Errorf("with all replicas full: %v", err)
+		}
+		if got := c.counted(2, "ks", k); got != int64(2*len(c.all)) {
+			t.Errorf("the counter is %d, want %d", got, 2*len(c.all))
+		}
+	})
+}

@@ -214,6 +214,12 @@ func (c *Count) WriteDone(w *LocalWrite) {
 		c.finish(ErrTooLate)
 		return
 	}
+
+	// A disk that fills up during the write gives the same error, but may have the new shard.
+	if store.IsRefused(w.Err) && ReasonOf(w.Err) == ReasonDiskFull {
+		c.finish(Failed(ReasonCannotLead, "%s", w.Err.Error()))
+		return
+	}
 	c.finish(w.Err)
 }
 

@@ -25,6 +25,9 @@ const (
 	ReasonRepair uint16 = 0x101
 	// ReasonDiskFull means that the replica has no space for a write. Clients find it only in the message of an error.
 	ReasonDiskFull uint16 = 0x102
+	// ReasonCannotLead is ReasonDiskFull from the leader of a counter update that has certainly not applied the delta. It
+	// is internal and never reaches clients.
+	ReasonCannotLead uint16 = 0x103
 )
 
 // reasonBase turns a failure reason into an error code, so that it can cross the network: the code is reasonBase plus
