@@ -211,6 +211,15 @@ func (w *sweep) damaged(m *vfstest.Mem, name, what string) {
 	logger, log := testlog.New()
 	s := w.open(m, logger)
 	inLog := strings.HasPrefix(name, "log/")
+
+	// Reads by key can do without Index.db, until a check or a compaction has found the SSTable corrupt.
+	if strings.HasSuffix(name, "Index.db") {
+		for _, def := range w.defs {
+			w.check(s, what+", not verified", false)
+			_ = s.Verify(t.Context(), def.ID, VerifyOptions{}, func(int64) {}) // it marks what is corrupt
+		}
+	}
+
 	failed, lost := w.check(s, what, inLog)
 	w.cases++
 	if failed > 0 {

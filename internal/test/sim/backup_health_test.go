@@ -36,7 +36,11 @@ func TestBackupHealthReachesOperators(t *testing.T) {
 		r.Objects.Unreachable = nil
 		expect(3*time.Minute, "restorable to")
 
-		// Drills go on without one node. They and the leader's checks end with the quorum.
+		// Drills go on without one node. They and the leader's checks end with the quorum. A drill that has begun waits
+		// for its nodes, so the node dies right after one.
+		last := expect(0, "restorable to").Drill.ID
+		for !r.t.Failed() && expect(time.Second, "restorable to").Drill.ID == last {
+		}
 		r.die(r.nodes[2])
 		expect(3*time.Minute, "restorable to")
 		r.die(r.nodes[1])

@@ -629,20 +629,30 @@ func TestRestoreFailsIfStagedDataIsLost(t *testing.T) {
 	})
 }
 
-// The directories that remain look complete, so only their number shows that staged SSTables are gone.
+// The directories that remain look complete, so only their number shows that staged SSTables are gone. A peer may
+// fail first, if it retries its repair while the node starts, so the node starts at several moments.
 func TestRestoreFailsIfDataDirectoryIsRemoved(t *testing.T) {
 	twoDirs := map[string]string{"data_file_directories": "/data,/data2"}
-	inRestoring(t, Layout{Nodes: 3, Settings: twoDirs}, "", func(r restoring) {
-		n := r.nodes[1]
-		n.SetDiskDelay(20 * time.Millisecond)
-		r.start(report.RestoreRequest{Keyspace: "ks", Table: "t", Time: r.point()})
-		r.await("/restore", "repairing", func(x report.Restore) bool { return x.Phase == report.RestoreRepair })
-		r.die(n)
-		r.set(n, "data_file_directories", "/data")
-		r.startWithoutDirectory(n)
-		r.ends("/restore", report.Failed, "a data directory is gone")
-		r.mustCtl(n, "recover --lose-writes")
-	})
+	var reasons string
+	for delay := range 3 {
+		inRestoring(t, Layout{Nodes: 3, Settings: twoDirs}, "", func(r restoring) {
+			n := r.nodes[1]
+			n.SetDiskDelay(20 * time.Millisecond)
+			r.start(report.RestoreRequest{Keyspace: "ks", Table: "t", Time: r.point()})
+			r.await("/restore", "repairing", func(x report.Restore) bool { return x.Phase == report.RestoreRepair })
+			r.die(n)
+			r.RunFor(time.Duration(delay) * 2 * time.Second)
+
+			r.set(n, "data_file_directories", "/data")
+			r.startWithoutDirectory(n)
+			reasons += r.ends("/restore", report.Failed, "10.0.0.2").Error + "\n"
+			r.mustCtl(n, "recover --lose-writes")
+		})
+	}
+
+	if !strings.Contains(reasons, "a data directory is gone") {
+		t.Errorf("the node has never noticed that the directory is gone:\n%s", reasons)
+	}
 }
 
 func TestLatestOfDisabledBackup(t *testing.T) {
