@@ -160,6 +160,7 @@ func TestPagedCorruption(t *testing.T) {
 			}
 			tab := w.open(d)
 			defer tab.Unref()
+			tab.summary.chunks = samples{} // otherwise reads would not need Index
 			for i := range 20 {
 				tab.MayContain(keyOf(len(keys) + i))
 			}
