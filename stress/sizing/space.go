@@ -12,7 +12,7 @@ import (
 const (
 	// changingFillMax is how much of a disk the needed data of tables with garbage may take. Other tables, and those
 	// that expire by time window, may take fillMax.
-	changingFillMax = 0.7
+	changingFillMax = report.ChangingDiskPercentMax / 100.0
 	// reservedBytes is for the commit log and the node's small files, and hashShare of the data for repair's hashes.
 	reservedBytes = 10 * gib
 	hashShare     = 0.02
