@@ -357,14 +357,15 @@ func (q steadyQuantity) limitText() string {
 // checkWindowLevel returns an error if the time-window table grows after its first expired rows have been purged. That
 // finds a leak which is too slow to reach spaceAmplificationMax within a run.
 func (r *steadyRecord) checkWindowLevel() error {
-	const levelFrom, levelUntil = 12 * stepsPerDay, 22 * stepsPerDay
-	if len(r.windowBytes) <= levelUntil {
+	const levelFrom, span = 12 * stepsPerDay, 10 * stepsPerDay
+	if len(r.windowBytes) < levelFrom+2*span {
 		return nil
 	}
 
-	level := slices.Max(r.windowBytes[levelFrom:levelUntil])
-	if later := slices.Max(r.windowBytes[levelUntil:]); later > level+level/10 {
-		return fmt.Errorf("window grows with age, from at most %d bytes on days 12 to 21 to %d", level, later)
+	// A leak raises the lowest size. The highest also depends on how many steps have expired since the last sample.
+	level := slices.Min(r.windowBytes[levelFrom:][:span])
+	if later := slices.Min(r.windowBytes[len(r.windowBytes)-span:]); later > level+level/20 {
+		return fmt.Errorf("window grows with age, from at least %d bytes on days 12 to 21 to %d", level, later)
 	}
 	return nil
 }
