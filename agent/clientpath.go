@@ -68,7 +68,7 @@ func newClientPath(r *platform.Resources, c *cluster.Cluster, d *dataPath) *clie
 		Policy:         r.Config.Policy,
 		FullDisks:      func() map[helenus.HostID]bool { return c.Gossip.View().FullDisks() },
 	})
-	p.engine.Protect(r.Config.Guardrails.Protection)
+	p.engine.Protect(r.Config.Guardrails.Settings)
 	p.engine.SetDenylist(r.Config.Denylist)
 	d.tables.Register(map[string]func() []system.Record{"system.prepared_statements": p.preparedStatements})
 
@@ -127,7 +127,7 @@ func newClientPath(r *platform.Resources, c *cluster.Cluster, d *dataPath) *clie
 
 	r.Settings.Subscribe(func(cfg *config.Config) {
 		p.server.SetLimits(clientLimits(cfg))
-		p.engine.Protect(cfg.Guardrails.Protection)
+		p.engine.Protect(cfg.Guardrails.Settings)
 		p.engine.SetDenylist(cfg.Denylist)
 		p.engine.SetKeyspaceFactor(cfg.DefaultKeyspaceRF)
 	})

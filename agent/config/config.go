@@ -19,7 +19,7 @@ import (
 	"helenus/agent/cluster/snitch"
 	"helenus/agent/coord"
 	"helenus/agent/hint"
-	"helenus/agent/query"
+	"helenus/agent/query/guardrail"
 	"helenus/agent/security/audit"
 	"helenus/agent/security/auth"
 )
@@ -133,9 +133,9 @@ type Config struct {
 	RateLimiting             bool  // enables RequestsPerSecondMax
 	RequestsPerSecondMax     int
 	RoleRequestsPerSecondMax int // 0: no limit
-	Denylist                 query.DenylistSettings
+	Denylist                 guardrail.Denylist
 	Guardrails               Guardrails
-	Features                 query.Features
+	Features                 guardrail.Features
 	Policy                   auth.Policy
 	Audit                    audit.Settings
 	QueryLog                 audit.QuerySettings

@@ -12,7 +12,7 @@ import (
 	"helenus/agent/cluster/snitch"
 	"helenus/agent/coord"
 	"helenus/agent/hint"
-	"helenus/agent/query"
+	"helenus/agent/query/guardrail"
 	"helenus/agent/replica"
 	"helenus/agent/security/audit"
 	"helenus/agent/security/auth"
@@ -76,7 +76,7 @@ func TestDefaults(t *testing.T) {
 		RequestsPerSecondMax: 1_000_000, Certificates: CertificatesFiles, CertificateLifetime: 30 * 24 * time.Hour,
 		ClientTLS: ClientTLS{TLS: TLS{ClientAuth: "false"}},
 		NodeTLS:   NodeTLS{Internode: EncryptNone, TLS: TLS{ClientAuth: "true"}},
-		Denylist: query.DenylistSettings{Reads: true, Writes: true, RangeReads: true, KeysPerTableMax: 1000,
+		Denylist: guardrail.Denylist{Reads: true, Writes: true, RangeReads: true, KeysPerTableMax: 1000,
 			KeysMax: 10000},
 		AdminAddress: "127.0.0.1", AdminPort: 7199, AdminSocket: "auto",
 		MetricsPort: 9180, Metrics: true, LogLevel: "info", DoctorInterval: 5 * time.Minute,
@@ -86,10 +86,10 @@ func TestDefaults(t *testing.T) {
 		Authenticator: AllowAllAuthenticator, Authorizer: AllowAllAuthorizer, PasswordUpdateInterval: 5 * time.Second,
 		NetworkAuthorizer: "AllowAllNetworkAuthorizer",
 		CIDR:              CIDRAuthorizer{Class: "AllowAllCIDRAuthorizer", Mode: MonitorCIDRs},
-		Features:          query.Features{DefaultIndex: "legacy_local_table"},
-		Guardrails: Guardrails{Storage: StorageThresholds{none, none, none, -1}, Protection: query.Protection{
-			Discouraged: query.NoZeroTTLOnTWCS,
-			Thresholds: query.Thresholds{Keyspaces: none, Tables: none, ColumnsPerTable: none, IndexesPerTable: none,
+		Features:          guardrail.Features{DefaultIndex: "legacy_local_table"},
+		Guardrails: Guardrails{Storage: StorageThresholds{none, none, none, -1}, Settings: guardrail.Settings{
+			Discouraged: guardrail.NoZeroTTLOnTWCS,
+			Thresholds: guardrail.Thresholds{Keyspaces: none, Tables: none, ColumnsPerTable: none, IndexesPerTable: none,
 				FieldsPerType: none, MinimumFactor: none, MaximumFactor: none, PageSize: none, KeysInSelect: none,
 				InCombinations: none, VectorDimension: none, ViewsPerTable: none, CollectionItems: none,
 				CollectionBytes: none, ValueBytes: none, MicrosAhead: none, MicrosBehind: none,

@@ -9,14 +9,14 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/query"
+	"helenus/agent/query/guardrail"
 	"helenus/internal/meta/ddl"
 )
 
 // Guardrails restrict what roles other than superusers may do. They correspond to Cassandra's guardrails of the same
 // names, and allow everything by default.
 type Guardrails struct {
-	query.Protection
+	guardrail.Settings
 	Storage StorageThresholds
 }
 
@@ -59,25 +59,25 @@ func (g Guardrails) Values() map[string]string {
 
 func guardrails(g *Guardrails) []*setting {
 	all := []*setting{
-		enabled("allow_filtering_enabled", &g.Flags, query.NoAllowFiltering),
-		enabled("alter_table_enabled", &g.Flags, query.NoAlterTable),
-		enabled("drop_keyspace_enabled", &g.Flags, query.NoDropKeyspace),
-		enabled("drop_truncate_table_enabled", &g.Flags, query.NoDropTruncateTable),
-		enabled("group_by_enabled", &g.Flags, query.NoGroupBy),
-		enabled("user_timestamps_enabled", &g.Flags, query.NoUserTimestamps),
-		enabled("secondary_indexes_enabled", &g.Flags, query.NoSecondaryIndexes),
-		enabled("simplestrategy_enabled", &g.Flags, query.NoSimpleStrategy),
-		enabled("uncompressed_tables_enabled", &g.Flags, query.NoUncompressedTables),
-		enabled("compact_tables_enabled", &g.Flags, query.NoCompactTables),
-		enabled("read_before_write_list_operations_enabled", &g.Flags, query.NoListReads),
-		enabled("zero_ttl_on_twcs_enabled", &g.Flags, query.NoZeroTTLOnTWCS),
-		enabled("non_partition_restricted_index_query_enabled", &g.Flags, query.NoUnrestrictedIndex),
-		enabled("vector_type_enabled", &g.Flags, query.NoVectorType),
-		enabled("intersect_filtering_query_enabled", &g.Flags, query.NoIntersectFiltering),
+		enabled("allow_filtering_enabled", &g.Flags, guardrail.NoAllowFiltering),
+		enabled("alter_table_enabled", &g.Flags, guardrail.NoAlterTable),
+		enabled("drop_keyspace_enabled", &g.Flags, guardrail.NoDropKeyspace),
+		enabled("drop_truncate_table_enabled", &g.Flags, guardrail.NoDropTruncateTable),
+		enabled("group_by_enabled", &g.Flags, guardrail.NoGroupBy),
+		enabled("user_timestamps_enabled", &g.Flags, guardrail.NoUserTimestamps),
+		enabled("secondary_indexes_enabled", &g.Flags, guardrail.NoSecondaryIndexes),
+		enabled("simplestrategy_enabled", &g.Flags, guardrail.NoSimpleStrategy),
+		enabled("uncompressed_tables_enabled", &g.Flags, guardrail.NoUncompressedTables),
+		enabled("compact_tables_enabled", &g.Flags, guardrail.NoCompactTables),
+		enabled("read_before_write_list_operations_enabled", &g.Flags, guardrail.NoListReads),
+		enabled("zero_ttl_on_twcs_enabled", &g.Flags, guardrail.NoZeroTTLOnTWCS),
+		enabled("non_partition_restricted_index_query_enabled", &g.Flags, guardrail.NoUnrestrictedIndex),
+		enabled("vector_type_enabled", &g.Flags, guardrail.NoVectorType),
+		enabled("intersect_filtering_query_enabled", &g.Flags, guardrail.NoIntersectFiltering),
 		// Cassandra warns by default, because such queries can return wrong results in Cassandra. In Helenus they are
 		// always correct.
-		warned("intersect_filtering_query_warned", &g.Discouraged, query.NoIntersectFiltering, "false"),
-		warned("zero_ttl_on_twcs_warned", &g.Discouraged, query.NoZeroTTLOnTWCS, "true"),
+		warned("intersect_filtering_query_warned", &g.Discouraged, guardrail.NoIntersectFiltering, "false"),
+		warned("zero_ttl_on_twcs_warned", &g.Discouraged, guardrail.NoZeroTTLOnTWCS, "true"),
 		measured("data_disk_usage_max_disk_size", &g.Storage.DiskBytesMax, sizeUnits, 1),
 		counted("data_disk_usage_percentage_warn_threshold", &g.Storage.DiskPercent[0], 100),
 		counted("data_disk_usage_percentage_fail_threshold", &g.Storage.DiskPercent[1], 100),
@@ -144,17 +144,17 @@ const (
 )
 
 // enabled defines a guardrail that adds a feature to the forbidden ones if it is false.
-func enabled(name string, forbidden *query.Guardrails, feature query.Guardrails) *setting {
+func enabled(name string, forbidden *guardrail.Set, feature guardrail.Set) *setting {
 	return featureFlag(name, forbidden, feature, false, "true")
 }
 
 // warned defines a guardrail that adds a feature to the discouraged ones if it is true.
-func warned(name string, discouraged *query.Guardrails, feature query.Guardrails, fallback string) *setting {
+func warned(name string, discouraged *guardrail.Set, feature guardrail.Set, fallback string) *setting {
 	return featureFlag(name, discouraged, feature, true, fallback)
 }
 
 // featureFlag defines a boolean setting whose value is inSetIf exactly if feature is in set.
-func featureFlag(name string, set *query.Guardrails, feature query.Guardrails, inSetIf bool, fallback string) *setting {
+func featureFlag(name string, set *guardrail.Set, feature guardrail.Set, inSetIf bool, fallback string) *setting {
 	var on bool
 	s := boolean(name, &on, fallback)
 	parse := s.set
@@ -254,7 +254,7 @@ func levels(name string, field *string) *setting {
 	}, show: func() string { return *field }}
 }
 
-func features(f *query.Features) []*setting {
+func features(f *guardrail.Features) []*setting {
 	return []*setting{
 		boolean("user_defined_functions_enabled", &f.UserFunctions, "false").was("enable_user_defined_functions", ""),
 		boolean("dynamic_data_masking_enabled", &f.Masking, "false"),

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 
+	"helenus/agent/query/guardrail"
+
 	"helenus"
 	"helenus/agent/query/expr"
 	"helenus/agent/security/audit"
@@ -156,20 +158,20 @@ func (r *cellsRun) checkPermissions() error {
 }
 
 // guardrails returns the guardrails that the request would violate.
-func (r *cellsRun) guardrails() (g Guardrails) {
+func (r *cellsRun) guardrails() (g guardrail.Set) {
 	if r.Filters {
-		g |= NoAllowFiltering
+		g |= guardrail.NoAllowFiltering
 	}
 	if r.Command != nil && len(r.Command.Predicates) > 0 {
-		g |= NoUnrestrictedIndex
+		g |= guardrail.NoUnrestrictedIndex
 	}
 	if !r.conditional() && r.writes(false) {
-		g |= NoUserTimestamps
+		g |= guardrail.NoUserTimestamps
 	}
 	return g
 }
 
-func (r *cellsRun) guardLevels(p *Protection) error {
+func (r *cellsRun) guardLevels(p *guardrail.Settings) error {
 	x, params := r.x, &r.x.req.Params
 	write := func(l helenus.Consistency) error { return x.guardLevel("write", l, p.WritesWarned, p.WritesRefused) }
 	switch {

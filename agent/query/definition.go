@@ -28,19 +28,11 @@ type definition struct {
 func (e *Engine) SetKeyspaceFactor(n int) { e.keyspaceFactor.Store(int64(n)) }
 
 func (c *compiler) planDefinition(tree parse.Statement) (statement, error) {
-	f := &c.engine.opts.Features
 	p := ddlplan.Planner{
 		Compiler: &c.Compiler,
 		Settings: ddlplan.Settings{
-			KeyspaceFactor:     int(c.engine.keyspaceFactor.Load()),
-			DefaultIndex:       f.DefaultIndex,
-			NoDefaultIndex:     f.NoDefaultIndex,
-			UserFunctions:      f.UserFunctions,
-			Masking:            f.Masking,
-			DropCompactStorage: f.DropCompactStorage,
-			NoViews:            f.NoViews,
-			DefaultCompaction:  f.DefaultCompaction,
-			NoSASI:             f.NoSASI,
+			KeyspaceFactor: int(c.engine.keyspaceFactor.Load()),
+			Features:       c.engine.opts.Features,
 		},
 		Checks: definedChecks,
 		CheckTuple: func(t *schema.Table, r *parse.Relation) error {

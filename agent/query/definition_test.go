@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"helenus/agent/query/guardrail"
+
 	"helenus"
 	"helenus/agent/security/auth"
 	"helenus/internal/meta"
@@ -59,7 +61,7 @@ func TestDefinitionOnLaggingNode(t *testing.T) {
 		if _, err := to.meta.Commit(t.Context(), grant); err != nil {
 			t.Fatal(err)
 		}
-		to.engine.protection.Store(&Protection{Thresholds: Thresholds{ColumnsPerTable: [2]int{0, 4}}})
+		to.engine.protection.Store(&guardrail.Settings{Thresholds: guardrail.Thresholds{ColumnsPerTable: [2]int{0, 4}}})
 		m, before := &laggingMetadata{fakeMetadata: to.meta}, to.meta.State()
 		mustRun(t, to, first)
 		if lags {

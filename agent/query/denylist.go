@@ -3,6 +3,8 @@ package query
 import (
 	"bytes"
 
+	"helenus/agent/query/guardrail"
+
 	"helenus"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
@@ -12,15 +14,8 @@ import (
 // The partition denylist is part of the cluster's metadata, so every coordinator has it at once and without a read.
 // system_distributed.partition_denylist shows it, and this file turns the writes to that table into changes of it.
 
-// DenylistSettings are Cassandra's settings for the partition denylist.
-type DenylistSettings struct {
-	Enabled                   bool // if false, the list can be edited but has no effect
-	Reads, Writes, RangeReads bool // what is rejected
-	KeysPerTableMax, KeysMax  int
-}
-
 // SetDenylist replaces the settings of the partition denylist, which is disabled at first.
-func (e *Engine) SetDenylist(s DenylistSettings) { e.denylist.Store(&s) }
+func (e *Engine) SetDenylist(s guardrail.Denylist) { e.denylist.Store(&s) }
 
 // Denied returns the number of requests that the partition denylist has rejected.
 func (e *Engine) Denied() uint64 { return e.denied.Load() }

@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"helenus/agent/query/guardrail"
+
 	"helenus"
 	"helenus/agent/query/expr"
 	"helenus/agent/query/stats"
@@ -43,7 +45,7 @@ type Options struct {
 	// are removed first.
 	PreparedBytesMax int
 	Limits           Limits
-	Features         Features
+	Features         guardrail.Features
 	Policy           auth.Policy     // rules for new passwords and generated role names
 	Statements       *stats.Registry // counts the calls of each statement
 	// FullDisks returns the nodes whose disk usage exceeds a threshold. The value is true for the failure threshold and
@@ -105,9 +107,9 @@ type Engine struct {
 	opts       Options
 	node       *expr.Node // for functions in CQL, such as now() and token()
 	prepared   preparedCache
-	protection atomic.Pointer[Protection] // the current guardrails, or nil
+	protection atomic.Pointer[guardrail.Settings] // the current guardrails, or nil
 
-	denylist atomic.Pointer[DenylistSettings]
+	denylist atomic.Pointer[guardrail.Denylist]
 	denied   atomic.Uint64 // requests that the denylist has rejected
 
 	statementsLocks roleLocks // see selectPlan.startWithRoleLock
@@ -143,7 +145,7 @@ func New(opts Options) *Engine {
 		},
 	}
 	e.SetKeyspaceFactor(opts.Limits.KeyspaceFactor)
-	e.SetDenylist(DenylistSettings{})
+	e.SetDenylist(guardrail.Denylist{})
 	e.prepared.init(opts.PreparedBytesMax)
 	return e
 }
@@ -309,20 +311,4 @@ func (ex *execution) keyspace() string {
 		return ex.req.Params.Keyspace
 	}
 	return ex.sessionKeyspace
-}
-
-// Features are CQL features that a node's settings switch on.
-type Features struct {
-	UserFunctions      bool
-	Masking            bool // allow new column masks; existing masks always apply
-	DropCompactStorage bool
-
-	// Features that are on unless they are disabled.
-	NoViews        bool
-	NoSASI         bool
-	NoUse          bool
-	DefaultIndex   string // index class for CREATE INDEX without USING
-	NoDefaultIndex bool
-
-	DefaultCompaction map[string]string // the option compaction of new tables and views; nil: size-tiered
 }

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"helenus/agent/query/guardrail"
+
 	"helenus"
 	"helenus/agent/clock"
 	"helenus/internal/cql/parse"
@@ -325,7 +327,7 @@ func newNode(t testing.TB, elsewhere bool, local ...*schema.Keyspace) *node {
 			return nil, nil, helenus.Unsupported("DESCRIBE")
 		},
 		PreparedBytesMax: 1 << 20, Limits: DefaultLimits(),
-		Features: Features{UserFunctions: true, Masking: true, DropCompactStorage: true},
+		Features: guardrail.Features{UserFunctions: true, Masking: true, DropCompactStorage: true},
 	})
 	return &node{engine: e, replica: r, meta: m}
 }

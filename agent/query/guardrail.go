@@ -6,116 +6,41 @@ import (
 	"slices"
 	"strings"
 
+	"helenus/agent/query/guardrail"
+
 	"helenus"
 	"helenus/internal/cql/parse"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 )
 
-// Guardrails is a bit set of features that ordinary roles may not use. As in Cassandra, guardrails apply neither to
-// superusers nor without authentication.
-type Guardrails uint
-
-// The guardrails.
-const (
-	NoAllowFiltering Guardrails = 1 << iota
-	NoAlterTable
-	NoDropKeyspace
-	NoDropTruncateTable
-	NoGroupBy
-	NoUserTimestamps
-	NoSecondaryIndexes
-	NoSimpleStrategy
-	NoUncompressedTables
-	NoCompactTables
-	noListSetByIndex
-	noListRemovalByIndex
-	noListRemoval
-	NoZeroTTLOnTWCS
-	NoUnrestrictedIndex
-	NoVectorType
-	NoIntersectFiltering
-
-	NoListReads = noListSetByIndex | noListRemovalByIndex | noListRemoval
-)
-
-// Protection holds all guardrails of a node.
-type Protection struct {
-	Flags       Guardrails
-	Discouraged Guardrails // features that cause a warning, unless Flags forbids them
-	Thresholds
-	Levels
-	Properties Properties
-}
-
-// Levels are space-separated lists of the consistency levels that cause a warning or are rejected.
-type Levels struct{ ReadsWarned, ReadsRefused, WritesWarned, WritesRefused string }
-
-// guardrailTexts are Cassandra's texts, in the order in which guardrails are checked.
-var guardrailTexts = [...]struct {
-	guardrail          Guardrails
-	name, what, reason string
-}{
-	{NoGroupBy, "group_by", "GROUP BY functionality", ""},
-	{NoAllowFiltering, "allow_filtering", "Querying with ALLOW FILTERING",
-		". ALLOW FILTERING can potentially visit all the data in the table and have unpredictable performance."},
-	{NoAlterTable, "alter_table", "ALTER TABLE changing columns", ""},
-	{NoDropKeyspace, "drop_keyspace_enabled", "DROP KEYSPACE functionality", ""},
-	{NoDropTruncateTable, "drop_truncate_table_enabled", "DROP and TRUNCATE TABLE functionality", ""},
-	{NoUserTimestamps, "user_timestamps", "User provided timestamps (USING TIMESTAMP)", ""},
-	{NoSecondaryIndexes, "secondary_indexes", "Creating secondary indexes", ""},
-	{NoSimpleStrategy, "simplestrategy", "SimpleStrategy", ""},
-	{NoUncompressedTables, "uncompressed_tables_enabled", "Uncompressed table", ""},
-	{NoCompactTables, "compact_tables", "Creation of new COMPACT STORAGE tables", ""},
-	{noListSetByIndex, "read_before_write_list_operations",
-		"Setting of list items by index requiring read before write", ""},
-	{noListRemovalByIndex, "read_before_write_list_operations",
-		"Removal of list items by index requiring read before write", ""},
-	{noListRemoval, "read_before_write_list_operations", "Removal of list items requiring read before write", ""},
-	{NoZeroTTLOnTWCS, "zero_ttl_on_twcs",
-		"0 default_time_to_live on a table with TimeWindowCompactionStrategy compaction strategy",
-		". It is suspicious to use default_time_to_live set to 0 with such compaction strategy. " +
-			"Please keep in mind that data will not start to automatically " +
-			"expire after they are older than a respective compaction window unit of a certain size. " +
-			"Please set TTL for your INSERT or UPDATE statements if you " +
-			"expect data to be expired as table settings will not do it. "},
-	{NoIntersectFiltering, "intersect_filtering_query",
-		"Filtering query with intersection on mutable columns at consistency level requiring coordinator " +
-			"reconciliation",
-		". Filtering queries involving an intersection on multiple mutable (i.e. " +
-			"non-key) columns over unrepaired data at read consistency levels that " +
-			"would require coordinator reconciliation may violate the guarantees of those consistency levels."},
-	{NoUnrestrictedIndex, "non_partition_restricted_index_query_enabled", "Non-partition key restricted query",
-		". Executing a query on secondary indexes without partition key restriction might degrade performance"},
-}
-
 // Protect sets the guardrails.
-func (e *Engine) Protect(p Protection) { e.protection.Store(&p) }
+func (e *Engine) Protect(p guardrail.Settings) { e.protection.Store(&p) }
 
 // protection returns the guardrails for the session's role.
-func (ex *execution) protection() Protection {
+func (ex *execution) protection() guardrail.Settings {
 	p := ex.engine.protection.Load()
 	if p == nil || ex.engine.opts.Auth == nil || ex.rights().Superuser() {
-		return Protection{}
+		return guardrail.Settings{}
 	}
 	return *p
 }
 
 // checkGuardrails returns an error if a guardrail forbids a statement.
 func (ex *execution) checkGuardrails(s statement) error {
-	if p := ex.engine.protection.Load(); p == nil || (p.Flags|p.Discouraged&NoIntersectFiltering == 0 &&
-		p.Levels == (Levels{})) {
+	if p := ex.engine.protection.Load(); p == nil || (p.Flags|p.Discouraged&guardrail.NoIntersectFiltering == 0 &&
+		p.Levels == (guardrail.Levels{})) {
 		return nil // This is the common case: no guardrail is configured, so the role need not be looked up.
 	}
 	p := ex.protection()
 	touched := guardrailsOf(s)
 	if s, ok := s.(*selectPlan); ok && ex.intersects(s) {
-		touched |= NoIntersectFiltering
+		touched |= guardrail.NoIntersectFiltering
 	}
-	if err := (p.Flags & touched).violation(); err != nil {
+	if err := (p.Flags & touched).Violation(); err != nil {
 		return err
 	}
-	if text := (p.Discouraged & touched).text("recommended"); text != "" {
+	if text := (p.Discouraged & touched).Warning(); text != "" {
 		ex.warn(text)
 	}
 	return ex.guardRequest(&p, s)
@@ -142,7 +67,7 @@ func (ex *execution) intersects(p *selectPlan) bool {
 }
 
 // guardRequest applies the guardrails on consistency levels to a statement.
-func (ex *execution) guardRequest(p *Protection, s statement) error {
+func (ex *execution) guardRequest(p *guardrail.Settings, s statement) error {
 	level := ex.req.Params.Consistency
 	switch s := s.(type) {
 	case *selectPlan:
@@ -188,14 +113,26 @@ func (ex *execution) guardLevel(kind string, level helenus.Consistency, warned, 
 }
 
 // most checks n against a guardrail that sets a maximum. It adds a warning if n exceeds threshold[0], and returns an
-// error if n exceeds threshold[1]. See schemaGuard.most for the format strings.
+// error if n exceeds threshold[1]. See guardrail.CheckMaximum for the format strings.
 func (ex *execution) most(name string, threshold [2]int, what string, n int, warning, failure string) error {
-	g := &schemaGuard{}
-	g.most(name, threshold, what, n, warning, failure)
-	for _, w := range g.warnings {
-		ex.warnOnce(w)
+	text, err := guardrail.CheckMaximum(name, threshold, what, n, warning, failure)
+	if text != "" {
+		ex.warnOnce(text)
 	}
-	return g.err
+	return err
+}
+
+// guardSchema checks the State next, which a change would produce. It returns the warnings for the client.
+func (ex *execution) guardSchema(change meta.Change, next *meta.State, show *SchemaChange) ([]string, error) {
+	before, after := ex.state.Schema.Keyspaces[show.Keyspace], next.Schema.Keyspaces[show.Keyspace]
+	if after == nil {
+		return nil, nil
+	}
+
+	if err := checkStoreOptions(before, after); err != nil {
+		return nil, err
+	}
+	return ex.protection().CheckSchema(change, before, after, next.Schema)
 }
 
 // warnOnce adds a warning unless the response already has it, for example from another statement of the batch.
@@ -210,7 +147,7 @@ func (ex *execution) guardPage(p *selectPlan, rowsMax int) error {
 	size := ex.req.Params.PageSize
 	t := ex.engine.protection.Load()
 	onePage := p.group == nil && rowsMax <= size
-	if t == nil || !isSet(t.PageSize) || onePage || meta.IsSystemKeyspace(p.Table.Keyspace) {
+	if t == nil || !guardrail.IsLimit(t.PageSize) || onePage || meta.IsSystemKeyspace(p.Table.Keyspace) {
 		return nil
 	}
 	return ex.most("page_size", ex.protection().PageSize, p.Table.Name, size,
@@ -220,7 +157,7 @@ func (ex *execution) guardPage(p *selectPlan, rowsMax int) error {
 
 // guardKeys checks how many partitions an IN restriction selects.
 func (ex *execution) guardKeys(p *selectPlan, n int) error {
-	if t := ex.engine.protection.Load(); t == nil || !isSet(t.KeysInSelect, t.InCombinations) || !p.hasKeyIn {
+	if t := ex.engine.protection.Load(); t == nil || !guardrail.IsLimit(t.KeysInSelect, t.InCombinations) || !p.hasKeyIn {
 		return nil
 	}
 	if err := ex.guardCombinations("partition key", n); err != nil {
@@ -242,7 +179,7 @@ func (ex *execution) guardCombinations(key string, n int) error {
 	if n <= 1 {
 		return nil
 	}
-	if t := ex.engine.protection.Load(); t == nil || !isSet(t.InCombinations) {
+	if t := ex.engine.protection.Load(); t == nil || !guardrail.IsLimit(t.InCombinations) {
 		return nil
 	}
 	return ex.most("in_select_cartesian_product", ex.protection().InCombinations, key, n,
@@ -252,42 +189,23 @@ func (ex *execution) guardCombinations(key string, n int) error {
 			"exceeds fail threshold of %d.")
 }
 
-// violation returns the error of the first guardrail in the set, or nil if it is empty.
-func (g Guardrails) violation() error {
-	if text := g.text("allowed"); text != "" {
-		return helenus.Invalid("%s", text)
-	}
-	return nil
-}
-
-// text returns the message for the first guardrail in the set, or "" if the set is empty. verdict is "allowed" or
-// "recommended".
-func (g Guardrails) text(verdict string) string {
-	for i := range guardrailTexts {
-		if t := &guardrailTexts[i]; g&t.guardrail != 0 {
-			return "Guardrail " + t.name + " violated: " + t.what + " is not " + verdict + t.reason
-		}
-	}
-	return ""
-}
-
 // guardrailsOf returns the guardrails that a statement would violate.
-func guardrailsOf(s statement) (g Guardrails) {
+func guardrailsOf(s statement) (g guardrail.Set) {
 	switch s := s.(type) {
 	case *selectPlan:
 		if s.allowFiltering && !meta.IsSystemKeyspace(s.Table.Keyspace) {
-			g |= NoAllowFiltering
+			g |= guardrail.NoAllowFiltering
 		}
 		if s.group != nil && !s.group.all {
-			g |= NoGroupBy
+			g |= guardrail.NoGroupBy
 		}
 		if !s.where.wholeKey() &&
 			slices.ContainsFunc(s.where.filters, func(f filter) bool { return indexFor(s.Table, &f) != nil }) {
-			g |= NoUnrestrictedIndex
+			g |= guardrail.NoUnrestrictedIndex
 		}
 	case *modifyPlan:
 		if s.timestamp != nil {
-			g |= NoUserTimestamps
+			g |= guardrail.NoUserTimestamps
 		}
 		g |= s.listReads
 	case *batchPlan:
@@ -297,15 +215,15 @@ func guardrailsOf(s statement) (g Guardrails) {
 	case *cellsRun:
 		g = s.guardrails()
 	case *truncation:
-		g |= NoDropTruncateTable
+		g |= guardrail.NoDropTruncateTable
 	case *definition:
 		switch {
 		case s.AltersColumns:
-			g |= NoAlterTable
+			g |= guardrail.NoAlterTable
 		case s.Event.Change == "DROPPED" && s.Event.Target == "TABLE":
-			g |= NoDropTruncateTable
+			g |= guardrail.NoDropTruncateTable
 		case s.Event.Change == "DROPPED" && s.Event.Target == "KEYSPACE":
-			g |= NoDropKeyspace
+			g |= guardrail.NoDropKeyspace
 		}
 	}
 	return g
@@ -315,7 +233,7 @@ func guardrailsOf(s statement) (g Guardrails) {
 // FILTERING if a guardrail forbids filtering.
 func (ex *execution) compileError(err error) error {
 	var coded *helenus.Error
-	if errors.As(err, &coded) && coded.Message == needsFiltering && ex.protection().Flags&NoAllowFiltering != 0 {
+	if errors.As(err, &coded) && coded.Message == needsFiltering && ex.protection().Flags&guardrail.NoAllowFiltering != 0 {
 		return helenus.Invalid("%s", mayNotFilter)
 	}
 	return err

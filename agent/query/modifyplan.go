@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 
+	"helenus/agent/query/guardrail"
+
 	"helenus"
 	"helenus/agent/query/expr"
 	"helenus/internal/cql/parse"
@@ -40,7 +42,7 @@ type modifyPlan struct {
 	ttl       expr.Expr
 	// readsColumns are the lists that must be read before they can be changed.
 	readsColumns []*schema.Column
-	listReads    Guardrails // the guardrails that forbid these list operations
+	listReads    guardrail.Set // the guardrails that forbid these list operations
 
 	ifNotExists, ifExists bool
 	conditions            []condition
@@ -431,7 +433,7 @@ func (c *compiler) operation(p *modifyPlan, col *schema.Column, a *parse.Assignm
 		p.addOperation(col, &addElements{col: col, value: v, prepend: true})
 	case col.Type.Kind == types.List:
 		p.readList(col)
-		p.listReads |= noListRemoval
+		p.listReads |= guardrail.NoListRemoval
 		p.addOperation(col, &discardFromList{col: col, value: v})
 	default:
 		p.addOperation(col, &removeElements{col: col, value: v})
@@ -460,7 +462,7 @@ func (c *compiler) setElement(p *modifyPlan, col *schema.Column, a *parse.Assign
 		return helenus.Invalid("Invalid operation (%s[%s] = %s) for %s column %s", col.Name, c.Text(a.Key),
 			c.Text(a.Value), kind, col.Name)
 	}
-	key, list, err := c.elementKey(p, col, a.Key, to, noListSetByIndex)
+	key, list, err := c.elementKey(p, col, a.Key, to, guardrail.NoListSetByIndex)
 	if err != nil {
 		return err
 	}
@@ -474,7 +476,7 @@ func (c *compiler) setElement(p *modifyPlan, col *schema.Column, a *parse.Assign
 
 // elementKey plans a subscript: a map key, a set element or a list index. A list index requires reading the list first.
 func (c *compiler) elementKey(
-	p *modifyPlan, col *schema.Column, key parse.Expr, to ColumnSpec, forbiddenBy Guardrails,
+	p *modifyPlan, col *schema.Column, key parse.Expr, to ColumnSpec, forbiddenBy guardrail.Set,
 ) (expr.Expr, bool, error) {
 	if col.Type.Kind == types.List {
 		p.readList(col)
@@ -529,7 +531,7 @@ func (c *compiler) removal(p *modifyPlan, col *schema.Column, d *parse.Deletion)
 	if !col.Type.IsCollection() {
 		return helenus.Invalid("Invalid deletion operation for non collection column %s", col.Name)
 	}
-	key, list, err := c.elementKey(p, col, d.Key, to, noListRemovalByIndex)
+	key, list, err := c.elementKey(p, col, d.Key, to, guardrail.NoListRemovalByIndex)
 	p.addOperation(col, &setElement{col: col, key: key, value: expr.ConstExpr(nil), byIndex: list, removal: true})
 	return err
 }

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"helenus/agent/query/guardrail"
+
 	"helenus"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
@@ -14,17 +16,8 @@ import (
 	"helenus/store/row"
 )
 
-// Properties are space-separated lists of the table options that cause a warning, are ignored, or are rejected.
-type Properties struct{ Warned, Ignored, Refused string }
-
 // cellBytes is the overhead that Cassandra counts per collection element for its timestamp, TTL and deletion time.
 const cellBytes = 20
-
-// ofWrites reports whether any threshold limits the contents of a write.
-func (t *Thresholds) ofWrites() bool {
-	return isSet(t.CollectionItems, t.CollectionBytes, t.ValueBytes, t.StringTermBytes, t.FrozenTermBytes,
-		t.VectorTermBytes)
-}
 
 // diskWarningSeconds is the minimum interval between disk usage warnings, because drivers log each one.
 const diskWarningSeconds = 30 * 60
@@ -69,12 +62,12 @@ func (ex *execution) guardDisks(m *modifyRun) error {
 
 // guardWrite checks the sizes of the values and collections in a write.
 func (ex *execution) guardWrite(m *modifyRun) error {
-	if p := ex.engine.protection.Load(); p == nil || !p.ofWrites() {
+	if p := ex.engine.protection.Load(); p == nil || !p.LimitsWrites() {
 		return nil
 	}
 	p := ex.protection()
 	updates, err := row.Updates(m.buf)
-	if err != nil || !p.ofWrites() {
+	if err != nil || !p.LimitsWrites() {
 		return err
 	}
 
@@ -112,7 +105,7 @@ func (ex *execution) guardWrite(m *modifyRun) error {
 	return nil
 }
 
-func (ex *execution) guardRow(p *Protection, t *schema.Table, r *row.Row) error {
+func (ex *execution) guardRow(p *guardrail.Settings, t *schema.Table, r *row.Row) error {
 	if r == nil {
 		return nil
 	}
@@ -173,7 +166,7 @@ func (ex *execution) guardRow(p *Protection, t *schema.Table, r *row.Row) error 
 const entryBytes = 6
 
 // guardTerms checks the size of the terms that a cell contributes to the storage-attached indexes on its column.
-func (ex *execution) guardTerms(p *Protection, t *schema.Table, col *schema.Column, c *row.Cell) error {
+func (ex *execution) guardTerms(p *guardrail.Settings, t *schema.Table, col *schema.Column, c *row.Cell) error {
 	for i := range t.Indexes {
 		index := &t.Indexes[i]
 		if index.Column != col.Name || !index.IsAttached() {
@@ -210,7 +203,7 @@ func (ex *execution) guardTerms(p *Protection, t *schema.Table, col *schema.Colu
 }
 
 func (ex *execution) guardSize(name string, threshold [2]int, column string, n int, text string) error {
-	if !isSet(threshold) {
+	if !guardrail.IsLimit(threshold) {
 		return nil
 	}
 	return ex.most(name, threshold, column, n, text+"warning threshold of %d.", text+"failure threshold of %d.")
@@ -280,7 +273,7 @@ func withProperties(change meta.Change, edit func([]ddl.Property) []ddl.Property
 
 // guardProperties applies the table_properties guardrail: it warns about, drops or rejects table options.
 func (ex *execution) guardProperties(change meta.Change) (meta.Change, error) {
-	if p := ex.engine.protection.Load(); p == nil || p.Properties == (Properties{}) {
+	if p := ex.engine.protection.Load(); p == nil || p.Properties == (guardrail.Properties{}) {
 		return change, nil
 	}
 
@@ -299,7 +292,7 @@ func (ex *execution) guardProperties(change meta.Change) (meta.Change, error) {
 	}
 	text := func(names []string, what, kind, list string) string {
 		return fmt.Sprintf("Guardrail table_properties violated: Provided values [%s] are not %s for Table "+
-			"Properties (%s values are: [%s])",
+			"guardrail.Properties (%s values are: [%s])",
 			strings.Join(names, ", "), what, kind, strings.Join(strings.Fields(list), ", "))
 	}
 
@@ -308,7 +301,7 @@ func (ex *execution) guardProperties(change meta.Change) (meta.Change, error) {
 	}
 	if names := among(p.Ignored); names != nil {
 		ex.warn(fmt.Sprintf("Guardrail table_properties violated: Ignoring provided values [%s] as they are not "+
-			"supported for Table Properties (ignored values are: [%s])",
+			"supported for Table guardrail.Properties (ignored values are: [%s])",
 			strings.Join(names, ", "), strings.Join(strings.Fields(p.Ignored), ", ")))
 		change = withProperties(change, func(given []ddl.Property) []ddl.Property {
 			return slices.DeleteFunc(slices.Clone(given),

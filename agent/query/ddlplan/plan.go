@@ -14,6 +14,7 @@ import (
 	"helenus"
 	"helenus/agent/clock"
 	"helenus/agent/query/expr"
+	"helenus/agent/query/guardrail"
 	"helenus/internal/cql/parse"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
@@ -42,14 +43,8 @@ func (pl *Planner) warn(format string, args ...any) {
 
 // Settings are the node's settings that affect DDL.
 type Settings struct {
-	KeyspaceFactor     int    // default_keyspace_rf
-	DefaultIndex       string // the class of CREATE INDEX without USING
-	NoDefaultIndex     bool   // CREATE INDEX must have USING
-	UserFunctions      bool
-	Masking            bool // new column masks may be defined
-	DropCompactStorage bool
-	NoViews, NoSASI    bool
-	DefaultCompaction  map[string]string // may be nil
+	guardrail.Features
+	KeyspaceFactor int // default_keyspace_rf
 }
 
 // Generator supplies the values that differ between executions of a prepared statement.
