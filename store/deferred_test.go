@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"helenus/store/response"
+
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 	"helenus/internal/vfs/vfstest"
@@ -113,19 +115,19 @@ func (h *timeSeries) randomSlices(windows int) (wanted []row.Slice) {
 	return wanted
 }
 
-func (h *timeSeries) respond(c *row.Command) (*row.Response, row.Sources) {
+func (h *timeSeries) respond(c *row.Command) (*response.Response, row.Sources) {
 	var sources row.Sources
 	c.Sources = &sources
 	ps, err := h.s.Read(c, h.mode)
 	must(h.t, err)
-	response := new(row.Response)
-	must(h.t, response.Write(ps, c, row.ResponseOptions{Data: true, Digest: true}))
+	answer := new(response.Response)
+	must(h.t, answer.Write(ps, c, response.Options{Data: true, Digest: true}))
 	must(h.t, h.s.Finish(ps, nil))
-	return response, sources
+	return answer, sources
 }
 
 // respondFromAll is like respond for a range read, but skips nothing. It also returns the number of SSTables.
-func (h *timeSeries) respondFromAll(c *row.Command) (*row.Response, int) {
+func (h *timeSeries) respondFromAll(c *row.Command) (*response.Response, int) {
 	v := h.s.table(h.def.ID).acquireView()
 	defer v.release()
 	filter := c.FilterFor(c.Start.Key, nil) // a read that resumes has only that partition
@@ -137,10 +139,10 @@ func (h *timeSeries) respondFromAll(c *row.Command) (*row.Response, int) {
 		from = append(from, file.Range(c.Start, c.End, &filter, sstable.ReadOptions{Table: h.def}))
 	}
 	ps := row.MergePartitions(murmur.CompareTie, c.Filter.Reversed, from...)
-	response := new(row.Response)
-	must(h.t, response.Write(ps, c, row.ResponseOptions{Data: true, Digest: true}))
+	answer := new(response.Response)
+	must(h.t, answer.Write(ps, c, response.Options{Data: true, Digest: true}))
 	must(h.t, ps.Close())
-	return response, len(v.files)
+	return answer, len(v.files)
 }
 
 // randomReads returns a read by key, a scan of that key and a full scan, all with the same filter and limit.
@@ -235,10 +237,10 @@ func TestStaticRowsAreSkippedInEverySource(t *testing.T) {
 		find := func(schema.TableID) *schema.Table { return h.def }
 		c, err := new(row.CommandReader).Read(row.AppendCommand(nil, c), find, murmur)
 		must(t, err)
-		response, _ := h.respond(c)
-		digests[fmt.Sprint(response.Digest)] = true
+		answer, _ := h.respond(c)
+		digests[fmt.Sprint(answer.Digest)] = true
 		if len(digests) > 1 {
-			t.Fatalf("%s: another digest, of %x", place, response.Data)
+			t.Fatalf("%s: another digest, of %x", place, answer.Data)
 		}
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"helenus/store/response"
+
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 	"helenus/internal/vfs/vfstest"
@@ -132,12 +134,12 @@ func TestIndexedReadCountsRangeTombstoneOnce(t *testing.T) {
 	for _, place := range []string{"memtable", "SSTable"} {
 		ps, err := s.Read(c, Blocking)
 		must(t, err)
-		var response row.Response
-		must(t, response.Write(ps, c, row.ResponseOptions{Data: true}))
+		var answer response.Response
+		must(t, answer.Write(ps, c, response.Options{Data: true}))
 		must(t, ps.Close())
-		if response.Rows != 250 || response.Tombstones > 2 {
-			t.Errorf("deletion in a %s: got %d rows and %d tombstones, want 250 and at most 2", place, response.Rows,
-				response.Tombstones)
+		if answer.Rows != 250 || answer.Tombstones > 2 {
+			t.Errorf("deletion in a %s: got %d rows and %d tombstones, want 250 and at most 2", place, answer.Rows,
+				answer.Tombstones)
 		}
 		must(t, s.Flush(t.Context(), def.ID))
 	}

@@ -7,6 +7,8 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"helenus/store/response"
+
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testenv"
 	"helenus/internal/token"
@@ -65,8 +67,8 @@ func answerOf(t *testing.T, s *Store, read, c *row.Command) []byte {
 	t.Helper()
 	ps, err := s.Read(read, Blocking)
 	must(t, err)
-	var a row.Response
-	must(t, a.Write(ps, c, row.ResponseOptions{Data: true, GCBefore: token.Times{}}))
+	var a response.Response
+	must(t, a.Write(ps, c, response.Options{Data: true, GCBefore: token.Times{}}))
 	must(t, ps.Close())
 	return bytes.Clone(a.Data)
 }

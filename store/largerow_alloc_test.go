@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"helenus/store/response"
+
 	"helenus/internal/token"
 	"helenus/store/repairhash"
 	"helenus/store/row"
@@ -31,14 +33,14 @@ func TestLargeRow(t *testing.T) {
 	l.put(1, 0, elements, valueBytes)
 	l.refuses("a read of the memtable", size/2, nil)
 	l.allocates("a response beyond a message", 1<<20+size, func() { // the row, but not its encoding
-		err := l.read(0, func(_ *row.Command, o *row.ResponseOptions) { o.MessageBytesMax = size / 2 })
+		err := l.read(0, func(_ *row.Command, o *response.Options) { o.MessageBytesMax = size / 2 })
 		if e, _ := errors.AsType[*row.TooLargeError](err); e == nil || e.LimitBytes != size/2 {
 			t.Errorf("got %v", err)
 		}
 	})
 	l.allocates("a flush", size/8, l.flush)
 	l.allocates("a read of no column", size/8, func() {
-		must(t, l.read(size/8, func(c *row.Command, _ *row.ResponseOptions) { c.Filter.Regulars = []bool{false} }))
+		must(t, l.read(size/8, func(c *row.Command, _ *response.Options) { c.Filter.Regulars = []bool{false} }))
 	})
 	l.allocates("a repair hash", size/8, func() {
 		_, err := l.s.Hash(t.Context(), &repairhash.Request{Table: l.def, Full: true,
@@ -46,20 +48,20 @@ func TestLargeRow(t *testing.T) {
 		must(t, err)
 	})
 	l.allocates("a read of one element", size/8, func() {
-		must(t, l.read(size/8, func(c *row.Command, _ *row.ResponseOptions) {
+		must(t, l.read(size/8, func(c *row.Command, _ *response.Options) {
 			at := row.AppendPathOrder(nil, l.def.Regulars[0], []byte{3: 3})
 			c.Filter.Elements = []row.ElementRange{{Column: l.def.Regulars[0], From: at, To: at}}
 		}))
 	})
 	l.refuses("a read of the SSTable", size/2, nil)
 	l.allocates("a canceled read", 1<<20, func() {
-		if err := l.read(0, func(c *row.Command, _ *row.ResponseOptions) { c.Cancel = canceled{} }); !errors.Is(err,
+		if err := l.read(0, func(c *row.Command, _ *response.Options) { c.Cancel = canceled{} }); !errors.Is(err,
 			errCanceled) {
 			t.Error(err)
 		}
 	})
 	l.allocates("a read with a digest", size*7/2, func() {
-		must(t, l.read(3*size, func(_ *row.Command, o *row.ResponseOptions) { o.Digest = true }))
+		must(t, l.read(3*size, func(_ *row.Command, o *response.Options) { o.Digest = true }))
 	})
 	l.put(1, elements, elements+1, 1)
 	l.flush()

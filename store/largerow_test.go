@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"helenus/store/response"
+
 	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
@@ -49,10 +51,10 @@ func (l largeRows) put(key int32, from, to, valueBytes int) {
 func (l largeRows) flush() { must(l.t, l.s.Flush(l.t.Context(), l.def.ID)) }
 
 // read builds a replica's response for the whole table.
-func (l largeRows) read(rowBytesMax int, change func(*row.Command, *row.ResponseOptions)) error {
+func (l largeRows) read(rowBytesMax int, change func(*row.Command, *response.Options)) error {
 	pool := budget.NewPool(budget.New("responses", 1<<20))
 	c := everything(l.def)
-	o := row.ResponseOptions{Data: true}
+	o := response.Options{Data: true}
 	pool.RowBytesMax, c.Memory = rowBytesMax, new(budget.Claim)
 	c.Memory.SetPool(pool)
 	if change != nil {
@@ -61,7 +63,7 @@ func (l largeRows) read(rowBytesMax int, change func(*row.Command, *row.Response
 	ps, err := l.s.Read(c, Blocking)
 	must(l.t, err)
 	defer ps.Close()
-	return new(row.Response).Write(ps, c, o)
+	return new(response.Response).Write(ps, c, o)
 }
 
 // allocates checks that do allocates at most bytesMax.
@@ -80,7 +82,7 @@ func (l largeRows) allocates(what string, bytesMax int, do func()) {
 
 // refuses checks that a read fails as too large, before it has allocated much more than the limit. It cannot
 // fail sooner, because only the merge shows which cells are deleted.
-func (l largeRows) refuses(what string, rowBytesMax int, change func(*row.Command, *row.ResponseOptions)) {
+func (l largeRows) refuses(what string, rowBytesMax int, change func(*row.Command, *response.Options)) {
 	l.t.Helper()
 	l.allocates(what, 2<<20+rowBytesMax*3/2, func() { // the race detector's build allocates more
 		err := l.read(rowBytesMax, change)
@@ -136,7 +138,7 @@ func TestNeighborsOfLargeRow(t *testing.T) {
 		l := largeRows{t, s, def}
 		l.flush()
 		for _, rows := range [][]int32{{1}, {3}, {1, 3}, {2}} {
-			var response row.Response
+			var answer response.Response
 			c, pool := byKey(def, 1), budget.NewPool(budget.New("responses", size))
 			pool.RowBytesMax = size / 2
 			c.Memory = new(budget.Claim)
@@ -150,10 +152,10 @@ func TestNeighborsOfLargeRow(t *testing.T) {
 			}
 			ps, err := s.Read(c, Blocking)
 			must(t, err)
-			err = errors.Join(response.Write(ps, c, row.ResponseOptions{Data: true}), ps.Close())
+			err = errors.Join(answer.Write(ps, c, response.Options{Data: true}), ps.Close())
 			_, refused := errors.AsType[*row.TooLargeError](err)
-			if large := rows[0] == 2; refused != large || (!large && (err != nil || response.Rows != len(rows))) {
-				t.Errorf("caching %s, rows %v: got %d rows, %v", cached, rows, response.Rows, err)
+			if large := rows[0] == 2; refused != large || (!large && (err != nil || answer.Rows != len(rows))) {
+				t.Errorf("caching %s, rows %v: got %d rows, %v", cached, rows, answer.Rows, err)
 			}
 		}
 	}

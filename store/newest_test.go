@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"helenus/store/response"
+
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testenv"
 	"helenus/internal/vfs/vfstest"
@@ -318,12 +320,12 @@ func (w *words) command(def *schema.Table) *row.Command {
 	return c
 }
 
-func respond(t *testing.T, s *Store, c *row.Command) *row.Response {
+func respond(t *testing.T, s *Store, c *row.Command) *response.Response {
 	t.Helper()
 	ps, err := s.Read(c, Blocking)
 	must(t, err)
-	a := new(row.Response)
-	must(t, a.Write(ps, c, row.ResponseOptions{Data: true, Digest: true}))
+	a := new(response.Response)
+	must(t, a.Write(ps, c, response.Options{Data: true, Digest: true}))
 	must(t, ps.Close())
 	return a
 }

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"slices"
 
+	"helenus/store/response"
+
 	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
 	"helenus/internal/ring"
@@ -311,7 +313,7 @@ type replicaRows struct {
 	o         *mergedPart
 	call      *replicaCall
 	command   *row.Command // the command that produced responses
-	responses row.ResponseReader
+	responses response.Reader
 	more      bool
 	last      row.Key // a copy of the last key returned
 	part      replicaRowsPart
@@ -419,12 +421,12 @@ func (r *replicaRows) Close() error { return nil }
 // the remaining rows as they are needed.
 type replicaRowsPart struct {
 	s     *replicaRows
-	first row.Partition       // the partition in the first response
-	at    row.Partition       // the current source of rows
-	from  *row.ResponseReader // the response behind p.at; nil if p.at merges several responses
-	rows  row.ResponseReader  // reads a follow-up response, after the first one was truncated
-	extra *partRead           // the follow-up read that owns the buffer of rows
-	tail  *mergedPart         // the follow-up read behind p.at, if several responses had to be merged
+	first row.Partition    // the partition in the first response
+	at    row.Partition    // the current source of rows
+	from  *response.Reader // the response behind p.at; nil if p.at merges several responses
+	rows  response.Reader  // reads a follow-up response, after the first one was truncated
+	extra *partRead        // the follow-up read that owns the buffer of rows
+	tail  *mergedPart      // the follow-up read behind p.at, if several responses had to be merged
 }
 
 func (p *replicaRowsPart) begin(s *replicaRows, first row.Partition) {

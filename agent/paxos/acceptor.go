@@ -12,6 +12,8 @@ import (
 	"errors"
 	"time"
 
+	"helenus/store/response"
+
 	"golang.org/x/sync/semaphore"
 
 	"helenus"
@@ -111,7 +113,7 @@ type prepareOp struct {
 	after   record
 	writer  int64 // see promises.writerPromise; it does not include this request's promise
 	future  bool  // some rows have timestamps above the request's horizon
-	answer  row.Response
+	answer  response.Response
 	memory  budget.Claim
 	reply   PrepareResponse
 }
@@ -329,7 +331,7 @@ func (po *prepareOp) readRows(mode store.ReadMode) error {
 	c := po.command
 	policy := po.a.opts.States.State().PurgePolicy(c.Table)
 	err := po.readTrackingNewest(c, mode, func(seen *row.Newest) error {
-		return po.answer.Write(seen, c, row.ResponseOptions{
+		return po.answer.Write(seen, c, response.Options{
 			Data:            true,
 			MessageBytesMax: po.a.opts.Replica.MessageBytesMax(po.q),
 			BytesMax:        po.m.BytesMax,
@@ -375,7 +377,7 @@ func (po *prepareOp) end(err error) {
 	if errors.Is(err, budget.ErrNoMemory) {
 		// The partition stays locked. That cannot deadlock, because no request has memory before it has its lock.
 		// The data that was read is dropped, because no reservation covers it during the wait.
-		po.answer = row.Response{}
+		po.answer = response.Response{}
 		po.before = record{}
 		po.after = record{}
 		po.a.opts.Replica.AwaitMemory(po.q, &po.memory, po.readAndRespond, po.abandon)

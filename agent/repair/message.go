@@ -288,7 +288,7 @@ func (rr *rowsRequest) Decode(b []byte) error {
 	return r.Done("repair: row request")
 }
 
-// rowsResponse has the rows of consecutive ranges, in the format of row.Response.
+// rowsResponse has the rows of consecutive ranges, in the format of response.Response.
 type rowsResponse struct {
 	Done uint64 // number of complete ranges; Data may also hold the start of the next one
 	// ResponseID is set if Data is only a piece of the rows and more follow. It names the response, which the replica

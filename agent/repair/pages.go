@@ -7,6 +7,8 @@ import (
 	"math"
 	"slices"
 
+	"helenus/store/response"
+
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/field"
@@ -207,7 +209,7 @@ func (c *remoteCells) fetch() ([]row.Cell, error) {
 	}
 
 	c.after = nil
-	var reader row.ResponseReader
+	var reader response.Reader
 	reader.Reset(a.rows, &row.Command{Table: s.command.Table, Keys: []row.Key{key}}, s.x.r.opts.Partitioner)
 	p, err := reader.Next()
 	if p == nil || err != nil {

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"helenus/store/response"
+
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
@@ -261,7 +263,7 @@ type source struct {
 	request   rowsRequest // what all its requests have in common
 	left      []token.Range
 	command   row.Command
-	responses row.ResponseReader
+	responses response.Reader
 	partial   partialRows // of responses
 	last      row.Key     // the last partition returned
 	part      part
@@ -395,10 +397,10 @@ func (s *source) Close() error { return nil }
 type part struct {
 	row.Partition // from the first response
 	s             *source
-	from          *row.ResponseReader
+	from          *response.Reader
 	at            row.Partition // the current source of rows
 	command       row.Command   // the command for rest
-	rest          row.ResponseReader
+	rest          response.Reader
 	partial       partialRows // of the current response
 	static        *row.Row
 	u             row.Unfiltered

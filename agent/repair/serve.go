@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"helenus/store/response"
+
 	"helenus"
 	"helenus/agent/network/wire"
 	"helenus/agent/paxos"
@@ -452,14 +454,14 @@ func (r *Repairs) rows(ctx context.Context, q *wire.Request) (wire.Message, erro
 
 	block := wire.NewBlock(r.pieceBytes())
 	defer block.Release()
-	a := row.Response{Data: block.Bytes[:0]}
+	a := response.Response{Data: block.Bytes[:0]}
 	write := func(ps row.Partitions, c *row.Command) error {
 		// Purge first, so that a page is not left without cells.
 		gcBefore := r.gcBefore(t, m.Now)
 		pages := &pager{table: t, pageBytes: piecesPerPage * r.opts.Store.PieceBytes(), filter: &c.Filter,
 			Partitions: row.PurgePartitions(ps, &row.Purger{Table: t, Now: m.Now, GCBefore: gcBefore})}
 		err := r.opts.Scheduler.Do(elastic.Repair, func() error {
-			return a.Write(pages, c, row.ResponseOptions{Data: true, GCBefore: gcBefore, BytesMax: r.opts.PageBytes})
+			return a.Write(pages, c, response.Options{Data: true, GCBefore: gcBefore, BytesMax: r.opts.PageBytes})
 		})
 		a.Data = pages.partial.appendTo(a.Data)
 		return cmp.Or(err, ps.Close())

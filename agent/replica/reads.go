@@ -7,6 +7,8 @@ import (
 	"math"
 	"time"
 
+	"helenus/store/response"
+
 	"helenus/agent/network/wire"
 	"helenus/internal/assert"
 	"helenus/internal/budget"
@@ -88,13 +90,13 @@ func (rr *ReadRequest) Decode(b []byte) error {
 	return r.Done("replica: decode read request")
 }
 
-// ReadResponse is the response to a ReadRequest: an encoded row.Response.
+// ReadResponse is the response to a ReadRequest: an encoded response.Response.
 type ReadResponse struct {
 	HasData, HasDigest bool
 	More               bool
 	Rows               int
 	row.TombstoneCount
-	Filtered int    // see row.Response
+	Filtered int    // see response.Response
 	Sources  string // see row.Sources; only for a traced request
 	Digest   [16]byte
 	Data     []byte
@@ -239,7 +241,7 @@ type servedRead struct {
 	find    func(schema.TableID) *schema.Table // finds a table in state
 	reader  row.CommandReader
 	command *row.Command
-	answer  row.Response
+	answer  response.Response
 	memory  budget.Claim
 	reply   ReadResponse
 }
@@ -311,7 +313,7 @@ func (s *servedRead) Partitions(ps row.Partitions) error {
 	}
 	// GCBefore leaves out the tombstones that compaction may purge. Otherwise replicas that differ only in when they
 	// compacted would have different digests, and read repair would write purged tombstones back.
-	return s.answer.Write(ps, c, row.ResponseOptions{
+	return s.answer.Write(ps, c, response.Options{
 		Data:            m.Data,
 		Digest:          m.Digest,
 		BytesMax:        bytesMax,
@@ -324,7 +326,7 @@ func (s *servedRead) Partitions(ps row.Partitions) error {
 	})
 }
 
-// MessageBytesMax returns the row.ResponseOptions.MessageBytesMax for a request.
+// MessageBytesMax returns the response.Options.MessageBytesMax for a request.
 func (r *Replica) MessageBytesMax(q *wire.Request) int {
 	if q.From == r.opts.Self {
 		return 0 // the response is not sent
@@ -348,7 +350,7 @@ func (r *Replica) NoteScan(c *row.Command, s *row.Scan, err error) {
 // ReadDone implements ReadOwner.
 func (s *servedRead) ReadDone(err error) {
 	if errors.Is(err, budget.ErrNoMemory) {
-		s.answer = row.Response{} // nothing pays for it during the wait
+		s.answer = response.Response{} // nothing pays for it during the wait
 		s.r.AwaitMemory(s.request, &s.memory, s.start, func() { s.finish(errAbandoned) })
 		return
 	}
@@ -438,7 +440,7 @@ func (s *servedRead) finish(err error) {
 	s.command = nil
 	s.reply = ReadResponse{}
 	if large || s.answer.Capacity() > responseKeepBytes {
-		s.answer = row.Response{}
+		s.answer = response.Response{}
 	}
 	checked.Poison(s.answer.Data)
 	s.answer.Reset()

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"helenus/store/response"
+
 	"github.com/cockroachdb/datadriven"
 
 	"helenus/agent/network/wire"
@@ -32,9 +34,9 @@ func readMessages(t testing.TB) map[string]wire.Message {
 	c.Filter.Slices = []row.Slice{{Start: from.Order, StartValues: from.Values, StartSize: 1, End: to.Order,
 		EndValues: to.Values, EndSize: 1}}
 	c.Filter.Regulars = []bool{true, false}
-	var a row.Response
+	var a response.Response
 	if err := a.Write(row.BufferedPartitions(false, ks...), c,
-		row.ResponseOptions{Data: true, Digest: true}); err != nil {
+		response.Options{Data: true, Digest: true}); err != nil {
 		t.Fatal(err)
 	}
 	filtered := *c
@@ -72,7 +74,7 @@ func readMessages(t testing.TB) map[string]wire.Message {
 
 // elementMessages returns a read of one element, and its response. That has a sample of the other elements, which all
 // releases must choose alike.
-func elementMessages(t testing.TB) (request, response wire.Message) {
+func elementMessages(t testing.TB) (request, reply wire.Message) {
 	t.Helper()
 	table, err := rowtest.ParseTable("k int | c int | m map<text,text>")
 	if err != nil {
@@ -87,9 +89,9 @@ func elementMessages(t testing.TB) (request, response wire.Message) {
 	at := row.AppendPathOrder(nil, m, []byte("b"))
 	c := &row.Command{Table: table, Now: 103, Keys: []row.Key{ks[0].PartitionKey}, SampleSize: 2,
 		Filter: row.Filter{Slices: row.AllRows(), Elements: []row.ElementRange{{Column: m, From: at, To: at}}}}
-	var a row.Response
+	var a response.Response
 	if err := a.Write(row.Collect(row.BufferedPartitions(false, ks...), c, nil), c,
-		row.ResponseOptions{Data: true, Digest: true}); err != nil {
+		response.Options{Data: true, Digest: true}); err != nil {
 		t.Fatal(err)
 	}
 	return &ReadRequest{Epoch: 300, Data: true, Command: row.AppendCommand(nil, c)},

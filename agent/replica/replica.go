@@ -54,7 +54,7 @@ type Options struct {
 	// returns 0, there is no limit.
 	TombstonesMax func() int
 	// ScannedRowsMax is how many rows a read may test against its predicates before it ends its response. 0 means the
-	// default of row.ResponseOptions.
+	// default of response.Options.
 	ScannedRowsMax int
 	// StartedMicros is when this node was started, by its clock.
 	StartedMicros int64

@@ -152,8 +152,8 @@ func RowSlice(t *schema.Table, at Clustering) Slice {
 		StartSize:   n,
 		EndSize:     n,
 	}
-	s.Start[len(s.Start)-1] = orderBefore
-	s.End[len(s.End)-1] = orderAfter
+	s.Start[len(s.Start)-1] = OrderBefore
+	s.End[len(s.End)-1] = OrderAfter
 	s.EndValues = s.StartValues
 	if at.Values == nil {
 		s.StartSize, s.EndSize = 0, 0

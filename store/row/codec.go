@@ -86,12 +86,14 @@ type previousTimes struct {
 	ttl                  int32
 }
 
-func (e *Encoding) appendDeletion(dst []byte, d Deletion) []byte {
+// AppendDeletion appends d, which must not be live, relative to the bases.
+func (e *Encoding) AppendDeletion(dst []byte, d Deletion) []byte {
 	dst = types.AppendVInt(dst, d.Timestamp-e.Timestamp)
 	return types.AppendVInt(dst, d.LocalTime-e.LocalTime)
 }
 
-func (e *Encoding) readDeletion(c *field.Reader) Deletion {
+// ReadDeletion decodes what AppendDeletion has written. It fails c if the deletion is live.
+func (e *Encoding) ReadDeletion(c *field.Reader) Deletion {
 	d := Deletion{Timestamp: c.Vint() + e.Timestamp, LocalTime: c.Vint() + e.LocalTime}
 	if c.OK() && d.IsLive() {
 		c.Failf("deletion has no timestamp")
@@ -168,14 +170,14 @@ func (e *Encoding) appendRowHead(dst []byte, r *Row, cellCount int, last *previo
 	}
 
 	if flags&flagDeletion != 0 {
-		dst = e.appendDeletion(dst, r.Deletion)
+		dst = e.AppendDeletion(dst, r.Deletion)
 	}
 	if flags&flagComplex != 0 {
 		columns := ColumnsOf(e.Table, r.Static)
 		dst = types.AppendUnsignedVInt(dst, uint64(len(r.Complex)))
 		for _, d := range r.Complex {
 			dst = types.AppendUnsignedVInt(dst, uint64(columns[d.Column].ID))
-			dst = e.appendDeletion(dst, d.Deletion)
+			dst = e.AppendDeletion(dst, d.Deletion)
 		}
 	}
 
@@ -277,10 +279,10 @@ func (e *Encoding) AppendMarker(dst []byte, m *Marker) []byte {
 	dst = types.AppendUnsignedVInt(dst, uint64(m.Size))
 	dst = e.appendClustering(dst, m.Bound)
 	if flags&flagMarkerBefore != 0 {
-		dst = e.appendDeletion(dst, m.Before)
+		dst = e.AppendDeletion(dst, m.Before)
 	}
 	if flags&flagMarkerAfter != 0 {
-		dst = e.appendDeletion(dst, m.After)
+		dst = e.AppendDeletion(dst, m.After)
 	}
 	return dst
 }
@@ -322,10 +324,10 @@ func (e *Encoding) readMarker(c *field.Reader, flags byte, s *Scratch) {
 	*m = Marker{Size: int(size), AfterPrefix: flags&flagMarkerSide != 0, Before: Live(), After: Live()}
 	m.Bound = e.readOrdered(c, m.Size, true, m.AfterPrefix, s)
 	if flags&flagMarkerBefore != 0 {
-		m.Before = e.readDeletion(c)
+		m.Before = e.ReadDeletion(c)
 	}
 	if flags&flagMarkerAfter != 0 {
-		m.After = e.readDeletion(c)
+		m.After = e.ReadDeletion(c)
 	}
 	if m.Before == m.After {
 		c.Failf("marker has the same deletion on both sides")
@@ -384,7 +386,7 @@ func (e *Encoding) readRow(c *field.Reader, flags byte, s *Scratch) {
 	}
 
 	if flags&flagDeletion != 0 {
-		r.Deletion = e.readDeletion(c)
+		r.Deletion = e.ReadDeletion(c)
 	}
 	if flags&flagComplex != 0 {
 		e.readComplex(c, r)
@@ -475,7 +477,7 @@ func (e *Encoding) readComplex(c *field.Reader, r *Row) {
 	for i := uint64(0); i < n && c.OK(); i++ {
 		id := c.Uvint()
 		col := e.column(c, id, r.Static)
-		d := e.readDeletion(c)
+		d := e.ReadDeletion(c)
 		if col == nil || !c.OK() {
 			e.checkDropped(c, id, d.Timestamp)
 			continue

@@ -176,9 +176,9 @@ func (r *collectedRow) add(c *Cell) {
 	r.row.Cells = append(r.row.Cells, *c)
 }
 
-// charge charges the Meter whenever a row has grown by largeBytes.
+// charge charges the Meter whenever a row has grown by LargeBytes.
 func (co *Collector) charge(r *collectedRow) error {
-	if r.bytes-r.charged < largeBytes {
+	if r.bytes-r.charged < LargeBytes {
 		return nil
 	}
 	err := co.meter.Buffer(r.bytes - r.charged)

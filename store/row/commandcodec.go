@@ -48,9 +48,9 @@ const predicateElement = 0x80
 // The last byte of a Clustering.Order says whether it is the position before all rows with a prefix, a row, or the
 // position after all rows with a prefix. types.AppendBound and types.AppendClustering write these values.
 const (
-	orderBefore = 0x20
-	orderRow    = 0x38
-	orderAfter  = 0x60
+	OrderBefore = 0x20
+	OrderRow    = 0x38
+	OrderAfter  = 0x60
 )
 
 // AppendCommand appends the encoding of a command for another node. Columns are identified by ID, so that a node with a
@@ -168,9 +168,9 @@ func appendEdge(dst, order, values []byte, size int) []byte {
 	switch {
 	case len(order) == 0:
 		return append(dst, edgeOpen)
-	case values == nil || order[len(order)-1] == orderRow:
+	case values == nil || order[len(order)-1] == OrderRow:
 		return field.AppendBlock(append(dst, edgeOrder), order)
-	case order[len(order)-1] == orderAfter:
+	case order[len(order)-1] == OrderAfter:
 		dst = append(dst, edgeAfter)
 	default:
 		dst = append(dst, edgeBefore)

@@ -33,7 +33,7 @@ func (f *Filter) columns(static bool) []bool {
 
 // selectsCell reports whether the read needs the value of c.
 func (f *Filter) selectsCell(static bool, c *Cell) bool {
-	if !wanted(f.columns(static), int(c.Column)) {
+	if !IsRequested(f.columns(static), int(c.Column)) {
 		return false
 	}
 	all := true
@@ -55,7 +55,7 @@ func (f *Filter) selectsAllOf(static bool, column int32) bool {
 			return false
 		}
 	}
-	return wanted(f.columns(static), int(column))
+	return IsRequested(f.columns(static), int(column))
 }
 
 // hasUnselected reports whether r has at least n cells in a column that is not selected as a whole.
@@ -91,3 +91,6 @@ func readElementRanges(c *field.Reader, t *schema.Table) (ranges []ElementRange)
 	}
 	return ranges
 }
+
+// IsRequested reports whether a mask of a Filter selects a column. A nil mask selects all columns.
+func IsRequested(mask []bool, column int) bool { return mask == nil || mask[column] }

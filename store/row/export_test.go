@@ -11,6 +11,4 @@ func Normalize(reversed bool, source Partition) Partition {
 	return m
 }
 
-func (r *Row) IsEmpty() bool { return r.isEmpty() }
-
 func (u *Update) CellCapacity() int { return cap(u.scratch.row.Cells) }

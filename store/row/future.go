@@ -61,7 +61,7 @@ func (f *futureParts) Deletion() Deletion { return f.future(f.Partition.Deletion
 
 // StaticRow implements Partition.
 func (f *futureParts) StaticRow() *Row {
-	if !f.static.Static || f.static.isEmpty() {
+	if !f.static.Static || f.static.IsEmpty() {
 		return nil
 	}
 	return &f.static
@@ -76,7 +76,7 @@ func (f *futureParts) Next() (*Unfiltered, error) {
 		}
 		if u.Row != nil {
 			f.filter(&f.row, u.Row)
-			if !f.row.isEmpty() {
+			if !f.row.IsEmpty() {
 				f.next = Unfiltered{Row: &f.row}
 				return &f.next, nil
 			}
@@ -141,7 +141,7 @@ type bufferedCursor struct {
 func (c *bufferedCursor) seek(order []byte) (*Row, Deletion) {
 	for ; c.next < len(c.k.Rows); c.next++ {
 		u := &c.k.Rows[c.next]
-		d := bytes.Compare(u.order(), order)
+		d := bytes.Compare(u.Order(), order)
 		if d == 0 && u.Row != nil {
 			return u.Row, laterDeletion(c.k.Deleted, c.open)
 		}
@@ -198,7 +198,7 @@ func tombstonesForNewer(write *Row, active Deletion, old *Row) *Row {
 			out.Cells = append(out.Cells, c)
 		}
 	}
-	if out.isEmpty() {
+	if out.IsEmpty() {
 		return nil
 	}
 	return out

@@ -101,7 +101,7 @@ func (h *Hasher) Partition(t *schema.Table, p Partition, now int64) (uint64, err
 	h.spilled = token.Murmur3Stream{}
 
 	h.buf = field.AppendBlock(h.buf[:0], p.Key().Bytes)
-	h.buf = e.appendDeletion(h.buf, p.Deletion())
+	h.buf = e.AppendDeletion(h.buf, p.Deletion())
 	h.noteLocalTime(p.Deletion().LocalTime, 0, now)
 	if static := p.StaticRow(); static != nil {
 		if _, err := h.row(&e, static, now); err != nil {

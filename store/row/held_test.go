@@ -7,6 +7,7 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	"helenus/store/response"
 	. "helenus/store/row"
 	"helenus/store/row/rowtest"
 )
@@ -48,7 +49,7 @@ func TestScanCountsUnpurgedTombstones(t *testing.T) {
 		if got := count(BufferedPartitions(false, parsed...), Scan{PastGraceBefore: horizon}); got != want {
 			t.Errorf("seed %d: %d tombstones within the grace period instead of %d in %q", seed, got, want, text)
 		}
-		a := answer(t, BufferedPartitions(false, parsed...), c, ResponseOptions{PastGraceBefore: horizon})
+		a := answer(t, BufferedPartitions(false, parsed...), c, response.Options{PastGraceBefore: horizon})
 		if got := a.WithinGrace(); got != want {
 			t.Errorf("seed %d: a response has %d within the grace period instead of %d in %q", seed, got, want, text)
 		}

@@ -21,8 +21,8 @@ const (
 	CellBytes = 2 * int(unsafe.Sizeof(Cell{}))
 	// cellHeadBytes estimates the encoded size of a cell, without path and value.
 	cellHeadBytes = 16
-	// largeBytes is the size above which rows and buffers get the treatment of this file.
-	largeBytes = 64 << 10
+	// LargeBytes is the size above which rows and buffers get the treatment of this file.
+	LargeBytes = 64 << 10
 )
 
 // TooLargeError means that a read has met a row for which it may not allocate the memory. Flushes, compactions and
@@ -56,7 +56,7 @@ func ContentBytes(cells []Cell, mask []bool) (n int) {
 	for i := range cells {
 		c := &cells[i]
 		n += len(c.Path)
-		if wanted(mask, int(c.Column)) {
+		if IsRequested(mask, int(c.Column)) {
 			n += len(c.Value)
 		}
 	}
@@ -66,7 +66,7 @@ func ContentBytes(cells []Cell, mask []bool) (n int) {
 // GrowFor is called by an encoder before it appends cells[0] to dst. If dst is large and has no space for that cell, it
 // makes space for all the cells. Growing by append alone would allocate five times the size of a large row.
 func GrowFor(dst []byte, cells []Cell) []byte {
-	if len(dst) < largeBytes {
+	if len(dst) < LargeBytes {
 		return dst
 	}
 	return growFor(dst, cells)

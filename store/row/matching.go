@@ -93,7 +93,7 @@ type predicateFilter struct {
 	test     evaluator
 	own      []Predicate       // backs test.predicates
 	rows     bool              // yield only matching rows, and no markers
-	counter  *tombstoneCounter // the Response's, for the data that is filtered out
+	counter  *tombstoneCounter // the Selection's, for the data that is filtered out
 	filtered int               // live rows and whole partitions that were filtered out
 	scanned  int               // rows, markers and partitions scanned
 
@@ -107,7 +107,7 @@ type predicateFilter struct {
 	u      Unfiltered
 }
 
-func (f *predicateFilter) reset(ps *purgedPartitions, c *Command, o *ResponseOptions, counter *tombstoneCounter) {
+func (f *predicateFilter) reset(ps *purgedPartitions, c *Command, o *SelectionOptions, counter *tombstoneCounter) {
 	f.ps = ps
 	f.c = c
 	f.scanned = 0

@@ -283,7 +283,7 @@ func (m *Merger) advance() error {
 			in.u = nil
 			continue
 		}
-		in.u, in.order = u, u.order()
+		in.u, in.order = u, u.Order()
 		m.heap = pushHeap(m.heap, i, m.less)
 	}
 	return nil

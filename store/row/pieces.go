@@ -47,7 +47,7 @@ func (r *Row) EachPiece(visit func(cells []Cell) error) error {
 // neither a marker nor deletions. An error is left for the row's reader to find.
 func (r *Row) setPieces(p Pieces) {
 	r.Pieces = nil
-	if r.isEmpty() {
+	if r.IsEmpty() {
 		p.Rewind()
 		if cells, err := p.Next(); len(cells) == 0 && err == nil {
 			return

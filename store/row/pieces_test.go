@@ -10,6 +10,7 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	"helenus/store/response"
 	. "helenus/store/row"
 )
 
@@ -255,7 +256,7 @@ func TestSamples(t *testing.T) {
 		c.Filter, c.SampleSize = Filter{Slices: AllRows()}, 1+r.IntN(2)
 		c.Filter.Statics, c.Filter.Regulars = NoColumns(table)
 		var all, responses []Partitions
-		var answers []*Response
+		var answers []*response.Response
 		for replica := range 2 {
 			own := elements(r.IntN(12))
 			for _, w := range shared {
@@ -272,9 +273,9 @@ func TestSamples(t *testing.T) {
 				own = append(own, w)
 			}
 			data := kept(t, table, own)
-			a := answer(t, Collect(inPieces{BufferedPartitions(false, data...), r}, c, nil), c, ResponseOptions{})
-			whole := answer(t, Collect(BufferedPartitions(false, data...), c, nil), c, ResponseOptions{})
-			if len(a.Data) < len(answer(t, BufferedPartitions(false, data...), c, ResponseOptions{}).Data) {
+			a := answer(t, Collect(inPieces{BufferedPartitions(false, data...), r}, c, nil), c, response.Options{})
+			whole := answer(t, Collect(BufferedPartitions(false, data...), c, nil), c, response.Options{})
+			if len(a.Data) < len(answer(t, BufferedPartitions(false, data...), c, response.Options{}).Data) {
 				sampled++
 			}
 			if got, want := visibleText(t, answersOf(a, c), c), visibleText(t, answersOf(whole, c), c); got != want {
@@ -331,7 +332,7 @@ func TestDeadSamples(t *testing.T) {
 		for _, own := range writes {
 			data := kept(t, table, own)
 			a := answer(t, Collect(inPieces{BufferedPartitions(false, data...), r}, c, nil), c,
-				ResponseOptions{GCBefore: token.Times{Plus: 101}})
+				response.Options{GCBefore: token.Times{Plus: 101}})
 			if a.Tombstones > 8 {
 				t.Fatalf("seed %d: %d tombstones", seed, a.Tombstones)
 			}

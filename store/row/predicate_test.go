@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"helenus/store/response"
 	. "helenus/store/row"
 	"helenus/store/row/rowtest"
 )
@@ -36,7 +37,7 @@ func TestCostlyPredicatesAreCanceled(t *testing.T) {
 	}
 	partition := keepOne(t, decode(t, table, updates[0]), false)
 	for name, read := range map[string]func(Partitions, *Command) error{
-		"replica": func(ps Partitions, c *Command) error { return new(Response).Write(ps, c, ResponseOptions{}) },
+		"replica": func(ps Partitions, c *Command) error { return new(response.Response).Write(ps, c, response.Options{}) },
 		"coordinator": func(ps Partitions, c *Command) error {
 			_, err := rowtest.PrintAll(nil, table, Visible(ps, c, true, nil))
 			return err

@@ -43,7 +43,7 @@ type Purger struct {
 	marker    Marker
 	guard     undeclaredGuard
 
-	// sampled is the command of a Response. Its full samples of dead cells are not purged, because they tell
+	// sampled is the command of a Selection. Its full samples of dead cells are not purged, because they tell
 	// CheckSamples that there may be more.
 	sampled *Command
 }
@@ -144,7 +144,7 @@ func (purger *Purger) mayChange(r *Row) bool {
 // row returns r without its purgeable data, or nil if nothing is left. A modified row is built in buf.
 func (purger *Purger) row(r *Row, buf *purgedRow) *Row {
 	if !purger.mayChange(r) {
-		if r.isEmpty() {
+		if r.IsEmpty() {
 			return nil
 		}
 		return r
@@ -179,7 +179,7 @@ func (purger *Purger) row(r *Row, buf *purgedRow) *Row {
 		buf.out.setPieces(&purgedPieces{Pieces: r.Pieces, x: purger, static: r.Static})
 	}
 
-	if buf.out.isEmpty() {
+	if buf.out.IsEmpty() {
 		return nil
 	}
 	return &buf.out

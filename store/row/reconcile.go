@@ -144,7 +144,7 @@ func (m *RowMerger) Merge(rows []*Row, active Deletion) *Row {
 		m.mergeCells(rows, active)
 	}
 
-	if m.out.isEmpty() {
+	if m.out.IsEmpty() {
 		return nil
 	}
 	return &m.out
@@ -290,7 +290,7 @@ func (m *RowMerger) keepCell(c *Cell, cx int, active Deletion) int {
 	return cx
 }
 
-// isEmpty reports whether r has no marker, deletions or cells.
-func (r *Row) isEmpty() bool {
+// IsEmpty reports whether r has no marker, deletions or cells.
+func (r *Row) IsEmpty() bool {
 	return r.Liveness.IsEmpty() && r.Deletion.IsLive() && len(r.Complex) == 0 && len(r.Cells) == 0 && r.Pieces == nil
 }

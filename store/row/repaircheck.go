@@ -103,9 +103,9 @@ func (e *deletionEvidence) passRow(r *Row) {
 		return
 	}
 	e.moveTo(r.Clustering.Order)
-	side := byte(orderAfter)
+	side := byte(OrderAfter)
 	if e.reversed {
-		side = orderBefore
+		side = OrderBefore
 	}
 	e.position[len(e.position)-1] = side
 }

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
+	"helenus/store/response"
 	. "helenus/store/row"
 	"helenus/store/row/rowtest"
 )
@@ -127,7 +128,7 @@ func TestResponseKeepsPositionOfUnsetMarker(t *testing.T) {
 		{Marker: &Marker{Bound: boundAt(table, 4, true), Size: 1, AfterPrefix: true, Before: deletion, After: Live()}},
 	}}
 	c := &Command{Table: table, Keys: []Key{key}, Filter: Filter{Slices: AllRows()}}
-	p, err := answersOf(answer(t, BufferedPartitions(false, source), c, ResponseOptions{}), c).Next()
+	p, err := answersOf(answer(t, BufferedPartitions(false, source), c, response.Options{}), c).Next()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -451,7 +451,7 @@ func (rd *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
 		for at < len(version.Complex) && version.Complex[at].Column < d.Column {
 			at++
 		}
-		needed := rd.rowIsDead || wanted(mask, int(d.Column))
+		needed := rd.rowIsDead || IsRequested(mask, int(d.Column))
 		if !needed || (at < len(version.Complex) && version.Complex[at] == d) {
 			continue
 		}

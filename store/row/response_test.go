@@ -10,6 +10,7 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	"helenus/store/response"
 	. "helenus/store/row"
 	"helenus/store/row/rowtest"
 )
@@ -83,18 +84,18 @@ func kept(t testing.TB, table *schema.Table, writes []write) []*Buffered {
 	return []*Buffered{keepOne(t, decode(t, table, build(t, table, writes)), false)}
 }
 
-func answer(t testing.TB, ps Partitions, c *Command, o ResponseOptions) *Response {
+func answer(t testing.TB, ps Partitions, c *Command, o response.Options) *response.Response {
 	t.Helper()
 	o.Data, o.Digest = true, true
-	a := new(Response)
+	a := new(response.Response)
 	if err := a.Write(ps, c, o); err != nil {
 		t.Fatal(err)
 	}
 	return a
 }
 
-func answersOf(a *Response, c *Command) *ResponseReader {
-	out := new(ResponseReader)
+func answersOf(a *response.Response, c *Command) *response.Reader {
+	out := new(response.Reader)
 	out.Reset(a.Data, c, murmur)
 	return out
 }
@@ -131,7 +132,7 @@ func TestResponses(t *testing.T) {
 		}
 		source := func() Partitions { return BufferedPartitions(c.Filter.Reversed, store...) }
 		want := visibleText(t, source(), c)
-		o := ResponseOptions{GCBefore: token.Times{Plus: 90 + r.Int64N(20)}}
+		o := response.Options{GCBefore: token.Times{Plus: 90 + r.Int64N(20)}}
 		whole := answer(t, source(), c, o)
 		if got := visibleText(t, answersOf(whole, c), c); got != want {
 			t.Fatalf("seed %d: responded\n%swant\n%s", seed, got, want)
@@ -152,7 +153,7 @@ func TestResponses(t *testing.T) {
 }
 
 // readOn returns what a client sees of all pages.
-func readOn(t *testing.T, source func() Partitions, c *Command, o ResponseOptions) string {
+func readOn(t *testing.T, source func() Partitions, c *Command, o response.Options) string {
 	t.Helper()
 	unlimited := *c
 	unlimited.Limits = Limits{}
@@ -161,7 +162,7 @@ func readOn(t *testing.T, source func() Partitions, c *Command, o ResponseOption
 
 // pagesOf pages through truncated responses, passing each command through the codec, and returns their rows as at most
 // one partition.
-func pagesOf(t *testing.T, source func() Partitions, c *Command, o ResponseOptions) []*Buffered {
+func pagesOf(t *testing.T, source func() Partitions, c *Command, o response.Options) []*Buffered {
 	t.Helper()
 	at := *c
 	var all Buffered
@@ -219,7 +220,7 @@ func TestPagesKeepTombstones(t *testing.T) {
 			return visibleText(t, MergePartitions(murmur.CompareTie, c.Filter.Reversed,
 				BufferedPartitions(c.Filter.Reversed, ps...), BufferedPartitions(c.Filter.Reversed, stale...)), c)
 		}
-		o := ResponseOptions{BytesMax: 1 + r.IntN(60), EndsAtMarkers: true}
+		o := response.Options{BytesMax: 1 + r.IntN(60), EndsAtMarkers: true}
 		if got, want := withStale(pagesOf(t, source, c, o)), withStale(paged); got != want {
 			t.Fatalf("seed %d: pages of %d bytes give\n%swant\n%s", seed, o.BytesMax, got, want)
 		}
@@ -250,7 +251,7 @@ func TestRunOfRangeTombstonesIsPaged(t *testing.T) {
 			t.Fatal(err)
 		}
 		c := &Command{Table: table, Now: 100, Keys: []Key{parsed[0].PartitionKey}, Filter: Filter{Slices: AllRows()}}
-		o := ResponseOptions{BytesMax: bytesMax, EndsAtMarkers: true}
+		o := response.Options{BytesMax: bytesMax, EndsAtMarkers: true}
 		a := answer(t, BufferedPartitions(false, parsed...), c, o)
 		if len(a.Data) > 2*bytesMax || !a.More {
 			t.Errorf("%q: the response has %d bytes, and More is %t", format, len(a.Data), a.More)
@@ -271,7 +272,7 @@ func TestDigests(t *testing.T) {
 		}
 		a := kept(t, table, writes)
 		b := kept(t, table, append(slices.Clone(writes), randomWrites(r, table, 1+r.IntN(3))...))
-		o := ResponseOptions{GCBefore: token.Times{Plus: 95 + r.Int64N(10)}}
+		o := response.Options{GCBefore: token.Times{Plus: 95 + r.Int64N(10)}}
 		x := answer(t, BufferedPartitions(c.Filter.Reversed, a...), c, o)
 		y := answer(t, BufferedPartitions(c.Filter.Reversed, b...), c, o)
 		if x.Digest != y.Digest {
@@ -333,7 +334,7 @@ func TestDigestIgnoresIrrelevantData(t *testing.T) {
 			}
 			cmd := &Command{Table: table, Now: 100, Keys: []Key{ks[0].PartitionKey}, Filter: c.f}
 			sums[i] = answer(t, BufferedPartitions(false, ks...), cmd,
-				ResponseOptions{GCBefore: token.Times{Plus: c.gcBefore}}).Digest
+				response.Options{GCBefore: token.Times{Plus: c.gcBefore}}).Digest
 		}
 		if (sums[0] != sums[1]) != c.differ {
 			t.Errorf("%s: digests differ: %v, want %v", name, !c.differ, c.differ)
@@ -379,7 +380,7 @@ func TestRepairDiff(t *testing.T) {
 // responsesTo returns the responses of replicas that have received the given writes.
 func responsesTo(t *testing.T, c *Command, parts [][]write) (sources []Partitions) {
 	for _, w := range parts {
-		a := answer(t, BufferedPartitions(c.Filter.Reversed, kept(t, c.Table, w)...), c, ResponseOptions{})
+		a := answer(t, BufferedPartitions(c.Filter.Reversed, kept(t, c.Table, w)...), c, response.Options{})
 		sources = append(sources, answersOf(a, c))
 	}
 	return sources
@@ -437,7 +438,7 @@ func checkLacks(t *testing.T, r *rand.Rand, name string, c *Command, parts [][]w
 		t.Fatalf("%s: %v", name, err)
 	}
 	together := kept(t, table, heard)
-	union := answer(t, BufferedPartitions(reversed, together...), c, ResponseOptions{})
+	union := answer(t, BufferedPartitions(reversed, together...), c, response.Options{})
 	for i, w := range parts {
 		mutation, some := lacks.Take(nil, i)
 		repaired := kept(t, table, w)
@@ -447,9 +448,9 @@ func checkLacks(t *testing.T, r *rand.Rand, name string, c *Command, parts [][]w
 			lacked := keepOne(t, decode(t, table, update), false)
 			// Compare responses, because expired data comes back as tombstones.
 			plain := &Command{Table: table, Now: c.Now, Keys: c.Keys, Filter: Filter{Slices: AllRows()}}
-			without := answer(t, BufferedPartitions(false, together...), plain, ResponseOptions{})
+			without := answer(t, BufferedPartitions(false, together...), plain, response.Options{})
 			with := answer(t, MergePartitions(murmur.CompareTie, false, BufferedPartitions(false, together...),
-				BufferedPartitions(false, lacked)), plain, ResponseOptions{})
+				BufferedPartitions(false, lacked)), plain, response.Options{})
 			if with.Digest != without.Digest {
 				t.Fatalf("%s: repairing source %d adds\n%sto\n%smaking\n%s", name, i,
 					allText(t, BufferedPartitions(false, lacked), table),
@@ -474,7 +475,7 @@ func checkLacks(t *testing.T, r *rand.Rand, name string, c *Command, parts [][]w
 			continue
 		}
 		if got := answer(t, BufferedPartitions(reversed, repaired...), c,
-			ResponseOptions{}); got.Digest != union.Digest {
+			response.Options{}); got.Digest != union.Digest {
 			t.Fatalf("%s: source %d repaired has\n%swant\n%s(%v)", name, i, allText(t, answersOf(got, c), table),
 				allText(t, answersOf(union, c), table), c.Filter)
 		}
@@ -531,13 +532,13 @@ func FuzzReadAnswer(f *testing.F) {
 		r := rand.New(rand.NewPCG(seed, 15))
 		c := randomCommand(r, table)
 		ks := kept(f, table, randomWrites(r, table, 10))
-		f.Add(answer(f, BufferedPartitions(c.Filter.Reversed, ks...), c, ResponseOptions{}).Data, c.Filter.Reversed)
+		f.Add(answer(f, BufferedPartitions(c.Filter.Reversed, ks...), c, response.Options{}).Data, c.Filter.Reversed)
 	}
 	f.Fuzz(func(t *testing.T, b []byte, reversed bool) {
 		k := int32Bytes(1)
 		c := &Command{Table: table, Now: 100, Keys: []Key{{Prefix: murmur.Prefix(k), Bytes: k}},
 			Filter: Filter{Slices: AllRows(), Reversed: reversed}}
-		var a ResponseReader
+		var a response.Reader
 		a.Reset(b, c, murmur)
 		lacks := new(RepairDiff)
 		lacks.Reset(table, &c.Filter, 2)

@@ -45,7 +45,7 @@ func (s *Shadow) Next() (*Unfiltered, error) {
 		if u == nil || err != nil || u.Marker != nil {
 			return u, err
 		}
-		same, err := s.seek(u.order())
+		same, err := s.seek(u.Order())
 		if err != nil {
 			return nil, err
 		}
@@ -58,7 +58,7 @@ func (s *Shadow) Next() (*Unfiltered, error) {
 // seek advances the other version to a clustering, and returns its row there, or nil.
 func (s *Shadow) seek(order []byte) (same *Row, err error) {
 	for s.ahead != nil {
-		switch d := bytes.Compare(s.ahead.order(), order); {
+		switch d := bytes.Compare(s.ahead.Order(), order); {
 		case d > 0:
 			return nil, nil
 		case d == 0:
@@ -107,7 +107,7 @@ func (s *Shadow) under(m *RowMerger, r, same *Row) *Row {
 		out.setPieces(p)
 	}
 
-	if out.isEmpty() {
+	if out.IsEmpty() {
 		return nil
 	}
 	return out

@@ -71,7 +71,7 @@ func (g *undeclaredGuard) next(x *Purger) (u *Unfiltered, err error) {
 		g.findNames(x.Table)
 	}
 	if x.purged(g.open) != g.open {
-		if name := g.firstBefore(u.order()); name != nil {
+		if name := g.firstBefore(u.Order()); name != nil {
 			g.ahead, u = u, &Unfiltered{Row: &Row{Clustering: *name, Liveness: NoLiveness(), Deletion: g.open}}
 		}
 	}
@@ -82,7 +82,7 @@ func (g *undeclaredGuard) next(x *Purger) (u *Unfiltered, err error) {
 	default:
 		g.open = m.Before
 	}
-	g.position = append(g.position[:0], u.order()...)
+	g.position = append(g.position[:0], u.Order()...)
 	return u, nil
 }
 

@@ -46,7 +46,7 @@ func AppendUpdate(dst []byte, t *schema.Table, p Partition) ([]byte, error) {
 	dst = types.AppendVInt(dst, e.Timestamp)
 	dst = types.AppendVInt(dst, e.LocalTime)
 	if flags&updateDeletion != 0 {
-		dst = e.appendDeletion(dst, p.Deletion())
+		dst = e.AppendDeletion(dst, p.Deletion())
 	}
 	if flags&updateStatic != 0 {
 		dst = e.AppendRow(dst, p.StaticRow())
@@ -196,7 +196,7 @@ func (u *Update) reset(b []byte, e Encoding, prefix uint64) error {
 	u.deletion = Live()
 	u.hasStatic = flags&updateStatic != 0
 	if flags&updateDeletion != 0 {
-		u.deletion = u.e.readDeletion(&c)
+		u.deletion = u.e.ReadDeletion(&c)
 	}
 	if u.hasStatic {
 		u.readStatic(&c)
@@ -221,7 +221,7 @@ func (u *Update) readStatic(c *field.Reader) {
 		return
 	}
 	c.Skip(c.Len() - len(rest))
-	u.hasStatic = !un.Row.isEmpty()
+	u.hasStatic = !un.Row.IsEmpty()
 }
 
 // Rewind restarts the iteration at the first row.
@@ -337,7 +337,7 @@ func (u *Update) Next() (*Unfiltered, error) {
 			return nil, wrap("decode update", u.e.Table, err)
 		}
 		u.read, u.rest = u.rest, rest
-		if un.Row == nil || !un.Row.isEmpty() {
+		if un.Row == nil || !un.Row.IsEmpty() {
 			return un, nil
 		}
 	}
@@ -353,7 +353,7 @@ func (u *Update) AppendRow(dst []byte, form Form) []byte {
 
 // checkOrder checks that un is valid after the rows and markers read so far.
 func (u *Update) checkOrder(un *Unfiltered) error {
-	order := un.order()
+	order := un.Order()
 	if u.started && bytes.Compare(order, u.last) <= 0 {
 		return errors.New("rows out of order")
 	}
@@ -373,8 +373,8 @@ func (u *Update) checkOrder(un *Unfiltered) error {
 // Close implements Partition. The Update may be Reset again.
 func (u *Update) Close() error { return nil }
 
-// order returns the byte-comparable position of u.
-func (u *Unfiltered) order() []byte {
+// Order returns the byte-comparable position of u.
+func (u *Unfiltered) Order() []byte {
 	if u.Row != nil {
 		return u.Row.Clustering.Order
 	}

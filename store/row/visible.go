@@ -16,10 +16,10 @@ type Scan struct {
 	Filtered   int // live rows that fail the predicates; a partition that fails them as a whole counts as one
 	Partitions int // partitions returned
 	TombstoneCount
-	// TombstonesMax and PastGraceBefore are as in ResponseOptions.
+	// TombstonesMax and PastGraceBefore are as in SelectionOptions.
 	TombstonesMax   int
 	PastGraceBefore int64
-	// Horizon, if set, excludes purgeable tombstones from Tombstones, as a Response does.
+	// Horizon, if set, excludes purgeable tombstones from Tombstones, as a Selection does.
 	Horizon Horizon
 }
 
@@ -310,7 +310,7 @@ func (v *View) visiblePieces(r *Row, buf *visibleRow, selected []bool) *Row {
 		return nil
 	}
 	buf.out.setPieces(&livePieces{Pieces: r.Pieces, now: v.c.Now})
-	if buf.out.isEmpty() {
+	if buf.out.IsEmpty() {
 		return nil
 	}
 	return &buf.out

@@ -6,6 +6,8 @@ import (
 	"math"
 	"slices"
 
+	"helenus/store/response"
+
 	"helenus"
 	"helenus/agent/paxos"
 	"helenus/internal/cql/schema"
@@ -27,7 +29,7 @@ type roundSummary struct {
 	partlyCommitted bool // some replica does not know that the round was decided
 	repaired        bool // the replicas' rows differed in more than that round's update; see paxosRun.repair
 
-	rows       [][]byte // the replicas' distinct rows, encoded like row.Response.Data
+	rows       [][]byte // the replicas' distinct rows, encoded like response.Response.Data
 	future     [][]byte // see paxos.PrepareResponse.Future
 	tombstones int
 }
@@ -92,7 +94,7 @@ func summarize(answers []*paxos.PrepareResponse) *roundSummary {
 
 // checkReceived returns an error if an update in r needs a later definition than t. The proposer would evaluate its
 // conditions on a part of that update, and commit it in an epoch in which replicas would store only that part.
-// row.ResponseReader checks r.rows.
+// response.Reader checks r.rows.
 func (r *roundSummary) checkReceived(t *schema.Table) error {
 	updates, err := row.Updates(r.future...)
 	if err != nil {
@@ -227,7 +229,7 @@ func keepUpdate(update []byte, t *schema.Table, by token.Partitioner) (*row.Buff
 
 // replicaResponse is one replica's response as row.Partitions.
 type replicaResponse struct {
-	answers row.ResponseReader
+	answers response.Reader
 	part    replicaPartition
 }
 
@@ -246,7 +248,7 @@ func (r *replicaResponse) Close() error { return nil }
 
 type replicaPartition struct {
 	row.Partition
-	answers *row.ResponseReader
+	answers *response.Reader
 }
 
 // Next implements row.Partition.

@@ -406,7 +406,7 @@ var plants = []plant{
 		`WHERE a = \{city.*<nil>; want`, []edit{{"store/change.go", "!hasSameRows(old, def) {", "false {"}}},
 	{"responses are decoded with an older definition", "metadata", "internal/test/sim:^TestCoordinatorWithOlderType$",
 		`the request through the node with the older type`,
-		[]edit{{"store/row/responsereader.go", ", received: true", ""}}},
+		[]edit{{"store/row/trimmed.go", ", received: true", ""}}},
 	{"a proposer finishes a round with an older definition", "metadata",
 		"internal/test/sim:^TestProposerWithoutNewColumn$",
 		`the transaction through the node with the older table`,

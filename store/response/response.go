@@ -1,4 +1,8 @@
-package row
+// Package response encodes and decodes what a replica returns for a read command: the rows, a digest of them, or both.
+// A replica fills a Response, and the coordinator reads its Data with a Reader. docs/format/read.md has the format.
+//
+// The package does no I/O, and its types are not safe for concurrent use.
+package response
 
 import (
 	"bytes"
@@ -8,31 +12,28 @@ import (
 	"helenus/internal/cql/types"
 	"helenus/internal/field"
 	"helenus/internal/token"
+	"helenus/store/row"
 )
 
 // These are the flags of a partition header in a response, and the bytes that end a partition. An end byte cannot be
 // confused with the flags of a row or marker. See docs/format/read.md.
 const (
-	responseDeletion = 0x01
-	responseStatic   = 0x02
+	flagDeletion = 0x01
+	flagStatic   = 0x02
 
-	responseEnd    = 0x80
-	responseEndCut = 0x81 // the replica may have more rows
-
-	// flagMarkerEdge marks a marker that lies at a slice bound whose clustering values are unknown. Such a marker is
-	// encoded by its Clustering.Order.
-	flagMarkerEdge = 0x10
+	endComplete = 0x80
+	endCut      = 0x81 // the replica may have more rows
 )
 
-// ResponseOptions select what a Response contains and limit its size.
-type ResponseOptions struct {
+// Options select what a Response contains and limit its size.
+type Options struct {
 	Data, Digest bool
 	// GCBefore gives the time, in seconds, before which tombstones may be purged.
 	GCBefore token.Times
 	// BytesMax ends a response early, though never before its first row or range tombstone. Zero means no limit.
 	BytesMax int
 	// EndsAtMarkers lets a response end at the bound of a range tombstone, and not only after a row. Otherwise nothing
-	// limits the size of a run of range tombstones. The reader must then continue by ResponseReader.Resume.
+	// limits the size of a run of range tombstones. The reader must then continue by Reader.Resume.
 	EndsAtMarkers bool
 	// MessageBytesMax fails a read with a *TooLargeError if a row takes Data beyond this size, and beyond
 	// Command.RowBytesMax. Zero means no limit.
@@ -56,40 +57,37 @@ type Response struct {
 	More     bool // the response ended before all partitions were read
 	Rows     int  // live rows
 	Filtered int  // rows that were left out because of the predicates; see Scan.Filtered
-	TombstoneCount
+	row.TombstoneCount
 
-	c              *Command
-	o              ResponseOptions
-	purged         purgedPartitions
-	match          predicateFilter // filters the input if there are predicates
-	purger         Purger
-	counter        tombstoneCounter
+	c              *row.Command
+	o              Options
+	selection      row.Selection
 	simpleColumns  bool // only simple regular columns are requested; see plan
 	singleRow      bool // simpleColumns is set and exactly one row is requested
 	regularsWanted int  // number of regular columns requested; used only if singleRow is set
 	parts          int  // partitions with live data
 
-	e      Encoding // encoding of Data
-	hashed []byte   // input of Digest
-	he     Encoding
-	data   purgedRow // scratch row for Data
-	form   purgedRow // scratch row for Digest
+	e      row.Encoding // encoding of Data
+	hashed []byte       // input of Digest
+	he     row.Encoding
+	data   scratchRow // scratch row for Data
+	form   scratchRow // scratch row for Digest
 
 	// State of the current partition.
-	slices      []Slice
+	slices      []row.Slice
 	after       []byte // buffer for the bound next to a row
 	at          int    // index of the current or next slice
 	entered     bool
-	open        Deletion // range deletion open in the input
-	emitted     Deletion // range deletion open in the output
-	deletion    Deletion
+	open        row.Deletion // range deletion open in the input
+	emitted     row.Deletion // range deletion open in the output
+	deletion    row.Deletion
 	rows        int
-	nonEmpty    bool     // something has been emitted
-	rowComplete bool     // single-row read: the row is complete, so the digest omits all deletions
-	cover       Deletion // single-row read: the latest range deletion over the row
-	deleted     bool     // single-row read: the row has its own deletion, which supersedes cover
+	nonEmpty    bool         // something has been emitted
+	rowComplete bool         // single-row read: the row is complete, so the digest omits all deletions
+	cover       row.Deletion // single-row read: the latest range deletion over the row
+	deleted     bool         // single-row read: the row has its own deletion, which supersedes cover
 	cut         bool
-	marker      Marker
+	marker      row.Marker
 }
 
 // Reset clears the response for reuse and keeps its buffers.
@@ -98,22 +96,11 @@ func (re *Response) Reset() {
 	re.Digest = [16]byte{}
 	re.More = false
 	re.Rows = 0
-	re.TombstoneCount = TombstoneCount{}
-	re.counter = tombstoneCounter{}
+	re.TombstoneCount = row.TombstoneCount{}
 	re.Filtered = 0
 	re.c = nil
 	re.parts = 0
-	re.purged.ps = nil
-	re.purged.peeked = peekedPartition{}
-	re.purger.p = nil
-	re.match.ps = nil
-	re.match.c = nil
-	re.match.test.cancel = nil
-	re.match.p = nil
-	re.match.peeked = peekedPartition{}
-	re.match.filtered = 0
-	re.purger.sampled = nil
-	clear(re.match.own)
+	re.selection.Clear()
 }
 
 // Capacity returns the total capacity of the response's buffers, in bytes.
@@ -121,25 +108,19 @@ func (re *Response) Capacity() int { return cap(re.Data) + cap(re.hashed) }
 
 // Write fills the response from ps, the partitions that were read for c. It returns a *TombstonesError if
 // o.TombstonesMax is exceeded, and a *TooLargeError or budget.ErrNoMemory if c.Memory cannot cover the response.
-func (re *Response) Write(ps Partitions, c *Command, o ResponseOptions) error {
+func (re *Response) Write(ps row.Partitions, c *row.Command, o Options) error {
 	re.Reset()
 	re.c, re.o = c, o
-	re.purger.Table = c.Table
-	re.purger.Now = c.Now
-	re.purger.GCBefore = o.GCBefore
-	re.purger.sampled = c
-	re.counter = tombstoneCounter{c: c, count: &re.TombstoneCount, pastGraceBefore: o.PastGraceBefore}
-
-	re.purged.ps, re.purged.x = ps, &re.purger
-	from := Partitions(&re.purged)
-	if len(c.Predicates) > 0 {
-		re.match.reset(&re.purged, c, &o, &re.counter)
-		from = &re.match
-	}
+	re.selection.Reset(ps, c, row.SelectionOptions{
+		GCBefore:        o.GCBefore,
+		TombstonesMax:   o.TombstonesMax,
+		PastGraceBefore: o.PastGraceBefore,
+		ScannedRowsMax:  o.ScannedRowsMax,
+	}, &re.TombstoneCount)
 
 	re.plan()
 	for !re.full() {
-		p, err := from.Next()
+		p, err := re.selection.Next()
 		if err != nil {
 			return err
 		}
@@ -161,7 +142,7 @@ func (re *Response) Write(ps Partitions, c *Command, o ResponseOptions) error {
 
 // seal finishes the response and computes its digest.
 func (re *Response) seal() {
-	re.Filtered = re.match.filtered
+	re.Filtered = re.selection.Filtered()
 	if !re.o.Digest {
 		return
 	}
@@ -182,7 +163,7 @@ func (re *Response) full() bool {
 }
 
 func (re *Response) overLimit() bool {
-	if re.match.scanLimitReached() {
+	if re.selection.ScanLimitReached() {
 		return true
 	}
 	n := len(re.Data)
@@ -202,12 +183,12 @@ func (re *Response) plan() {
 	t, f := re.c.Table, &re.c.Filter
 	re.simpleColumns, re.regularsWanted = true, 0
 	for i := range t.Statics {
-		if wanted(f.Statics, i) {
+		if row.IsRequested(f.Statics, i) {
 			re.simpleColumns = false
 		}
 	}
 	for i, col := range t.Regulars {
-		if wanted(f.Regulars, i) {
+		if row.IsRequested(f.Regulars, i) {
 			re.regularsWanted++
 			re.simpleColumns = re.simpleColumns && !col.IsComplex()
 		}
@@ -220,9 +201,7 @@ func (re *Response) plan() {
 	}
 }
 
-func wanted(mask []bool, column int) bool { return mask == nil || mask[column] }
-
-func (re *Response) partition(p Partition) error {
+func (re *Response) partition(p row.Partition) error {
 	dataFrom, hashFrom := len(re.Data), len(re.hashed)
 	if err := re.coverRow(p.StaticRow(), re.c.Filter.Statics); err != nil {
 		return err
@@ -243,7 +222,7 @@ func (re *Response) partition(p Partition) error {
 			return err
 		}
 		more = re.emit(u, hashFrom)
-		if err := re.check(re.c.Table, re.o.TombstonesMax); err != nil {
+		if err := re.selection.CheckTombstones(); err != nil {
 			return err
 		}
 		// The response cannot end early for lack of memory, because all replicas must end theirs at the same row.
@@ -267,21 +246,21 @@ func (re *Response) partition(p Partition) error {
 
 	// Leave out a partition that has nothing to report. At the scan limit keep it, because its key tells the
 	// coordinator how far the scan got.
-	if !re.nonEmpty && !re.match.scanLimitReached() {
+	if !re.nonEmpty && !re.selection.ScanLimitReached() {
 		re.Data, re.hashed = re.Data[:dataFrom], re.hashed[:hashFrom]
 		return nil
 	}
 
-	end := byte(responseEnd)
+	end := byte(endComplete)
 	if re.cut {
-		end = responseEndCut
+		end = endCut
 	}
 	if re.o.Data {
 		re.Data = append(re.Data, end)
 	}
 	if re.o.Digest {
 		if d := re.digestDeletion(); !d.IsLive() {
-			re.hashed = re.he.appendDeletion(re.hashed, d)
+			re.hashed = re.he.AppendDeletion(re.hashed, d)
 		}
 		// The digest includes whether the partition was cut. Otherwise a response that stopped at the scan limit could
 		// match a complete one, and the remaining rows might never be fetched.
@@ -291,12 +270,12 @@ func (re *Response) partition(p Partition) error {
 }
 
 // coverRow claims the memory for the encodings of a large row before they are built. r may be nil.
-func (re *Response) coverRow(r *Row, mask []bool) error {
+func (re *Response) coverRow(r *row.Row, mask []bool) error {
 	if r == nil {
 		return nil
 	}
-	size := ContentBytes(r.Cells, mask)
-	if size < largeBytes {
+	size := row.ContentBytes(r.Cells, mask)
+	if size < row.LargeBytes {
 		return nil
 	}
 	if re.o.Data {
@@ -313,17 +292,17 @@ func (re *Response) coverRow(r *Row, mask []bool) error {
 // checkMessage returns an error if Data of the given size could not be sent.
 func (re *Response) checkMessage(size int) error {
 	if limit := max(re.o.MessageBytesMax, re.c.RowBytesMax); re.o.MessageBytesMax > 0 && size > limit {
-		return &TooLargeError{Table: re.c.Table.QualifiedName(), Bytes: size, LimitBytes: limit}
+		return &row.TooLargeError{Table: re.c.Table.QualifiedName(), Bytes: size, LimitBytes: limit}
 	}
 	return nil
 }
 
 // digestDeletion returns the deletion that is added to the digest at the end of a partition. Normally that is the
 // partition deletion. Single-row reads follow different rules; see Response.plan.
-func (re *Response) digestDeletion() Deletion {
+func (re *Response) digestDeletion() row.Deletion {
 	switch {
 	case re.rowComplete || re.deleted:
-		return Live()
+		return row.Live()
 	case re.singleRow && re.cover.Supersedes(re.deletion):
 		return re.cover
 	}
@@ -331,38 +310,33 @@ func (re *Response) digestDeletion() Deletion {
 }
 
 // begin writes the partition header and the static row.
-func (re *Response) begin(p Partition) {
+func (re *Response) begin(p row.Partition) {
 	f := re.c.FilterFor(p.Key(), re.slices)
 	// The slices may be the command's own. They are copied, because normalizeBounds changes them.
 	re.slices = append(re.slices[:0], f.Slices...)
 	re.normalizeBounds(f.Reversed)
 	re.at = 0
 	re.entered = false
-	re.open = Live()
-	re.emitted = Live()
+	re.open = row.Live()
+	re.emitted = row.Live()
 	if f.Reversed {
 		re.at = len(re.slices) - 1
 	}
 
 	re.deletion = p.Deletion()
-	re.counter.gcBefore = re.purger.gcBefore
 	re.rows = 0
 	re.rowComplete = false
 	re.cut = false
-	re.cover = Live()
+	re.cover = row.Live()
 	re.deleted = false
 	static := p.StaticRow()
 	// A partition deletion is sent even if the partition has no rows here, because other replicas may still have the
 	// rows that it covers.
 	re.nonEmpty = !re.deletion.IsLive() || static != nil
 
-	re.e, re.he = Encoding{Table: re.c.Table}, Encoding{Table: re.c.Table}
+	re.e, re.he = row.Encoding{Table: re.c.Table}, row.Encoding{Table: re.c.Table}
 	if re.o.Data {
-		var first *Unfiltered
-		if peeked, ok := p.(*peekedPartition); ok {
-			first = peeked.first
-		}
-		re.e.Timestamp, re.e.LocalTime = bases(p, first)
+		re.e.Timestamp, re.e.LocalTime = re.selection.Bases(p)
 		re.header(p.Key(), static)
 	}
 	if re.o.Digest {
@@ -372,7 +346,7 @@ func (re *Response) begin(p Partition) {
 	if static == nil {
 		return
 	}
-	if re.counter.addRow(static) {
+	if re.selection.CountRow(static) {
 		re.parts++
 	}
 	if re.o.Data {
@@ -389,11 +363,11 @@ func (re *Response) normalizeBounds(reversed bool) {
 	for i := range re.slices {
 		s := &re.slices[i]
 		end := &s.Start
-		with := byte(orderAfter)
+		with := byte(row.OrderAfter)
 		if reversed {
-			end, with = &s.End, orderBefore
+			end, with = &s.End, row.OrderBefore
 		}
-		if n := len(*end); n > 0 && (*end)[n-1] == orderRow {
+		if n := len(*end); n > 0 && (*end)[n-1] == row.OrderRow {
 			re.after = append(re.after[:0], *end...)
 			re.after[n-1] = with
 			*end = re.after
@@ -401,26 +375,26 @@ func (re *Response) normalizeBounds(reversed bool) {
 	}
 }
 
-func (re *Response) header(k Key, static *Row) {
+func (re *Response) header(k row.Key, static *row.Row) {
 	var flags byte
 	if !re.deletion.IsLive() {
-		flags |= responseDeletion
+		flags |= flagDeletion
 	}
 	if static != nil {
-		flags |= responseStatic
+		flags |= flagStatic
 	}
 	re.Data = field.AppendBlock(append(re.Data, flags), k.Bytes)
 	re.Data = types.AppendVInt(types.AppendVInt(re.Data, re.e.Timestamp), re.e.LocalTime)
-	if flags&responseDeletion != 0 {
-		re.Data = re.e.appendDeletion(re.Data, re.deletion)
+	if flags&flagDeletion != 0 {
+		re.Data = re.e.AppendDeletion(re.Data, re.deletion)
 	}
 }
 
 func (re *Response) inSlices() bool { return re.at >= 0 && re.at < len(re.slices) }
 
 // emit emits a row or marker if it is inside the slices. It returns false once u is past the last slice.
-func (re *Response) emit(u *Unfiltered, hashFrom int) bool {
-	order := u.order()
+func (re *Response) emit(u *row.Unfiltered, hashFrom int) bool {
+	order := u.Order()
 	reversed := re.c.Filter.Reversed
 	for re.inSlices() && re.pastSlice(order) {
 		re.leaveSlice()
@@ -452,19 +426,19 @@ func (re *Response) emit(u *Unfiltered, hashFrom int) bool {
 	}
 
 	if inside {
-		re.row(u.Row, hashFrom)
+		re.emitRow(u.Row, hashFrom)
 	}
 	return true
 }
 
 // emitMarker emits a marker that is inside the current slice, and ends the partition there if a limit has been reached.
-func (re *Response) emitMarker(m *Marker) {
+func (re *Response) emitMarker(m *row.Marker) {
 	next := re.open
 	// The reader learns where to resume from the last marker, so that must close a range deletion and have clustering
 	// values. The next page opens the following range deletion at the same position.
 	canEnd := re.o.EndsAtMarkers && !re.emitted.IsLive() && m.HasValues() && m.Size > 0
 	if canEnd && re.overLimit() {
-		next = Live()
+		next = row.Live()
 		re.cut = true
 	}
 	re.change(m.Bound, m.Size, m.AfterPrefix, next)
@@ -501,83 +475,62 @@ func (re *Response) leaveSlice() {
 	s := &re.slices[re.at]
 	re.entered = false
 	if re.c.Filter.Reversed {
-		re.emitBoundMarker(s.Start, s.StartValues, s.StartSize, Live())
+		re.emitBoundMarker(s.Start, s.StartValues, s.StartSize, row.Live())
 		re.at--
 	} else {
-		re.emitBoundMarker(s.End, s.EndValues, s.EndSize, Live())
+		re.emitBoundMarker(s.End, s.EndValues, s.EndSize, row.Live())
 		re.at++
 	}
 }
 
 // emitBoundMarker emits a marker at a slice bound. An empty order means that the slice is unbounded on that side.
-func (re *Response) emitBoundMarker(order, values []byte, size int, now Deletion) {
+func (re *Response) emitBoundMarker(order, values []byte, size int, now row.Deletion) {
 	if now == re.emitted {
 		return
 	}
-	bound := Clustering{Order: order, Values: values}
+	bound := row.Clustering{Order: order, Values: values}
 	if values == nil {
-		size = NoSize
+		size = row.NoSize
 	}
 	if len(order) == 0 {
 		// The slice has no bound on this side, so the marker goes at the end of the partition. It cannot belong at the
 		// start, because no range deletion is open there.
-		bound.Order, size = []byte{orderAfter}, 0
+		bound.Order, size = []byte{row.OrderAfter}, 0
 		if re.c.Filter.Reversed {
-			bound.Order = []byte{orderBefore}
+			bound.Order = []byte{row.OrderBefore}
 		}
 	}
-	re.change(bound, size, bound.Order[len(bound.Order)-1] == orderAfter, now)
+	re.change(bound, size, bound.Order[len(bound.Order)-1] == row.OrderAfter, now)
 }
 
 // change emits a marker at the given position, which makes next the open range deletion. It does nothing if next is
 // already open in the output.
-func (re *Response) change(at Clustering, size int, after bool, next Deletion) {
+func (re *Response) change(at row.Clustering, size int, after bool, next row.Deletion) {
 	if next == re.emitted {
 		return
 	}
-	re.marker = Marker{Bound: at, Size: size, AfterPrefix: after, Before: re.emitted, After: next}
+	re.marker = row.Marker{Bound: at, Size: size, AfterPrefix: after, Before: re.emitted, After: next}
 	if re.c.Filter.Reversed {
 		re.marker.Before, re.marker.After = next, re.emitted
 	}
 	re.emitted, re.nonEmpty = next, true
-	re.counter.addMarker(&re.marker)
+	re.selection.CountMarker(&re.marker)
 	if re.o.Data {
-		re.Data = re.e.appendResponseMarker(re.Data, &re.marker)
+		re.Data = re.e.AppendTrimmedMarker(re.Data, &re.marker)
 	}
 	if re.singleRow {
 		if next.Supersedes(re.cover) {
 			re.cover = next
 		}
 	} else if re.o.Digest {
-		re.hashed = re.he.appendResponseMarker(re.hashed, &re.marker)
+		re.hashed = re.he.AppendTrimmedMarker(re.hashed, &re.marker)
 	}
 }
 
-func (e *Encoding) appendResponseMarker(dst []byte, m *Marker) []byte {
-	if m.HasValues() {
-		return e.AppendMarker(dst, m)
-	}
-	flags := byte(flagMarker | flagMarkerEdge)
-	if !m.Before.IsLive() {
-		flags |= flagMarkerBefore
-	}
-	if !m.After.IsLive() {
-		flags |= flagMarkerAfter
-	}
-	dst = field.AppendBlock(append(dst, flags), m.Bound.Order)
-	if !m.Before.IsLive() {
-		dst = e.appendDeletion(dst, m.Before)
-	}
-	if !m.After.IsLive() {
-		dst = e.appendDeletion(dst, m.After)
-	}
-	return dst
-}
-
-// row emits a row, and ends the partition if a limit has been reached.
-func (re *Response) row(r *Row, hashFrom int) {
+// emitRow emits a row, and ends the partition if a limit has been reached.
+func (re *Response) emitRow(r *row.Row, hashFrom int) {
 	re.nonEmpty = true
-	live := re.counter.addRow(r)
+	live := re.selection.CountRow(r)
 	f := &re.c.Filter
 	if re.o.Data {
 		re.Data = re.e.AppendRow(re.Data, re.data.withoutValues(r, f.Regulars))
@@ -590,9 +543,9 @@ func (re *Response) row(r *Row, hashFrom int) {
 		if re.singleRow && isComplete(out, f.Regulars, re.regularsWanted, re.c.Now) {
 			key := binaryBlock(re.hashed[hashFrom:])
 			re.hashed = re.hashed[:hashFrom+key]
-			re.form.out.Deletion = Live()
+			re.form.out.Deletion = row.Live()
 			re.form.out.Complex = nil
-			out.Deletion = Live()
+			out.Deletion = row.Live()
 			out.Complex = nil
 			re.rowComplete = true
 		}
@@ -613,11 +566,11 @@ func (re *Response) row(r *Row, hashFrom int) {
 	// Close any open range deletion just past the row. The next page reopens it.
 	at := append(re.after[:0], r.Clustering.Order...)
 	re.after = at
-	at[len(at)-1] = orderAfter
+	at[len(at)-1] = row.OrderAfter
 	if f.Reversed {
-		at[len(at)-1] = orderBefore
+		at[len(at)-1] = row.OrderBefore
 	}
-	re.change(Clustering{Order: at, Values: r.Clustering.Values}, len(re.c.Table.Clustering), !f.Reversed, Live())
+	re.change(row.Clustering{Order: at, Values: r.Clustering.Values}, len(re.c.Table.Clustering), !f.Reversed, row.Live())
 }
 
 // binaryBlock returns the encoded size of the length-prefixed block at the start of b.
@@ -627,7 +580,7 @@ func binaryBlock(b []byte) int {
 }
 
 // onlyRow reports whether slices select exactly the row with this order.
-func onlyRow(slices []Slice, order []byte) bool {
+func onlyRow(slices []row.Slice, order []byte) bool {
 	if len(slices) != 1 {
 		return false
 	}
@@ -638,17 +591,17 @@ func onlyRow(slices []Slice, order []byte) bool {
 }
 
 // isComplete reports whether r has a live row marker and a cell for every requested column.
-func isComplete(r *Row, mask []bool, wants int, now int64) bool {
+func isComplete(r *row.Row, mask []bool, wants int, now int64) bool {
 	if !r.Liveness.IsLive(now) {
 		return false
 	}
 	have := 0
 	for i := range r.Cells {
 		c := &r.Cells[i]
-		if !wanted(mask, int(c.Column)) {
+		if !row.IsRequested(mask, int(c.Column)) {
 			continue
 		}
-		if c.Flags&CounterCell != 0 {
+		if c.Flags&row.CounterCell != 0 {
 			return false
 		}
 		have++
@@ -656,32 +609,39 @@ func isComplete(r *Row, mask []bool, wants int, now int64) bool {
 	return have >= wants
 }
 
+// scratchRow holds a changed copy of a row, until the next copy is made.
+type scratchRow struct {
+	out     row.Row
+	cells   []row.Cell
+	complex []row.ComplexDeletion
+}
+
 // withoutValues returns r without the values of unrequested columns. Their cells remain, because they may be what makes
 // the row live.
-func (p *purgedRow) withoutValues(r *Row, mask []bool) *Row {
+func (s *scratchRow) withoutValues(r *row.Row, mask []bool) *row.Row {
 	if mask == nil || len(r.Cells) == 0 {
 		return r
 	}
-	p.out = *r
-	p.cells = append(p.cells[:0], r.Cells...)
-	for i := range p.cells {
-		if c := &p.cells[i]; !mask[c.Column] && c.Flags&Tombstone == 0 {
+	s.out = *r
+	s.cells = append(s.cells[:0], r.Cells...)
+	for i := range s.cells {
+		if c := &s.cells[i]; !mask[c.Column] && c.Flags&row.Tombstone == 0 {
 			c.Value = nil
 		}
 	}
-	p.out.Cells = p.cells
-	return &p.out
+	s.out.Cells = s.cells
+	return &s.out
 }
 
 // digested returns the parts of r that go into the digest, which are those that can affect a read of the requested
 // columns. A cell of another column matters only because it keeps the row alive. It is omitted if the row has a live
 // marker that is at least as new, because the row then stays alive at least as long without the cell.
-func (p *purgedRow) digested(r *Row, mask []bool, now int64) *Row {
-	p.out = *r
+func (s *scratchRow) digested(r *row.Row, mask []bool, now int64) *row.Row {
+	s.out = *r
 	if mask == nil {
-		return &p.out
+		return &s.out
 	}
-	p.cells, p.complex = p.cells[:0], p.complex[:0]
+	s.cells, s.complex = s.cells[:0], s.complex[:0]
 	marked := r.Liveness.IsLive(now)
 	for i := range r.Cells {
 		c := r.Cells[i]
@@ -691,13 +651,13 @@ func (p *purgedRow) digested(r *Row, mask []bool, now int64) *Row {
 			}
 			c.Value = nil
 		}
-		p.cells = append(p.cells, c)
+		s.cells = append(s.cells, c)
 	}
 	for _, d := range r.Complex {
 		if mask[d.Column] || !marked || d.Deletion.Timestamp > r.Liveness.Timestamp {
-			p.complex = append(p.complex, d)
+			s.complex = append(s.complex, d)
 		}
 	}
-	p.out.Cells, p.out.Complex = p.cells, p.complex
-	return &p.out
+	s.out.Cells, s.out.Complex = s.cells, s.complex
+	return &s.out
 }
