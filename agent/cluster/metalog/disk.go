@@ -194,7 +194,8 @@ func (l *Log) recover() error {
 		return l.compact(r.state, r.history)
 	}
 
-	if l.file, err = l.fs.OpenReadWrite(l.path(r.name)); err != nil {
+	l.file, err = l.fs.OpenReadWrite(l.path(r.name))
+	if err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}
 	// A crashed process may have left entries only in the page cache. Make them durable before relying on them.
@@ -214,7 +215,8 @@ type replayed struct {
 
 // load replays the snapshot and the log, and writes nothing. With an error, it returns the part that was readable.
 func (l *Log) load() (r replayed, err error) {
-	if r.state, r.history, err = l.readSnapshot(); err != nil {
+	r.state, r.history, err = l.readSnapshot()
+	if err != nil {
 		return r, err
 	}
 	names, err := l.logNames()
@@ -227,7 +229,8 @@ func (l *Log) load() (r replayed, err error) {
 			return r, err
 		}
 		r.name = names[0]
-		if r.state, r.history, r.isTorn, err = l.replay(r.name, r.state, r.history); err != nil {
+		r.state, r.history, r.isTorn, err = l.replay(r.name, r.state, r.history)
+		if err != nil {
 			return r, err
 		}
 	}
@@ -242,12 +245,13 @@ func (l *Log) readSnapshot() (*meta.State, history, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return none, history{}, nil
 	}
-	if errors.Is(err, vfs.ErrCorrupt) || (err == nil && len(b) < hashSize) {
-		return none, history{}, fmt.Errorf("cluster: %s is %w: checksum or header mismatch", name, ErrCorrupt)
-	}
-	if err != nil {
+	if err != nil && !errors.Is(err, vfs.ErrCorrupt) {
 		return none, history{}, fmt.Errorf("cluster: %w", err)
 	}
+	if err != nil || len(b) < hashSize {
+		return none, history{}, fmt.Errorf("cluster: %s is %w: checksum or header mismatch", name, ErrCorrupt)
+	}
+
 	s, err := l.cfg.decode(b[hashSize:], l.cfg.Local)
 	if errors.Is(err, meta.ErrLevel) {
 		return none, history{}, fmt.Errorf("cluster: %s: %w", name, err)
@@ -462,13 +466,15 @@ func isTorn(b []byte, at, size int) bool {
 // create starts a new log file for entries from epoch first on.
 func (l *Log) create(first meta.Epoch) error {
 	name := l.path(logName(first))
-	err := vfs.WriteFile(l.fs, name, []byte(logHeader))
-	if err == nil {
-		l.file, err = l.fs.OpenReadWrite(name)
+	if err := vfs.WriteFile(l.fs, name, []byte(logHeader)); err != nil {
+		return fmt.Errorf("cluster: %w", err)
 	}
+	file, err := l.fs.OpenReadWrite(name)
 	if err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}
+
+	l.file = file
 	l.entries = 0
 	l.logBytes.Store(int64(logHeaderSize))
 	return nil
@@ -480,16 +486,19 @@ func (l *Log) append(entries []entry) error {
 	for _, e := range entries {
 		b = appendFrame(b, uint64(e.Epoch), e.Hash[:], e.Payload)
 	}
-	_, err := l.file.Write(b)
-	if err == nil {
-		err = l.file.Sync()
-	}
-	if err != nil {
+	if err := writeAndSync(l.file, b); err != nil {
 		return fmt.Errorf("cluster: append epoch %d: %w", entries[0].Epoch, err)
 	}
 	l.entries += len(entries)
 	l.logBytes.Add(int64(len(b)))
 	return nil
+}
+
+func writeAndSync(f vfs.File, b []byte) error {
+	if _, err := f.Write(b); err != nil {
+		return err
+	}
+	return f.Sync()
 }
 
 // compact writes a snapshot of s, which covers all entries of h, and starts a new log file. The old file is removed

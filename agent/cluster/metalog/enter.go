@@ -268,16 +268,22 @@ func (l *Log) enterRound(ctx context.Context) error {
 	switch todo.step {
 	case joins:
 		todo.why, err = l.joinBy(ctx, statuses[todo.at].addr)
+		if err != nil {
+			return err
+		}
 	case founds:
-		var may bool
-		if may, err = l.requestPromises(ctx, me); err == nil && may {
+		may, err := l.requestPromises(ctx, me)
+		if err != nil {
+			return err
+		}
+		if may {
 			return l.found()
 		}
 		todo.why = "not enough seeds have agreed yet that this node creates the cluster"
 	}
 
-	if err != nil || ctx.Err() != nil || l.State().Node(l.self) != nil {
-		return err
+	if ctx.Err() != nil || l.State().Node(l.self) != nil {
+		return nil //nolint:nilerr // the node is being stopped, or has joined
 	}
 	l.loop.waiting(todo.why)
 	pause.For(ctx, entryPause)
@@ -402,19 +408,25 @@ func (l *Log) readPromise() (p promise, err error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return p, nil
 	}
-	if err == nil {
-		err = codec.DecodeExact(b, &p)
-	} else if !errors.Is(err, vfs.ErrCorrupt) {
-		return p, fmt.Errorf("cluster: %w", err)
+	if errors.Is(err, vfs.ErrCorrupt) {
+		return p, errCorruptPromise(name, err)
 	}
 	if err != nil {
-		return p, fmt.Errorf("cluster: %s is corrupt: %w; remove it if no node with this seed list is in a cluster",
-			name, err)
+		return p, fmt.Errorf("cluster: %w", err)
 	}
+	if err := codec.DecodeExact(b, &p); err != nil {
+		return p, errCorruptPromise(name, err)
+	}
+
 	if seeds := l.seeds.Load(); len(seeds.unresolved) == 0 && p.Seeds != seedsHash(seeds.addresses) {
 		return promise{}, nil
 	}
 	return p, nil
+}
+
+func errCorruptPromise(name string, cause error) error {
+	return fmt.Errorf("cluster: %s is corrupt: %w; remove it if no node with this seed list is in a cluster",
+		name, cause)
 }
 
 func (l *Log) dropPromise() error {
@@ -484,11 +496,12 @@ func (l *Log) joinBy(ctx context.Context, seed helenus.Endpoint) (why string, er
 func (l *Log) joining(ctx context.Context, s *meta.State) (meta.Change, error) {
 	if l.toReplace(s).given() && s.Node(l.self) == nil {
 		change, err := l.replacing(ctx, s, l.toReplace(s), l.cfg.Node)
-		if err == nil {
-			l.cfg.Log.Info("replacing a dead node", "replaces", change.Replaces, "address",
-				s.Node(change.Replaces).Broadcast)
+		if err != nil {
+			return nil, err
 		}
-		return change, err
+		l.cfg.Log.Info("replacing a dead node", "replaces", change.Replaces, "address",
+			s.Node(change.Replaces).Broadcast)
+		return change, nil
 	}
 
 	node, err := l.node(s)
@@ -586,17 +599,23 @@ func (l *Log) refresh(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		for _, c := range changes {
-			if _, err = l.Commit(ctx, c); err != nil {
-				break
-			}
-		}
+		err = l.commitEach(ctx, changes)
 		if err == nil {
 			return nil
 		}
 		if ctx.Err() == nil {
 			l.cfg.Log.Warn("cannot update this node's entry in the metadata; retrying", "error", err)
 			pause.For(ctx, l.cfg.PollInterval)
+		}
+	}
+	return nil
+}
+
+// commitEach commits changes in order, and stops at the first that fails.
+func (l *Log) commitEach(ctx context.Context, changes []meta.Change) error {
+	for _, c := range changes {
+		if _, err := l.Commit(ctx, c); err != nil {
+			return err
 		}
 	}
 	return nil

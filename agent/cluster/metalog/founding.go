@@ -67,7 +67,8 @@ func planEntry(me *nodeInfo, statuses []seedStatus) (plan, error) {
 	if !slices.Contains(me.Seeds, me.Addr) {
 		return plan{why: "no seed is in a cluster yet, and only a seed can create one: " + missing(me, statuses)}, nil
 	}
-	lowest, agreeing := me.Host, map[helenus.HostID]bool{me.Host: true}
+	lowest := me.Host
+	agreeing := map[helenus.HostID]bool{me.Host: true}
 	for _, s := range statuses {
 		if s.info != nil && checkAgreement(me, s.info) == nil {
 			agreeing[s.info.Host] = true

@@ -61,7 +61,8 @@ const (
 func (lo *loop) followGroup() {
 	s := lo.l.State()
 	want := len(s.Voters) > 1 && s.IsVoter(lo.l.self)
-	if lo.group != nil && (!want || lo.group.id != s.Group || lo.abstains) {
+	mustLeave := lo.group != nil && (!want || lo.group.id != s.Group || lo.abstains)
+	if mustLeave {
 		lo.group.close()
 		lo.group = nil
 		if err := lo.l.dropRaft(s.Group); err != nil {
@@ -265,12 +266,13 @@ func (g *group) save(rd *raft.Ready) error {
 		}
 		g.applied, g.appliedTerm = r.Base.GetMetadata().GetIndex(), r.Base.GetMetadata().GetTerm()
 	}
-	err := g.mem.Append(rd.Entries)
-	if err == nil && r.Hard != nil {
-		err = g.mem.SetHardState(r.Hard)
-	}
-	if err != nil {
+	if err := g.mem.Append(rd.Entries); err != nil {
 		return fmt.Errorf("cluster: raft: %w", err)
+	}
+	if r.Hard != nil {
+		if err := g.mem.SetHardState(r.Hard); err != nil {
+			return fmt.Errorf("cluster: raft: %w", err)
+		}
 	}
 	return nil
 }
@@ -331,25 +333,31 @@ func (g *group) compactLog() {
 		return
 	}
 
-	base, err := g.mem.CreateSnapshot(to, nil, g.p.l.published.Load().history.end().appendTo(nil))
-	if err == nil {
-		err = g.mem.Compact(to)
-	}
-	if err == nil {
-		last, _ := g.mem.LastIndex() // never fails
-		r := raftRecord{Base: base}
-		r.Hard, _, _ = g.mem.InitialState()
-		if last > to {
-			r.Entries, err = g.mem.Entries(to+1, last+1, 1<<62)
-		}
-		if err == nil {
-			err = g.file.rewrite(&r)
-		}
-	}
-
-	if err != nil {
+	if err := g.compactTo(to); err != nil {
 		g.p.halt(fmt.Errorf("cluster: raft: %w", err))
 	}
+}
+
+// compactTo replaces the raft entries up to an index by a snapshot, in memory and in the file.
+func (g *group) compactTo(index uint64) error {
+	base, err := g.mem.CreateSnapshot(index, nil, g.p.l.published.Load().history.end().appendTo(nil))
+	if err != nil {
+		return err
+	}
+	if err := g.mem.Compact(index); err != nil {
+		return err
+	}
+
+	last, _ := g.mem.LastIndex() // never fails
+	r := raftRecord{Base: base}
+	r.Hard, _, _ = g.mem.InitialState()
+	if last > index {
+		r.Entries, err = g.mem.Entries(index+1, last+1, 1<<62)
+		if err != nil {
+			return err
+		}
+	}
+	return g.file.rewrite(&r)
 }
 
 // raftCall is a raft message in flight.
@@ -363,7 +371,8 @@ type raftCall struct {
 func (g *group) send(m *raftpb.Message) {
 	l := g.p.l
 	c := &raftCall{g: g, to: m.GetTo(), snap: m.Snapshot != nil}
-	c.Verb, c.Owner = verbRaft, c
+	c.Verb = verbRaft
+	c.Owner = c
 	c.Request = &raftMessage{Group: g.id, Epoch: l.State().Epoch, Body: m}
 	g.p.transport.Load().wire.Call(l.target(g.host(c.to)), &c.Call)
 }
@@ -371,22 +380,21 @@ func (g *group) send(m *raftpb.Message) {
 // CallDone implements wire.CallOwner.
 func (c *raftCall) CallDone(*wire.Call) {
 	g := c.g
-	taken := false
-	epoch := meta.Epoch(0)
-	if a, ok := c.Response.(*raftResponse); c.Err == nil && ok {
-		taken, epoch = a.Taken, a.Epoch
-	}
 	failed := c.Err != nil
+	var response raftResponse
+	if a, ok := c.Response.(*raftResponse); ok && !failed {
+		response = *a
+	}
 	g.p.post(func() {
-		if epoch > 0 {
-			g.p.pull.noteEpoch(g.p, g.p.l.target(g.host(c.to)), epoch)
+		if response.Epoch > 0 {
+			g.p.pull.noteEpoch(g.p, g.p.l.target(g.host(c.to)), response.Epoch)
 		}
 		if g.p.group != g {
 			return
 		}
 		g.guard(func() {
 			switch {
-			case c.snap && taken:
+			case c.snap && response.Taken:
 				g.node.ReportSnapshot(c.to, raft.SnapshotFinish)
 			case c.snap:
 				g.node.ReportSnapshot(c.to, raft.SnapshotFailure)

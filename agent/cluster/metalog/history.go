@@ -92,7 +92,8 @@ func (h history) end() point {
 func (h history) with(e entry) history {
 	h.entries = append(h.entries, e)
 	h.size += len(e.Payload)
-	if (len(h.entries) <= historyEntriesMax && h.size <= historyBytesMax) || len(h.entries) == 1 {
+	fits := len(h.entries) <= historyEntriesMax && h.size <= historyBytesMax
+	if fits || len(h.entries) == 1 {
 		return h
 	}
 	cut := len(h.entries) / 2

@@ -66,7 +66,8 @@ func (c betterCopy) OpenRead(name string) (vfs.File, error) {
 	second, _ := readIfThere(c.FS, c.second(name))
 
 	base := filepath.Base(name)
-	if second != nil && (first == nil || validBytes(base, second) > validBytes(base, first)) {
+	secondIsBetter := second != nil && (first == nil || validBytes(base, second) > validBytes(base, first))
+	if secondIsBetter {
 		name = c.second(name)
 	}
 	return c.FS.OpenRead(name)
@@ -118,7 +119,8 @@ func (survey *Survey) Responds(ctx context.Context, host helenus.HostID) bool {
 // CheckRejoin returns why the cluster would not admit a new node with this one's configuration in the place of host.
 // If host is no member, the node would replace none. State must not be nil.
 func (survey *Survey) CheckRejoin(ctx context.Context, host helenus.HostID) error {
-	l, s := survey.l, survey.State
+	l := survey.l
+	s := survey.State
 	c, err := l.takeCensus(ctx, s)
 	if err != nil {
 		return errors.New("the metadata has just changed; run the command again")

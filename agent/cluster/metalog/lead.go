@@ -52,7 +52,7 @@ func (g *group) pump() {
 	for len(g.queue) > 0 && g.proposed == 0 && g.leads() {
 		head := &g.queue[0]
 		_, e, err := g.p.l.evaluate(head.prop)
-		if err == nil && e.Epoch != 0 {
+		if addsEntry := err == nil && e.Epoch != 0; addsEntry {
 			if err := g.node.Propose(encodeRaftEntry(e)); err != nil {
 				g.dropQueue()
 				return
@@ -109,7 +109,8 @@ func (g *group) settleProposed() {
 // retries with the same id, so it is not applied twice.
 func (g *group) dropQueue() {
 	queue := g.queue
-	g.queue, g.proposed = nil, 0
+	g.queue = nil
+	g.proposed = 0
 	for _, s := range queue {
 		s.answer(g.p.redirect())
 	}

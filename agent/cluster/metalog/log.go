@@ -200,7 +200,8 @@ func Open(fs vfs.FS, cfg Config) (_ *Log, err error) {
 	l := &Log{fs: both, unmirrored: fs, cfg: cfg, joined: make(chan struct{})}
 	l.loop.init(l)
 	l.SetSeeds(cfg.Seeds, cfg.UnresolvedSeeds)
-	if l.lock, err = fs.Lock(vfs.Join(cfg.Dir, "lock")); err != nil {
+	l.lock, err = fs.Lock(vfs.Join(cfg.Dir, "lock"))
+	if err != nil {
 		return nil, fmt.Errorf("cluster: %w", err)
 	}
 	defer func() {
@@ -212,7 +213,8 @@ func Open(fs vfs.FS, cfg Config) (_ *Log, err error) {
 	if err = l.reconcile(both); err != nil {
 		return nil, fmt.Errorf("cluster: compare the two copies of the metadata: %w", err)
 	}
-	if l.self, err = l.identity(); err != nil {
+	l.self, err = l.identity()
+	if err != nil {
 		return nil, err
 	}
 	l.cfg.Node.HostID = l.self
@@ -349,13 +351,16 @@ func (l *Log) evaluate(p *proposal) (*meta.State, entry, error) {
 	if !complete {
 		return nil, entry{}, errOutcomeUnknown
 	}
-	// The proposer has checked an older State, and concurrent changes may add up.
+
 	c, err := meta.DecodeChange(p.Change)
-	if err == nil {
-		if err := meta.CheckProposal(pub.state, c); err != nil {
-			return nil, entry{}, err
-		}
+	if err != nil {
+		return nil, entry{}, err
 	}
+	// The proposer has checked an older State, and concurrent changes may add up.
+	if err := meta.CheckProposal(pub.state, c); err != nil {
+		return nil, entry{}, err
+	}
+
 	next, err := l.cfg.apply(pub.state, p.Change)
 	if err != nil || next == pub.state {
 		return next, entry{}, err
@@ -396,14 +401,15 @@ func (l *Log) extend(entries []entry) error {
 		return unwritable
 	}
 
-	err := unwritable
-	if err == nil {
-		err = l.appendAndPublish(s, h, fresh)
-	}
-	if err != nil {
+	if unwritable != nil {
 		l.unstored.Store(s)
+		return unwritable
 	}
-	return err
+	if err := l.appendAndPublish(s, h, fresh); err != nil {
+		l.unstored.Store(s)
+		return err
+	}
+	return nil
 }
 
 // appendAndPublish makes entries durable and then publishes s, the State after them. The caller holds writeMu.
@@ -489,22 +495,34 @@ func (l *Log) checkNewest(ctx context.Context, lost []helenus.HostID) error {
 	if err != nil {
 		return err
 	}
+	if !abstains {
+		_, err := l.takeCensus(ctx, l.State())
+		return err
+	}
 
 	deadline := time.Now().Add(membersWait)
 	for {
-		c, err := l.takeCensus(ctx, l.State())
-		if !abstains {
-			return err
+		err := l.checkEveryMember(ctx, lost)
+		if err == nil {
+			return nil
 		}
-
-		if awaited := c.silentExcept(lost); err == nil && len(awaited) > 0 {
-			err = helenus.Invalid("these members do not respond, and may have newer metadata: %s; start them and "+
-				"run the command again, or name each with --lost if it is permanently lost", abridge(awaited))
-		}
-		if err == nil || time.Now().After(deadline) || !pause.For(ctx, entryPause) {
+		if time.Now().After(deadline) || !pause.For(ctx, entryPause) {
 			return err
 		}
 	}
+}
+
+// checkEveryMember returns an error if another member has newer metadata, or does not respond and is not among lost.
+func (l *Log) checkEveryMember(ctx context.Context, lost []helenus.HostID) error {
+	c, err := l.takeCensus(ctx, l.State())
+	if err != nil {
+		return err
+	}
+	if awaited := c.silentExcept(lost); len(awaited) > 0 {
+		return helenus.Invalid("these members do not respond, and may have newer metadata: %s; start them and "+
+			"run the command again, or name each with --lost if it is permanently lost", abridge(awaited))
+	}
+	return nil
 }
 
 // becomeSoleVoter is Recover without its checks.

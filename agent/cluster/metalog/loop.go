@@ -135,14 +135,19 @@ func (lo *loop) begin() (err error) {
 	lo.dead = make(map[helenus.HostID]time.Time)
 	// Start from the clock, so that round numbers keep increasing across restarts.
 	lo.entry.round = uint64(time.Now().UnixNano())
-	if lo.entry.promise, err = lo.l.readPromise(); err != nil {
+
+	lo.entry.promise, err = lo.l.readPromise()
+	if err != nil {
 		return err
 	}
-	if lo.abstains, err = lo.l.abstains(); err != nil {
+	lo.abstains, err = lo.l.abstains()
+	if err != nil {
 		return err
 	}
+
 	lo.mu.Lock()
-	lo.queue, lo.running = nil, true
+	lo.queue = nil
+	lo.running = true
 	lo.mu.Unlock()
 	return nil
 }
@@ -189,7 +194,8 @@ func (lo *loop) take(goOn bool) []func() {
 	lo.mu.Lock()
 	defer lo.mu.Unlock()
 	queue := lo.queue
-	lo.queue, lo.running = nil, goOn
+	lo.queue = nil
+	lo.running = goOn
 	return queue
 }
 
@@ -254,12 +260,14 @@ func (lo *loop) alive(id helenus.HostID) bool {
 
 // chooseVoters replaces voters that are dead, leaving or badly spread. Only the leader or sole voter acts.
 func (lo *loop) chooseVoters() {
-	l, s := lo.l, lo.l.State()
+	l := lo.l
+	s := l.State()
 	alone := l.isSoleVoter()
 	if lo.choosing {
 		return
 	}
-	if !alone && (lo.group == nil || !lo.group.leads()) {
+	decides := alone || (lo.group != nil && lo.group.leads())
+	if !decides {
 		clear(lo.dead)
 		return
 	}

@@ -135,8 +135,9 @@ func (l *Log) reconcile(m mirror) error {
 			return errors.Join(errA, errB)
 		}
 
+		bothReadable := errA == nil && errB == nil && a != nil && b != nil
 		switch {
-		case errA == nil && errB == nil && a != nil && b != nil && bytes.Equal(a, b):
+		case bothReadable && bytes.Equal(a, b):
 		case a != nil && validBytes(name, a) >= validBytes(name, b):
 			if isCorrupt(name, b) {
 				l.cfg.Log.Warn("rewrote the corrupt second copy of a metadata file", "file", m.second(path))
@@ -207,7 +208,8 @@ func validBytes(name string, b []byte) int {
 			return 0
 		}
 	case strings.HasPrefix(name, raftPrefix):
-		if header = raftHeaderSize; len(b) < header {
+		header = raftHeaderSize
+		if len(b) < header {
 			return 0
 		}
 		if group := meta.GroupID(b[8:24]); raftName(group) != name || !bytes.HasPrefix(b, raftHeader(group)) {

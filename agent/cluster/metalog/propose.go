@@ -66,10 +66,13 @@ func (l *Log) Depart(ctx context.Context, erased bool) error {
 		return err
 	}
 	out, err := l.propose(ctx, p, l.State)
-	if err == nil && out.Verdict == refused {
+	if err != nil {
+		return err
+	}
+	if out.Verdict == refused {
 		return out.err()
 	}
-	return err
+	return nil
 }
 
 // propose finds the leader and sends it the proposal, retrying until CommitTimeout. view returns the State whose voters
@@ -96,8 +99,9 @@ func (l *Log) propose(ctx context.Context, p *proposal, view func() *meta.State)
 			if ok {
 				return out, nil
 			}
-			if limited.Err() != nil || (t.hint != (helenus.HostID{}) && t.hint != id) {
-				break // a voter has named the leader
+			namesOtherLeader := t.hint != (helenus.HostID{}) && t.hint != id
+			if limited.Err() != nil || namesOtherLeader {
+				break
 			}
 		}
 

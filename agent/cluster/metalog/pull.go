@@ -60,8 +60,8 @@ func (pu *puller) noteEpoch(p *loop, from wire.Target, e meta.Epoch) {
 // PollInterval, so that metadata spreads even without gossip.
 func (pu *puller) tick(p *loop) {
 	s := p.l.State()
-	if pu.pending != nil || s.Node(p.l.self) == nil ||
-		(pu.best <= s.Epoch && time.Since(pu.polled) < p.l.cfg.PollInterval) {
+	isDue := pu.best > s.Epoch || time.Since(pu.polled) >= p.l.cfg.PollInterval
+	if pu.pending != nil || s.Node(p.l.self) == nil || !isDue {
 		return
 	}
 	pu.polled = time.Now()
@@ -117,35 +117,50 @@ func (d *download) next(req *pullRequest) {
 }
 
 func (pu *puller) answered(p *loop, to wire.Target, req *pullRequest, a response[pullResponse]) {
-	err := a.err
-	before := p.l.State().Epoch
-	if err == nil && p.diverged == nil {
-		err = pu.use(p, req, &a.value)
-	}
-	if err != nil {
-		pu.download = nil
-		if kind := wire.KindOf(err); kind == wire.Unreachable || kind == wire.Timeout {
-			return // the next tick tries another node
-		}
-		pu.best = 0
-		if pu.problem == nil || pu.problem.Error() != err.Error() {
-			p.l.cfg.Log.Warn("cannot apply metadata from peer", "node", to.String(), "error", err)
-		}
-		pu.problem = err
+	if a.err != nil {
+		pu.failed(p, to, a.err)
 		return
 	}
+
+	before := p.l.State().Epoch
+	if p.diverged == nil {
+		if err := pu.use(p, req, &a.value); err != nil {
+			pu.failed(p, to, err)
+			return
+		}
+	}
 	pu.problem = nil
-	if a.value.Epoch > p.l.State().Epoch && (pu.download != nil || p.l.State().Epoch > before) {
+
+	now := p.l.State().Epoch
+	madeProgress := pu.download != nil || now > before
+	if a.value.Epoch > now && madeProgress {
 		pu.ask(p, to)
 	}
+}
+
+// failed handles a pull that got no response, or one that could not be used.
+func (pu *puller) failed(p *loop, to wire.Target, err error) {
+	pu.download = nil
+	if kind := wire.KindOf(err); kind == wire.Unreachable || kind == wire.Timeout {
+		return // the next tick tries another node
+	}
+
+	pu.best = 0
+	if pu.problem == nil || pu.problem.Error() != err.Error() {
+		p.l.cfg.Log.Warn("cannot apply metadata from peer", "node", to.String(), "error", err)
+	}
+	pu.problem = err
 }
 
 // use applies a response. If it fails, nothing has changed.
 func (pu *puller) use(p *loop, req *pullRequest, a *pullResponse) error {
 	l := p.l
 	entries, whole, err := l.read(req, a, &pu.download)
-	if err != nil || (len(entries) == 0 && whole == nil) {
+	if err != nil {
 		return err
+	}
+	if len(entries) == 0 && whole == nil {
+		return nil
 	}
 
 	l.writeMu.Lock()
@@ -164,7 +179,8 @@ func (pu *puller) use(p *loop, req *pullRequest, a *pullResponse) error {
 
 	h := historyAt(a.Snapshot, a.Points)
 	f := pub.history.forkFrom(h.points())
-	if p.diverged = checkHistory(pub.state, whole, f); p.diverged != nil {
+	p.diverged = checkHistory(pub.state, whole, f)
+	if p.diverged != nil {
 		return p.diverged
 	}
 	if f != nil {
@@ -187,7 +203,10 @@ func (l *Log) checkSnapshot(have, whole *meta.State) error {
 	}
 	me := have.Node(l.self)
 	then := whole.Node(l.self)
-	if me != nil && then != nil && (then.Datacenter != me.Datacenter || then.Rack != me.Rack) {
+	if me == nil || then == nil {
+		return nil
+	}
+	if then.Datacenter != me.Datacenter || then.Rack != me.Rack {
 		return errors.New("cluster: the snapshot does not match this node's registration")
 	}
 	return nil
@@ -216,13 +235,15 @@ func (l *Log) read(req *pullRequest, a *pullResponse, coming **download) ([]entr
 		d = &download{at: a.Snapshot, total: a.Total}
 		*coming = d
 	}
-	if a.Offset != uint64(len(d.b)) || a.Total != d.total || a.Total > snapshotSizeMax || len(a.Piece) == 0 ||
-		uint64(len(d.b)+len(a.Piece)) > d.total {
+	isNext := a.Offset == uint64(len(d.b)) && a.Total == d.total && len(a.Piece) > 0
+	fits := a.Total <= snapshotSizeMax && uint64(len(d.b)+len(a.Piece)) <= d.total
+	if !isNext || !fits {
 		*coming = nil
 		return nil, nil, fmt.Errorf("cluster: snapshot of %d bytes has an unexpected chunk at offset %d", a.Total,
 			a.Offset)
 	}
-	if d.b = append(d.b, a.Piece...); uint64(len(d.b)) < d.total {
+	d.b = append(d.b, a.Piece...)
+	if uint64(len(d.b)) < d.total {
 		return nil, nil, nil
 	}
 
@@ -275,7 +296,8 @@ func (lo *loop) answerPull(req *pullRequest) (*pullResponse, error) {
 	case isPrefix:
 		size := 0
 		for _, e := range entries {
-			if size += len(e.Payload); size > pieceBytes && len(out.Entries) > 0 {
+			size += len(e.Payload)
+			if size > pieceBytes && len(out.Entries) > 0 {
 				break
 			}
 			out.Entries = append(out.Entries, e)

@@ -91,14 +91,24 @@ func (l *Log) openRaft(group meta.GroupID) (*raftFile, *raft.MemoryStorage, erro
 	}
 	if torn {
 		err = f.rewrite(&all)
-	} else if f.file, err = l.fs.OpenReadWrite(l.path(f.name)); err == nil {
-		// A crashed process may have left records only in the page cache.
-		err = f.file.Sync()
+	} else {
+		err = f.reopen()
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("cluster: %w", err)
 	}
 	return f, memoryOf(&all, len(l.State().Voters)), nil
+}
+
+// reopen opens the existing file for appending.
+func (f *raftFile) reopen() error {
+	file, err := f.l.fs.OpenReadWrite(f.l.path(f.name))
+	if err != nil {
+		return err
+	}
+	f.file = file
+	// A crashed process may have left records only in the page cache.
+	return f.file.Sync()
 }
 
 // replay merges the records of a file.
@@ -183,11 +193,7 @@ func memoryOf(r *raftRecord, voters int) *raft.MemoryStorage {
 // save makes a record durable.
 func (f *raftFile) save(r *raftRecord) error {
 	b := appendFrame(nil, f.frames+1, r.append(nil))
-	_, err := f.file.Write(b)
-	if err == nil {
-		err = f.file.Sync()
-	}
-	if err != nil {
+	if err := writeAndSync(f.file, b); err != nil {
 		return fmt.Errorf("cluster: %s: %w", f.l.path(f.name), err)
 	}
 	f.frames++
@@ -202,10 +208,12 @@ func (f *raftFile) rewrite(r *raftRecord) error {
 		return fmt.Errorf("cluster: %w", err)
 	}
 	f.close()
-	var err error
-	if f.file, err = f.l.fs.OpenReadWrite(f.l.path(f.name)); err != nil {
+	file, err := f.l.fs.OpenReadWrite(f.l.path(f.name))
+	if err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}
+
+	f.file = file
 	f.frames = 1
 	f.bytes = len(b)
 	return nil

@@ -35,20 +35,32 @@ func (m *raftMessage) Decode(data []byte) error {
 	if err := codec.Decode(data, m); err != nil {
 		return err
 	}
-	switch b, kind := m.Body, m.Body.GetType(); {
+
+	b := m.Body
+	kind := b.GetType()
+	switch {
 	case kind < 0 || kind >= 32 || 1<<kind&raftTypes == 0 || len(b.Responses) > 0:
 		return fmt.Errorf("cluster: unexpected raft message of type %d", kind)
 	case (kind == raftpb.MsgSnap) != (b.Snapshot != nil):
 		return fmt.Errorf("cluster: raft message %s has a missing or unexpected snapshot", kind)
-	case len(b.Entries) > 0 && (kind != raftpb.MsgApp || b.Entries[0].GetIndex() != b.GetIndex()+1):
+	case hasUnexpectedEntries(b):
 		return fmt.Errorf("cluster: raft message %s has unexpected entries", kind)
 	}
 	return validateRaft(m.Body.Snapshot, m.Body.Entries)
 }
 
+// hasUnexpectedEntries reports whether m has entries although it is no append, or entries that do not follow its index.
+func hasUnexpectedEntries(m *raftpb.Message) bool {
+	if len(m.Entries) == 0 {
+		return false
+	}
+	return m.GetType() != raftpb.MsgApp || m.Entries[0].GetIndex() != m.GetIndex()+1
+}
+
 // validateRaft checks that a decoded snapshot and decoded entries meet raft's assumptions. snapshot may be nil.
 func validateRaft(snapshot *raftpb.Snapshot, entries []*raftpb.Entry) error {
-	if snapshot != nil && (snapshot.Metadata == nil || len(snapshot.Data) != pointSize) {
+	isMalformed := snapshot != nil && (snapshot.Metadata == nil || len(snapshot.Data) != pointSize)
+	if isMalformed {
 		return errors.New("cluster: malformed raft snapshot")
 	}
 	for i, e := range entries {

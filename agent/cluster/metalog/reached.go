@@ -21,16 +21,22 @@ func (l *Log) reachedPath() string { return l.cfg.Dir + ".epoch" }
 // noteReached records that an epoch is durable in both copies. The caller holds writeMu.
 func (l *Log) noteReached(epoch meta.Epoch) {
 	sealed := reachedEnvelope.Seal(binary.BigEndian.AppendUint64(nil, uint64(epoch)))
-	f, err := l.unmirrored.OpenReadWrite(l.reachedPath())
-	if err == nil {
-		_, err = f.WriteAt(sealed, 0)
-		err = errors.Join(err, f.Sync(), f.Close())
-	} else if errors.Is(err, fs.ErrNotExist) {
-		err = vfs.WriteFile(l.unmirrored, l.reachedPath(), sealed)
-	}
-	if err != nil {
+	if err := l.writeReached(sealed); err != nil {
 		l.cfg.Log.Debug("cannot record the metadata epoch; retrying at the next change", "error", err)
 	}
+}
+
+// writeReached overwrites the file in place, or creates it.
+func (l *Log) writeReached(sealed []byte) error {
+	f, err := l.unmirrored.OpenReadWrite(l.reachedPath())
+	if errors.Is(err, fs.ErrNotExist) {
+		return vfs.WriteFile(l.unmirrored, l.reachedPath(), sealed)
+	}
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteAt(sealed, 0)
+	return errors.Join(err, f.Sync(), f.Close())
 }
 
 // reached returns the latest epoch that is known to have been durable on this node, or 0.

@@ -36,7 +36,8 @@ func (r Replacement) is(n *meta.Node) bool {
 	if !r.Address.IsValid() {
 		return n.HostID == r.Host
 	}
-	return n.Broadcast.Addr() == r.Address.Addr() && (r.Address.Port() == 0 || n.Broadcast.Port() == r.Address.Port())
+	portMatches := r.Address.Port() == 0 || n.Broadcast.Port() == r.Address.Port()
+	return n.Broadcast.Addr() == r.Address.Addr() && portMatches
 }
 
 // find returns the member to replace. If that member already has a replacement, it returns the replacement, which must
@@ -158,14 +159,18 @@ func (l *Log) silent(ctx context.Context, nodes []*meta.Node) (hosts []helenus.H
 		}
 	}
 	for i, n := range nodes {
-		if responses[i] != nil {
-			a := await(ctx, responses[i])
-			var refusal *wire.Error
-			if (a.err == nil && a.value.Host == n.HostID) || (errors.As(a.err, &refusal) && refusal.By == n.HostID) {
-				continue
-			}
+		if responses[i] == nil || !comesFrom(await(ctx, responses[i]), n.HostID) {
+			hosts = append(hosts, n.HostID)
 		}
-		hosts = append(hosts, n.HostID)
 	}
 	return hosts
+}
+
+// comesFrom reports whether a response or a refusal was sent by the given host.
+func comesFrom(a response[nodeInfo], host helenus.HostID) bool {
+	if a.err != nil {
+		refusal, ok := errors.AsType[*wire.Error](a.err)
+		return ok && refusal.By == host
+	}
+	return a.value.Host == host
 }

@@ -47,7 +47,8 @@ func (l *Log) handleReplayError(s *meta.State, h history, cause error) error {
 	if l.isAlone() && len(s.Nodes) < 2 {
 		return fmt.Errorf("%w, and so is its second copy", cause)
 	}
-	l.corruption, l.broken = cause, cause
+	l.corruption = cause
+	l.broken = cause
 	return nil
 }
 
@@ -153,10 +154,13 @@ func (l *Log) Abstain() error {
 // abstains reports whether this node has lost or rolled back its metadata, and has not joined a new raft group since.
 func (l *Log) abstains() (bool, error) {
 	_, err := l.fs.Stat(l.path(abstainName))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	if err != nil {
 		return false, fmt.Errorf("cluster: %w", err)
 	}
-	return err == nil, nil
+	return true, nil
 }
 
 // removeMarker removes a marker file durably, if it exists. Otherwise a power failure would undo a recovery's effect:
@@ -170,7 +174,8 @@ func (l *Log) removeMarker(name string) error {
 
 // forgotVotes reports whether this node must not vote in the current raft group.
 func (lo *loop) forgotVotes() bool {
-	return lo.abstains || (lo.lostVotesIn != (meta.GroupID{}) && lo.lostVotesIn == lo.l.State().Group)
+	lostVotes := lo.lostVotesIn != (meta.GroupID{}) && lo.lostVotesIn == lo.l.State().Group
+	return lo.abstains || lostVotes
 }
 
 // revote makes the voters form a new group if this node has lost its votes, and retries until that succeeds.
@@ -202,7 +207,11 @@ func (l *Log) recoveryProblem(ctx context.Context) string {
 
 	s := l.State()
 	c, err := l.takeCensus(ctx, s)
-	if err != nil || s.HasLiveMajority(c.canVote) || (l.isSoleVoter() && len(c.silent) == 0) {
+	if err != nil {
+		return ""
+	}
+	regroupsAlone := l.isSoleVoter() && len(c.silent) == 0
+	if s.HasLiveMajority(c.canVote) || regroupsAlone {
 		return ""
 	}
 
@@ -256,13 +265,20 @@ func (l *Log) resumeVoting(ctx context.Context) error {
 		if !l.loop.abstains || ctx.Err() != nil {
 			return
 		}
-		if failure = l.removeMarker(abstainName); failure == nil {
-			l.loop.abstains, l.loop.lostVotesIn = false, meta.GroupID{}
-			failure = l.dropRaft(l.State().Group) // the files of earlier groups
-		}
+		failure = l.loop.endAbstention()
 	}
 	if err := l.loop.do(ctx, stop); err != nil {
 		return err
 	}
 	return failure
+}
+
+// endAbstention is the part of resumeVoting that runs on the loop.
+func (lo *loop) endAbstention() error {
+	if err := lo.l.removeMarker(abstainName); err != nil {
+		return err
+	}
+	lo.abstains = false
+	lo.lostVotesIn = meta.GroupID{}
+	return lo.l.dropRaft(lo.l.State().Group) // the files of earlier groups
 }

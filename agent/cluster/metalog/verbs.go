@@ -43,7 +43,8 @@ func (l *Log) verbs() []verb {
 			func(_ helenus.HostID, m wire.Message, reply func(wire.Message, error)) {
 				promised, err := l.answerMeet(m.(*nodeInfo))
 				out := l.info()
-				out.Promised, out.Round = promised.Host, p.entry.round
+				out.Promised = promised.Host
+				out.Round = p.entry.round
 				reply(out, err)
 			}},
 		{wire.Verb{
@@ -159,11 +160,11 @@ type pendingCall[T any] struct {
 
 // CallDone implements wire.CallOwner.
 func (c *pendingCall[T]) CallDone(*wire.Call) {
-	var a response[T]
-	if a.err = c.Err; a.err == nil {
-		a.value = *any(c.Response).(*T)
+	if c.Err != nil {
+		c.end(response[T]{err: c.Err})
+		return
 	}
-	c.end(a)
+	c.end(response[T]{value: *any(c.Response).(*T)})
 }
 
 // ask calls a node. end is called exactly once, possibly before ask returns.

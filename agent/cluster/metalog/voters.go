@@ -28,7 +28,9 @@ func planVoters(s *meta.State, alive, lost func(helenus.HostID) bool) []helenus.
 			continue
 		}
 		members++
-		if (s.IsVoter(n.HostID) && !lost(n.HostID)) || (!s.IsVoter(n.HostID) && alive(n.HostID)) {
+		mayStay := s.IsVoter(n.HostID) && !lost(n.HostID)
+		mayEnter := !s.IsVoter(n.HostID) && alive(n.HostID)
+		if mayStay || mayEnter {
 			candidates = append(candidates, n)
 		}
 	}
@@ -46,12 +48,14 @@ func planVoters(s *meta.State, alive, lost func(helenus.HostID) bool) []helenus.
 	// voter, even if the new group must be smaller because other candidates are dead.
 	blocks := s.Movement != nil && s.Movement.Phase == meta.Switched &&
 		slices.ContainsFunc(s.Voters, func(id helenus.HostID) bool { return !s.Stays(id) && s.VoteBlocksLeaving(id) })
-	if (count < len(s.Voters) && votersOf(members) >= len(s.Voters) && !blocks) || len(candidates) == 0 {
+	shrinksNeedlessly := count < len(s.Voters) && votersOf(members) >= len(s.Voters) && !blocks
+	if shrinksNeedlessly || len(candidates) == 0 {
 		// There are too few candidates to replace the lost voters, and a smaller group would not be safer.
 		return nil
 	}
 
-	if leaving > 0 && (count < len(s.Voters) || count == 1) {
+	tooFewStay := count < len(s.Voters) || count == 1
+	if leaving > 0 && tooFewStay {
 		if s.Movement != nil && !blocks {
 			return nil
 		}
@@ -60,7 +64,8 @@ func planVoters(s *meta.State, alive, lost func(helenus.HostID) bool) []helenus.
 
 	picked := pickVoters(s, candidates, count)
 	intact := healthy && leaving == 0 && count == len(s.Voters)
-	if slices.Equal(picked, s.Voters) || (intact && spread(s, picked) >= spread(s, s.Voters)) {
+	gainsNothing := intact && spread(s, picked) >= spread(s, s.Voters)
+	if slices.Equal(picked, s.Voters) || gainsNothing {
 		return nil
 	}
 	return picked
@@ -79,7 +84,8 @@ func planVotersAroundLeases(s *meta.State, alive, lost func(helenus.HostID) bool
 	}
 	around := planVoters(s, remains, lost)
 	// A forgotten lease must not keep a dead voter in its seat, nor the only voter from leaving.
-	if around == nil && (len(want) == 1 || !s.HasLiveMajority(remains)) {
+	cannotWait := len(want) == 1 || !s.HasLiveMajority(remains)
+	if around == nil && cannotWait {
 		return want
 	}
 	return around
@@ -133,7 +139,9 @@ func canTakeOver(s *meta.State, voters []helenus.HostID, answers probeAnswers) b
 	able := 0
 	for _, id := range voters {
 		// A node that abstains would do so in the new group too, and needs a leader to stop.
-		if a := answers[id]; !s.IsVoter(id) && (a == nil || a.Abstains) {
+		a := answers[id]
+		mayEnter := a != nil && !a.Abstains
+		if !s.IsVoter(id) && !mayEnter {
 			return false
 		}
 		if answers.canVote(s, id) {
