@@ -9,6 +9,7 @@
 package paxos
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -145,17 +146,21 @@ func (po *prepareOp) decode() (err error) {
 	state := po.a.opts.States.State()
 	by := po.a.opts.Partitioner
 	find := func(id schema.TableID) *schema.Table { return state.Schema.Table(id) }
-	if po.command, err = po.reader.Read(po.m.Command, find, by); err != nil {
+
+	po.command, err = po.reader.Read(po.m.Command, find, by)
+	if err != nil {
 		return err
 	}
 	if len(po.command.Keys) != 1 {
 		return errors.New("paxos: a prepare request must read exactly one partition")
 	}
 	if len(po.m.Written) > 0 {
-		if po.written, err = po.readerW.Read(po.m.Written, find, by); err != nil {
+		po.written, err = po.readerW.Read(po.m.Written, find, by)
+		if err != nil {
 			return err
 		}
 	}
+
 	po.q.ReplyBytesMax = replica.ReplyBytesMax(po.command.RowBytesMax)
 	po.ledger = po.a.opts.Ledger.command(po.command.Table.ID, po.command.Keys[0].Bytes, by)
 	return nil
@@ -346,9 +351,14 @@ func (po *prepareOp) readRows(mode store.ReadMode) error {
 		return err
 	}
 	po.a.opts.Store.NoteScan(c, po.answer.Rows, po.answer.TombstoneCount, err)
-	if err == nil && po.future {
-		po.reply.Future, err = po.readFuture(mode)
+	if err != nil {
+		return err
 	}
+
+	if !po.future {
+		return nil
+	}
+	po.reply.Future, err = po.readFuture(mode)
 	return err
 }
 
@@ -366,10 +376,7 @@ func (po *prepareOp) readTrackingNewest(c *row.Command, mode store.ReadMode, con
 	po.reply.Newest = max(po.reply.Newest, seen.Timestamp)
 	po.future = po.future || seen.Future
 	closeErr := po.a.opts.Store.Finish(ps, err)
-	if err == nil {
-		err = closeErr
-	}
-	return err
+	return cmp.Or(err, closeErr)
 }
 
 // end unlocks the partition and responds, or reads again if the read only lacked memory.
@@ -603,15 +610,15 @@ func (p *proposeOp) end(err error) {
 		p.refuse(superseded.later)
 		return
 	}
-	if err == nil {
-		p.at.noteAccepted(p.m.Ballot)
-	}
-	p.a.promises.leave(p.at)
 	if err != nil {
+		p.a.promises.leave(p.at)
 		p.a.opts.Panics.Note(err, "paxos")
 		fail(p.q, err)
 		return
 	}
+
+	p.at.noteAccepted(p.m.Ballot)
+	p.a.promises.leave(p.at)
 	p.reply = Vote{Accepted: true}
 	p.q.Reply(&p.reply)
 }

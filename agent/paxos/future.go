@@ -36,7 +36,8 @@ func (po *prepareOp) readFuture(mode store.ReadMode) ([]byte, error) {
 	// A command with a row limit only tests whether some row exists, so its rows are not needed here. The rows that the
 	// statement changes are selected by po.written.
 	if read.Limits.Rows > 0 {
-		read.Limits, read.Filter.Slices = row.Limits{}, nil
+		read.Limits = row.Limits{}
+		read.Filter.Slices = nil
 	}
 
 	var updates [][]byte

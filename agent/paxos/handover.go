@@ -2,6 +2,7 @@ package paxos
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -149,12 +150,8 @@ func (a *Acceptor) records(q *wire.Request) {
 			return
 		}
 		defer a.handovers.Release(1)
-		m := q.Message.(*Range)
-		err := a.opts.Replica.Confirm(ctx, m.Epoch)
-		var out *Records
-		if err == nil {
-			out, err = a.scan(m)
-		}
+
+		out, err := a.confirmAndScan(ctx, q.Message.(*Range))
 		_, lost := errors.AsType[*store.LossError](err)
 		switch {
 		case lost || errors.Is(err, sstable.ErrCorrupt):
@@ -165,6 +162,13 @@ func (a *Acceptor) records(q *wire.Request) {
 			q.Reply(out)
 		}
 	}()
+}
+
+func (a *Acceptor) confirmAndScan(ctx context.Context, m *Range) (*Records, error) {
+	if err := a.opts.Replica.Confirm(ctx, m.Epoch); err != nil {
+		return nil, err
+	}
+	return a.scan(m)
 }
 
 // codeCorrupt is an internode error code: the source cannot read its rounds.
@@ -199,10 +203,7 @@ func (a *Acceptor) scan(m *Range) (*Records, error) {
 	}
 	out, err := l.collect(ps, m)
 	closeErr := a.opts.Store.Finish(ps, err)
-	if err == nil {
-		err = closeErr
-	}
-	return out, err
+	return out, cmp.Or(err, closeErr)
 }
 
 // collect returns the response to m, whose partitions are in ps.
@@ -407,7 +408,8 @@ func (a *Acceptor) decodeRecords(page *Records) (out []fetchedRecord, err error)
 // It also counts towards majorities while it waits for the source's rows, which may never arrive. If it reported a round
 // as applied, the next round would omit that update too early.
 func (a *Acceptor) storeFetched(ctx context.Context, epoch meta.Epoch, fetched []fetchedRecord) (err error) {
-	l, s := a.opts.Ledger, a.opts.States.State()
+	l := a.opts.Ledger
+	s := a.opts.States.State()
 	dropApplied := func(r *row.Row) {
 		r.Cells = slices.DeleteFunc(r.Cells, func(c row.Cell) bool { return int(c.Column) == l.commit.Position })
 	}

@@ -237,7 +237,8 @@ func (p *Proposal) Decode(b []byte) error {
 	p.Past = readPast(&c)
 	p.Newest = c.Vint()
 	p.Update = c.Rest()
-	if c.OK() && (len(p.Key) == 0 || len(p.Update) == 0) {
+	isIncomplete := len(p.Key) == 0 || len(p.Update) == 0
+	if c.OK() && isIncomplete {
 		c.Failf("missing key or update")
 	}
 	return c.Done("paxos: decode proposal")

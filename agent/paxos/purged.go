@@ -18,7 +18,8 @@ import (
 // that purges by age, that would undo a plain delete that every replica had. The rest of the update stays, however old
 // it is, because this replica may be the only one to have applied it.
 func (po *prepareOp) markDeletedCells(mode store.ReadMode) error {
-	o, r := &po.a.opts, &po.before
+	o := &po.a.opts
+	r := &po.before
 	t, key := po.command.Table, po.command.Keys[0]
 	state := o.States.State()
 	now := o.Clock.Now().Unix()
@@ -67,7 +68,8 @@ func (po *prepareOp) withDeletedCells(update []byte, mode store.ReadMode, now in
 
 // readRowsOf reads the rows of the table that an update writes.
 func (po *prepareOp) readRowsOf(update []byte, mode store.ReadMode) (_ *row.Buffered, err error) {
-	o, t := &po.a.opts, po.command.Table
+	o := &po.a.opts
+	t := po.command.Table
 	c := &row.Command{Table: t, Keys: po.command.Keys, Now: po.command.Now, Memory: &po.memory}
 	var u row.Update
 	if err := u.Reset(update, t, o.Partitioner); err != nil {
@@ -85,12 +87,20 @@ func (po *prepareOp) readRowsOf(update []byte, mode store.ReadMode) (_ *row.Buff
 	if err != nil {
 		return nil, err
 	}
-	stored := new(row.Buffered)
-	p, err := ps.Next()
-	if p != nil && err == nil {
-		stored, err = row.Buffer(p)
-	}
+	stored, err := bufferFirst(ps)
 	return stored, cmp.Or(err, o.Store.Finish(ps, err))
+}
+
+// bufferFirst returns a copy of the first partition of ps, or an empty one if there is none.
+func bufferFirst(ps row.Partitions) (*row.Buffered, error) {
+	p, err := ps.Next()
+	if err != nil {
+		return nil, err
+	}
+	if p == nil {
+		return new(row.Buffered), nil
+	}
+	return row.Buffer(p)
 }
 
 // componentsOf returns the values of a row's clustering columns.

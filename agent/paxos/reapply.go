@@ -34,20 +34,37 @@ func (a *Acceptor) reapply(ctx context.Context, m *Range, until []byte, fetched 
 	for _, f := range fetched {
 		source[recordKey{f.table, string(f.key)}] = f.applied
 	}
-	for after, more := m.After.Key, true; more; more = after != nil {
-		updates, last, err := a.appliedUpdates(m, after, until, source)
-		after = last
-		for _, update := range updates {
-			err = cmp.Or(err, ctx.Err())
-			if err == nil {
-				err = a.applyToStore(update)
-			}
-		}
+
+	after := m.After.Key
+	for {
+		last, err := a.reapplyPage(ctx, m, after, until, source)
 		if err != nil {
 			return fmt.Errorf("apply decided rounds again: %w", err)
 		}
+		if last == nil {
+			return nil
+		}
+		after = last
 	}
-	return nil
+}
+
+// reapplyPage writes the updates of one call of appliedUpdates. last is the key at which to continue, or nil.
+func (a *Acceptor) reapplyPage(
+	ctx context.Context, m *Range, after, until []byte, source map[recordKey]Ballot,
+) (last []byte, err error) {
+	updates, last, err := a.appliedUpdates(m, after, until, source)
+	if err != nil {
+		return nil, err
+	}
+	for _, update := range updates {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		if err := a.applyToStore(update); err != nil {
+			return nil, err
+		}
+	}
+	return last, nil
 }
 
 // appliedUpdates returns about recordsBytes of the updates for reapply, from the partitions of m that follow the key

@@ -1,6 +1,7 @@
 package paxos
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -70,7 +71,8 @@ func NewLedger(s *meta.State) (*Ledger, error) {
 		"most_recent_commit":    &l.commit,
 		"in_progress_ballot":    &l.inProgress,
 	} {
-		if *to = l.Table.Column(name); *to == nil {
+		*to = l.Table.Column(name)
+		if *to == nil {
 			return nil, fmt.Errorf("paxos: system.paxos has no column %s", name)
 		}
 	}
@@ -110,10 +112,7 @@ func (l *Ledger) read(s *store.Store, c *row.Command, mode store.ReadMode, r *re
 	}
 	err = l.find(ps, r)
 	closeErr := s.Finish(ps, err)
-	if err == nil {
-		err = closeErr
-	}
-	return err
+	return cmp.Or(err, closeErr)
 }
 
 func (l *Ledger) find(ps row.Partitions, r *record) error {
@@ -174,7 +173,8 @@ func (l *Ledger) cell(cell *row.Cell, r *record) error {
 	case l.proposal.Position:
 		c := field.Read(cell.Value)
 		c.Flags(0) // reserved for multi-partition transactions
-		r.planned, r.past = meta.Epoch(c.Uvint()), readPast(&c)
+		r.planned = meta.Epoch(c.Uvint())
+		r.past = readPast(&c)
 		r.newest = c.Vint()
 		r.update = append(r.update, c.Rest()...)
 		return c.Done("paxos: decode accepted round")

@@ -104,8 +104,11 @@ func (l *Ledger) each(ps row.Partitions, visit recordVisitor) (goOn bool, err er
 	var r record
 	for {
 		p, err := ps.Next()
-		if p == nil || err != nil {
-			return err == nil, err
+		if err != nil {
+			return false, err
+		}
+		if p == nil {
+			return true, nil
 		}
 		if goOn, err := l.eachIn(p, &r, visit); !goOn || err != nil {
 			return false, err
@@ -117,8 +120,11 @@ func (l *Ledger) each(ps row.Partitions, visit recordVisitor) (goOn bool, err er
 func (l *Ledger) eachIn(p row.Partition, r *record, visit recordVisitor) (goOn bool, err error) {
 	for {
 		u, err := p.Next()
-		if u == nil || err != nil {
-			return err == nil, err
+		if err != nil {
+			return false, err
+		}
+		if u == nil {
+			return true, nil
 		}
 		if u.Row == nil {
 			continue
@@ -159,10 +165,14 @@ func (l *Ledger) SelectRounds(
 			return err
 		}
 		selected := &selectedRounds{Partition: p, ledger: l, keep: keep}
-		if update, err = row.AppendUpdate(update[:0], t, selected); err == nil && selected.any {
-			err = visit(update)
-		}
+		update, err = row.AppendUpdate(update[:0], t, selected)
 		if err != nil {
+			return err
+		}
+		if !selected.any {
+			continue
+		}
+		if err := visit(update); err != nil {
 			return err
 		}
 	}
