@@ -80,6 +80,29 @@ func (m *Mover) Clean(
 	// The Cleaned of an earlier attempt may still take effect, and movements then no longer wait for this one.
 	listed, cancel := m.contextWhile(ctx, func(s *meta.State) bool { return s.NeedsCleanup(m.opts.Self) })
 	defer cancel()
+
+	total, err := m.removeUnowned(listed, s, which, jobs, done)
+	if listed.Err() != nil {
+		return ctx.Err() // nil if the earlier attempt has left nothing to do
+	}
+	if err != nil {
+		return err
+	}
+	m.opts.Log.Info("cleanup finished", "rewritten_bytes", total.Written, "freed_bytes", total.Freed)
+
+	if which != nil && needed { // the other tables may still have leftovers
+		return nil
+	}
+	_, err = m.opts.Metadata.Commit(ctx, meta.Cleaned{Host: m.opts.Self, Epoch: s.Epoch})
+	return err
+}
+
+// removeUnowned deletes the data that this node does not replicate in s, and returns the bytes written and freed. The
+// other arguments are those of Clean.
+func (m *Mover) removeUnowned(
+	ctx context.Context, s *meta.State, which func(*schema.Table) bool, jobs int,
+	done func(*schema.Table, store.CleanupResult),
+) (store.CleanupResult, error) {
 	var tables []*schema.Table
 	owned, violations := map[string][]token.Range{}, map[string]error{} // by keyspace
 	for _, ks := range s.Schema.Sorted() {
@@ -99,12 +122,12 @@ func (m *Mover) Clean(
 	// A table that fails does not hold up the others. On a full disk, they free the space that it needs.
 	loop := job.Tables{Metadata: m.opts.Metadata, AtOnce: jobs, KeepGoing: true}
 	var written, freed atomic.Int64
-	err := loop.Each(listed, tables, func(t *schema.Table) error {
+	err := loop.Each(ctx, tables, func(t *schema.Table) error {
 		err := m.opts.Refusals.Check(assert.Cleanup, violations[t.Keyspace], "table", t.QualifiedName())
 		if err != nil {
 			return err
 		}
-		kept, err := m.opts.Store.Cleanup(listed, t.ID, owned[t.Keyspace], nil)
+		kept, err := m.opts.Store.Cleanup(ctx, t.ID, owned[t.Keyspace], nil)
 		if err != nil {
 			return err
 		}
@@ -115,24 +138,19 @@ func (m *Mover) Clean(
 		}
 		return nil
 	})
-	if err == nil && which == nil {
-		var rounds store.CleanupResult
-		rounds, err = m.opts.Paxos.Cleanup(listed, s)
+	if err != nil {
+		return store.CleanupResult{}, err
+	}
+
+	if which == nil {
+		rounds, err := m.opts.Paxos.Cleanup(ctx, s)
+		if err != nil {
+			return store.CleanupResult{}, err
+		}
 		written.Add(rounds.Written)
 		freed.Add(rounds.Freed)
 	}
-	if listed.Err() != nil {
-		return ctx.Err() // nil if the earlier attempt has left nothing to do
-	}
-	if err != nil {
-		return err
-	}
-	m.opts.Log.Info("cleanup finished", "rewritten_bytes", written.Load(), "freed_bytes", freed.Load())
-	if which != nil && needed { // the other tables may still have leftovers
-		return nil
-	}
-	_, err = m.opts.Metadata.Commit(ctx, meta.Cleaned{Host: m.opts.Self, Epoch: s.Epoch})
-	return err
+	return store.CleanupResult{Written: written.Load(), Freed: freed.Load()}, nil
 }
 
 // checkKept verifies that a node is neither a current nor a pending replica of any token outside the ranges that its

@@ -76,7 +76,8 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 		known := len(o.damaged)
 		// An operator may declare more nodes lost at any time.
 		o.lost = lostIn(m.opts.Metadata.State(), m.opts.Members.Alive)
-		if left, err = m.round(ctx, o, left); err != nil && ctx.Err() == nil {
+		left, err = m.round(ctx, o, left)
+		if err != nil && ctx.Err() == nil {
 			m.opts.Log.Warn("streaming for movement failed, retrying", "movement", began, "copies", len(left),
 				"error", err)
 			wait := retryAfter
@@ -257,11 +258,11 @@ func (m *Mover) round(ctx context.Context, o copyParams, pieces []piece) (left [
 	end := func() {
 		r := <-results
 		running--
-		if r.err == nil {
-			a.err = errors.Join(a.err, o.cursor.add(r.table.ID, rangesOf(r.parts)))
-		} else {
+		if r.err != nil {
 			a.err = errors.Join(a.err, r.err)
 			a.fail(o, r.parts, r.err)
+		} else {
+			a.err = errors.Join(a.err, o.cursor.add(r.table.ID, rangesOf(r.parts)))
 		}
 		report()
 	}
@@ -596,6 +597,7 @@ func sourcesAmong(c *ring.RangeFetch, lost, gives nodeSet) (out []*ring.Node, er
 	}
 
 	var missing []*ring.Node
+	var shortage error // of the first group that has too few live replicas
 	for _, g := range c.From {
 		need := g.Count
 		others := slices.DeleteFunc(slices.Clone(g.Nodes), chosen)
@@ -609,17 +611,17 @@ func sourcesAmong(c *ring.RangeFetch, lost, gives nodeSet) (out []*ring.Node, er
 				need--
 			}
 		}
-		if need > 0 && err == nil {
-			err = fmt.Errorf("too few replicas are up to copy every acknowledged write: need %d, have %d "+
+		if need > 0 && shortage == nil {
+			shortage = fmt.Errorf("too few replicas are up to copy every acknowledged write: need %d, have %d "+
 				"(replicas: %s)", g.Count, g.Count-need, strings.Join(addresses(g.Nodes), ", "))
 		}
 	}
 
-	if err == nil {
+	if shortage == nil {
 		return out, nil
 	}
 	if c.Handover == nil {
-		return nil, err
+		return nil, shortage
 	}
 
 	// The preferred groups have too few live replicas. If nothing moves in a datacenter, replicas in other datacenters
@@ -629,8 +631,9 @@ func sourcesAmong(c *ring.RangeFetch, lost, gives nodeSet) (out []*ring.Node, er
 			out = append(out, n)
 		}
 	}
-	if !c.Handover.CoveredBy(chosen) && (lost == nil || len(lost.missing(missing)) > 0) {
-		return nil, err
+	lossIsAccepted := lost != nil && len(lost.missing(missing)) == 0
+	if !c.Handover.CoveredBy(chosen) && !lossIsAccepted {
+		return nil, shortage
 	}
 	return out, nil
 }

@@ -52,13 +52,14 @@ func (c *cursor) open(began meta.Epoch) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	var f cursorFile
-	if err == nil {
-		err = codec.DecodeExact(text, &f)
-	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", c.name, err)
 	}
+	var f cursorFile
+	if err := codec.DecodeExact(text, &f); err != nil {
+		return fmt.Errorf("%s: %w", c.name, err)
+	}
+
 	// The progress of another movement must not count. What was copied for it may have been cleaned up since, or have
 	// missed writes.
 	if f.Began == began && f.Job == c.job {

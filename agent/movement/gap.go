@@ -102,7 +102,8 @@ func missingDonors(s *meta.State, h *ring.Handover, alive nodeSet) []*ring.Node 
 	}
 	streams := slices.ContainsFunc(h.To, among(m.Waits).has)
 	return slices.DeleteFunc(alive.missing(h.Leaving()), func(n *ring.Node) bool {
-		return !m.NeedsDonor(n.HostID) || (!streams && s.Stays(n.HostID))
+		hasWorkLeft := streams || !s.Stays(n.HostID)
+		return !m.NeedsDonor(n.HostID) || !hasWorkLeft
 	})
 }
 

@@ -138,7 +138,8 @@ func (m *Mover) Resume(ctx context.Context, hosts []helenus.HostID) error {
 	isCleaning := func(s *meta.State, id helenus.HostID) bool {
 		n := s.Node(id)
 		returns := s.Movement != nil && s.Movement.Phase == meta.Returning && s.Movement.Changes(id)
-		return n != nil && n.Paused && (returns || s.NeedsCleanup(id))
+		hasData := returns || s.NeedsCleanup(id)
+		return n != nil && n.Paused && hasData
 	}
 	cleaning, cancel := context.WithTimeout(ctx, resumePatience)
 	defer cancel()
@@ -194,11 +195,13 @@ func (m *Mover) dropDeadJoiners(ctx context.Context, s *meta.State) error {
 	for _, n := range s.Nodes {
 		id := n.HostID
 		isAwaited := s.Movement != nil && n.State == ring.Joining && slices.Contains(s.Movement.Waits, id)
-		if (!isAwaited && !n.Paused) || m.opts.Members.Alive(id) {
+		isWatched := isAwaited || n.Paused
+		if !isWatched || m.opts.Members.Alive(id) {
 			continue
 		}
 		downSince[id] = cmp.Or(m.downSince[id], time.Now())
-		if time.Since(downSince[id]) >= deadJoinTime && (isAwaited || s.WaitsToJoin(id)) {
+		canBeDropped := isAwaited || s.WaitsToJoin(id)
+		if time.Since(downSince[id]) >= deadJoinTime && canBeDropped {
 			overdue = append(overdue, n)
 		}
 	}

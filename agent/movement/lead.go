@@ -61,8 +61,8 @@ func (m *Mover) skipDeadSystemReceivers(ctx context.Context, s *meta.State) {
 		if slices.Contains(essential, id) {
 			continue
 		}
-		if _, err := m.opts.Metadata.Commit(ctx, meta.Copied{Movement: s.Movement.CopyEpoch(), Host: id}); err != nil &&
-			ctx.Err() == nil {
+		_, err := m.opts.Metadata.Commit(ctx, meta.Copied{Movement: s.Movement.CopyEpoch(), Host: id})
+		if err != nil && ctx.Err() == nil {
 			m.opts.Log.Info("cannot skip dead node that receives no user data, retrying", "node", id, "error", err)
 		}
 	}
@@ -149,11 +149,8 @@ func (m *Mover) finish(ctx context.Context, s *meta.State) {
 		return
 	}
 
-	if _, err := m.opts.Metadata.Commit(
-		ctx,
-		meta.EndMovement{Movement: s.ReadersEpoch},
-	); err != nil &&
-		ctx.Err() == nil {
+	_, err := m.opts.Metadata.Commit(ctx, meta.EndMovement{Movement: s.ReadersEpoch})
+	if err != nil && ctx.Err() == nil {
 		m.opts.Log.Info("cannot end movement, retrying", "movement", s.Movement.Began, "reason", err)
 	}
 }

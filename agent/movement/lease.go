@@ -32,10 +32,11 @@ func (m *Mover) BlockedByLease(s *meta.State, c meta.Change) error {
 	if len(s.LeaseOwners()) == 0 {
 		return nil // without computing the new ring
 	}
-	if next, err := meta.Apply(s, c); err == nil && next.Movement != s.Movement {
-		return m.checkLeases(next)
+	next, err := meta.Apply(s, c)
+	if err != nil || next.Movement == s.Movement {
+		return nil //nolint:nilerr // no movement would begin
 	}
-	return nil
+	return m.checkLeases(next)
 }
 
 // checkLeases returns an error if the movement that has just begun would make a quorum depend on a leased node. The
@@ -51,7 +52,8 @@ func (m *Mover) checkLeases(begun *meta.State) error {
 	isLeased := func(n *ring.Node) bool { return owners[n.HostID] != "" }
 	remains := func(n *ring.Node) bool {
 		works := m.opts.Members.Alive(n.HostID) && !m.opts.Members.Impaired(n.HostID)
-		return (works || isPreviewHost(n.HostID)) && !isLeased(n)
+		isAvailable := works || isPreviewHost(n.HostID)
+		return isAvailable && !isLeased(n)
 	}
 	seen := map[*ring.Placement]bool{}
 	for _, ks := range begun.Schema.Sorted() {

@@ -94,8 +94,11 @@ func (m *Mover) isTransient(s *meta.State, refusal error) bool {
 	if errors.As(refusal, &unclean) {
 		return m.opts.Members.Alive(unclean.Hosts[0]) && m.opts.Cleanup()
 	}
-	return s.Movement != nil && (s.Movement.Phase != meta.Copying || m.opts.Yields(s)) && len(m.Returned(s)) == 0 &&
-		len(m.neededDown(s)) == 0
+	if s.Movement == nil {
+		return false
+	}
+	isWorthWaiting := s.Movement.Phase != meta.Copying || m.opts.Yields(s)
+	return isWorthWaiting && len(m.Returned(s)) == 0 && len(m.neededDown(s)) == 0
 }
 
 // neededDown returns the nodes that are down, and without which the movement in s cannot finish.
@@ -162,9 +165,10 @@ func (m *Mover) Replicate(ctx context.Context, c meta.ChangeReplicas) error {
 		return err
 	}
 	return m.awaitEnd(ctx, begun.Epoch, func(s *meta.State) bool {
-		return slices.ContainsFunc(c.Keyspaces,
-			func(k meta.ReplicationChange) bool { return s.ReplicationPending(k.Keyspace) }) ||
-			(len(c.Leaving) > 0 && s.Movement != nil && begun.Movement != nil && s.Movement.Began == begun.Movement.Began)
+		isPending := func(k meta.ReplicationChange) bool { return s.ReplicationPending(k.Keyspace) }
+		sameMovement := s.Movement != nil && begun.Movement != nil && s.Movement.Began == begun.Movement.Began
+		isRemovingNodes := len(c.Leaving) > 0 && sameMovement
+		return slices.ContainsFunc(c.Keyspaces, isPending) || isRemovingNodes
 	}, func(s *meta.State) error { return replicated(c, begun, s) })
 }
 
@@ -213,19 +217,29 @@ func (m *Mover) possible(s *meta.State, c meta.Change) (*meta.State, error) {
 // begin applies a change, and refuses it if a node that must receive data is down.
 func (m *Mover) begin(s *meta.State, c meta.Change) (*meta.State, error) {
 	next, err := meta.Apply(s, c)
-	var receivers []helenus.HostID
-	if unclean := (*meta.CleanupPendingError)(nil); errors.As(err, &unclean) {
-		receivers = unclean.Hosts
-	} else if err == nil && next.Movement != s.Movement {
-		receivers = deadReceivers(next, m.opts.Members.Alive)
+	if unclean, ok := errors.AsType[*meta.CleanupPendingError](err); ok {
+		if err := m.checkReceiversAreUp(s, unclean.Hosts); err != nil {
+			return nil, err
+		}
 	}
+	if err != nil || next.Movement == s.Movement {
+		return next, err
+	}
+
+	if err := m.checkReceiversAreUp(s, deadReceivers(next, m.opts.Members.Alive)); err != nil {
+		return nil, err
+	}
+	return next, nil
+}
+
+func (m *Mover) checkReceiversAreUp(s *meta.State, receivers []helenus.HostID) error {
 	for _, id := range receivers {
 		if !m.opts.Members.Alive(id) && !isPreviewHost(id) {
-			return nil, helenus.Invalid("node %s must receive data but is down: start it, or remove it (ctl "+
+			return helenus.Invalid("node %s must receive data but is down: start it, or remove it (ctl "+
 				"removenode %s). Remove several lost nodes together (ctl assassinate)", s.Node(id).Broadcast.Addr(), id)
 		}
 	}
-	return next, err
+	return nil
 }
 
 // deadReceivers returns the dead nodes whose copies the movement in s has to wait for.
@@ -278,15 +292,7 @@ func (m *Mover) Interrupt(ctx context.Context, s *meta.State) error { return m.a
 func (m *Mover) abort(ctx context.Context, s *meta.State, automatic bool) error {
 	pauseAll := !automatic && onlyReplaces(s)
 	for {
-		// The copies must precede the abort, because the new replicas delete what they have received once it has taken
-		// effect.
-		err := m.salvageAll(ctx, s, true, func(present nodeSet) error { return mayAbort(s, present) })
-		if err == nil {
-			// The check and the copies hold only for the phase and the lost nodes of s.
-			paused := replacementsToPause(s, m.opts.Members.Alive, pauseAll)
-			abort := meta.AbortMovement{Movement: s.Movement.Began, Pause: paused, Automatic: automatic}
-			_, err = m.opts.Metadata.Commit(ctx, s.Planned(abort))
-		}
+		err := m.tryAbort(ctx, s, automatic, pauseAll)
 		if err == nil || automatic {
 			return err
 		}
@@ -296,6 +302,21 @@ func (m *Mover) abort(ctx context.Context, s *meta.State, automatic bool) error 
 		}
 		s = next
 	}
+}
+
+// tryAbort makes one attempt to abort the movement in s. pauseAll is passed to replacementsToPause.
+func (m *Mover) tryAbort(ctx context.Context, s *meta.State, automatic, pauseAll bool) error {
+	// The copies must precede the abort, because the new replicas delete what they have received once it has taken
+	// effect.
+	if err := m.salvageAll(ctx, s, true, func(present nodeSet) error { return mayAbort(s, present) }); err != nil {
+		return err
+	}
+
+	// The check and the copies hold only for the phase and the lost nodes of s.
+	paused := replacementsToPause(s, m.opts.Members.Alive, pauseAll)
+	abort := meta.AbortMovement{Movement: s.Movement.Began, Pause: paused, Automatic: automatic}
+	_, err := m.opts.Metadata.Commit(ctx, s.Planned(abort))
+	return err
 }
 
 // awaitOutdated returns the State that has made a plan for s outdated, or nil if none arrives soon.
@@ -346,5 +367,8 @@ func abortHelps(s *meta.State, alive nodeSet) bool {
 		return false
 	}
 	aborted, err := meta.Apply(s, meta.AbortMovement{Movement: s.Movement.Began})
-	return err == nil && (aborted.Movement == nil || len(openGaps(aborted, alive, alive)) == 0)
+	if err != nil {
+		return false
+	}
+	return aborted.Movement == nil || len(openGaps(aborted, alive, alive)) == 0
 }

@@ -45,12 +45,13 @@ func isPreviewHost(id helenus.HostID) bool {
 func (m *Mover) PreviewRebuild(r Rebuild) (out []meta.KeyspaceCopies, err error) {
 	s := m.opts.Metadata.State()
 	pieces, err := m.rebuildPieces(s, r, nil)
-	if err == nil {
-		err = m.plan(copyParams{cursor: &cursor{}}, pieces).err
-	}
 	if err != nil {
 		return nil, helenus.Invalid("%s", err.Error())
 	}
+	if err := m.plan(copyParams{cursor: &cursor{}}, pieces).err; err != nil {
+		return nil, helenus.Invalid("%s", err.Error())
+	}
+
 	for _, p := range slices.CompactFunc(pieces, func(a, b piece) bool { return a.copy == b.copy }) {
 		if len(out) == 0 || out[len(out)-1].Keyspace.Name != p.table.Keyspace {
 			out = append(out, meta.KeyspaceCopies{Keyspace: s.Schema.Keyspaces[p.table.Keyspace]})

@@ -27,6 +27,8 @@ type Rebuild struct {
 	Notify func(string)
 }
 
+func (r Rebuild) includes(keyspace string) bool { return r.Keyspace == "" || r.Keyspace == keyspace }
+
 const (
 	// blockedTime is how long a rebuild waits for altered keyspaces whose movement is blocked.
 	blockedTime = 30 * time.Second
@@ -39,17 +41,20 @@ const (
 // starts over, because data in flight could come from a node that is no longer a replica and resurrect deleted rows.
 func (m *Mover) Rebuild(ctx context.Context, r Rebuild) error {
 	streamed, err := m.settle(ctx, r.Keyspace)
-	if err == nil {
-		err = m.missed(r, streamed)
+	if err != nil {
+		return err
 	}
-	for err == nil {
-		var changed bool
-		if changed, err = m.rebuild(ctx, r, streamed); !changed {
+	if err := m.missed(r, streamed); err != nil {
+		return err
+	}
+
+	for {
+		changed, err := m.rebuild(ctx, r, streamed)
+		if err != nil || !changed {
 			return err
 		}
 		m.opts.Log.Info("replicas changed, restarting rebuild")
 	}
-	return err
 }
 
 // rebuild makes one attempt. changed reports that the replicas changed before it finished.
@@ -101,7 +106,8 @@ func (m *Mover) copyAll(ctx context.Context, o copyParams, pieces []piece) error
 		if len(left) < len(pieces) || m.progress.done.Load() > before {
 			fruitless = 0
 		}
-		if pieces = left; len(pieces) == 0 {
+		pieces = left
+		if len(pieces) == 0 {
 			break
 		}
 		if ctx.Err() == nil && fruitless == stalledRoundsMax {
@@ -120,7 +126,7 @@ func (m *Mover) copyAll(ctx context.Context, o copyParams, pieces []piece) error
 func (m *Mover) missed(r Rebuild, streamed map[string]bool) error {
 	s := m.opts.Metadata.State()
 	for _, ks := range s.Schema.Sorted() {
-		if streamed[ks.Name] && (r.Keyspace == "" || r.Keyspace == ks.Name) && !m.holds(s, ks.Replication) {
+		if streamed[ks.Name] && r.includes(ks.Name) && !m.holds(s, ks.Replication) {
 			return helenus.Invalid("keyspace %s was not copied to this node because its replication change "+
 				"was aborted; alter the keyspace again", ks.Name)
 		}
@@ -131,7 +137,10 @@ func (m *Mover) missed(r Rebuild, streamed map[string]bool) error {
 // holds reports whether this node replicates any range under the given replication.
 func (m *Mover) holds(s *meta.State, r schema.Replication) bool {
 	strategy, err := ring.NewStrategy(r.Class, r.Options)
-	return err == nil && len(Owned(ring.NewPlacement(strategy, s.Topology), m.opts.Self)) > 0
+	if err != nil {
+		return false
+	}
+	return len(Owned(ring.NewPlacement(strategy, s.Topology), m.opts.Self)) > 0
 }
 
 // settle waits until the data of a keyspace with altered replication has moved. If keyspace is empty, it waits for all
@@ -200,14 +209,14 @@ func (m *Mover) rebuildPieces(s *meta.State, r Rebuild, streamed map[string]bool
 	var without []string // keyspaces without a source
 	for _, ks := range s.Schema.Sorted() {
 		p := s.Placement(ks.Name)
-		if _, local := p.Strategy.(ring.Local); local || streamed[ks.Name] ||
-			(r.Keyspace != "" && r.Keyspace != ks.Name) {
+		if _, local := p.Strategy.(ring.Local); local || streamed[ks.Name] || !r.includes(ks.Name) {
 			continue
 		}
 
 		copies := ring.FetchesToRebuild(p, m.opts.Self, r.From)
 		if r.Ranges != nil {
-			if copies = within(copies, r.Ranges); len(copies) == 0 && r.Keyspace != "" {
+			copies = within(copies, r.Ranges)
+			if len(copies) == 0 && r.Keyspace != "" {
 				return nil, helenus.Invalid("this node replicates no part of the given token ranges in keyspace %s; "+
 					"ctl describering shows their replicas", ks.Name)
 			}

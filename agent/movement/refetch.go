@@ -89,7 +89,8 @@ func (re *refetch) run(ctx, stable context.Context, ranges []token.Range) error 
 	}
 	defer m.copying.Unlock()
 	m.opts.Members.AwaitPeers(stable)
-	if ranges = token.Intersection(ranges, m.opts.Store.Loss(re.table.ID).Missing); len(ranges) == 0 {
+	ranges = token.Intersection(ranges, m.opts.Store.Loss(re.table.ID).Missing)
+	if len(ranges) == 0 {
 		return nil // another refetch has had the lock
 	}
 	re.prepare(stable)
@@ -118,7 +119,8 @@ func (re *refetch) run(ctx, stable context.Context, ranges []token.Range) error 
 	defer m.progress.end()
 	err = m.copyAll(stable, re.params, re.pieces(old.Ranges))
 	copied := re.params.cursor.copied[re.table.ID]
-	if err != nil && (len(copied) == 0 || stable.Err() != nil) {
+	hasUsablePart := len(copied) > 0 && stable.Err() == nil
+	if err != nil && !hasUsablePart {
 		return err
 	}
 	// A source may have found a bad block meanwhile, which must not waste what has arrived.

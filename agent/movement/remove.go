@@ -110,7 +110,8 @@ func (m *Mover) planSteps(s *meta.State, r Removal, wasDown nodeSet) (*RemovalPl
 		return &RemovalPlan{AtRisk: later.AtRisk, step: admit}, nil
 	}
 
-	p, rest := &RemovalPlan{}, s
+	p := &RemovalPlan{}
+	rest := s
 	usable := func(id helenus.HostID) bool { return m.opts.Members.Alive(id) || !wasDown(id) }
 	if s.Movement != nil {
 		var err error
@@ -143,11 +144,13 @@ func (m *Mover) planSteps(s *meta.State, r Removal, wasDown nodeSet) (*RemovalPl
 		}
 	}
 
-	if p.Begun, err = m.possible(rest, c); err != nil {
+	p.Begun, err = m.possible(rest, c)
+	if err != nil {
 		return nil, err
 	}
 	if s.Movement == nil {
-		p.step, p.last = c, true
+		p.step = c
+		p.last = true
 	}
 	return p, nil
 }
@@ -158,7 +161,8 @@ func (p *RemovalPlan) endMovement(s *meta.State, usable nodeSet, r Removal) (_ *
 	began := s.Movement.Began
 	phase := s.Movement.Phase
 	before := s
-	if phase != meta.Returning && (len(deadReceivers(s, usable)) > 0 || abortIsWorse(s, usable) < 0) {
+	mustAbort := phase != meta.Returning && (len(deadReceivers(s, usable)) > 0 || abortIsWorse(s, usable) < 0)
+	if mustAbort {
 		p.step = meta.AbortMovement{Movement: began, Pause: replacementsToPause(s, usable, false)}
 		if s, err = meta.Apply(s, p.step); err != nil {
 			return nil, err
@@ -215,13 +219,17 @@ func (p *RemovalPlan) endMovement(s *meta.State, usable nodeSet, r Removal) (_ *
 // the removal takes out.
 func (m *Mover) planRestart(s, rest *meta.State, r Removal, usable nodeSet) (*RemovalPlan, error) {
 	c, err := r.Change(rest, nil)
-	if c != nil && err == nil {
-		rest, err = meta.Apply(rest, c)
-	}
 	if err != nil {
 		return nil, err
 	}
+	if c != nil {
+		rest, err = meta.Apply(rest, c)
+		if err != nil {
+			return nil, err
+		}
+	}
 	rest = rest.AfterMovement()
+
 	step := meta.AcceptLoss{Movement: s.Movement.Began}
 	for _, n := range s.Nodes {
 		if !usable(n.HostID) && rest.Node(n.HostID) == nil {
@@ -270,30 +278,38 @@ func (m *Mover) Remove(ctx context.Context, r Removal) error {
 		changed := m.opts.Metadata.Changed()
 		s := m.opts.Metadata.State()
 		p, err := m.planRemoval(s, r, among(dead))
-		if err != nil && !m.isTransient(s, err) {
-			return m.explainRefusal(s, dead, err)
+		if err != nil {
+			if !m.isTransient(s, err) {
+				return m.explainRefusal(s, dead, err)
+			}
+			if err := awaitNextPlan(ctx, changed, nil); err != nil {
+				return err
+			}
+			continue
 		}
 
-		var failed error
-		if err == nil {
-			var next *meta.State
-			continues := p.releases || (p.Aborts && p.step != nil)
-			if next, failed = m.takeStep(ctx, s, r, p); failed == nil && p.last && !continues {
-				return m.awaitRemoval(ctx, r, next)
-			}
+		continues := p.releases || (p.Aborts && p.step != nil)
+		next, stepErr := m.takeStep(ctx, s, r, p)
+		if stepErr == nil && p.last && !continues {
+			return m.awaitRemoval(ctx, r, next)
 		}
+		if err := awaitNextPlan(ctx, changed, stepErr); err != nil {
+			return err
+		}
+	}
+}
 
-		select {
-		case <-changed:
-			// The metadata has changed, so plan again. If the step failed, the likely reason is that it was planned for
-			// the older State.
-		case <-time.After(retryAfter):
-			if failed != nil {
-				return failed
-			}
-		case <-ctx.Done():
-			return ctx.Err()
-		}
+// awaitNextPlan waits until a removal should be planned again. It returns stepErr, the result of the last step, unless
+// the metadata changes soon.
+func awaitNextPlan(ctx context.Context, changed <-chan struct{}, stepErr error) error {
+	select {
+	case <-changed:
+		// If the step failed, the likely reason is that it was planned for the older State.
+		return nil
+	case <-time.After(retryAfter):
+		return stepErr
+	case <-ctx.Done():
+		return ctx.Err()
 	}
 }
 

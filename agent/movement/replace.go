@@ -48,17 +48,27 @@ func (m *Mover) checkReplacedAreDead(ctx context.Context, s *meta.State, joining
 // whether it did.
 func (m *Mover) advanceReplacement(ctx context.Context, s *meta.State) bool {
 	for _, id := range m.LiveAmong(replacementsAmong(s, queuedIn(s))) {
-		step, err := m.checkedReplacementStep(ctx, s, id)
-		if step != nil {
-			if _, err = m.opts.Metadata.Commit(ctx, s.Planned(step)); err == nil {
-				return true
-			}
+		committed, err := m.commitReplacementStep(ctx, s, id)
+		if committed {
+			return true
 		}
 		if err != nil && ctx.Err() == nil {
 			m.logBlockedJoin([]helenus.HostID{id}, err)
 		}
 	}
 	return false
+}
+
+// commitReplacementStep commits the next step for one replacement, if it needs one, and reports whether it did.
+func (m *Mover) commitReplacementStep(ctx context.Context, s *meta.State, host helenus.HostID) (bool, error) {
+	step, err := m.checkedReplacementStep(ctx, s, host)
+	if err != nil || step == nil {
+		return false, err
+	}
+	if _, err := m.opts.Metadata.Commit(ctx, s.Planned(step)); err != nil {
+		return false, err
+	}
+	return true, nil
 }
 
 // replacementStep returns the change that a waiting replacement needs from the movement in s, or why it is blocked. It

@@ -239,7 +239,10 @@ func (m *Mover) isStreamWasteful(
 		return false, err
 	}
 	ours, err := m.bytesIn(ctx, s, self, table, ranges)
-	return err == nil && ours >= theirs/2, err
+	if err != nil {
+		return false, err
+	}
+	return ours >= theirs/2, nil
 }
 
 // bytesIn returns about how many bytes of a table a node has in some ranges.
