@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"helenus"
+	"helenus/internal/assert"
 	"helenus/internal/meta"
 	"helenus/internal/vfs"
 )
@@ -465,6 +466,7 @@ func isTorn(b []byte, at, size int) bool {
 
 // create starts a new log file for entries from epoch first on.
 func (l *Log) create(first meta.Epoch) error {
+	assert.That(l.file == nil, "cluster: a log file is created while the previous one is open")
 	name := l.path(logName(first))
 	if err := vfs.WriteFile(l.fs, name, []byte(logHeader)); err != nil {
 		return fmt.Errorf("cluster: %w", err)
@@ -504,6 +506,9 @@ func writeAndSync(f vfs.File, b []byte) error {
 // compact writes a snapshot of s, which covers all entries of h, and starts a new log file. The old file is removed
 // durably first, so two never exist at once.
 func (l *Log) compact(s *meta.State, h history) error {
+	assert.That(h.end().Epoch == s.Epoch, "cluster: the snapshot of epoch %d would get the hash of epoch %d",
+		s.Epoch, h.end().Epoch)
+
 	if s.Founded() {
 		chain := h.end().Hash
 		file := meta.EncodeState(chain[:], s)

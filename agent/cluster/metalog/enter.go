@@ -12,6 +12,7 @@ import (
 	"helenus"
 
 	"helenus/agent/network/wire"
+	"helenus/internal/assert"
 	"helenus/internal/codec"
 	"helenus/internal/meta"
 	"helenus/internal/pause"
@@ -386,6 +387,11 @@ func (l *Log) answerMeet(asker *nodeInfo) (promise, error) {
 	if next == e.promise {
 		return next, nil
 	}
+
+	var nobody helenus.HostID
+	changesFounder := e.promise.Host != nobody && next.Host != nobody && next.Host != e.promise.Host
+	assert.That(!changesFounder, "cluster: founder %s is promised support before %s has released its promise",
+		next.Host, e.promise.Host)
 	if err := l.savePromise(next); err != nil {
 		return e.promise, err
 	}

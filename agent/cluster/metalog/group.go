@@ -12,6 +12,7 @@ import (
 
 	"helenus"
 	"helenus/agent/network/wire"
+	"helenus/internal/assert"
 	"helenus/internal/meta"
 	"helenus/internal/vfs"
 )
@@ -121,6 +122,9 @@ func (lo *loop) halt(err error) {
 }
 
 func newGroup(p *loop, s *meta.State) (*group, error) {
+	assert.That(len(s.Voters) > 1 && s.IsVoter(p.l.self), "cluster: this node is not one of several voters")
+	assert.That(!p.abstains && p.lostVotesIn != s.Group, "cluster: a node that has lost its votes starts to vote")
+
 	file, mem, err := p.l.openRaft(s.Group)
 	if err != nil {
 		return nil, err

@@ -254,6 +254,8 @@ func (l *Log) Identity() wire.Identity {
 // publish makes a State visible to the rest of the node. Replicas refuse requests by epoch, so within a cluster the
 // epoch must never decrease.
 func (l *Log) publish(s *meta.State, h history) {
+	assert.That(h.end().Epoch == s.Epoch, "cluster: epoch %d is published with a history that ends at %d",
+		s.Epoch, h.end().Epoch)
 	l.cfg.OnState(s)
 	old := l.published.Swap(&publication{s, h, make(chan struct{})})
 	if old != nil && old.state.ClusterID == s.ClusterID && s.Epoch < old.state.Epoch {
@@ -414,6 +416,11 @@ func (l *Log) extend(entries []entry) error {
 
 // appendAndPublish makes entries durable and then publishes s, the State after them. The caller holds writeMu.
 func (l *Log) appendAndPublish(s *meta.State, h history, entries []entry) error {
+	assert.That(l.broken == nil, "cluster: entries are appended after a failed write: %v", l.broken)
+	last := entries[len(entries)-1]
+	assert.That(h.end() == point{last.Epoch, last.Hash} && last.Epoch == s.Epoch,
+		"cluster: entries up to epoch %d are stored for the State of epoch %d", last.Epoch, s.Epoch)
+
 	if err := l.append(entries); err != nil {
 		l.fail("the log may be partially written", err)
 		return l.broken

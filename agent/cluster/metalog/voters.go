@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"helenus"
+	"helenus/internal/assert"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
 )
@@ -62,6 +63,8 @@ func planVoters(s *meta.State, alive, lost func(helenus.HostID) bool) []helenus.
 		candidates, count = preferLiving(candidates, count, alive)
 	}
 
+	assert.That(count%2 == 1 && count <= min(len(candidates), meta.VotersMax),
+		"cluster: cannot choose %d voters from %d candidates", count, len(candidates))
 	picked := pickVoters(s, candidates, count)
 	intact := healthy && leaving == 0 && count == len(s.Voters)
 	gainsNothing := intact && spread(s, picked) >= spread(s, s.Voters)
