@@ -403,6 +403,11 @@ func (po *prepareOp) end(err error) {
 		return
 	}
 
+	if po.at != nil {
+		assert.That(po.at.promised == po.m.Ballot, "paxos: the promise has changed while the partition was locked")
+		assert.That(po.m.Ballot.After(po.before.ballot()), "paxos: a promised ballot is not after the newest round")
+	}
+
 	po.leave()
 	r := &po.before
 	id := po.command.Table.ID
@@ -617,6 +622,7 @@ func (p *proposeOp) end(err error) {
 		return
 	}
 
+	assert.That(p.at.promised == p.m.Ballot, "paxos: another ballot was promised while a round was being accepted")
 	p.at.noteAccepted(p.m.Ballot)
 	p.a.promises.leave(p.at)
 	p.reply = Vote{Accepted: true}

@@ -14,6 +14,7 @@ import (
 	"helenus"
 	"helenus/agent/network/wire"
 	"helenus/agent/replica"
+	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/field"
@@ -321,6 +322,7 @@ func (a *Acceptor) Fetch(
 	ctx context.Context, from wire.Target, epoch meta.Epoch, wanted map[schema.TableID][]token.Range,
 ) error {
 	for _, m := range requestsFor(wanted) {
+		assert.Invariant(m.Right.IsMin() || m.Left.Less(m.Right), "paxos: a request for rounds wraps around the ring")
 		// A movement can last longer than its starting epoch stays usable: after a recovery of the metadata, replicas
 		// reject older epochs. Use an epoch that is still accepted.
 		m.Epoch = max(epoch, a.opts.States.State().Epoch.IncarnationStart())

@@ -196,6 +196,7 @@ func (p *promises) leave(at *partition) {
 func (p *partition) removeUser() {
 	p.shard.mu.Lock()
 	defer p.shard.mu.Unlock()
+	assert.That(p.users > 0, "paxos: a partition is left more often than it was entered")
 	p.users--
 	if p.users == 0 {
 		p.lock = nil
