@@ -159,6 +159,16 @@ func stepsOf(parts []*part, stepBytes int64) []*step {
 	return steps
 }
 
+// assertCovered asserts that the steps have exactly the ranges of their batch, all of which will be recorded as copied.
+func assertCovered(b *batch, steps []*step) {
+	var covered []token.Range
+	for _, s := range steps {
+		covered = append(covered, s.ranges...)
+	}
+	assert.That(slices.Equal(token.Normalize(covered), token.Normalize(rangesOf(b.parts))),
+		"movement: the steps of a transfer do not add up to its ranges")
+}
+
 // splitAtShardBorders divides a range that does not wrap into between count and about twice as many parts. It cuts
 // where halving the ring does, as compact.Borders does, so that the end of a step divides few SSTables.
 func splitAtShardBorders(r token.Range, count uint64) (out []token.Range) {
@@ -198,6 +208,9 @@ func (m *Mover) compare(ctx context.Context, o copyParams, b *batch, s *step) (e
 
 	hasViews := len(m.opts.Metadata.State().Schema.ViewsOf(b.table)) > 0
 	for _, c := range s.comparisons {
+		assert.That(c.sources[0].ID == b.from.HostID, "movement: a range is compared with %s, but streamed from %s",
+			c.sources[0].ID, b.from.HostID)
+
 		// A stale view row is removed by a replica that has both versions of its base row. If only a donor has the
 		// older version, leaving that out would keep the view row for good.
 		unmerged := hasViews && c.hasDonor

@@ -14,6 +14,7 @@ import (
 	"helenus/agent/movement/stream"
 	"helenus/agent/network/wire"
 	"helenus/agent/paxos"
+	"helenus/internal/assert"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
@@ -95,7 +96,11 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 
 	// The loop also ends on cancellation, with pieces left. Committing Copied then could switch reads to a replica that
 	// lacks data.
-	if ctx.Err() == nil && m.commit(ctx, meta.Copied{Movement: began, Host: m.opts.Self}) {
+	if ctx.Err() != nil {
+		return nil //nolint:nilerr // the movement has changed, or the node is stopping
+	}
+	assert.That(len(left) == 0, "movement: the copy is reported as finished with %d pieces left", len(left))
+	if m.commit(ctx, meta.Copied{Movement: began, Host: m.opts.Self}) {
 		m.opts.Log.Info("streaming for movement finished", "movement", began, "bytes", done)
 	}
 	return nil
@@ -284,6 +289,8 @@ func (m *Mover) round(ctx context.Context, o copyParams, pieces []piece) (left [
 			left = append(left, p)
 		}
 	}
+	// copyAll returns this error when it stops retrying, so without one an incomplete rebuild would succeed.
+	assert.That(len(left) == 0 || a.err != nil, "movement: %d pieces have failed without an error", len(left))
 	return left, a.err
 }
 
@@ -449,6 +456,9 @@ func (m *Mover) fetch(ctx context.Context, o copyParams, b *batch, onProgress fu
 	}
 
 	steps := stepsOf(b.parts, stepUnits*m.opts.Streams.UnitBytes())
+	if assert.Invariants {
+		assertCovered(b, steps)
+	}
 	if b.from.HostID == m.opts.Self {
 		return job.Tables{Metadata: m.opts.Metadata}.One(ctx, b.table.ID, func() error {
 			return m.complete(ctx, o, b, steps, onProgress)

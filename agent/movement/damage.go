@@ -13,6 +13,7 @@ import (
 	"helenus"
 	"helenus/agent/movement/stream"
 	"helenus/agent/network/wire"
+	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
@@ -132,6 +133,7 @@ func (m *Mover) intactSources(p piece, x stretch, lost nodeSet) (sources, donors
 	if len(sources) > 0 && keepsRange(&c) && !isDamaged.has(c.To) {
 		sources = append(sources, c.To)
 	}
+	assert.That(!slices.ContainsFunc(sources, isDamaged.has), "movement: a source is chosen where it has lost data")
 	if err == nil || len(x.missing)+len(x.stale) == 0 {
 		return sources, c.Donors, err
 	}

@@ -8,6 +8,7 @@ import (
 	"helenus"
 	"helenus/agent/network/wire"
 	"helenus/agent/replica"
+	"helenus/internal/assert"
 	"helenus/internal/meta"
 	"helenus/internal/pause"
 	"helenus/internal/ring"
@@ -120,6 +121,7 @@ func (m *Mover) beginReplication(ctx context.Context, s *meta.State) {
 // finish ends a movement after reads have switched to their final replicas. It waits until so many nodes have confirmed
 // the switch that the others cannot form a quorum of the old replicas (rule 11).
 func (m *Mover) finish(ctx context.Context, s *meta.State) {
+	assert.That(s.Movement.Phase != meta.Copying, "movement: a movement is ended before reads have switched")
 	c := &m.leader
 	// Confirmations count for one phase only. After an abort, a node that has confirmed the switch may still serve
 	// reads that were planned for the new replicas.

@@ -314,6 +314,11 @@ func awaitNextPlan(ctx context.Context, changed <-chan struct{}, stepErr error) 
 }
 
 func (m *Mover) takeStep(ctx context.Context, s *meta.State, r Removal, p *RemovalPlan) (*meta.State, error) {
+	accept, acceptsLoss := p.step.(meta.AcceptLoss)
+	declaresLost := acceptsLoss && len(accept.Hosts) > 0
+	assert.That(r.LoseWrites || !declaresLost, "movement: a removal declares nodes lost without --lose-writes")
+	assert.That(withoutReplica(p.salvages) == 0, "movement: a removal takes a range from its last live replica")
+
 	if r.CheckSpace {
 		if err := m.checkSpaceForStep(ctx, s, p); err != nil {
 			return nil, err
