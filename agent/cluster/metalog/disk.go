@@ -525,6 +525,7 @@ func (l *Log) compact(s *meta.State, h history) error {
 		l.snapshotBytes.Store(int64(len(file)))
 	}
 
+	// The log is removed only after the snapshot is durable, so that a crash at any point leaves one of the two.
 	if l.file != nil {
 		if err := l.file.Close(); err != nil {
 			return fmt.Errorf("cluster: %w", err)

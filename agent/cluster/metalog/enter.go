@@ -392,6 +392,8 @@ func (l *Log) answerMeet(asker *nodeInfo) (promise, error) {
 	changesFounder := e.promise.Host != nobody && next.Host != nobody && next.Host != e.promise.Host
 	assert.That(!changesFounder, "cluster: founder %s is promised support before %s has released its promise",
 		next.Host, e.promise.Host)
+
+	// A promise that a restart could erase might be given to a second founder, so it is stored before it counts.
 	if err := l.savePromise(next); err != nil {
 		return e.promise, err
 	}

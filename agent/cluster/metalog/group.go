@@ -226,6 +226,7 @@ func (g *group) process() {
 		g.pump()
 		for g.p.halted == nil && g.node.HasReady() {
 			rd := g.node.Ready()
+			// The messages acknowledge votes and entries, which a restart must not take back.
 			if err := g.save(&rd); err != nil {
 				g.p.halt(err)
 				return

@@ -425,6 +425,7 @@ func (l *Log) appendAndPublish(s *meta.State, h history, entries []entry) error 
 		l.fail("the log may be partially written", err)
 		return l.broken
 	}
+	// The epoch is recorded after the entries are durable. Otherwise a crash in between would look like a corrupt log.
 	l.noteReached(s.Epoch)
 	l.publish(s, h)
 	if l.entries >= l.cfg.SnapshotEntries {

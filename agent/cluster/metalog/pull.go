@@ -179,6 +179,7 @@ func (pu *puller) use(p *loop, req *pullRequest, a *pullResponse) error {
 
 	h := historyAt(a.Snapshot, a.Points)
 	f := pub.history.forkFrom(h.points())
+	// The check precedes every write, so that a node that has diverged can still start with its own history.
 	p.diverged = checkHistory(pub.state, whole, f)
 	if p.diverged != nil {
 		return p.diverged

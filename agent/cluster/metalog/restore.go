@@ -83,6 +83,7 @@ func (l *Log) Restore(ctx context.Context, w wire.Caller) error {
 // replaceWith discards this node's metadata for that of another member. The node abstains, because its votes belong to
 // what it discards.
 func (l *Log) replaceWith(ctx context.Context, s *meta.State, h history) error {
+	// The marker comes first. After a crash in between, the node would otherwise have valid metadata, and vote.
 	if err := l.Abstain(); err != nil {
 		return err
 	}

@@ -28,8 +28,8 @@ type searchResult struct {
 // search finds the newest metadata for a node that joins, or whose own copy is corrupt. It stores nothing.
 //
 // No single node can be trusted to be current: it may be cut off, or have left the cluster long ago. So search starts
-// with some metadata, such as what this node can still read, and asks the given seeds and all members. Whenever it finds newer metadata, it
-// also asks the members listed there.
+// with some metadata, such as what this node can still read, and asks the given seeds and all members. Whenever it
+// finds newer metadata, it also asks the members listed there.
 func (l *Log) search(ctx context.Context, from *publication, seeds []helenus.Endpoint) *searchResult {
 	r := &searchResult{state: from.state, history: from.history, responded: map[helenus.HostID]bool{}}
 	asked := map[helenus.Endpoint]bool{}
