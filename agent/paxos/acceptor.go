@@ -623,6 +623,7 @@ func (p *proposeOp) end(err error) {
 	}
 
 	assert.That(p.at.promised == p.m.Ballot, "paxos: another ballot was promised while a round was being accepted")
+	// Only a stored round is noted. It stands for the promises to earlier writers, which writerPromise then omits.
 	p.at.noteAccepted(p.m.Ballot)
 	p.a.promises.leave(p.at)
 	p.reply = Vote{Accepted: true}

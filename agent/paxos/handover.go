@@ -165,6 +165,8 @@ func (a *Acceptor) records(q *wire.Request) {
 	}()
 }
 
+// confirmAndScan scans only after the requests of earlier epochs have finished. Otherwise a round could be accepted
+// here after the scan, without having been sent to the new replica.
 func (a *Acceptor) confirmAndScan(ctx context.Context, m *Range) (*Records, error) {
 	if err := a.opts.Replica.Confirm(ctx, m.Epoch); err != nil {
 		return nil, err
