@@ -137,6 +137,7 @@ func (m *Mover) finish(ctx context.Context, s *meta.State) {
 	if len(openGaps(s, func(id helenus.HostID) bool { return c.nodes[id] }, m.opts.Members.Alive)) > 0 {
 		return
 	}
+	// A leaving node's hints and batches may be the only copies of some writes (rule 14).
 	if len(m.handingOff(s)) > 0 {
 		return
 	}

@@ -92,6 +92,7 @@ func (m *Mover) rebuild(ctx context.Context, r Rebuild, streamed map[string]bool
 
 	err = m.copyAll(ctx, o, m.remaining(o.cursor, s.WritersEpoch, pieces))
 	if err != nil && ctx.Err() != nil {
+		// Unless the caller has canceled the rebuild, the replicas have changed.
 		return asked.Err() == nil, asked.Err()
 	}
 	return false, err
