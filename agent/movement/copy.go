@@ -45,8 +45,8 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 	released := len(s.Movement.Released)
 	ctx, cancel := m.contextWhile(ctx, func(now *meta.State) bool {
 		runs := now.Movement != nil && now.Movement.Phase != meta.Returning && now.Movement.CopyEpoch() == began
-		// After a replacement was admitted or the metadata recovered, the barrier would reject the rows that are written
-		// with the epoch of s.
+		// After a replacement was admitted or the metadata recovered, the barrier would reject the rows that are
+		// written with the epoch of s.
 		return runs && len(now.Movement.Released) == released && now.WritersEpoch == s.WritersEpoch
 	})
 	defer cancel()

@@ -362,8 +362,8 @@ func (po *prepareOp) readRows(mode store.ReadMode) error {
 	return err
 }
 
-// readTrackingNewest runs a command and passes its rows to consume. It raises po.reply.Newest to the latest timestamp in
-// those rows, and sets po.future if any timestamp is beyond the horizon.
+// readTrackingNewest runs a command and passes its rows to consume. It raises po.reply.Newest to the latest timestamp
+// in those rows, and sets po.future if any timestamp is beyond the horizon.
 func (po *prepareOp) readTrackingNewest(c *row.Command, mode store.ReadMode, consume func(*row.Newest) error) error {
 	c.Memory = &po.memory
 	c.AllTimestamps = po.m.Horizon != 0 // the statement may write columns that it does not select

@@ -96,8 +96,8 @@ type PrepareResponse struct {
 	// WriterPromise is the time, in Unix microseconds, of the latest ballot that the replica may have promised to a
 	// writer before this request. It is 0 unless that ballot is later than Ballot.
 	WriterPromise int64
-	// MayBeCopy is set if the replica may have the open round from a movement instead of a proposal. Agreement then does
-	// not show that the round is decided.
+	// MayBeCopy is set if the replica may have the open round from a movement instead of a proposal. Agreement then
+	// does not show that the round is decided.
 	MayBeCopy bool
 	Reopened  bool   // no commit can mark the open round as applied here, so it needs a new ballot
 	Update    []byte // that round's row.Update; empty if it was applied without being accepted here

@@ -24,8 +24,9 @@ type raftResponse struct {
 }
 
 // raftTypes are the messages that voters may send each other.
-const raftTypes = 1<<raftpb.MsgApp | 1<<raftpb.MsgAppResp | 1<<raftpb.MsgVote | 1<<raftpb.MsgVoteResp | 1<<raftpb.MsgSnap |
-	1<<raftpb.MsgHeartbeat | 1<<raftpb.MsgHeartbeatResp | 1<<raftpb.MsgTimeoutNow | 1<<raftpb.MsgPreVote | 1<<raftpb.MsgPreVoteResp
+const raftTypes = 1<<raftpb.MsgApp | 1<<raftpb.MsgAppResp | 1<<raftpb.MsgVote | 1<<raftpb.MsgVoteResp |
+	1<<raftpb.MsgSnap | 1<<raftpb.MsgHeartbeat | 1<<raftpb.MsgHeartbeatResp | 1<<raftpb.MsgTimeoutNow |
+	1<<raftpb.MsgPreVote | 1<<raftpb.MsgPreVoteResp
 
 // AppendTo implements wire.Message.
 func (m *raftMessage) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }

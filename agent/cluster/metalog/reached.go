@@ -10,12 +10,12 @@ import (
 	"helenus/internal/vfs"
 )
 
-// reachedPath returns the file that records an epoch that was once durable in the log. It shows whether the log has lost
-// committed entries, which would otherwise look like a harmless torn write from a power failure. The file is written
-// after the log. It may therefore be behind the log or unreadable, but is never ahead of it.
+// reachedPath returns the file that records an epoch that was once durable in the log. It shows whether the log has
+// lost committed entries, which would otherwise look like a harmless torn write from a power failure. The file is
+// written after the log. It may therefore be behind the log or unreadable, but is never ahead of it.
 //
-// It lies beside the log's directory, so that it stays current if that is replaced by an older copy. With older metadata,
-// the node would discard the commit log records of newer tables, and look for rows on their former replicas.
+// It lies beside the log's directory, so that it stays current if that is replaced by an older copy. With older
+// metadata, the node would discard the commit log records of newer tables, and look for rows on their former replicas.
 func (l *Log) reachedPath() string { return l.cfg.Dir + ".epoch" }
 
 // noteReached records that an epoch is durable in both copies. The caller holds writeMu.

@@ -101,8 +101,8 @@ func (l *Log) replaceWith(ctx context.Context, s *meta.State, h history) error {
 	return nil
 }
 
-// newest searches for the latest metadata until the result is safe to adopt, or ctx ends. The argument had is the latest
-// epoch that this node is known to have stored.
+// newest searches for the latest metadata until the result is safe to adopt, or ctx ends. The argument had is the
+// latest epoch that this node is known to have stored.
 func (l *Log) newest(ctx context.Context, had meta.Epoch) (*meta.State, history, error) {
 	began := time.Now()
 	var problem error
