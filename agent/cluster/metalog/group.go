@@ -284,7 +284,6 @@ func (g *group) save(rd *raft.Ready) error {
 
 // apply appends committed entries to the metadata log, except those that this node has already pulled.
 func (g *group) apply(committed []*raftpb.Entry) {
-	l := g.p.l
 	var entries []entry
 	for _, c := range committed {
 		if len(c.GetData()) == 0 {
@@ -298,10 +297,7 @@ func (g *group) apply(committed []*raftpb.Entry) {
 		entries = append(entries, e)
 	}
 	if len(entries) > 0 {
-		l.writeMu.Lock()
-		err := l.extend(entries)
-		l.unlockWrites()
-		if err != nil {
+		if err := g.store(entries); err != nil {
 			g.p.halt(err)
 			return
 		}
@@ -310,6 +306,14 @@ func (g *group) apply(committed []*raftpb.Entry) {
 		g.applied, g.appliedTerm = committed[n-1].GetIndex(), committed[n-1].GetTerm()
 	}
 	g.settleProposed()
+}
+
+// store appends committed entries to the log. The unlock is deferred, because guard recovers from a failed assertion.
+func (g *group) store(entries []entry) error {
+	l := g.p.l
+	l.writeMu.Lock()
+	defer l.unlockWrites()
+	return l.extend(entries)
 }
 
 func encodeRaftEntry(e entry) []byte {

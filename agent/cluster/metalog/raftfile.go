@@ -106,9 +106,14 @@ func (f *raftFile) reopen() error {
 	if err != nil {
 		return err
 	}
-	f.file = file
+
 	// A crashed process may have left records only in the page cache.
-	return f.file.Sync()
+	if err := file.Sync(); err != nil {
+		_ = file.Close() // the failed sync is the error to report
+		return err
+	}
+	f.file = file
+	return nil
 }
 
 // replay merges the records of a file.
