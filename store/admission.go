@@ -151,10 +151,7 @@ func (a *admission) run(ctx context.Context) {
 func (a *admission) update() {
 	s := a.store
 	needs := s.spaceNeeds()
-	volumes, err := s.measureSpace(needs)
-	if err == nil && a.resizeReserve(&volumes[0], needs.flushBytes) {
-		volumes, err = s.measureSpace(needs)
-	}
+	volumes, err := a.measureAndResizeReserve(needs)
 	if err != nil {
 		a.publish(unlimitedAllowance())
 		return
@@ -183,6 +180,18 @@ func (a *admission) update() {
 	if slices.ContainsFunc(volumes, func(v VolumeSpace) bool { return v.hasLog && v.isTight() }) {
 		s.log.Shrink(min(s.opts.LogBytesMax, s.LoadBytes()+needs.flushBytes))
 	}
+}
+
+// measureAndResizeReserve returns the budgets of the volumes as they are once the disk reserve has its new size.
+func (a *admission) measureAndResizeReserve(needs spaceNeeds) ([]VolumeSpace, error) {
+	volumes, err := a.store.measureSpace(needs)
+	if err != nil {
+		return nil, err
+	}
+	if !a.resizeReserve(&volumes[0], needs.flushBytes) {
+		return volumes, nil
+	}
+	return a.store.measureSpace(needs)
 }
 
 func (a *admission) nextAllowance(volumes []VolumeSpace, hasRefused bool) *allowance {

@@ -78,13 +78,8 @@ func (s *Store) Apply(w *PendingWrite) {
 		w.notifyOwner(err)
 		return
 	}
-	if s.memory.mustStall() {
-		s.opts.CommitLog.Cork.End() // the flush that frees the memory waits for the earlier writes of the batch
-	}
-	waited, err := s.memory.waitForSpace(w.Deadline)
-	if err == nil {
-		err = w.appendToLog()
-	}
+
+	waited, err := w.waitAndAppend()
 	if waited {
 		s.memory.wakeWriter()
 	}
@@ -95,6 +90,20 @@ func (s *Store) Apply(w *PendingWrite) {
 		w.unpinMemtables()
 		w.notifyOwner(err)
 	}
+}
+
+// waitAndAppend waits until the memtables have space, and then appends the write to the commit log. It reports whether
+// it had to wait, even if it fails.
+func (w *PendingWrite) waitAndAppend() (waited bool, err error) {
+	s := w.store
+	if s.memory.mustStall() {
+		s.opts.CommitLog.Cork.End() // the flush that frees the memory waits for the earlier writes of the batch
+	}
+	waited, err = s.memory.waitForSpace(w.Deadline)
+	if err != nil {
+		return waited, err
+	}
+	return waited, w.appendToLog()
 }
 
 // SyncWrites blocks until every write that is visible is also durable, as it always is unless the commit log is in
@@ -153,7 +162,8 @@ func (w *PendingWrite) appendToLog() error {
 
 	for i := range w.targets {
 		x := &w.targets[i]
-		if x.memtable = x.t.pinMemtable(); x.memtable == nil {
+		x.memtable = x.t.pinMemtable()
+		if x.memtable == nil {
 			w.skipped = errDropped(x.t.id)
 		}
 	}
@@ -278,9 +288,15 @@ func (h *health) logError(err error) error {
 // Synced implements commitlog.Waiter. The record is durable now, so the mutation goes into
 // the memtables.
 func (w *PendingWrite) Synced(err error) {
-	if err == nil {
-		err = w.applyToMemtables()
+	if err != nil {
+		w.finish(err)
+		return
 	}
+	w.finish(w.applyToMemtables())
+}
+
+// finish ends a write that was appended to the commit log.
+func (w *PendingWrite) finish(err error) {
 	w.unpinMemtables()
 	w.notifyOwner(cmp.Or(err, w.skipped))
 }

@@ -57,7 +57,8 @@ func (a *Archive) Base(ctx context.Context, id schema.TableID, flush bool) (*Bas
 	if err != nil {
 		return nil, fmt.Errorf("store: base backup of %s: %w", t.def.Load().QualifiedName(), err)
 	}
-	if b.Export, err = transfer.NewExport(ctx, t.forTransfer(), files, []token.Range{token.Whole()}); err != nil {
+	b.Export, err = transfer.NewExport(ctx, t.forTransfer(), files, []token.Range{token.Whole()})
+	if err != nil {
 		return nil, err
 	}
 	return b, nil
@@ -91,7 +92,8 @@ func (t *table) base(ctx context.Context, flush bool) (b *Base, files []*sstable
 	}
 
 	b = &Base{}
-	if b.At, b.Second, err = s.log.Seal(); err != nil {
+	b.At, b.Second, err = s.log.Seal()
+	if err != nil {
 		return nil, nil, err
 	}
 

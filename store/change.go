@@ -65,7 +65,8 @@ func (s *Store) openEach(n int, open func(i int) error) error {
 	errs := make([]error, n)
 	for i := 0; i < n && !failed.Load(); i++ {
 		run := func() {
-			if errs[i] = open(i); errs[i] != nil {
+			errs[i] = open(i)
+			if errs[i] != nil {
 				failed.Store(true)
 			}
 		}
@@ -95,12 +96,16 @@ func (set *tableSet) warnOfOrphanDirs(o *Options) {
 		}
 		for _, dir := range f.Dirs {
 			names, err := o.FS.List(dir)
-			if err == nil && len(names) == 0 {
-				err = vfs.RemoveEmpty(o.FS, dir)
+			if err != nil {
+				continue
 			}
-			if err != nil || !slices.ContainsFunc(names, func(name string) bool {
-				return name != snapshot.DirName && name != snapshot.BackupsName
-			}) {
+			if len(names) == 0 {
+				_ = vfs.RemoveEmpty(o.FS, dir) // an empty directory is harmless
+				continue
+			}
+
+			mayBeData := func(name string) bool { return name != snapshot.DirName && name != snapshot.BackupsName }
+			if !slices.ContainsFunc(names, mayBeData) {
 				continue
 			}
 			o.Log.Warn("found a directory that belongs to no table (dropped, copied in, or newer than the metadata); "+

@@ -190,10 +190,10 @@ func (t *table) nextCleanupStep(
 			continue
 		}
 		inside, err := f.BytesInRanges(ranges)
-		if err == nil {
-			err = ctx.Err()
-		}
 		if err != nil {
+			return step, err
+		}
+		if err := ctx.Err(); err != nil {
 			return step, err
 		}
 		switch {
@@ -214,7 +214,8 @@ func (t *table) nextCleanupStep(
 	}
 	if len(c.files) == 0 && len(partlyOwned) > 0 {
 		rewrite := firstToClean(partlyOwned)
-		c.files, c.task.Inputs = []*sstable.Table{rewrite}, []sstable.Descriptor{rewrite.Descriptor()}
+		c.files = []*sstable.Table{rewrite}
+		c.task.Inputs = []sstable.Descriptor{rewrite.Descriptor()}
 	}
 	if len(c.files) == 0 {
 		// A running compaction copies the unowned partitions of its inputs to its outputs. The cleanup is not done
@@ -334,8 +335,12 @@ func rejectsRow(p row.Partition, keep compact.KeepRow) (bool, error) {
 		if u.Row == nil {
 			continue
 		}
-		if kept, err := keep(p.Key().Bytes, u.Row); !kept || err != nil {
-			return err == nil, err
+		kept, err := keep(p.Key().Bytes, u.Row)
+		if err != nil {
+			return false, err
+		}
+		if !kept {
+			return true, nil
 		}
 	}
 }

@@ -146,7 +146,8 @@ func (t *table) pauseAllCompactions() (allow func()) {
 // a task then lacks disk space or a free worker, it is skipped, and pick is asked for another.
 func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, error) {
 	t.mu.Lock()
-	claimed, free := t.pauseCount, requested || t.pausers == 0
+	claimed := t.pauseCount
+	free := requested || t.pausers == 0
 	busy := t.busyLocked()
 	t.mu.Unlock()
 
@@ -180,14 +181,16 @@ func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, erro
 		ended:     make(chan struct{}),
 	}
 	var err error
-	if c.options, err = t.compactionOptions(def); err != nil || !free {
+	c.options, err = t.compactionOptions(def)
+	if err != nil || !free {
 		return nil, err
 	}
 
 	infos := v.compactionInfos(c.gcBefore, busy)
 	c.dir = t.pickDir()
 	for first := true; ; first = false {
-		if c.task = pick(infos, c.state, c.options); c.task == nil {
+		c.task = pick(infos, c.state, c.options)
+		if c.task == nil {
 			return nil, nil
 		}
 
@@ -201,7 +204,9 @@ func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, erro
 			t.warnOfSpace(c.task, err)
 		}
 
-		if requested || (err == nil && t.store.Compactor.hasWorkerFor(c.bytes)) {
+		hasSpace := err == nil
+		mayStart := hasSpace && (requested || t.store.Compactor.hasWorkerFor(c.bytes))
+		if mayStart {
 			break
 		}
 
@@ -377,7 +382,8 @@ func (c *compaction) runSteps(ctx context.Context) error {
 		inputs, splitAt := compact.NextStep(rest, c.spaceBytes)
 		job := c.job(def, inputs)
 		if first {
-			job.TxnID, job.Expired = c.id, filesNamed(c.files, c.task.Expired)
+			job.TxnID = c.id
+			job.Expired = filesNamed(c.files, c.task.Expired)
 		} else {
 			// Snapshots or streams may have kept the earlier inputs on the disk.
 			if err := c.checkSpace(inputs, compact.Bytes(inputs)); err != nil {
@@ -417,10 +423,13 @@ func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*
 
 	job.Open = func(written []sstable.Descriptor) (err error) {
 		outputs, err = t.openOutputs(c.dir, written, s.opts.Now())
-		if err == nil && c.kind() == Cleanup {
-			err = c.checkCleanup(job, outputs)
+		if err != nil {
+			return err
 		}
-		return err
+		if c.kind() == Cleanup {
+			return c.checkCleanup(job, outputs)
+		}
+		return nil
 	}
 	old := slices.Concat(job.Inputs, job.Expired)
 	job.Decide = func() error {

@@ -137,7 +137,8 @@ func (c *compaction) reserveSpace() (err error) {
 	if len(inputs) == 0 {
 		return nil
 	}
-	if c.spaceBytes, err = c.stepBytes(inputs); err != nil {
+	c.spaceBytes, err = c.stepBytes(inputs)
+	if err != nil {
 		return err
 	}
 
@@ -541,10 +542,7 @@ func (c *Compactor) backlog() (n int) {
 func nextCompaction(tables []*table, from int) (*compaction, int) {
 	for i := range tables {
 		t := tables[(from+i)%len(tables)]
-		c, err := t.chooseRebuild()
-		if c == nil && err == nil && !t.backgroundOff.Load() {
-			c, err = t.chooseCompaction(t.backgroundPicker(), false)
-		}
+		c, err := t.chooseBackground()
 		if err != nil {
 			t.store.opts.Log.Error("compaction failed", "table", t.def.Load().QualifiedName(), "error", err)
 		}
@@ -553,4 +551,16 @@ func nextCompaction(tables []*table, from int) (*compaction, int) {
 		}
 	}
 	return nil, 0
+}
+
+// chooseBackground registers the rebuild of a corrupt SSTable, or else the compaction that the table's strategy
+// chooses. It returns nil if there is neither.
+func (t *table) chooseBackground() (*compaction, error) {
+	if c, err := t.chooseRebuild(); c != nil || err != nil {
+		return c, err
+	}
+	if t.backgroundOff.Load() {
+		return nil, nil
+	}
+	return t.chooseCompaction(t.backgroundPicker(), false)
 }

@@ -180,18 +180,34 @@ func (t *table) eachPiece(def *schema.Table, ps row.Partitions, bytesMax int, vi
 	diff.Refusals = t.store.opts.Refusals
 	diff.Reset(def, &row.Filter{Slices: row.AllRows()}, 2)
 	ps = row.Resolve(t.store.opts.Partitioner.CompareTie, false, &diff.RepairDiff, row.NoPartitions(), ps)
-	p, err := ps.Next()
-	for more := p != nil; more && err == nil; {
-		var u *row.Unfiltered
-		if u, err = p.Next(); err == nil && diff.SizeBytes() > bytesMax {
-			err = diff.TakeDiff()
-		}
-		more = u != nil
-	}
+	err := diff.readPartition(ps, bytesMax)
 	if err = errors.Join(err, ps.Close()); err != nil {
 		return err
 	}
 	return diff.TakeDiff()
+}
+
+// readPartition reads the first partition of ps to its end, and takes the diff whenever that exceeds bytesMax.
+func (v *mutationVisitor) readPartition(ps row.Partitions, bytesMax int) error {
+	p, err := ps.Next()
+	if p == nil || err != nil {
+		return err
+	}
+
+	for {
+		u, err := p.Next()
+		if err != nil {
+			return err
+		}
+		if v.SizeBytes() > bytesMax {
+			if err := v.TakeDiff(); err != nil {
+				return err
+			}
+		}
+		if u == nil {
+			return nil
+		}
+	}
 }
 
 // mutationVisitor passes on the diff between an empty source and another.

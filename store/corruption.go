@@ -78,25 +78,26 @@ func IsUnreadable(err error) bool {
 // that may need it fail. Skipping the SSTable instead would lose its tombstones and resurrect deleted rows.
 func (t *table) openOrReplaceUnreadable(dir string, d sstable.Descriptor, created time.Time) (*sstable.Table, error) {
 	f, err := t.openFile(dir, d, created)
-	if err == nil {
-		if t.store.opts.StopOnCorruption && f.Corruption() != nil {
-			err = f.Corruption()
-			t.releaseFiles([]*sstable.Table{f})
+	if err != nil {
+		if !IsUnreadable(err) {
+			return nil, err
+		}
+		if t.store.opts.StopOnCorruption {
 			return nil, errStartStopped(err)
 		}
-		if len(f.Rebuilt()) > 0 {
-			t.store.diskFaults.add(dataDirOf(dir), t.store.opts.Now())
-			t.noteRebuilt()
-		}
-		return f, nil
+		return sstable.OpenUnreadable(t.openOptions(dir, d, created), t.manifest.listedSpan(d), err), nil
 	}
-	if !IsUnreadable(err) {
-		return nil, err
-	}
-	if t.store.opts.StopOnCorruption {
+
+	if t.store.opts.StopOnCorruption && f.Corruption() != nil {
+		err = f.Corruption()
+		t.releaseFiles([]*sstable.Table{f})
 		return nil, errStartStopped(err)
 	}
-	return sstable.OpenUnreadable(t.openOptions(dir, d, created), t.manifest.listedSpan(d), err), nil
+	if len(f.Rebuilt()) > 0 {
+		t.store.diskFaults.add(dataDirOf(dir), t.store.opts.Now())
+		t.noteRebuilt()
+	}
+	return f, nil
 }
 
 func errStartStopped(err error) error {

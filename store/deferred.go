@@ -79,7 +79,8 @@ func (d *deferredFile) SeekTo(order []byte) (row.Deletion, error) {
 // Next implements row.Partition.
 func (d *deferredFile) Next() (_ *row.Unfiltered, err error) {
 	if !d.done {
-		if d.p, err = d.r.getFromFile(d.file, d.key); err != nil {
+		d.p, err = d.r.getFromFile(d.file, d.key)
+		if err != nil {
 			return nil, err
 		}
 		d.done = true

@@ -167,7 +167,8 @@ func (d *directories) survey() (found surveyed, err error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return found, err
 	}
-	if d.drained, err = d.opts.wasDrained(); err != nil {
+	d.drained, err = d.opts.wasDrained()
+	if err != nil {
 		return found, err
 	}
 

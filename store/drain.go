@@ -54,20 +54,25 @@ func (o *Options) wasDrained() (bool, error) {
 		o.Log.Warn("the record of the last drain is corrupt, starting as if the node had not been drained",
 			"error", err)
 		return false, nil
+	case err != nil:
+		return false, err
 	}
-	return err == nil, err
+	return true, nil
 }
 
 // endDrain removes the record of the drain.
 func (s *Store) endDrain() error {
-	// Sync even if the file is missing, because an earlier process may have crashed between the two steps.
-	err := s.opts.FS.Remove(s.opts.DataDir + "/" + drainedName)
-	if err == nil || errors.Is(err, fs.ErrNotExist) {
-		err = s.opts.FS.SyncDir(s.opts.DataDir)
-	}
-	if err != nil {
+	if err := s.opts.removeDrainRecord(); err != nil {
 		return fmt.Errorf("store: remove the record of the last drain: %w", err)
 	}
 	s.dirs.drained = false
 	return nil
+}
+
+func (o *Options) removeDrainRecord() error {
+	if err := o.FS.Remove(o.DataDir + "/" + drainedName); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	// Sync even if the file is missing, because an earlier process may have crashed between the two steps.
+	return o.FS.SyncDir(o.DataDir)
 }

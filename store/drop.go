@@ -135,27 +135,7 @@ func (t *table) removeDropped(n *dropRecord) error {
 		g.writers.Wait()
 	}
 
-	files, err := t.snapshotDropped(n, v, upTo)
-	if err == nil {
-		err = t.setAsideCopies(files, n)
-	}
-	if err != nil {
-		// Keep the SSTables rather than lose data without a snapshot.
-		t.store.opts.Log.Error("cannot snapshot a dropped table, keeping its SSTables", "dirs", t.dirs, "error", err)
-	} else if len(files) > 0 {
-		err = t.removeFiles(files)
-	}
-
-	// If the metadata is rolled back, a replay would bring back rows whose tombstones were in the removed SSTables.
-	// After an error, discardRetiredLog tries again.
-	_ = t.store.log.DiscardSync(commitlog.TableID(t.id), upTo)
-	if err == nil {
-		err = t.handOverSequence()
-	}
-	// The manifest stays as long as its SSTables do, so that they are never mistaken for another table's.
-	if err == nil {
-		err = t.manifest.remove()
-	}
+	files, err := t.removeDroppedData(n, v, upTo)
 
 	t.dropped.Store(true)
 	t.leaveDirectory()
@@ -171,6 +151,49 @@ func (t *table) removeDropped(n *dropRecord) error {
 		return fmt.Errorf("store: drop %s: %w", t.def.Load().QualifiedName(), err)
 	}
 	return nil
+}
+
+// removeDroppedData removes the SSTables, log records and manifest of a dropped table. Even after an error, it returns
+// the SSTables of snapshotDropped, which the caller must release.
+func (t *table) removeDroppedData(n *dropRecord, v *view, upTo commitlog.Position) ([]*sstable.Table, error) {
+	files, err := t.snapshotAndRemoveFiles(n, v, upTo)
+
+	// If the metadata is rolled back, a replay would bring back rows whose tombstones were in the removed SSTables.
+	// If the discard fails, discardRetiredLog tries again.
+	_ = t.store.log.DiscardSync(commitlog.TableID(t.id), upTo)
+
+	// The manifest stays as long as its SSTables do, so that they are never mistaken for another table's.
+	if err != nil {
+		return files, err
+	}
+	if err := t.handOverSequence(); err != nil {
+		return files, err
+	}
+	return files, t.manifest.remove()
+}
+
+// snapshotAndRemoveFiles removes the SSTables of a dropped table once they are in its automatic snapshot. It returns
+// the SSTables of snapshotDropped, even after an error.
+func (t *table) snapshotAndRemoveFiles(n *dropRecord, v *view, upTo commitlog.Position) ([]*sstable.Table, error) {
+	// Keep the SSTables rather than lose data without a snapshot.
+	logKept := func(err error) {
+		t.store.opts.Log.Error("cannot snapshot a dropped table, keeping its SSTables", "dirs", t.dirs, "error", err)
+	}
+
+	files, err := t.snapshotDropped(n, v, upTo)
+	if err != nil {
+		logKept(err)
+		return files, err
+	}
+	if err := t.setAsideCopies(files, n); err != nil {
+		logKept(err)
+		return files, err
+	}
+
+	if len(files) == 0 {
+		return files, nil
+	}
+	return files, t.removeFiles(files)
 }
 
 // refusedPrefix begins the names of the snapshots that setAsideCopies creates.

@@ -106,14 +106,17 @@ func (d *pendingDrops) removeRecord(n *dropRecord) {
 	if n.path == "" {
 		return
 	}
-	err := d.store.opts.FS.Remove(n.path)
-	if err == nil {
-		err = d.store.opts.FS.SyncDir(d.store.opts.DataDir)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := d.removeRecordFile(n); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		d.store.opts.Log.Warn("cannot remove the record of a completed drop, will retry at the next start",
 			"error", err)
 	}
+}
+
+func (d *pendingDrops) removeRecordFile(n *dropRecord) error {
+	if err := d.store.opts.FS.Remove(n.path); err != nil {
+		return err
+	}
+	return d.store.opts.FS.SyncDir(d.store.opts.DataDir)
 }
 
 // openDropped opens the tables whose drop a crash has interrupted, and adds them to set. Commit log replay then
@@ -130,13 +133,7 @@ func (d *pendingDrops) openDropped(set *tableSet) (notes []*dropRecord, err erro
 			continue
 		}
 		n := &dropRecord{path: d.store.opts.DataDir + "/" + name, resumed: true}
-		b, err := dropRecordEnvelope.Read(d.store.opts.FS, n.path)
-		if err == nil {
-			err = n.decode(b)
-		}
-		if err == nil {
-			err = d.openRecorded(n, set)
-		}
+		err := d.readAndOpen(n, set)
 		if err != nil && !strings.HasSuffix(name, ".tmp") { // a crash may leave a torn temporary file
 			d.store.opts.Log.Warn("cannot complete an interrupted table drop, keeping its SSTables", "file", n.path,
 				"error", err)
@@ -144,6 +141,18 @@ func (d *pendingDrops) openDropped(set *tableSet) (notes []*dropRecord, err erro
 		notes = append(notes, n)
 	}
 	return notes, nil
+}
+
+// readAndOpen fills a record from its file, and opens the tables that it names.
+func (d *pendingDrops) readAndOpen(n *dropRecord, set *tableSet) error {
+	b, err := dropRecordEnvelope.Read(d.store.opts.FS, n.path)
+	if err != nil {
+		return err
+	}
+	if err := n.decode(b); err != nil {
+		return err
+	}
+	return d.openRecorded(n, set)
 }
 
 func (d *pendingDrops) openRecorded(n *dropRecord, set *tableSet) error {

@@ -237,14 +237,16 @@ func (t *table) openFile(dir string, d sstable.Descriptor, created time.Time) (*
 
 func (t *table) openFileWith(o sstable.OpenOptions) (*sstable.Table, error) {
 	f, err := sstable.Open(o)
-	if err == nil {
-		t.indexes.Open(f)
+	if err != nil {
+		return nil, err
 	}
-	if err == nil && len(f.Rebuilt()) > 0 {
+
+	t.indexes.Open(f)
+	if len(f.Rebuilt()) > 0 {
 		t.store.opts.Log.Warn("rebuilt corrupt SSTable components; no data is lost", "file", f.Path(),
 			"parts", fmt.Sprint(f.Rebuilt()))
 	}
-	return f, err
+	return f, nil
 }
 
 // openOutputs opens the SSTables that a flush or compaction has written, without their index entries. It is called
@@ -385,35 +387,20 @@ func (t *table) writeMemtableAs(
 		return nil, err
 	}
 
-	var written []*sstable.Table
-	outputs, err := t.writeParts(g, o, txn)
-	if err == nil {
-		written, err = t.openOutputs(o.Dir, outputs, started)
-	}
-	for _, d := range outputs {
-		if err == nil && t.keepsBackups() {
-			err = snapshot.Backup(s.opts.FS, o.Dir, d)
-		}
-	}
+	written, err := t.prepareFlush(g, o, txn, started)
 	if err != nil {
-		t.releaseFiles(written)
 		return nil, errors.Join(err, txn.Abort())
 	}
 
-	err = txn.CommitBy(func() error { return t.manifest.addFlushed(written, t.flushedWith(g)) })
-	if err != nil && !errors.Is(err, sstable.ErrInDoubt) {
-		t.releaseFiles(written)
-		return nil, err
-	}
-	if err == nil {
-		err = txn.Release()
-	}
+	inDoubt, err := t.commitFlush(g, written, txn)
 	if err != nil {
-		// It is unknown whether the transaction took effect, so the SSTable may reappear at the next start even if the
-		// flush is retried. Until then compactions would not know about it, and could purge tombstones that shadow its
-		// rows. The store therefore refuses writes, which also stops background compactions, until a restart.
 		t.releaseFiles(written)
-		t.refuseInDoubt(err)
+		if inDoubt {
+			// The SSTable may reappear at the next start even if the flush is retried. Until then compactions would not
+			// know about it, and could purge tombstones that shadow its rows. The store therefore refuses writes, which
+			// also stops background compactions, until a restart.
+			t.refuseInDoubt(err)
+		}
 		return nil, err
 	}
 	if len(written) == 0 {
@@ -430,6 +417,49 @@ func (t *table) writeMemtableAs(
 	s.opts.Log.Info("flushed", "table", o.Table.QualifiedName(), "partitions", stats.Partitions,
 		"memory_bytes", stats.Mapped, "file_bytes", fileBytes, "took", s.opts.Now().Sub(started))
 	return written, nil
+}
+
+// prepareFlush writes the SSTables of a flush within txn, opens them, and links them into the incremental backups.
+// After an error none of them is open, and the caller must abort txn.
+func (t *table) prepareFlush(
+	g *tableMemtable, o sstable.WriterOptions, txn *sstable.Txn, started time.Time,
+) ([]*sstable.Table, error) {
+	outputs, err := t.writeParts(g, o, txn)
+	if err != nil {
+		return nil, err
+	}
+	written, err := t.openOutputs(o.Dir, outputs, started)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, d := range outputs {
+		if err := t.backUpIfEnabled(o.Dir, d); err != nil {
+			t.releaseFiles(written)
+			return nil, err
+		}
+	}
+	return written, nil
+}
+
+// backUpIfEnabled links a new SSTable into the incremental backups, if the table keeps them.
+func (t *table) backUpIfEnabled(dir string, d sstable.Descriptor) error {
+	if !t.keepsBackups() {
+		return nil
+	}
+	return snapshot.Backup(t.store.opts.FS, dir, d)
+}
+
+// commitFlush commits the transaction of a flush and releases its log. After an error, inDoubt reports that it is
+// unknown whether the transaction took effect.
+func (t *table) commitFlush(g *tableMemtable, written []*sstable.Table, txn *sstable.Txn) (inDoubt bool, _ error) {
+	if err := txn.CommitBy(func() error { return t.manifest.addFlushed(written, t.flushedWith(g)) }); err != nil {
+		return errors.Is(err, sstable.ErrInDoubt), err
+	}
+	if err := txn.Release(); err != nil {
+		return true, err
+	}
+	return false, nil
 }
 
 // flushedWith returns the position up to which the table needs no commit log records once g is flushed. It is zero

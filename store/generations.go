@@ -210,7 +210,8 @@ func (s *Store) findRetiredManifests(sch *schema.Schema) error {
 			continue
 		}
 		m := &manifest{stored: true}
-		if m.file, _, err = s.opts.readManifest(id); err != nil {
+		m.file, _, err = s.opts.readManifest(id)
+		if err != nil {
 			s.opts.Log.Warn("cannot read the list of SSTables of a dropped or truncated table, keeping its SSTables",
 				"file", s.opts.manifestsDir()+"/"+name, "error", err)
 			continue

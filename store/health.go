@@ -146,11 +146,11 @@ func (h *health) refillReserve() bool {
 	if h.opts.Reserve == nil {
 		return true
 	}
-	err := h.opts.Reserve.Refill()
-	if err != nil {
+	if err := h.opts.Reserve.Refill(); err != nil {
 		h.failReserve(err)
+		return false
 	}
-	return err == nil
+	return true
 }
 
 // refuseWrites records the failure f and logs it with the given message. If a failure is already recorded, f replaces

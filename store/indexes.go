@@ -164,7 +164,8 @@ func (r *indexRead) Next() (row.Partition, error) {
 		if !ok {
 			break
 		}
-		if r.open, r.err = r.gatherFiltered(k); r.open != nil {
+		r.open, r.err = r.gatherFiltered(k)
+		if r.open != nil {
 			var p row.Partition
 			p, r.err = r.collect(r.open, nil)
 			return p, r.err

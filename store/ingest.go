@@ -68,10 +68,11 @@ func (s *Store) ExportUnit(
 	}
 
 	e, err := transfer.NewExport(ctx, t.forTransfer(), files, token.Subtract(ranges, rest))
-	if err == nil {
-		e.Through, e.RestBytes = through, restBytes
+	if err != nil {
+		return nil, err
 	}
-	return e, err
+	e.Through, e.RestBytes = through, restBytes
+	return e, nil
 }
 
 // unitStretch is the ratio between the largest and the usual size of a unit.
@@ -264,24 +265,7 @@ func (t *table) ingest(ctx context.Context, in *Incoming, sets []transfer.Locati
 	}
 	defer t.filesMutex.Unlock()
 
-	if t.isClosed() {
-		err = errDropped(t.id)
-	}
-	for _, f := range fresh {
-		if err == nil {
-			err = f.SetSchema(t.def.Load()) // the table may have been altered since f was opened
-		}
-	}
-	if err == nil {
-		err = t.checkFields(fresh)
-	}
-	for _, x := range sets {
-		// These SSTables never pass through a flush, so the incremental backups would otherwise lack their rows.
-		if err == nil && t.keepsBackups() {
-			err = snapshot.Backup(s.opts.FS, x.Dir, x.Descriptor)
-		}
-	}
-	if err != nil {
+	if err := t.prepareIngestLocked(fresh, sets); err != nil {
 		return errors.Join(err, txn.Abort())
 	}
 
@@ -293,12 +277,7 @@ func (t *table) ingest(ctx context.Context, in *Incoming, sets []transfer.Locati
 		defer s.opts.Listener.Unlogged(t.def.Load(), in.ranges)
 	}
 
-	if err = txn.CommitBy(func() error { return t.manifest.replace(fresh, nil) }); err == nil {
-		if err = txn.Release(); err != nil {
-			err = fmt.Errorf("%w: %w", sstable.ErrInDoubt, err)
-		}
-	}
-	if err != nil {
+	if err := t.commitIngestLocked(fresh, txn); err != nil {
 		// The SSTables are not in the view, but recovery may add them. Failing the store also stops its background
 		// compactions, which could otherwise purge the tombstones that shadow their rows.
 		if errors.Is(err, sstable.ErrInDoubt) {
@@ -316,6 +295,43 @@ func (t *table) ingest(ctx context.Context, in *Incoming, sets []transfer.Locati
 	// Cached partitions lack the new rows and tombstones, and would keep serving the old data.
 	s.Caches.rows.clear(t)
 	s.Compactor.wake()
+	return nil
+}
+
+// prepareIngestLocked checks that the opened SSTables fit the table as it is now, and links them into the incremental
+// backups. The caller holds filesMutex.
+func (t *table) prepareIngestLocked(fresh []*sstable.Table, sets []transfer.Location) error {
+	if t.isClosed() {
+		return errDropped(t.id)
+	}
+
+	for _, f := range fresh {
+		if err := f.SetSchema(t.def.Load()); err != nil { // the table may have been altered since f was opened
+			return err
+		}
+	}
+	if err := t.checkFields(fresh); err != nil {
+		return err
+	}
+
+	// These SSTables never pass through a flush, so the incremental backups would otherwise lack their rows.
+	for _, x := range sets {
+		if err := t.backUpIfEnabled(x.Dir, x.Descriptor); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// commitIngestLocked commits the transaction of an ingestion and releases its log. The error matches sstable.ErrInDoubt
+// if the transaction may have taken effect. The caller holds filesMutex.
+func (t *table) commitIngestLocked(fresh []*sstable.Table, txn *sstable.Txn) error {
+	if err := txn.CommitBy(func() error { return t.manifest.replace(fresh, nil) }); err != nil {
+		return err
+	}
+	if err := txn.Release(); err != nil {
+		return fmt.Errorf("%w: %w", sstable.ErrInDoubt, err)
+	}
 	return nil
 }
 
@@ -350,32 +366,40 @@ func (t *table) openInTransaction(
 		return nil, nil, err
 	}
 
-	for _, x := range sets {
-		if err == nil {
-			err = txn.AddIn(x.Dir, x.Descriptor)
-		}
-	}
-	if err == nil {
-		// The SSTables are linked only after the transaction lists them, so that recovery removes them after a crash.
-		// Otherwise the next start could load some of them, such as a row without its tombstone.
-		err = in.staging.Link(dirs, sets)
-	}
-
-	for _, x := range sets {
-		if err != nil {
-			break
-		}
-		var f *sstable.Table
-		if f, err = t.openFile(x.Dir, x.Descriptor, s.opts.Now()); err == nil {
-			fresh = append(fresh, f)
-		}
-	}
-
+	fresh, err = t.linkAndOpen(in, dirs, sets, txn)
 	if err != nil {
-		t.releaseFiles(fresh)
 		return nil, nil, errors.Join(err, txn.Abort())
 	}
 	return txn, fresh, nil
+}
+
+// linkAndOpen adds the staged SSTables to txn, links them into dirs and opens them. After an error none of them is
+// open, and the caller must abort txn.
+func (t *table) linkAndOpen(
+	in *Incoming, dirs []string, sets []transfer.Location, txn *sstable.Txn,
+) ([]*sstable.Table, error) {
+	for _, x := range sets {
+		if err := txn.AddIn(x.Dir, x.Descriptor); err != nil {
+			return nil, err
+		}
+	}
+
+	// The SSTables are linked only after the transaction lists them, so that recovery removes them after a crash.
+	// Otherwise the next start could load some of them, such as a row without its tombstone.
+	if err := in.staging.Link(dirs, sets); err != nil {
+		return nil, err
+	}
+
+	var fresh []*sstable.Table
+	for _, x := range sets {
+		f, err := t.openFile(x.Dir, x.Descriptor, t.store.opts.Now())
+		if err != nil {
+			t.releaseFiles(fresh)
+			return nil, err
+		}
+		fresh = append(fresh, f)
+	}
+	return fresh, nil
 }
 
 // Import adds the SSTables in the given directories to a table, which stays readable and writable. They may have been
@@ -395,12 +419,14 @@ func (s *Store) Import(ctx context.Context, id schema.TableID, dirs []string, o 
 		// An import normally removes its source files, so importing a live directory would delete SSTables that are in
 		// use.
 		owner, err := live.owner(dir)
-		if err == nil {
-			_, err = s.opts.FS.List(dir)
+		if err != nil {
+			return errUnreadableImportDir(dir, err)
 		}
+		if _, err := s.opts.FS.List(dir); err != nil {
+			return errUnreadableImportDir(dir, err)
+		}
+
 		switch {
-		case err != nil:
-			return helenus.Invalid("Directory %s cannot be read: %v", dir, err)
 		case owner == t:
 			return helenus.Invalid("Directory %s is the table's own data directory; use refresh to load new "+
 				"SSTables from it", dir)
@@ -437,6 +463,10 @@ func (s *Store) Import(ctx context.Context, id schema.TableID, dirs []string, o 
 	}
 	s.opts.Log.Error("cannot import SSTables", "table", t.def.Load().QualifiedName(), "dirs", dirs, "error", err)
 	return helenus.Invalid("The import failed: %v", err)
+}
+
+func errUnreadableImportDir(dir string, cause error) error {
+	return helenus.Invalid("Directory %s cannot be read: %v", dir, cause)
 }
 
 // listImport returns the SSTables in the directories of an import.
@@ -547,19 +577,24 @@ func (t *table) checkNotOverwritten() error {
 		if f.Unreadable() { // it cannot be identified
 			continue
 		}
-		found, err := t.openAside(f.Dir(), f.Descriptor())
-		if err == nil {
-			if !entryOf(f).describes(found) {
-				err = errors.New("it has other contents")
-			}
-			err = errors.Join(err, found.Unref())
-		}
-		if err != nil {
+		if err := t.checkSameOnDisk(f); err != nil {
 			return fmt.Errorf("the table's SSTable %s was overwritten or is corrupt (%v): use ctl import on the "+
 				"backup's own directory", f.Path(), err)
 		}
 	}
 	return nil
+}
+
+// checkSameOnDisk opens the files that now have the name of f, and returns an error unless they are the same SSTable.
+func (t *table) checkSameOnDisk(f *sstable.Table) error {
+	found, err := t.openAside(f.Dir(), f.Descriptor())
+	if err != nil {
+		return err
+	}
+	if !entryOf(f).describes(found) {
+		err = errors.New("it has other contents")
+	}
+	return errors.Join(err, found.Unref())
 }
 
 // listSSTables is like sstable.List, but includes the SSTables that have lost their Data.db, as a start does. What
@@ -664,10 +699,10 @@ func (t *table) importSSTables(
 	}
 
 	live, err := s.liveDirs()
-	if err == nil {
-		err = live.checkLinks(sets)
-	}
 	if err != nil {
+		return err
+	}
+	if err := live.checkLinks(sets); err != nil {
 		return err
 	}
 
@@ -675,30 +710,7 @@ func (t *table) importSSTables(
 	if err != nil {
 		return err
 	}
-	for _, b := range batches {
-		var hiddenRows int64
-		if err == nil {
-			err = ctx.Err()
-		}
-		if err == nil {
-			s.opts.Scheduler.Run(elastic.Streaming, func() { hiddenRows, err = in.staging.Import(ctx, b, o) })
-			if err != nil {
-				err = fmt.Errorf("%s: %w", b.Sources[0].Dir, err)
-			}
-		}
-		if hiddenRows > 0 {
-			s.opts.Log.Warn("found undeclared Thrift columns, which CQL shows only after DROP COMPACT STORAGE",
-				"table", t.def.Load().QualifiedName(),
-				"file", b.Sources[0].Descriptor.File(sstable.Data), "rows", hiddenRows)
-		}
-	}
-
-	ingest := func() error { return s.Ingest(ctx, in) }
-	if err == nil && o.Admit != nil {
-		err = o.Admit(in.staging, ingest)
-	} else if err == nil {
-		err = ingest()
-	}
+	err = t.stageAndIngest(ctx, in, batches, o)
 
 	// If Admit has sent the SSTables to their replicas, they are still staged.
 	if err != nil || !in.discarded {
@@ -720,4 +732,34 @@ func (t *table) importSSTables(
 		return fmt.Errorf("all SSTables were imported, but the originals could not be removed: %w", err)
 	}
 	return nil
+}
+
+// stageAndIngest stages all batches in one Incoming, and then ingests them or passes them to o.Admit.
+func (t *table) stageAndIngest(
+	ctx context.Context, in *Incoming, batches []transfer.Batch, o transfer.ImportOptions,
+) error {
+	s := t.store
+	for _, b := range batches {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+
+		var hiddenRows int64
+		var err error
+		s.opts.Scheduler.Run(elastic.Streaming, func() { hiddenRows, err = in.staging.Import(ctx, b, o) })
+		if hiddenRows > 0 {
+			s.opts.Log.Warn("found undeclared Thrift columns, which CQL shows only after DROP COMPACT STORAGE",
+				"table", t.def.Load().QualifiedName(),
+				"file", b.Sources[0].Descriptor.File(sstable.Data), "rows", hiddenRows)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", b.Sources[0].Dir, err)
+		}
+	}
+
+	ingest := func() error { return s.Ingest(ctx, in) }
+	if o.Admit != nil {
+		return o.Admit(in.staging, ingest)
+	}
+	return ingest()
 }

@@ -46,7 +46,8 @@ func (s *Store) LargestPartitions(
 			}
 			seen[string(p.Key)] = true
 			key := row.Key{Prefix: s.opts.Partitioner.Prefix(p.Key), Bytes: p.Key}
-			if p.Bytes, err = partitionBytes(files, key); err != nil {
+			p.Bytes, err = partitionBytes(files, key)
+			if err != nil {
 				return nil, err
 			}
 			out = sstable.KeepLargest(out, p, count)

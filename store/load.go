@@ -216,7 +216,8 @@ func (m *LoadMeter) noteRequest(t *table, key []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.requests[def.Keyspace] = append(m.requests[def.Keyspace], sample)
-	if m.added++; m.added >= loadSamples {
+	m.added++
+	if m.added >= loadSamples {
 		grain := m.adjustLocked() / loadSamples * 2
 		for name, samples := range m.requests {
 			m.requests[name] = slices.Clone(token.Condense(samples, grain, nil))

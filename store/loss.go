@@ -294,10 +294,11 @@ func (t *table) changeLoss(change func(*manifestFile)) error {
 			file.Loss.StaleAt = 0
 		}
 	})
-	if err == nil {
-		t.publishLoss()
+	if err != nil {
+		return err
 	}
-	return err
+	t.publishLoss()
+	return nil
 }
 
 // publishLoss puts the manifest's Loss into a new view. The caller holds filesMutex, and the table is not closed.
@@ -366,20 +367,28 @@ func (s *Store) EndStale(ctx context.Context, id schema.TableID, ranges []token.
 	err := s.endLoss(ctx, id, func(file *manifestFile) {
 		file.Loss.Stale = token.Subtract(file.Loss.Stale, ranges)
 	})
-	if left, def := s.lossOf(id); err == nil && def != nil && left.IsZero() {
+	if err != nil {
+		return err
+	}
+
+	if left, def := s.lossOf(id); def != nil && left.IsZero() {
 		s.opts.Listener.Ingested(def) // the table has been waiting for a base backup
 	}
-	return err
+	return nil
 }
 
 // AcceptLoss forgets a table's Loss, so that what is left of it is served again. Reads can then miss acknowledged writes
 // and return deleted rows. Its absent SSTables can no longer return, so the caller should call Examine first.
 func (s *Store) AcceptLoss(ctx context.Context, id schema.TableID) error {
-	err := s.endLoss(ctx, id, (*manifestFile).endAllLoss)
-	if t := s.table(id); t != nil && err == nil {
-		err = t.announceReplaced(ctx, []token.Range{token.Whole()})
+	if err := s.endLoss(ctx, id, (*manifestFile).endAllLoss); err != nil {
+		return err
 	}
-	return err
+
+	t := s.table(id)
+	if t == nil {
+		return nil
+	}
+	return t.announceReplaced(ctx, []token.Range{token.Whole()})
 }
 
 func (s *Store) endLoss(ctx context.Context, id schema.TableID, change func(*manifestFile)) error {

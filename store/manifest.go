@@ -389,21 +389,29 @@ func (m *manifest) writeLocked(next manifestFile) error {
 	next.Revision++
 	next.Sequence = m.t.directory.sequence.Load()
 	body := codec.Append(nil, next)
-	err := manifestEnvelope.Write(o.FS, paths[0], body)
-	if err == nil {
-		m.file = next
-		// While an older copy exists, the transaction must keep its log and its old SSTables.
-		if err := o.writeManifestCopy(paths[1], body); err != nil {
+	if err := manifestEnvelope.Write(o.FS, paths[0], body); err != nil {
+		if o.mayHaveWrittenManifest(paths[0], body) {
 			return fmt.Errorf("write the list of SSTables: %w: %w", sstable.ErrInDoubt, err)
 		}
-		return nil
-	}
-	// The file is replaced by a rename. If it has other contents now, that has not happened, as on a full disk.
-	now, readErr := manifestEnvelope.Read(o.FS, paths[0])
-	if errors.Is(readErr, fs.ErrNotExist) || (readErr == nil && !bytes.Equal(now, body)) {
 		return fmt.Errorf("write the list of SSTables: %w", err)
 	}
-	return fmt.Errorf("write the list of SSTables: %w: %w", sstable.ErrInDoubt, err)
+	m.file = next
+
+	// While an older copy exists, the transaction must keep its log and its old SSTables.
+	if err := o.writeManifestCopy(paths[1], body); err != nil {
+		return fmt.Errorf("write the list of SSTables: %w: %w", sstable.ErrInDoubt, err)
+	}
+	return nil
+}
+
+// mayHaveWrittenManifest reports whether a failed write of body may have taken effect. The file is replaced by a
+// rename. If it is missing or has other contents now, that has not happened, as on a full disk.
+func (o *Options) mayHaveWrittenManifest(path string, body []byte) bool {
+	now, err := manifestEnvelope.Read(o.FS, path)
+	if err != nil {
+		return !errors.Is(err, fs.ErrNotExist)
+	}
+	return bytes.Equal(now, body)
 }
 
 // remove deletes the files of a dropped table.
@@ -449,8 +457,11 @@ func (s *Store) storeManifests(tables []*table) error {
 		}
 		return nil
 	})
-	s.storesManifests = s.storesManifests || err == nil
-	return err
+	if err != nil {
+		return err
+	}
+	s.storesManifests = true
+	return nil
 }
 
 // syncManifests makes the manifests durable before recovery acts on them. If only the process has crashed, the latest

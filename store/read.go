@@ -136,7 +136,8 @@ func (t *table) readView(c *row.Command, v *view, mode ReadMode) row.Partitions 
 	r.filesRead = 0
 	r.startMeter()
 	p := s.profile.Load()
-	if r.timed = r.timer.shouldTime() || mode != NonBlocking || r.timedTable != t || p != nil; r.timed {
+	r.timed = r.timer.shouldTime() || mode != NonBlocking || r.timedTable != t || p != nil
+	if r.timed {
 		r.began = s.now()
 		r.timedTable = t
 	}
@@ -247,15 +248,20 @@ func (r *readState) gatherFiltered(k row.Key) (row.Partition, error) {
 	if err := r.meter.Spend(1); err != nil { // Count the key as work even if no memtable or SSTable has it.
 		return nil, err
 	}
-	r.filter.Meter, r.filter.PieceBytes = &r.meter, r.pieceBytes()
+	r.filter.Meter = &r.meter
+	r.filter.PieceBytes = r.pieceBytes()
 	r.parts = r.parts[:0]
 	r.gathering = true
 	p, err := r.gatherParts(k)
 	r.gathering = false
-	if r.followed != nil && err == nil {
+	if err != nil {
+		return p, err
+	}
+
+	if r.followed != nil {
 		p = r.followed.Watch(p, r.inActive)
 	}
-	return p, err
+	return p, nil
 }
 
 // gatherParts appends to r.parts the versions of partition k from the memtables and SSTables, and returns their merge.
@@ -515,10 +521,7 @@ func (r *rangeRead) Close() error {
 	if r.gathering {
 		err = r.abandon(err)
 	}
-	e := r.ps.Close()
-	if err == nil {
-		err = e
-	}
+	err = cmp.Or(err, r.ps.Close())
 	r.noteLength()
 	r.v.releaseAfter(r.mode)
 	return err

@@ -62,7 +62,8 @@ func (t *table) examineAbsent(ctx context.Context, name string, entry manifestEn
 		if _, err := t.store.opts.FS.Stat(dir + "/" + d.File(sstable.Data)); errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
-		if e.obstacle = t.readmit(ctx, dir, d, entry, nil); e.obstacle == nil {
+		e.obstacle = t.readmit(ctx, dir, d, entry, nil)
+		if e.obstacle == nil {
 			*e = examination{}
 			return nil
 		}

@@ -369,10 +369,13 @@ func (r *Refetch) salvage(ctx context.Context, f *sstable.Table) error {
 // choose registers a compaction of an old SSTable.
 func (r *Refetch) choose(f *sstable.Table, reason string) (*compaction, error) {
 	c, err := r.t.chooseCompaction(pickFile(f.Descriptor(), reason), true)
-	if c == nil && err == nil {
+	if err != nil {
+		return nil, err
+	}
+	if c == nil {
 		return nil, errRefetchOvertaken
 	}
-	return c, err
+	return c, nil
 }
 
 // Close ends the Refetch.

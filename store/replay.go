@@ -290,10 +290,7 @@ func (r *replayer) applyBatch(b *replayBatch) {
 			to = b.updates[i+1].from
 		}
 		update := b.bytes[u.from:to:to]
-		err := b.reading.ResetAt(update, u.t.def.Load().WithDropped(), u.prefix)
-		if err == nil && !b.reading.IsEmpty() { // see table.applyUpdate
-			err = u.t.view.Load().active.memtable.Load(&b.reading)
-		}
+		err := b.load(u.t, update, u.prefix)
 		if err != nil {
 			err = r.undecodable(u.pos, u.number, update, err)
 		}
@@ -306,6 +303,17 @@ func (r *replayer) applyBatch(b *replayBatch) {
 	}
 	b.bytes, b.updates = b.bytes[:0], b.updates[:0]
 	r.free.Put(b)
+}
+
+// load decodes an update and adds it to the table's active memtable. prefix is the token prefix of its key.
+func (b *replayBatch) load(t *table, update []byte, prefix uint64) error {
+	if err := b.reading.ResetAt(update, t.def.Load().WithDropped(), prefix); err != nil {
+		return err
+	}
+	if b.reading.IsEmpty() { // see table.applyUpdate
+		return nil
+	}
+	return t.view.Load().active.memtable.Load(&b.reading)
 }
 
 func (r *replayer) failure() error {
@@ -387,7 +395,8 @@ func (r *replayer) undecodable(pos commitlog.Position, number int, update []byte
 func (r *replayer) flush() error {
 	r.s.measureUnflushable() // their memtables keep growing during replay
 	err := r.flushLargest()
-	if r.diskFull = vfs.DiskFull(err) && r.s.Failure() == nil; r.diskFull {
+	r.diskFull = vfs.DiskFull(err) && r.s.Failure() == nil
+	if r.diskFull {
 		return nil
 	}
 	return err

@@ -151,7 +151,8 @@ type rowLimiter struct {
 func (l *rowLimiter) Next() (*row.Unfiltered, error) {
 	u, err := l.Partition.Next()
 	if u != nil && u.Row != nil {
-		if l.max--; l.max < 0 || u.Row.Pieces != nil {
+		l.max--
+		if l.max < 0 || u.Row.Pieces != nil {
 			return nil, errTooManyRows
 		}
 	}

@@ -86,9 +86,13 @@ func (s *Store) Merge(ctx context.Context, id schema.TableID) error {
 	if o, err := s.opts.compactionOptions(t.def.Load()); err != nil || o.Strategy != compact.TimeWindow {
 		return s.Compact(ctx, id)
 	}
-	err := t.flush(ctx)
-	for more := true; more && err == nil; {
-		more, err = t.compact(ctx, compact.Pick)
+	if err := t.flush(ctx); err != nil {
+		return err
 	}
-	return err
+
+	for {
+		if did, err := t.compact(ctx, compact.Pick); !did || err != nil {
+			return err
+		}
+	}
 }

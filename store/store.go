@@ -341,10 +341,12 @@ func (s *Store) openAll() error {
 	lo.NoteSync = s.noteSync
 	lo.SyncInterval = s.opts.Scheduler.SyncInterval
 	lo.OnCorruption = s.onLogCorruption
-	lo.OnSynced, lo.Witness = s.appliers.synced, s.opts.DataDir+"/"+logWitnessName
+	lo.OnSynced = s.appliers.synced
+	lo.Witness = s.opts.DataDir + "/" + logWitnessName
 	lo.ArchiveBytes = max(s.opts.ArchiveBytes, s.opts.FeedBytes)
 	lo.Second = s.opts.Second
-	if s.log, err = commitlog.Open(s.opts.FS, s.opts.LogDir, lo); err != nil {
+	s.log, err = commitlog.Open(s.opts.FS, s.opts.LogDir, lo)
+	if err != nil {
 		return fmt.Errorf("store: open commit log: %w", err)
 	}
 	if u, err := s.opts.FS.DiskUsage(s.opts.LogDir); err == nil { // the log reports a volume that fails

@@ -306,15 +306,7 @@ func (t *table) applyUpdate(g *tableMemtable, update []byte, began time.Duration
 	if u.IsEmpty() {
 		return nil
 	}
-	var err error
-	if rows := t.store.Caches.rows; rows != nil {
-		err = rows.applyWrite(t, u.Key().Bytes, func() error { return g.memtable.Apply(u) })
-	} else {
-		err = g.memtable.Apply(u)
-	}
-	if err == nil {
-		err = t.indexes.Add(&g.entries, u)
-	}
+	err := t.mergeUpdate(g, u)
 
 	t.counters.Writes.Record(int64(t.store.now() - began))
 	t.store.LoadMeter.noteRequest(t, u.Key().Bytes)
@@ -322,6 +314,20 @@ func (t *table) applyUpdate(g *tableMemtable, update []byte, began time.Duration
 		p.wrote(t.id, u.Key(), len(update))
 	}
 	return err
+}
+
+// mergeUpdate adds a decoded update to a memtable and to its index entries.
+func (t *table) mergeUpdate(g *tableMemtable, u *row.Update) error {
+	var err error
+	if rows := t.store.Caches.rows; rows != nil {
+		err = rows.applyWrite(t, u.Key().Bytes, func() error { return g.memtable.Apply(u) })
+	} else {
+		err = g.memtable.Apply(u)
+	}
+	if err != nil {
+		return err
+	}
+	return t.indexes.Add(&g.entries, u)
 }
 
 // close releases the view when the store is closed.

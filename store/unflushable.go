@@ -177,24 +177,30 @@ type logRewriter struct {
 	diff row.RepairDiff // source 0 is the memtable, and source 1 is empty
 }
 
-func (r *logRewriter) copy(from *tableMemtable) (err error) {
+func (r *logRewriter) copy(from *tableMemtable) error {
 	s, def := r.t.store, r.t.def.Load().WithDropped()
 	// A mutation can exceed this limit by one cell, and one cell may take most of the store's limit.
 	r.diff.SplitBytes = min(row.PieceBytes, s.MutationBytesMax()/16)
 	r.diff.Sink = r
 	r.diff.Reset(def, &row.Filter{Slices: row.AllRows()}, 2)
 	ps := row.Resolve(s.opts.Partitioner.CompareTie, false, &r.diff, from.memtable.All(def), row.NoPartitions())
-	for err == nil {
-		var p row.Partition
-		if p, err = ps.Next(); p == nil || err != nil {
-			break
-		}
-		err = r.copyPartition(p)
-	}
+	err := r.copyPartitions(ps)
 	if err = errors.Join(err, ps.Close()); err != nil {
 		return err
 	}
 	return r.TakeDiff()
+}
+
+func (r *logRewriter) copyPartitions(ps row.Partitions) error {
+	for {
+		p, err := ps.Next()
+		if p == nil || err != nil {
+			return err
+		}
+		if err := r.copyPartition(p); err != nil {
+			return err
+		}
+	}
 }
 
 func (r *logRewriter) copyPartition(p row.Partition) error {
