@@ -94,11 +94,14 @@ func Open(ctx context.Context, b bucket.Bucket) (*Catalog, error) {
 // OpenOwn is like Open, but fails unless the backup belongs to the given cluster.
 func OpenOwn(ctx context.Context, b bucket.Bucket, id meta.ClusterID) (*Catalog, error) {
 	c, err := Open(ctx, b)
-	if err == nil && c.Cluster.ID != id {
+	if err != nil {
+		return nil, err
+	}
+	if c.Cluster.ID != id {
 		return nil, fmt.Errorf("this URL holds the backup of another cluster (%q, id %s); choose another prefix",
 			c.Cluster.Name, uuid.UUID(c.Cluster.ID))
 	}
-	return c, err
+	return c, nil
 }
 
 // listingsMax is how many chains are listed at once.
@@ -191,13 +194,15 @@ func (c *Catalog) layout(ctx context.Context, content meta.Epoch) (l *layout, er
 			break
 		}
 	}
-	if err == nil {
-		if len(c.layouts) >= layoutsMax {
-			clear(c.layouts)
-		}
-		c.layouts[content] = l
+	if err != nil {
+		return l, err
 	}
-	return l, err
+
+	if len(c.layouts) >= layoutsMax {
+		clear(c.layouts)
+	}
+	c.layouts[content] = l
+	return l, nil
 }
 
 // newestLayout returns the newest layout that any node has archived and that is readable, or else an empty one.
@@ -233,9 +238,10 @@ func (c *Catalog) stateNames(content meta.Epoch) (out []string) {
 func readLayout(ctx context.Context, b bucket.Bucket, name string) (l *layout, err error) {
 	err = read(ctx, b, name, func(r io.Reader) error {
 		block, err := new(unpacker).next(r, summaryBytesMax)
-		if err == nil {
-			l, err = decodeLayout(block)
+		if err != nil {
+			return err
 		}
+		l, err = decodeLayout(block)
 		return err
 	})
 	return l, err
@@ -248,9 +254,10 @@ func (c *Catalog) OpenFile(ctx context.Context, host helenus.HostID, f File, key
 	go func() {
 		w.CloseWithError(readData(ctx, c.bucket, name, anySize, func(object io.Reader) error {
 			plain, err := keys.Decrypt(object)
-			if err == nil {
-				_, err = io.CopyBuffer(w, struct{ io.Reader }{plain}, make([]byte, 256<<10))
+			if err != nil {
+				return err
 			}
+			_, err = io.CopyBuffer(w, struct{ io.Reader }{plain}, make([]byte, 256<<10))
 			return err
 		}))
 	}()

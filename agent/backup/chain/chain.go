@@ -1,6 +1,7 @@
 package chain
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -247,10 +248,12 @@ func (c *chain) refreshOnce(ctx context.Context, b bucket.Bucket, last uint64) e
 			c.add(e.entry, nil)
 		} else {
 			<-e.read.done
-			if err := e.read.err; err == nil {
-				c.add(e.entry, &e.read.manifest)
-			} else if !IsLost(err) { // otherwise the next entry finds this number missing
+			switch err := e.read.err; {
+			case IsLost(err): // the next entry finds this number missing
+			case err != nil:
 				return err
+			default:
+				c.add(e.entry, &e.read.manifest)
 			}
 			manifests--
 		}
@@ -260,7 +263,10 @@ func (c *chain) refreshOnce(ctx context.Context, b bucket.Bucket, last uint64) e
 	}
 
 	listErr := c.list(ctx, b, c.last, last, func(e entry) error {
-		if e.truncated() || (e.number == c.last && slices.Contains(c.lastSeen, e.name())) {
+		if e.truncated() {
+			return nil
+		}
+		if isKnown := e.number == c.last && slices.Contains(c.lastSeen, e.name()); isKnown {
 			return nil
 		}
 
@@ -513,9 +519,10 @@ func readData(ctx context.Context, b bucket.Bucket, name string, restBytesMax in
 	if n == restBytesMax {
 		rest = fmt.Errorf("%w: it is far too large", bucket.ErrCorrupt)
 	}
-	if rest != nil && (err == nil || IsLost(rest)) {
+	if IsLost(rest) {
 		err = rest
 	}
+	err = cmp.Or(err, rest)
 	if err != nil && !strings.Contains(err.Error(), name) {
 		return fmt.Errorf("read %s: %w", name, err)
 	}

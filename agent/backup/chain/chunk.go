@@ -48,7 +48,8 @@ func (u *unpacker) next(r io.Reader, bytesMax int64) ([]byte, error) {
 		return nil, fmt.Errorf("a block claims to have %d bytes, compressed to %d", plain, packed)
 	}
 	// The buffer grows only as bytes arrive, so that a corrupt length allocates nothing.
-	for u.packed = u.packed[:0]; int64(len(u.packed)) < packed; {
+	u.packed = u.packed[:0]
+	for int64(len(u.packed)) < packed {
 		at := len(u.packed)
 		more := int(min(packed-int64(len(u.packed)), 1<<20))
 		u.packed = slices.Grow(u.packed, more)[:at+more]
@@ -122,7 +123,8 @@ func (b *Batch) Add(r *commitlog.Archived) error {
 		for _, n := range [...]uint64{uint64(c.seal), r.Pos.Segment, uint64(r.Pos.Offset)} {
 			b.records = types.AppendUnsignedVInt(b.records, n)
 		}
-		if b.records = field.AppendBlock(b.records, r.Payload); len(b.records) >= chunkBlockBytes {
+		b.records = field.AppendBlock(b.records, r.Payload)
+		if len(b.records) >= chunkBlockBytes {
 			b.endBlock()
 		}
 	}
@@ -138,10 +140,7 @@ func (b *Batch) endBlock() {
 }
 
 func (b *Batch) addNote(r *commitlog.Archived) error {
-	note, err := decodeNote(r.Payload)
-	if err == nil && note.Piece != nil {
-		note, err = b.addPiece(note.Piece)
-	}
+	note, err := b.assembleNote(r.Payload)
 	if err != nil {
 		return fmt.Errorf("cannot decode the note at %s in the commit log: %w", r.Pos, err)
 	}
@@ -163,6 +162,15 @@ func (b *Batch) addNote(r *commitlog.Archived) error {
 		b.manifest.Breaks = append(b.manifest.Breaks, *x)
 	}
 	return nil
+}
+
+// assembleNote decodes a note. A piece of a larger note is passed to addPiece, whose result takes its place.
+func (b *Batch) assembleNote(payload []byte) (Note, error) {
+	n, err := decodeNote(payload)
+	if err != nil || n.Piece == nil {
+		return n, err
+	}
+	return b.addPiece(n.Piece)
 }
 
 // addPiece returns the note that a piece completes, or else an empty note.

@@ -167,18 +167,23 @@ func lastClaim(
 	}
 	last := slices.Max(numbers)
 	c, err := readClaim(ctx, b, host, last)
-	if errors.Is(err, bucket.ErrCorrupt) && last == created {
+	switch isCorrupt := errors.Is(err, bucket.ErrCorrupt); {
+	case isCorrupt && last == created:
 		return last, nil
-	} else if errors.Is(err, bucket.ErrCorrupt) {
+	case isCorrupt:
 		return 0, fmt.Errorf("%w, or may do so: %w", ErrDiverged, err)
-	} else if err != nil {
+	case err != nil:
 		return 0, err
 	}
+
 	own, err := log.Has(c.Process, c.Count)
-	if err == nil && !own {
-		err = ErrDiverged
+	if err != nil {
+		return last, err
 	}
-	return last, err
+	if !own {
+		return last, ErrDiverged
+	}
+	return last, nil
 }
 
 // LastClaim identifies the last claim of a chain, for ClaimLog.Has. Process is zero if the claim is corrupt.
@@ -281,41 +286,69 @@ func (w *Writer) putClaim(ctx context.Context) error {
 	number := c.last + 1
 	err := w.bucket.Put(ctx, claimName(w.host, number), bytes.NewReader(pack(nil, codec.Append(nil, c.pending))))
 	if errors.Is(err, bucket.ErrExists) {
-		var found claim
-		if found, err = readClaim(ctx, w.bucket, w.host, number); err == nil && found.Nonce != c.pending.Nonce {
-			// The last request of the process before a crash may arrive after the restart.
-			var own bool
-			if own, err = c.log.Has(found.Process, found.Count); err == nil && own && !c.made {
-				c.last = number
-				return w.putClaim(ctx)
-			} else if err == nil {
-				err = ErrDiverged
-			}
+		retry, err := w.checkExistingClaim(ctx, number)
+		if err != nil {
+			return err
 		}
-	}
-	if err != nil {
+		if retry {
+			c.last = number
+			return w.putClaim(ctx)
+		}
+	} else if err != nil {
 		return err
 	}
 
 	// The number may have been free only because another writer pruned its claims while this writer was paused. In that
 	// case the previous claim is gone too, because pruning deletes it first.
-	if _, err = readClaim(ctx, w.bucket, w.host, c.last); IsLost(err) {
+	_, err = readClaim(ctx, w.bucket, w.host, c.last)
+	if IsLost(err) {
 		number, err = lastClaim(ctx, w.bucket, w.host, c.log, number)
 	}
-
-	if err == nil {
-		c.last = max(number, c.last+1)
-		c.made = true
-		c.pending = nil
+	if err != nil {
+		return err
 	}
-	return err
+
+	c.last = max(number, c.last+1)
+	c.made = true
+	c.pending = nil
+	return nil
+}
+
+// checkExistingClaim is called when the pending claim's number is taken. It reports whether to try the next number.
+func (w *Writer) checkExistingClaim(ctx context.Context, number uint64) (retry bool, err error) {
+	found, err := readClaim(ctx, w.bucket, w.host, number)
+	if err != nil {
+		return false, err
+	}
+
+	// An earlier attempt succeeded, but its response was lost.
+	if found.Nonce == w.claims.pending.Nonce {
+		return false, nil
+	}
+
+	// The last request of the process before a crash may arrive after the restart. Any other claim was made by a copy
+	// of this node, and uploading would mix two histories.
+	own, err := w.claims.log.Has(found.Process, found.Count)
+	if err != nil {
+		return false, err
+	}
+	if !own || w.claims.made {
+		return false, ErrDiverged
+	}
+	return true, nil
 }
 
 // pruneClaims deletes the chain's claims, oldest first, except for the given number of newest ones.
 func (w *Writer) pruneClaims(ctx context.Context, keep int) error {
 	numbers, err := listClaims(ctx, w.bucket, w.host)
-	for i := 0; err == nil && i < len(numbers)-keep; i++ {
-		err = w.bucket.Delete(ctx, claimName(w.host, numbers[i]))
+	if err != nil {
+		return err
 	}
-	return err
+
+	for _, number := range numbers[:max(0, len(numbers)-keep)] {
+		if err := w.bucket.Delete(ctx, claimName(w.host, number)); err != nil {
+			return err
+		}
+	}
+	return nil
 }

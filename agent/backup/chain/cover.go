@@ -81,19 +81,24 @@ func (c *Catalog) cut(ctx context.Context, time int64, epochMax meta.Epoch) (_ *
 		return nil, nil
 	}
 
-	if x.layout, err = c.layout(ctx, x.state.content); err != nil {
+	x.layout, err = c.layout(ctx, x.state.content)
+	if err != nil {
 		return nil, err
 	}
 	x.sources = make([]*source, len(x.layout.Nodes))
 	for i, n := range x.layout.Nodes {
-		if m, ok := moments[n.Host]; ok {
-			applied, err := c.layout(ctx, m.state.content)
-			if err != nil && !IsLost(err) {
-				return nil, err
-			} else if err == nil {
-				x.sources[i] = m.source(applied)
-			}
+		m, ok := moments[n.Host]
+		if !ok {
+			continue
 		}
+		applied, err := c.layout(ctx, m.state.content)
+		if IsLost(err) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		x.sources[i] = m.source(applied)
 	}
 	return x, nil
 }
@@ -160,7 +165,8 @@ func (c *cut) checkCovers(q Query) error {
 
 		signature = append(signature[:0], byte(t.Placement), byte(t.Placement>>8))
 		for n, s := range c.sources {
-			if covers[n] = s.cover(t, c.layout); covers[n] == nil {
+			covers[n] = s.cover(t, c.layout)
+			if covers[n] == nil {
 				signature = append(signature, '-')
 			} else {
 				signature = append(signature, '+')
@@ -208,7 +214,8 @@ func (c *cut) checkMajority(q Query, p *placement, covers []*cover) error {
 		lacks := false
 		for _, n := range r.Replicas {
 			if count, counted := surplus[group(n)]; counted && count <= 0 && !covers[n].knows(r.Range) {
-				lacks, missing[c.layout.Nodes[n].String()] = true, true
+				lacks = true
+				missing[c.layout.Nodes[n].String()] = true
 			}
 		}
 		if lacks {

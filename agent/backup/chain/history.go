@@ -121,11 +121,15 @@ func (c *Catalog) CheckMembers(ctx context.Context, s *meta.State) error {
 		return err
 	}
 	l, err := c.newestLayout(ctx)
+	if err != nil {
+		return err
+	}
+
 	isMember := func(n layoutNode) bool { return s.Node(n.Host) != nil }
-	if err == nil && len(l.Nodes) > 0 && !slices.ContainsFunc(l.Nodes, isMember) {
+	if len(l.Nodes) > 0 && !slices.ContainsFunc(l.Nodes, isMember) {
 		return ErrDiverged
 	}
-	return err
+	return nil
 }
 
 // DeleteHistory deletes the chains that Refresh has found. The marker stays, so that the number is not used again.
@@ -167,7 +171,8 @@ func (c *Catalog) ReadHistories(ctx context.Context, q Query, v Viewer) (out []H
 		if err := one.Catalog.Refresh(ctx); err != nil {
 			return nil, err
 		}
-		if one.Windows, err = one.Catalog.Windows(ctx, q); err != nil {
+		one.Windows, err = one.Catalog.Windows(ctx, q)
+		if err != nil {
 			return nil, err
 		}
 		l, err := one.Catalog.newestLayout(ctx)

@@ -57,12 +57,14 @@ func (s storedFiles) check(ctx context.Context, f File) error {
 	}
 	// An SSTable keeps its ID when a component is rebuilt, so only the checksum proves that the object is corrupt.
 	err := readData(ctx, s.bucket, name, anySize, func(io.Reader) error { return nil })
-	if err == nil {
-		s.sizes[f.name()] = f.objectBytes()
-	} else if IsLost(err) {
+	if IsLost(err) {
 		s.sizes[f.name()] = -1
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	s.sizes[f.name()] = f.objectBytes()
+	return nil
 }
 
 // truncated reports whether an entry is too short to have a checksum. It then counts as missing.

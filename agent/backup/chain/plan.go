@@ -143,7 +143,8 @@ func (c *Catalog) Plan(ctx context.Context, q Query) (*Plan, error) {
 		if s := x.sources[n]; s != nil && lost[s.host] != nil { // it may have purged by repairs that no other chain has
 			return lost[s.host]
 		}
-		if parts[n], err = x.part(ctx, c.bucket, q, n); err != nil || parts[n] == nil {
+		parts[n], err = x.part(ctx, c.bucket, q, n)
+		if err != nil || parts[n] == nil {
 			return err
 		}
 		return c.checkFiles(ctx, parts[n])
@@ -460,24 +461,32 @@ func (m moment) chunks(ctx context.Context, b bucket.Bucket, from commitlog.Posi
 		}
 		return nil
 	})
-	if err == nil && seal < m.time {
-		err = fmt.Errorf("the commit log archive in %s after position %s: %w", sequencePrefix(m.host), reached,
+	if err != nil {
+		return out, err
+	}
+
+	if seal < m.time {
+		return out, fmt.Errorf("the commit log archive in %s after position %s: %w", sequencePrefix(m.host), reached,
 			bucket.ErrNotFound)
 	}
-	return out, err
+	return out, nil
 }
 
 // checkFiles returns an error that satisfies IsLost if an SSTable of a part is missing or has the wrong size.
 func (c *Catalog) checkFiles(ctx context.Context, p *Part) error {
 	stored, err := listFiles(ctx, c.bucket, p.Host)
+	if err != nil {
+		return err
+	}
+
 	for _, t := range p.all() {
 		for _, f := range t.Files {
-			if err == nil {
-				err = stored.check(ctx, f)
+			if err := stored.check(ctx, f); err != nil {
+				return err
 			}
 		}
 	}
-	return err
+	return nil
 }
 
 // Part returns the Part of one chain exactly as Plan did, without Refresh. If objects have been deleted since, the
@@ -496,10 +505,13 @@ func (c *Catalog) Part(ctx context.Context, p Point, host helenus.HostID) (*Part
 		return nil, err
 	}
 	part, err := x.part(ctx, c.bucket, p.Query, n)
-	if err == nil && (part == nil || part.digest() != p.Chains[at].Digest) {
+	if err != nil {
+		return part, err
+	}
+	if part == nil || part.digest() != p.Chains[at].Digest {
 		return nil, errChanged(host)
 	}
-	return part, err
+	return part, nil
 }
 
 // Without returns a restore point that does without the chain of a host, which has a missing or corrupt object. It
@@ -542,17 +554,20 @@ func (c *Catalog) addSource(ctx context.Context, x *cut, planned PointChain) (in
 		return 0, errChanged(one.host)
 	}
 	applied, err := readLayout(ctx, c.bucket, sequencePrefix(one.host)+m.state.name())
-	if err == nil {
-		x.sources[n] = m.source(applied)
+	if err != nil {
+		return 0, err
 	}
-	return n, err
+	x.sources[n] = m.source(applied)
+	return n, nil
 }
 
 // emptyCut returns the cut of a restore point, without any source.
 func (c *Catalog) emptyCut(ctx context.Context, p Point) (*cut, error) {
-	x, err := &cut{time: p.Time, epochMax: p.EpochMax}, errors.New("the restore point names no metadata")
+	x := &cut{time: p.Time, epochMax: p.EpochMax}
+	err := errors.New("the restore point names no metadata")
 	for _, name := range p.States {
-		if x.layout, err = readLayout(ctx, c.bucket, name); !IsLost(err) {
+		x.layout, err = readLayout(ctx, c.bucket, name)
+		if !IsLost(err) {
 			break
 		}
 	}

@@ -49,18 +49,11 @@ func (w *Writer) Prune(ctx context.Context, horizon int64, pending []Base) (sum 
 	} else if r = cmp.Or(r, old.lastRun()); r != nil { // a member may continue its last run
 		keep, err = old.firstNeeded(ctx, w.bucket, r, horizon, pending)
 	}
-
-	if err == nil && keep > 1 {
-		err = old.list(ctx, w.bucket, 0, keep-1, func(e entry) error {
-			if err := w.bucket.Delete(ctx, sequencePrefix(old.host)+e.name()); err != nil {
-				return err
-			}
-			sum.Objects = sum.Objects + 1
-			sum.Bytes = sum.Bytes + max(e.size, 0)
-			return nil
-		})
-	}
 	if err != nil {
+		return sum, err
+	}
+
+	if err := w.deleteEntriesBefore(ctx, old, keep, &sum); err != nil {
 		return sum, err
 	}
 
@@ -81,12 +74,27 @@ func (w *Writer) Prune(ctx context.Context, horizon int64, pending []Base) (sum 
 			if err := w.bucket.Delete(ctx, filesPrefix(old.host)+name); err != nil {
 				return sum, err
 			}
-			sum.Objects = sum.Objects + 1
-			sum.Bytes = sum.Bytes + max(size, 0)
+			sum.Objects++
+			sum.Bytes += max(size, 0)
 		}
 	}
 
 	return sum, w.pruneClaims(ctx, keepClaims)
+}
+
+// deleteEntriesBefore deletes the entries of a chain whose numbers are below keep, oldest first, and adds them to sum.
+func (w *Writer) deleteEntriesBefore(ctx context.Context, c *chain, keep uint64, sum *Pruned) error {
+	if keep <= 1 {
+		return nil
+	}
+	return c.list(ctx, w.bucket, 0, keep-1, func(e entry) error {
+		if err := w.bucket.Delete(ctx, sequencePrefix(c.host)+e.name()); err != nil {
+			return err
+		}
+		sum.Objects++
+		sum.Bytes += max(e.size, 0)
+		return nil
+	})
 }
 
 // PruneStopped prunes the chain of a node that does not upload: a former member, or a member that the backup's settings
@@ -131,9 +139,11 @@ func (w *Writer) Relist(ctx context.Context) error {
 		}
 		return w.bucket.Delete(ctx, sequencePrefix(w.host)+e.name())
 	})
-	if err == nil {
-		_, err = w.reload(ctx)
+	if err != nil {
+		return err
 	}
+
+	_, err = w.reload(ctx)
 	return err
 }
 
@@ -141,13 +151,19 @@ func (w *Writer) Relist(ctx context.Context) error {
 // base backups that have lost a file, and metadata that is corrupt, so that they are uploaded again.
 func (w *Writer) reload(ctx context.Context) (named map[string]bool, err error) {
 	stored, err := listFiles(ctx, w.bucket, w.host)
-	fresh, named := newChain(w.host), map[string]bool{}
+	if err != nil {
+		return nil, err
+	}
+
+	fresh := newChain(w.host)
+	named = map[string]bool{}
 	var failed error
 	fresh.accept = func(b *Base) bool {
 		complete := true
 		for _, f := range b.Files {
 			problem := stored.check(ctx, f)
-			named[f.name()], complete = true, complete && problem == nil
+			named[f.name()] = true
+			complete = complete && problem == nil
 			if !IsLost(problem) {
 				failed = cmp.Or(failed, problem)
 			}
@@ -155,19 +171,14 @@ func (w *Writer) reload(ctx context.Context) (named map[string]bool, err error) 
 		return complete
 	}
 
-	if err == nil {
-		err = fresh.refresh(ctx, w.bucket, math.MaxUint64)
+	if err := fresh.refresh(ctx, w.bucket, math.MaxUint64); err != nil {
+		return nil, err
 	}
-	if n := len(fresh.states); err == nil && n > 0 {
-		if _, err = readLayout(ctx, w.bucket, sequencePrefix(w.host)+fresh.states[n-1].name()); IsLost(err) {
-			fresh.states, err = nil, nil
-		}
+	if err := fresh.forgetLostMetadata(ctx, w.bucket); err != nil {
+		return nil, err
 	}
 
-	if err == nil {
-		err = w.appending.LockContext(ctx)
-	}
-	if err != nil {
+	if err := w.appending.LockContext(ctx); err != nil {
 		return nil, err
 	}
 	defer w.appending.Unlock()
@@ -188,6 +199,20 @@ func (w *Writer) reload(ctx context.Context) (named map[string]bool, err error) 
 	w.stored = stored
 	fresh.accept = nil
 	return named, nil
+}
+
+// forgetLostMetadata forgets all of the chain's metadata if the newest is missing or corrupt.
+func (c *chain) forgetLostMetadata(ctx context.Context, b bucket.Bucket) error {
+	if len(c.states) == 0 {
+		return nil
+	}
+
+	newest := c.states[len(c.states)-1]
+	if _, err := readLayout(ctx, b, sequencePrefix(c.host)+newest.name()); !IsLost(err) {
+		return err
+	}
+	c.states = nil
+	return nil
 }
 
 // runAt returns the oldest run that a restore to horizon or a later time can need, or nil if all end before it.

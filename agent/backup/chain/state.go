@@ -22,7 +22,8 @@ import (
 // repairs lists the repairs entries that follow the moment's metadata and precede its time, oldest first. A chain
 // does not remember them, because a large cluster has thousands a day.
 func (m moment) repairs(ctx context.Context, b bucket.Bucket, epochMax meta.Epoch) (out []entry, _ error) {
-	last, sealed := m.state.number, false
+	last := m.state.number
+	sealed := false
 	err := m.list(ctx, b, m.state.number, math.MaxUint64, func(e entry) error {
 		if e.truncated() {
 			return nil
@@ -40,12 +41,18 @@ func (m moment) repairs(ctx context.Context, b bucket.Bucket, epochMax meta.Epoc
 		}
 		return nil
 	})
-	if err == nil && !sealed {
-		err = fmt.Errorf("object %s%s: %w", sequencePrefix(m.host), numberText(last+1), bucket.ErrNotFound)
-	}
+
 	// A node that restarts before it has uploaded a chunk uploads the chunk's notes again.
 	slices.SortStableFunc(out, func(a, b entry) int { return a.end.Compare(b.end) })
-	return slices.CompactFunc(out, func(a, b entry) bool { return a.end == b.end }), err
+	out = slices.CompactFunc(out, func(a, b entry) bool { return a.end == b.end })
+
+	if err != nil {
+		return out, err
+	}
+	if !sealed {
+		return out, fmt.Errorf("object %s%s: %w", sequencePrefix(m.host), numberText(last+1), bucket.ErrNotFound)
+	}
+	return out, nil
 }
 
 // stateCopiesMax is how many copies of the metadata a Point names.
@@ -147,18 +154,20 @@ func (c *Catalog) stateFrom(ctx context.Context, p Point, name string, keys buck
 // readSecret returns the encrypted block of a metadata or repairs entry.
 func (c *chain) readSecret(ctx context.Context, b bucket.Bucket, e entry, keys bucket.Keys) (block []byte, err error) {
 	bytesMax := int64(summaryBytesMax)
-	err = read(ctx, b, sequencePrefix(c.host)+e.name(), func(r io.Reader) (err error) {
+	err = read(ctx, b, sequencePrefix(c.host)+e.name(), func(r io.Reader) error {
 		var u unpacker
 		if e.kind == stateEntry {
 			bytesMax = blockBytesMax
-			_, err = u.next(r, summaryBytesMax) // the layout
+			if _, err := u.next(r, summaryBytesMax); err != nil { // the layout
+				return err
+			}
 		}
-		if err == nil {
-			r, err = keys.Decrypt(r)
+
+		plain, err := keys.Decrypt(r)
+		if err != nil {
+			return err
 		}
-		if err == nil {
-			block, err = u.next(r, bytesMax)
-		}
+		block, err = u.next(plain, bytesMax)
 		return err
 	})
 	return block, err

@@ -57,7 +57,8 @@ func (c *Catalog) NewWriter(
 	ctx context.Context, host helenus.HostID, log *ClaimLog, end commitlog.Position,
 ) (_ *Writer, err error) {
 	w := &Writer{bucket: c.bucket, host: host, chain: newChain(host), claims: claims{log: log}}
-	if w.claims.last, err = lastClaim(ctx, c.bucket, host, log, 0); err != nil {
+	w.claims.last, err = lastClaim(ctx, c.bucket, host, log, 0)
+	if err != nil {
 		return nil, err
 	}
 	if _, err = w.reload(ctx); err != nil {
@@ -201,7 +202,10 @@ func (w *Writer) HasFile(ctx context.Context, f File) (bool, error) {
 	if IsLost(err) {
 		return false, nil
 	}
-	return err == nil, err
+	if err != nil {
+		return false, err
+	}
+	return true, nil
 }
 
 // PutFile uploads an SSTable for which HasFile is false. content is its excerpt.

@@ -389,7 +389,7 @@ var plants = []plant{
 		[]edit{{"agent/backup/chain/plan.go", "v == nil || len(v.broken) > 0 {", "v == nil && c.sources[n] == nil {"}}},
 	{"a copy of the disks continues their backup", "backup 18", trials("staging copy"),
 		`the backup has diverged: true, want false`, []edit{
-			{"agent/backup/chain/claim.go", "if err == nil && !own {", "if err == nil && !own && false {"},
+			{"agent/backup/chain/claim.go", "if !own {", "if !own && false {"},
 			{"agent/backup/chain/claim.go", "if !log.witness.Includes(last.Seen) {", "if false {"},
 			{"agent/backup/history.go", "err == nil && !own {", "err == nil && !own && false {"},
 			{"agent/backup/chain/writer.go", "r != nil && r.end.Compare(end) > 0", "r != nil && false"}}},
