@@ -22,7 +22,8 @@ func (g *goroutines) Go(work func()) {
 func (g *goroutines) add(n int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.running += n; g.running == 0 && g.idle != nil {
+	g.running += n
+	if g.running == 0 && g.idle != nil {
 		close(g.idle)
 		g.idle = nil
 	}

@@ -170,12 +170,16 @@ func (p *confirmedPartition) readAgain(some []row.Slice) error {
 	again := o.x.mergeResponses(g, o.mayWait)
 	p.tail = append(p.tail, again)
 	p.again, err = again.ps.Next()
-	if p.again == nil && err == nil {
+	if err != nil {
+		return err
+	}
+
+	if p.again == nil {
 		// Next keeps only the first reread in tail. If that were an empty one, Next would free the reread that the
 		// partition's key and static row point into.
 		p.freeTail(len(p.tail) - 1)
 	}
-	return err
+	return nil
 }
 
 func (p *confirmedPartition) free() {

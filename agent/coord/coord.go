@@ -385,14 +385,12 @@ func (c *Coordinator) readComputed(r *Read) {
 func (c *Coordinator) passComputed(r *Read) (err error) {
 	defer assert.Recover(&err)
 	ps, err := c.opts.Tables.Read(r.Command)
-	if err == nil {
-		err = r.Done.Partitions(ps)
-		closeErr := ps.Close()
-		if err == nil {
-			err = closeErr
-		}
+	if err != nil {
+		return err
 	}
-	return err
+
+	err = r.Done.Partitions(ps)
+	return cmp.Or(err, ps.Close())
 }
 
 // passPartitions calls the Partitions method of the read's owner, and turns a panic in that method into an error.

@@ -72,7 +72,8 @@ func (c *Coordinator) writeCounters(w *Write) {
 func (p *counterPartition) start() {
 	c := p.op.c
 	left := time.Until(p.op.end)
-	if p.leader = c.leader(p.candidates()); p.leader == nil || left <= 0 {
+	p.leader = c.leader(p.candidates())
+	if p.leader == nil || left <= 0 {
 		p.done(replica.WriteTimeout(p.request.Level, helenus.WriteCounter, 0,
 			ring.BlockFor(p.request.Level, p.target.placement.Strategy, c.opts.Datacenter)))
 		return

@@ -26,7 +26,8 @@ func (c *Coordinator) writeWithLaterTimestamp(w *Write) {
 	c.opts.Clock.Pass(later)
 	later = max(later, c.opts.Clock.Micros())
 	find := func(id schema.TableID) *schema.Table { return w.State.Schema.Table(id) }
-	if w.Mutation, w.Err = row.Restamp(w.Mutation, w.Stamp.Micros, later, find, c.opts.Partitioner); w.Err != nil {
+	w.Mutation, w.Err = row.Restamp(w.Mutation, w.Stamp.Micros, later, find, c.opts.Partitioner)
+	if w.Err != nil {
 		w.finish(c)
 		return
 	}

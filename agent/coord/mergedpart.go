@@ -100,10 +100,10 @@ func (r *partsReader) advance() (bool, error) {
 			_, err := x.startBatch(signal)
 			return err
 		})
-		if err == nil {
-			err = x.failure()
-		}
 		if err != nil {
+			return false, err
+		}
+		if err := x.failure(); err != nil {
 			return false, err
 		}
 	}
@@ -166,10 +166,11 @@ func (rr *replicatedRead) readMore(c row.Command, mayWait bool, only *replicaCal
 		rr.startPartRead(g)
 		return nil
 	})
-	if err == nil {
-		err = g.err
-	}
 	if err != nil {
+		g.free()
+		return nil, err
+	}
+	if err := g.err; err != nil {
 		g.free()
 		return nil, err
 	}
@@ -295,16 +296,23 @@ func (m *mergedPart) repair() {
 }
 
 func (m *mergedPart) close(whole bool) error {
-	// Close comes before the repair, because it ends the range deletions that are still open in the diff. In the other
-	// order they would not be sent.
-	err := m.ps.Close()
-	if whole && err == nil {
-		m.repair()
-	}
+	err := m.closeAndRepair(whole)
 	for _, s := range m.sources {
 		s.free()
 	}
 	return err
+}
+
+func (m *mergedPart) closeAndRepair(whole bool) error {
+	// Close comes before the repair, because it ends the range deletions that are still open in the diff. In the other
+	// order they would not be sent.
+	if err := m.ps.Close(); err != nil {
+		return err
+	}
+	if whole {
+		m.repair()
+	}
+	return nil
 }
 
 // replicaRows iterates over the partitions in one replica's response. If the response was truncated, it fetches more
@@ -325,16 +333,17 @@ type replicaRows struct {
 func (m *mergedPart) addReplicaRows(from *replicaCall) {
 	n := len(m.sources)
 	if n == cap(m.sources) {
-		m.sources = append(m.sources, new(replicaRows))
-	} else if m.sources = m.sources[:n+1]; m.sources[n] == nil {
+		m.sources = append(m.sources, nil)
+	}
+	m.sources = m.sources[:n+1]
+	if m.sources[n] == nil {
 		m.sources[n] = new(replicaRows)
 	}
 	s := m.sources[n]
 	s.o = m
 	s.call = from
 	s.command = &m.g.command
-	s.more = from.more &&
-		len(m.g.command.Keys) != 1
+	s.more = from.more && len(m.g.command.Keys) != 1
 	s.last.Bytes = s.last.Bytes[:0]
 	s.responses.Reset(from.data, s.command, m.x.c.opts.Partitioner)
 }
@@ -375,7 +384,8 @@ func (r *replicaRows) fetchMore() error {
 		c.Start = row.KeyBound(row.Key{Prefix: r.last.Prefix, Bytes: append([]byte(nil), r.last.Bytes...)}, false)
 	} else {
 		last := slices.IndexFunc(c.Keys, func(k row.Key) bool { return bytes.Equal(k.Bytes, r.last.Bytes) })
-		if c.Keys = c.Keys[last+1:]; len(c.Keys) == 0 {
+		c.Keys = c.Keys[last+1:]
+		if len(c.Keys) == 0 {
 			r.more = false
 			return nil
 		}
@@ -487,23 +497,7 @@ func (p *replicaRowsPart) fetchMore() error {
 	c.End = row.Bound{}
 	p.from.Resume(&c)
 
-	var g *partRead
-	var err error
-	if s.o.g.dataReplica >= 0 && s.o.g.contacts.blockFor > 1 {
-		g, err = s.o.x.readMore(c, s.o.mayWait, nil)
-		if err == nil {
-			s.o.x.countScanned(g)
-		}
-	} else {
-		// This replica's static row matched when it returned the partition. If a write has changed that since, the
-		// replica would return nothing more, and the merge would go on without its tombstones.
-		if c.MultiReplica && !c.RereadsRows() {
-			c.Predicates = slices.DeleteFunc(slices.Clone(c.Predicates), func(p row.Predicate) bool {
-				return p.Column.Kind == schema.Static || p.Column.Kind == schema.Regular
-			})
-		}
-		g, err = s.ask(c)
-	}
+	g, err := s.readRest(c)
 	if err != nil {
 		return err
 	}
@@ -519,10 +513,32 @@ func (p *replicaRowsPart) fetchMore() error {
 	p.extra = g
 	p.rows.Reset(g.replicaCalls[o.of[0]].data, &g.command, s.o.x.c.opts.Partitioner)
 	p.from = &p.rows
-	if p.at, err = p.rows.Next(); p.at == nil || err != nil {
+	p.at, err = p.rows.Next()
+	if p.at == nil || err != nil {
 		return err
 	}
 	return s.o.checkDeletion(p.at)
+}
+
+// readRest reads the further rows of a partition, from the replicas that replicaRowsPart.fetchMore describes.
+func (r *replicaRows) readRest(c row.Command) (*partRead, error) {
+	if digestsMatched := r.o.g.dataReplica >= 0 && r.o.g.contacts.blockFor > 1; digestsMatched {
+		g, err := r.o.x.readMore(c, r.o.mayWait, nil)
+		if err != nil {
+			return nil, err
+		}
+		r.o.x.countScanned(g)
+		return g, nil
+	}
+
+	// This replica's static row matched when it returned the partition. If a write has changed that since, the replica
+	// would return nothing more, and the merge would go on without its tombstones.
+	if c.MultiReplica && !c.RereadsRows() {
+		c.Predicates = slices.DeleteFunc(slices.Clone(c.Predicates), func(p row.Predicate) bool {
+			return p.Column.Kind == schema.Static || p.Column.Kind == schema.Regular
+		})
+	}
+	return r.ask(c)
 }
 
 // checkDeletion checks the partition deletion of a follow-up response. The response omits the values and tombstones that

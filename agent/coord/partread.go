@@ -291,7 +291,8 @@ func (c *replicaCall) noteLocked(call *wire.Call, claimed bool) {
 	}
 
 	m := call.Response.(*replica.ReadResponse)
-	if v.hasDigest = m.HasDigest; v.hasDigest {
+	v.hasDigest = m.HasDigest
+	if v.hasDigest {
 		v.digest = m.Digest
 	}
 	c.more = m.More

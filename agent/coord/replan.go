@@ -136,12 +136,8 @@ func (w *Write) moveTo(s *meta.State) (done bool) {
 		return true // the round was decided in the old generation, and so before the TRUNCATE
 	}
 
-	updates, err := row.Updates(w.Mutation)
-	if err == nil {
-		updates, w.Targets, err = targetsOf(s, updates)
-	}
-	if err == nil && len(updates) > 0 {
-		w.Mutation = row.AppendMutation(nil, updates...)
+	hasUpdates, err := w.removeRetired(s)
+	if hasUpdates {
 		return false
 	}
 
@@ -150,6 +146,22 @@ func (w *Write) moveTo(s *meta.State) (done bool) {
 		w.settled(err == nil)
 	}
 	return true
+}
+
+// removeRetired removes the updates of the tables that s does not have, and reports whether any update remains. After
+// an error, it reports false.
+func (w *Write) removeRetired(s *meta.State) (hasUpdates bool, _ error) {
+	updates, err := row.Updates(w.Mutation)
+	if err != nil {
+		return false, err
+	}
+	updates, w.Targets, err = targetsOf(s, updates)
+	if err != nil || len(updates) == 0 {
+		return false, err
+	}
+
+	w.Mutation = row.AppendMutation(nil, updates...)
+	return true, nil
 }
 
 // afterDrop returns the client's error if one of a write's tables has been dropped. The write cannot succeed, because
@@ -253,21 +265,24 @@ func (c *Coordinator) retryRead(r *Read, err error) bool {
 	}
 
 	if errors.Is(err, errFollowUpFailed) {
-		r.keepSpares, r.Tombstones = true, 0
+		r.keepSpares = true
+		r.Tombstones = 0
 		r.Trace.Event("Replanning the read: a replica cannot read the rest of its data")
 		c.startRead(r)
 		return true
 	}
 
 	if errors.Is(err, errBatchTooLarge) {
-		r.oneByOne, r.Tombstones = true, 0
+		r.oneByOne = true
+		r.Tombstones = 0
 		r.Trace.Event("Replanning the read: its rows are too large to read several partitions at once")
 		c.startRead(r)
 		return true
 	}
 
 	if r.Command.Keys == nil && !r.keepSpares && c.needsSpare(r, err) {
-		r.keepSpares, r.Tombstones = true, 0
+		r.keepSpares = true
+		r.Tombstones = 0
 		r.Trace.Event("Replanning the read: a replica is down or rejects writes")
 		c.startRead(r)
 		return true
@@ -298,7 +313,8 @@ func (c *Coordinator) retryRead(r *Read, err error) bool {
 			return
 		}
 		r.Command.Table = t
-		r.State, r.Tombstones = s, 0
+		r.State = s
+		r.Tombstones = 0
 		r.Trace.Event("Replanning the read: its replicas have changed")
 		c.startRead(r)
 	})

@@ -152,7 +152,8 @@ func (rr *replicatedRead) planKeys() (here bool, err error) {
 	rr.keys = keys
 	here = true
 	rr.small = rr.r.Command.SelectsFewRows()
-	who, remote := &rr.contacts, false
+	who := &rr.contacts
+	remote := false
 	for i := range keys {
 		replicas := rr.p.Replicas(c.opts.Partitioner.Token(keys[i].Bytes))
 		if err := c.chooseContacts(who, rr.p, replicas, rr.r.Consistency); err != nil {
@@ -241,10 +242,11 @@ func (rr *replicatedRead) run() {
 		if waits {
 			return
 		}
-		if err == nil {
-			err = rr.failure()
-		}
 		if err != nil {
+			rr.finish(err)
+			return
+		}
+		if err := rr.failure(); err != nil {
 			rr.finish(err)
 			return
 		}
@@ -260,7 +262,8 @@ func (rr *replicatedRead) hasEnough() bool {
 	if rr.partsRead == 0 {
 		return false
 	}
-	wanted, bytes := rr.r.Command.Limits.Rows, 0
+	wanted := rr.r.Command.Limits.Rows
+	bytes := 0
 	for _, g := range rr.partReads {
 		bytes += g.bytes()
 	}
@@ -563,7 +566,8 @@ func (rr *replicatedRead) stream() bool {
 
 // pace is called for each row and each partition of a response.
 func (rr *replicatedRead) pace() {
-	if rr.work++; rr.work > row.InlineRows {
+	rr.work++
+	if rr.work > row.InlineRows {
 		rr.work -= row.YieldRows
 		rr.task.Yield()
 	}
@@ -576,10 +580,7 @@ func (rr *replicatedRead) deliverRows(mayWait bool) error {
 	// The owner may stop in the middle of a part. The repairs of that part must start here, because finish waits only
 	// for repairs that have already started.
 	closeErr := rr.reader.end(!errors.Is(err, errMoreNeeded))
-	if err == nil {
-		err = closeErr
-	}
-	return err
+	return cmp.Or(err, closeErr)
 }
 
 // finish completes the read once its blocking repairs have been acknowledged.
@@ -627,7 +628,8 @@ func (rr *replicatedRead) repairError() error {
 func (rr *replicatedRead) notifyOwnerAndUnlock() {
 	// A successful read waits for its blocking repairs. Otherwise the client could see a value that too few replicas
 	// have, and its next read at the same consistency level could return an older one.
-	if !rr.ended || rr.ownerNotified || (rr.err == nil && rr.repairs > 0) {
+	awaitsRepairs := rr.err == nil && rr.repairs > 0
+	if !rr.ended || rr.ownerNotified || awaitsRepairs {
 		rr.mu.Unlock()
 		return
 	}

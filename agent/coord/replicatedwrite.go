@@ -122,7 +122,8 @@ func (c *Coordinator) writeToAll(w *Write) {
 		storedHere:      w.isStoredHere(),
 	}
 
-	if w.Err = op.planCopies(); w.Err != nil {
+	w.Err = op.planCopies()
+	if w.Err != nil {
 		if w.settled != nil {
 			w.settled(false)
 		}
@@ -288,7 +289,8 @@ func (r *replicatedWrite) splitUpdates() error {
 			}
 		}
 
-		if x.payload = r.payloadOfEqualCopy(i); x.payload == nil {
+		x.payload = r.payloadOfEqualCopy(i)
+		if x.payload == nil {
 			mine := make([][]byte, 0, len(x.parts))
 			for _, part := range x.parts {
 				mine = append(mine, updates[part.number])
@@ -556,11 +558,12 @@ func (r *replicatedWrite) failureLocked(part int) error {
 		if x.failed && x.reason == replica.ReasonStale {
 			return errStale
 		}
-		if !x.failed || !containsPart(x.parts, int32(part)) ||
-			(r.level.IsLocal() && x.node.Datacenter != r.c.opts.Datacenter) {
+		isOutsideLevel := r.level.IsLocal() && x.node.Datacenter != r.c.opts.Datacenter
+		if !x.failed || !containsPart(x.parts, int32(part)) || isOutsideLevel {
 			continue
 		}
-		late, overloaded = late || x.reason == replica.ReasonTimeout, overloaded || x.overloaded
+		late = late || x.reason == replica.ReasonTimeout
+		overloaded = overloaded || x.overloaded
 		if x.alive || r.level == helenus.Any {
 			failures = append(failures, helenus.Failure{From: x.node.Endpoint, Reason: x.reason})
 		}
@@ -639,7 +642,8 @@ func (w *Write) finish(c *Coordinator) {
 // It may be called any number of times.
 func (r *replicatedWrite) endIfSettled() {
 	r.mu.Lock()
-	ends, reached := r.unsettled == 0 && !r.writingOwnCopy && !r.ended, r.reached
+	ends := r.unsettled == 0 && !r.writingOwnCopy && !r.ended
+	reached := r.reached
 	r.ended = r.ended || ends
 	r.mu.Unlock()
 	if !ends {

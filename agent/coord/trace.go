@@ -15,10 +15,11 @@ import (
 func (c *Coordinator) WriteTrace(mutation []byte, done func(error)) {
 	s := c.opts.States.State()
 	updates, err := row.Updates(mutation)
-	var targets []Target
-	if err == nil {
-		_, targets, err = targetsOf(s, updates)
+	if err != nil {
+		done(err)
+		return
 	}
+	_, targets, err := targetsOf(s, updates)
 	if err != nil {
 		done(err)
 		return

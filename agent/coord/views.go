@@ -60,11 +60,7 @@ func (u *viewUpdate) sendNext() {
 			c.batchlog.RemoveLocal(b.ID)
 		}
 	}
-	updates, err := u.updatesOf(s, b)
-	var targets []Target
-	if err == nil {
-		updates, targets, err = targetsOf(s, updates)
-	}
+	updates, targets, err := u.planBatch(s, b)
 	if len(updates) == 0 {
 		settled(err == nil)
 		u.sent(nil)
@@ -73,6 +69,15 @@ func (u *viewUpdate) sendNext() {
 	c.startWrite(&Write{Mutation: row.AppendMutation(nil, updates...), State: s, Targets: targets,
 		Consistency: helenus.LocalQuorum, Type: helenus.WriteUnloggedBatch, Done: u, settled: settled,
 		origin: fromBaseTable, priority: u.priority, began: c.deadlines.now()})
+}
+
+// planBatch returns the updates of a batch whose tables still exist, and their targets.
+func (u *viewUpdate) planBatch(s *meta.State, b replica.ViewBatch) ([][]byte, []Target, error) {
+	updates, err := u.updatesOf(s, b)
+	if err != nil {
+		return nil, nil, err
+	}
+	return targetsOf(s, updates)
 }
 
 // updatesOf returns the updates of a batch. Only one of those that are not in memory is loaded at a time.

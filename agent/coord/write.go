@@ -120,7 +120,8 @@ func (l *localWrite) WriteDone(*replica.LocalWrite) {
 	c.writes.Put(l)
 
 	if err != nil {
-		if w.laterBy = replica.MustBeLaterBy(replica.ReasonOf(err)); w.laterBy > 0 {
+		w.laterBy = replica.MustBeLaterBy(replica.ReasonOf(err))
+		if w.laterBy > 0 {
 			err = errNotLater
 		}
 	}
@@ -198,11 +199,13 @@ func (c *Coordinator) locate(s *meta.State, cl helenus.Consistency, t *Target) e
 }
 
 func (c *Coordinator) checkWrite(cl helenus.Consistency, t *Target) error {
-	err := c.checkLive(cl, t.placement.Strategy, t.replicas)
-	if err == nil && t.second != nil {
-		err = c.checkLive(cl, t.placement.OtherRing().Strategy, t.second)
+	if err := c.checkLive(cl, t.placement.Strategy, t.replicas); err != nil {
+		return err
 	}
-	return err
+	if t.second == nil {
+		return nil
+	}
+	return c.checkLive(cl, t.placement.OtherRing().Strategy, t.second)
 }
 
 func (c *Coordinator) checkLive(cl helenus.Consistency, s ring.Strategy, replicas []*ring.Node) error {
