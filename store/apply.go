@@ -330,6 +330,11 @@ func (w *PendingWrite) unpinMemtables() {
 
 // notifyOwner resets the write for reuse and notifies its owner.
 func (w *PendingWrite) notifyOwner(err error) {
+	if assert.Invariants {
+		isPinned := func(x writeTarget) bool { return x.memtable != nil }
+		assert.That(!slices.ContainsFunc(w.targets, isPinned), "store: a finished write still pins a memtable")
+	}
+
 	clear(w.targets)
 	w.targets = w.targets[:0]
 	w.Err = err

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/diskbudget"
 	"helenus/internal/elastic"
@@ -272,6 +273,8 @@ func (t *table) registerCompaction(c *compaction, claimed uint64) bool {
 	if t.view.Load() == nil || (!c.requested && t.pauseCount != claimed) {
 		return false
 	}
+	assert.That(c.requested || t.pausers == 0, "store: a background compaction began while compactions were paused")
+
 	busy := t.busyLocked()
 	for _, f := range c.files {
 		// Two compactions must never share an input. One could purge a tombstone together with the row that it deletes,
@@ -432,6 +435,8 @@ func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*
 		return nil
 	}
 	old := slices.Concat(job.Inputs, job.Expired)
+	// Only this goroutine changes c.held, so it may read it without t.mu.
+	assert.That(len(withoutFiles(old, c.held)) == 0, "store: a compaction step has an input that it does not hold")
 	job.Decide = func() error {
 		if err := t.health.checkNotInDoubt(); err != nil {
 			return err

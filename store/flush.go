@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/elastic"
 	"helenus/internal/pause"
@@ -356,6 +357,8 @@ func (t *table) switchMemtable() (upTo commitlog.Position) {
 
 // switchMemtableLocked is like switchMemtable. The caller holds Store.memtableSwitch.
 func (t *table) switchMemtableLocked(fresh *tableMemtable) (upTo commitlog.Position) {
+	assert.That(t.store.memtableSwitch.exclusive.Load(), "store: a memtable was switched without memtableSwitch")
+
 	upTo = t.store.log.Appended()
 	fresh.lower = upTo
 	fresh.entries = t.indexes.NewMemtable(fresh.memtable)
@@ -492,6 +495,9 @@ func (t *table) fullParts(g *tableMemtable) int {
 // records before the SSTable can be compacted. Otherwise a compaction could purge a tombstone, and replay after a
 // restart would resurrect the row that it deleted.
 func (t *table) flushMemtable(g *tableMemtable) error {
+	// The log discards a table's records in order, so this flush would discard those of an older memtable too.
+	assert.That(slices.Index(t.view.Load().flushing, g) == 0, "store: a flush must take the oldest inactive memtable")
+
 	s := t.store
 	var files []*sstable.Table
 	var err error

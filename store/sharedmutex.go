@@ -4,6 +4,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"helenus/internal/assert"
 	"helenus/internal/checked"
 )
 
@@ -42,7 +43,9 @@ func (m *sharedMutex) RLock() {
 
 // RUnlock undoes RLock.
 func (m *sharedMutex) RUnlock() {
-	if m.readers.Add(-1) == 0 && m.exclusive.Load() {
+	readers := m.readers.Add(-1)
+	assert.That(readers >= 0, "store: RUnlock of a sharedMutex without readers")
+	if readers == 0 && m.exclusive.Load() {
 		m.changed.L.Lock()
 		defer m.changed.L.Unlock()
 		m.changed.Broadcast()
@@ -65,6 +68,7 @@ func (m *sharedMutex) Lock() {
 func (m *sharedMutex) Unlock() {
 	m.changed.L.Lock()
 	defer m.changed.L.Unlock()
+	assert.That(m.exclusive.Load(), "store: Unlock of an unlocked sharedMutex")
 	m.exclusive.Store(false)
 	m.changed.Broadcast()
 }

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"helenus/internal/assert"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
 	"helenus/internal/lock"
@@ -231,7 +232,9 @@ func (v *view) release() { v.releaseAfter(Blocking) }
 // releaseAfter releases the reference of a read. The last reference deletes the SSTables that a compaction has
 // replaced, which is device I/O that a NonBlocking read must leave to another goroutine.
 func (v *view) releaseAfter(mode ReadMode) {
-	if v.refs.Add(-1) != 0 {
+	refs := v.refs.Add(-1)
+	assert.That(refs >= 0, "store: a view was released more often than it was acquired")
+	if refs != 0 {
 		return
 	}
 
@@ -257,6 +260,7 @@ func (v *view) free() {
 func (t *table) replaceView(make func(old *view) *view) {
 	t.mu.Lock()
 	old := t.view.Load()
+	assert.That(old != nil, "store: the view of a closed table was replaced")
 	v := make(old)
 	v.t = t
 	v.loss = t.health.currentLoss()
@@ -284,6 +288,10 @@ func (t *table) replaceView(make func(old *view) *view) {
 // applied. It returns nil if the table was dropped. The caller must hold Store.memtableSwitch for reading until the
 // write's record is in the commit log.
 func (t *table) pinMemtable() *tableMemtable {
+	if assert.Invariants {
+		assert.That(t.store.memtableSwitch.readers.Load() > 0, "store: a memtable was pinned without memtableSwitch")
+	}
+
 	v := t.view.Load()
 	if v == nil {
 		return nil
