@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"helenus"
+	"helenus/internal/assert"
 	"helenus/internal/bucket"
 	"helenus/internal/codec"
 	"helenus/internal/lock"
@@ -283,6 +284,8 @@ func (w *Writer) claimLocked(ctx context.Context) error {
 // putClaim uploads the pending claim.
 func (w *Writer) putClaim(ctx context.Context) error {
 	c := &w.claims
+	assert.That(c.pending != nil, "chain: a claim must be recorded on disk before it is uploaded")
+
 	number := c.last + 1
 	err := w.bucket.Put(ctx, claimName(w.host, number), bytes.NewReader(pack(nil, codec.Append(nil, c.pending))))
 	if errors.Is(err, bucket.ErrExists) {

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"helenus"
+	"helenus/internal/assert"
 	"helenus/internal/bucket"
 	"helenus/store/commitlog"
 )
@@ -53,6 +54,8 @@ func (w *Writer) Prune(ctx context.Context, horizon int64, pending []Base) (sum 
 		return sum, err
 	}
 
+	// A member numbers its next entry after the newest one, so without that entry it would use numbers again.
+	assert.That(w.departed || keep <= old.last, "chain: pruning would delete the newest entry of a member")
 	if err := w.deleteEntriesBefore(ctx, old, keep, &sum); err != nil {
 		return sum, err
 	}

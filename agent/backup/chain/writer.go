@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"helenus"
+	"helenus/internal/assert"
 	"helenus/internal/bucket"
 	"helenus/internal/checked"
 	"helenus/internal/codec"
@@ -177,6 +178,8 @@ func (w *Writer) append(ctx context.Context, uploads ...upload) error {
 		if err := w.claimLocked(ctx); err != nil {
 			return err
 		}
+		isClaimed := w.claims.made && w.claims.pending == nil
+		assert.That(isClaimed || !w.claims.required, "chain: an upload must follow a successful claim")
 	}
 
 	for len(w.outbox) > 0 {
