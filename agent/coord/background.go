@@ -1,6 +1,9 @@
 package coord
 
-import "helenus/internal/checked"
+import (
+	"helenus/internal/assert"
+	"helenus/internal/checked"
+)
 
 // goroutines is like a sync.WaitGroup, but Go may race with Wait, as it does when a replica responds during shutdown. A
 // WaitGroup can panic then.
@@ -23,6 +26,7 @@ func (g *goroutines) add(n int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.running += n
+	assert.That(g.running >= 0, "coord: more goroutines have ended than were started")
 	if g.running == 0 && g.idle != nil {
 		close(g.idle)
 		g.idle = nil

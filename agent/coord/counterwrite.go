@@ -8,6 +8,7 @@ import (
 	"helenus"
 	"helenus/agent/network/wire"
 	"helenus/agent/replica"
+	"helenus/internal/assert"
 	"helenus/internal/checked"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
@@ -163,9 +164,11 @@ func (p *counterPartition) done(err error) {
 		op.err = p.clientError(err)
 	}
 	op.left--
-	last := op.left == 0
+	left := op.left
 	op.mu.Unlock()
-	if last {
+	assert.That(left >= 0, "coord: a partition of a counter update has completed twice")
+
+	if left == 0 {
 		op.w.Err = op.err
 		op.w.finish(c)
 	}

@@ -86,6 +86,7 @@ func (d *deadlines) queueLocked(after time.Duration, secondHalf bool) *dueQueue 
 }
 
 func (d *deadlines) insertLocked(op *replicatedWrite, secondHalf bool) {
+	assert.That(op.queue == nil, "coord: a write is already in a queue of deadlines")
 	q := d.queueLocked(op.at-op.began, secondHalf)
 	op.queue = q
 	op.prev = q.last

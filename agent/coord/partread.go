@@ -156,6 +156,7 @@ func (r *partRead) addReplicaLocked(data bool) *replicaCall {
 
 // prepareCallLocked prepares a request to replica i, which must have none outstanding.
 func (r *partRead) prepareCallLocked(i int, data bool) *replicaCall {
+	assert.That(!r.responses[i].waiting, "coord: a replica already has an outstanding request of this partRead")
 	r.responses[i] = replicaResponse{waiting: true, expectsData: data}
 	r.openCalls++
 	s := r.replicaCalls[i]
@@ -240,6 +241,7 @@ func (c *replicaCall) note(call *wire.Call, took time.Duration, send []*replicaC
 	g := c.g
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	assert.That(g.openCalls > 0, "coord: a partRead got more responses than it sent requests")
 	g.openCalls--
 	// The owner reads the responses without the mutex once the read has ended, so a late response must not change them.
 	if g.ended {
@@ -478,6 +480,7 @@ func (r *partRead) fail(err error) {
 // endLocked completes the read. The caller must release the mutex and pass the returned step to runStep, which notifies
 // the owner.
 func (r *partRead) endLocked(err error) nextStep {
+	assert.That(!r.ended, "coord: partRead ended twice")
 	r.ended, r.err = true, err
 	if r.timer != nil {
 		r.timer.Stop()

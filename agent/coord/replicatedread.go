@@ -489,8 +489,12 @@ func (rr *replicatedRead) newPart(n int) (g *partRead, ok bool, err error) {
 func (rr *replicatedRead) arrived() bool {
 	rr.mu.Lock()
 	rr.pending--
-	last, signal := rr.pending == 0, rr.waits
+	pending := rr.pending
+	signal := rr.waits
 	rr.mu.Unlock()
+	assert.That(pending >= 0, "coord: more parts of a read have ended than were started")
+
+	last := pending == 0
 	if last && signal != nil {
 		signal <- struct{}{}
 	}
@@ -596,6 +600,7 @@ func (rr *replicatedRead) finish(err error) {
 // repaired is called when enough replicas have acknowledged a read repair, or when that has become impossible.
 func (rr *replicatedRead) repaired(err error) {
 	rr.mu.Lock()
+	assert.Invariant(rr.repairs > 0, "coord: a read repair has completed twice")
 	rr.repairs--
 	if rr.err == nil {
 		rr.err = err

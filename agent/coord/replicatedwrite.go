@@ -8,6 +8,7 @@ import (
 	"helenus/agent/network/wire"
 	"helenus/agent/replica"
 	"helenus/agent/tracing"
+	"helenus/internal/assert"
 	"helenus/internal/checked"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
@@ -481,6 +482,7 @@ func (r *replicatedWrite) countAndComplete(x *replicaCopy, err error) {
 func (r *replicatedWrite) countCopy(x *replicaCopy, err error) *Write {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	assert.That(x.settled && r.unsettled > 0, "coord: a copy must be counted once, after it is settled")
 	r.unsettled--
 	x.failed = err != nil
 	if x.failed {
@@ -498,7 +500,11 @@ func (r *replicatedWrite) countCopy(x *replicaCopy, err error) *Write {
 			t.noteFailure(x.node.Datacenter, part.sets)
 		}
 	}
-	return r.outcomeLocked()
+
+	decided := r.outcomeLocked()
+	// The last copy removes the deadline, so nothing would notify the owner later.
+	assert.That(r.unsettled > 0 || r.w == nil, "coord: a write is undecided although all its copies are counted")
+	return decided
 }
 
 func (r *replicatedWrite) outcome() *Write {
