@@ -80,6 +80,7 @@ func (s *Store) Apply(w *PendingWrite) {
 	}
 
 	waited, err := w.waitAndAppend()
+	// Blocked writers wake each other one at a time, so even a write that has failed must wake the next one.
 	if waited {
 		s.memory.wakeWriter()
 	}

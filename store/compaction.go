@@ -438,6 +438,8 @@ func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*
 	// Only this goroutine changes c.held, so it may read it without t.mu.
 	assert.That(len(withoutFiles(old, c.held)) == 0, "store: a compaction step has an input that it does not hold")
 	job.Decide = func() error {
+		// The SSTables of a transaction in doubt may return at the next start, with rows whose tombstones this step
+		// has purged.
 		if err := t.health.checkNotInDoubt(); err != nil {
 			return err
 		}

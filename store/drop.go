@@ -131,6 +131,7 @@ func (t *table) removeDropped(n *dropRecord) error {
 		return nil
 	}
 
+	// Writes that have pinned a memtable may still be acknowledged, so the snapshot must wait for their rows.
 	for _, g := range v.memtables() {
 		g.writers.Wait()
 	}

@@ -415,6 +415,7 @@ func (t *table) flushInactiveLocked() error {
 	defer t.store.memory.wakeWriter()
 	defer v.release()
 	for _, g := range v.flushing {
+		// A write that is in the log but not yet in the memtable would be discarded without being flushed.
 		g.writers.Wait()
 		if err := t.flushMemtable(g); err != nil {
 			err = fmt.Errorf("store: flush %s: %w", t.def.Load().QualifiedName(), err)
@@ -516,6 +517,8 @@ func (t *table) flushMemtable(g *tableMemtable) error {
 		t.adjustFlushParts(g.memtable.Bytes() + g.entries.Bytes())
 	}
 
+	// The SSTables are published even if the discard fails, because they are committed. undiscardedLog then keeps
+	// background compactions from purging their tombstones.
 	if err = t.discardFlushedLog(g.upper, g); err != nil {
 		err = s.health.logError(err)
 		t.undiscardedLog.Store(new(g.upper))

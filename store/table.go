@@ -281,6 +281,8 @@ func (t *table) replaceView(make func(old *view) *view) {
 	t.store.totalFileBytes.Add(v.fileBytes() - old.fileBytes())
 	t.view.Store(v)
 	t.mu.Unlock()
+
+	// The old view is released last and outside t.mu, because its last reference deletes the replaced SSTables.
 	old.release()
 }
 
