@@ -273,6 +273,7 @@ func (w *Writer) claimLocked(ctx context.Context) error {
 			return err
 		}
 	}
+	// The claim is recorded before it is uploaded. Otherwise the node would take it for a foreign one after a crash.
 	next, err := c.log.next()
 	if err != nil {
 		return fmt.Errorf("record a claim on the backup: %w", err)

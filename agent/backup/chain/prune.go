@@ -27,6 +27,7 @@ func (w *Writer) Prune(ctx context.Context, horizon int64, pending []Base) (sum 
 	if err := w.appending.LockContext(ctx); err != nil {
 		return sum, err
 	}
+	// The claim comes first, so that a copy of the node does not delete objects that the original still needs.
 	err = w.claimLocked(ctx)
 	w.appending.Unlock()
 	if err != nil && !errors.Is(err, bucket.ErrFull) { // no other copy of the node can upload to a full bucket either
