@@ -147,6 +147,7 @@ func (c *Coordinator) writeToAll(w *Write) {
 	case op.waitsForOwnCopy:
 		again = min(ownCopyWaitMax, timeout/2)
 	}
+	// The deadline is set before any copy is settled. Otherwise the write could end first, and would stay queued.
 	c.deadlines.watch(op, timeout, again)
 
 	op.hintDead()

@@ -114,6 +114,7 @@ func (l *localWrite) WriteDone(*replica.LocalWrite) {
 	c := l.c
 	w := l.w
 	err := l.local.Err
+	// The pooled localWrite must not keep the request or its buffer alive.
 	l.w = nil
 	l.local.Mutation = nil
 	l.local.Err = nil
