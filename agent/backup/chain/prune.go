@@ -50,13 +50,13 @@ func (w *Writer) Prune(ctx context.Context, horizon int64, pending []Base) (sum 
 		}
 	} else if r = cmp.Or(r, old.lastRun()); r != nil { // a member may continue its last run
 		keep, err = old.firstNeeded(ctx, w.bucket, r, horizon, pending)
-	}
-	if err != nil {
-		return sum, err
+		if err != nil {
+			return sum, err
+		}
 	}
 
 	// A member numbers its next entry after the newest one, so without that entry it would use numbers again.
-	assert.That(w.departed || keep <= old.last, "chain: pruning would delete the newest entry of a member")
+	assert.Invariant(w.departed || keep <= old.last, "chain: pruning would delete the newest entry of a member")
 	if err := w.deleteEntriesBefore(ctx, old, keep, &sum); err != nil {
 		return sum, err
 	}
