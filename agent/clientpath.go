@@ -66,7 +66,7 @@ func newClientPath(r *platform.Resources, c *cluster.Cluster, d *dataPath) *clie
 		Features:       r.Config.Features,
 		Statements:     p.statements,
 		Policy:         r.Config.Policy,
-		FullDisks:      func() map[helenus.HostID]bool { return c.Gossip.View().FullDisks() },
+		FullDisks:      func() map[helenus.HostID]bool { return c.Gossip.Snapshot().FullDisks() },
 	})
 	p.engine.Protect(r.Config.Guardrails.Settings)
 	p.engine.SetDenylist(r.Config.Denylist)

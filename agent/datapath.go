@@ -55,7 +55,7 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 	log := r.Loggers.For(liveconfig.LogRing)
 	d.tables = system.NewTables(system.Env{States: c.Applied, Self: self, Generation: int32(c.Generation),
 		PeerSchema: c.Members.SchemaVersion, Nodes: c.Members.NodesForClients, Snitch: c.Snitch.Name(),
-		KeyspaceViews: tableops.Estimates{Self: self, States: c.Applied, Store: d.store}.Views()})
+		KeyspaceViews: tableops.Estimates{Self: self, States: c.Applied, Store: d.store}.VirtualTables()})
 
 	d.replica = replica.New(replica.Options{
 		Self:          self,
@@ -244,6 +244,6 @@ type peerHealth struct {
 // Healthy also considers this node's connections. Gossip shows a node behind a broken link as up, because its
 // heartbeats arrive through others.
 func (p peerHealth) Healthy(id helenus.HostID) bool {
-	e := p.View().Endpoint(id)
+	e := p.Snapshot().Endpoint(id)
 	return e != nil && e.RPCReady() && !e.Impaired() && !p.wire.Unreachable()[id]
 }

@@ -13,7 +13,7 @@ type Verdict struct {
 	Valid    bool   `json:"valid"`
 	Reason   string `json:"reason,omitempty"` // why the plan is invalid
 	Step     int    `json:"step,omitempty"`   // the invalid step, or 0 for the plan as a whole
-	Stale    bool   `json:"stale,omitempty"`
+	Outdated    bool   `json:"stale,omitempty"`
 	Balanced bool   `json:"balanced"`
 	// Rewritten and DeviationBound are as in Summary.
 	Rewritten      Amount  `json:"rewritten_bytes,omitempty"`
@@ -134,7 +134,7 @@ func newVerifier(p *Plan, r *Ring) (*verifier, error) {
 	if p.RingHash == "" {
 		j.v.Warnings = append(j.v.Warnings, "the plan has no ring hash: it may be stale")
 	} else if stale {
-		j.v.Stale = true
+		j.v.Outdated = true
 		j.fail(0, "stale: the ring is no longer the one that the plan was made for")
 		if unfit != nil {
 			j.v.Reason += " (" + strings.TrimPrefix(unfit.Error(), "balance: goal: ") + ")"
@@ -273,7 +273,7 @@ func (ve *verifier) step(n int, s *Step) bool {
 	}
 	if err != nil {
 		ve.fail(n, "%v", err)
-		if ve.v.Stale {
+		if ve.v.Outdated {
 			ve.v.Reason += fmt.Sprintf(" (step %d: %v)", n, err)
 		}
 		return false

@@ -97,7 +97,7 @@ func (t *table) base(ctx context.Context, flush bool) (b *Base, files []*sstable
 		return nil, nil, err
 	}
 
-	v := t.acquireView()
+	v := t.acquireVersion()
 	defer v.release()
 	// A restore treats each base backup as a replica that has every write it acknowledged. The previous base backup and
 	// the log may still have the lost writes, and a new base backup would replace them.

@@ -150,7 +150,7 @@ func (r *recorder) Ingesting(def *schema.Table, ranges []token.Range) {
 	if _, err := r.s.Archive.Base(ctx, def.ID, false); err == nil {
 		r.t.Error("Base is possible between a break and its SSTables")
 	}
-	r.calls = append(r.calls, fmt.Sprint("ingesting ", len(ranges), len(r.s.table(def.ID).view.Load().files)))
+	r.calls = append(r.calls, fmt.Sprint("ingesting ", len(ranges), len(r.s.table(def.ID).version.Load().files)))
 }
 
 func (r *recorder) Ingested(def *schema.Table) {

@@ -13,7 +13,7 @@ type Caches struct {
 	blocks *cache.Cache
 	keys   *cache.Cache // positions of keys in SSTables; may be the same as blocks
 	rows   *rowCache    // nil: there is no row cache
-	// refs counts the open store and the live views. A read may still use cached blocks when the store is closed.
+	// refs counts the open store and the live versions. A read may still use cached blocks when the store is closed.
 	refs *atomic.Int64
 }
 

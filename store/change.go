@@ -229,7 +229,7 @@ func (s *Store) openNew(defs []*schema.Table, old *tableSet, epoch uint64) (fres
 			closeAll(append(fresh, t))
 			return nil, fmt.Errorf("store: open %s: %w", def.QualifiedName(), err)
 		}
-		active := t.view.Load().active
+		active := t.version.Load().active
 		active.lower = s.log.Appended()
 		// A truncated table has indexes from the start. Without entries, each search would scan the whole memtable.
 		active.entries = t.indexes.NewMemtable(active.memtable)
@@ -254,7 +254,7 @@ func (t *table) setDefinition(def *schema.Table) error {
 	t.filesMutex.Lock()
 	defer t.filesMutex.Unlock()
 	// The SSTables come first. If the table had the definition already when one of them failed, a retry would skip it.
-	if v := t.acquireView(); v != nil {
+	if v := t.acquireVersion(); v != nil {
 		defer v.release()
 		for _, f := range v.files {
 			if err := f.SetSchema(def); err != nil {
@@ -281,7 +281,7 @@ func (t *table) redefine(def *schema.Table) {
 	defer t.store.memtableSwitch.Unlock()
 	old := t.def.Load()
 	isGone := func(c *schema.Column) bool { return def.ColumnByID(c.ID) == nil }
-	if v := t.acquireView(); v != nil {
+	if v := t.acquireVersion(); v != nil {
 		for _, g := range v.memtables() {
 			g.hasDroppedColumns = g.hasDroppedColumns || slices.ContainsFunc(old.Statics, isGone) ||
 				slices.ContainsFunc(old.Regulars, isGone)
@@ -341,7 +341,7 @@ func (s *Store) Truncate(ctx context.Context, id schema.TableID) error {
 // the log records and SSTables are removed separately, and the caller must repeat an interrupted truncation before it
 // serves the table again.
 func (t *table) removeAllRows() error {
-	v := t.acquireView()
+	v := t.acquireVersion()
 	onlyMemory := len(v.files) == 0
 	v.release()
 
@@ -358,7 +358,7 @@ func (t *table) removeAllRows() error {
 		return err
 	}
 
-	v = t.acquireView()
+	v = t.acquireVersion()
 	defer t.store.memory.wakeWriter()
 	defer v.release()
 	if len(v.files) > 0 && t.keepsSnapshots() {
@@ -391,7 +391,7 @@ func (t *table) removeAllRows() error {
 		}
 	}
 
-	t.replaceView(func(v *view) *view { return &view{active: v.active} })
+	t.replaceVersion(func(v *version) *version { return &version{active: v.active} })
 	t.markFlushable()
 
 	// A read that began during the removal still sees the removed rows and the active memtable. Later writes must go to

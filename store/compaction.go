@@ -152,25 +152,25 @@ func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, erro
 	busy := t.busyLocked()
 	t.mu.Unlock()
 
-	// The purge horizon is read before the view. It advances when a transfer or a repair has added old rows, so an
-	// earlier view could lack rows that the newly purgeable tombstones shadow. An SSTable of those tombstones would
+	// The purge horizon is read before the version. It advances when a transfer or a repair has added old rows, so an
+	// earlier version could lack rows that the newly purgeable tombstones shadow. An SSTable of those tombstones would
 	// then be dropped as fully expired, and the rows would come back.
 	def := t.def.Load()
 	gcBefore := t.gcBefore(def)
-	v := t.acquireView()
+	v := t.acquireVersion()
 	if v == nil {
 		return nil, nil
 	}
-	// Release the view before the compaction runs. It pins memtables, and writers may be waiting for their memory.
+	// Release the version before the compaction runs. It pins memtables, and writers may be waiting for their memory.
 	defer v.release()
 
-	// This is checked after the view is acquired, because a flush sets it before it publishes its SSTables.
+	// This is checked after the version is acquired, because a flush sets it before it publishes its SSTables.
 	if !requested && t.undiscardedLog.Load() != nil {
 		return nil, nil
 	}
 
-	// The purge horizon is read again after the view is acquired. A load suspends purging before it adds SSTables, so
-	// the view may have loaded tombstones that the earlier horizon would purge before their rows have arrived.
+	// The purge horizon is read again after the version is acquired. A load suspends purging before it adds SSTables, so
+	// the version may have loaded tombstones that the earlier horizon would purge before their rows have arrived.
 	gcBefore = gcBefore.Min(t.gcBefore(def))
 
 	c := &compaction{
@@ -230,7 +230,7 @@ func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, erro
 }
 
 // busyLocked returns the compaction of each SSTable that is being compacted. The caller holds t.mu. The caller must
-// acquire its view after this call. Otherwise a compaction could finish in between, and the caller could pick inputs
+// acquire its version after this call. Otherwise a compaction could finish in between, and the caller could pick inputs
 // that were already replaced.
 func (t *table) busyLocked() map[*sstable.Table]*compaction {
 	busy := map[*sstable.Table]*compaction{}
@@ -242,9 +242,9 @@ func (t *table) busyLocked() map[*sstable.Table]*compaction {
 	return busy
 }
 
-// compactionInfos describes the view's SSTables to the compaction strategy. Those that are set apart are reported as
+// compactionInfos describes the version's SSTables to the compaction strategy. Those that are set apart are reported as
 // busy, so that the strategy does not choose them.
-func (v *view) compactionInfos(gcBefore token.Times, busy map[*sstable.Table]*compaction) []compact.Info {
+func (v *version) compactionInfos(gcBefore token.Times, busy map[*sstable.Table]*compaction) []compact.Info {
 	out := make([]compact.Info, 0, len(v.files))
 	for _, f := range v.files {
 		info := compact.InfoOf(f, gcBefore)
@@ -270,7 +270,7 @@ func markBusy(infos []compact.Info, taken []sstable.Descriptor) {
 func (t *table) registerCompaction(c *compaction, claimed uint64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.view.Load() == nil || (!c.requested && t.pauseCount != claimed) {
+	if t.version.Load() == nil || (!c.requested && t.pauseCount != claimed) {
 		return false
 	}
 	assert.That(c.requested || t.pausers == 0, "store: a background compaction began while compactions were paused")
@@ -279,7 +279,7 @@ func (t *table) registerCompaction(c *compaction, claimed uint64) bool {
 	for _, f := range c.files {
 		// Two compactions must never share an input. One could purge a tombstone together with the row that it deletes,
 		// while the other writes that row to a new SSTable.
-		if busy[f] != nil || !slices.Contains(t.view.Load().files, f) {
+		if busy[f] != nil || !slices.Contains(t.version.Load().files, f) {
 			return false
 		}
 	}
@@ -495,7 +495,7 @@ func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*
 // acquireShadowing returns the other SSTables that may shadow data in the inputs, with a reference on each. It leaves
 // out those that are set apart, because their data may be discarded.
 func (t *table) acquireShadowing(inputs []*sstable.Table) (others []*sstable.Table, _ error) {
-	v := t.acquireView()
+	v := t.acquireVersion()
 	if v == nil {
 		return nil, errDropped(t.id)
 	}
@@ -617,7 +617,7 @@ func (t *table) compactionOptions(def *schema.Table) (compact.Options, error) {
 	o, err := t.store.opts.compactionOptions(def)
 	// The other strategies have options for the size of an SSTable, and an index query searches each one separately.
 	scales := (o.Strategy == compact.SizeTiered || o.Strategy == compact.TimeWindow) && len(def.Indexes) == 0
-	if v := t.view.Load(); scales && v != nil {
+	if v := t.version.Load(); scales && v != nil {
 		o.ShardBytes = cmp.Or(t.store.opts.ShardBytes, diskbudget.Shard(compact.Bytes(v.files)))
 	}
 	// Index reads can cause many small flushes. If all SSTables below min_sstable_size were one tier, every few of
@@ -656,7 +656,7 @@ func (o *Options) gcBefore(def *schema.Table) token.Times {
 }
 
 // compactionState collects what the compaction strategy needs to know besides the SSTables.
-func (t *table) compactionState(v *view) compact.State {
+func (t *table) compactionState(v *version) compact.State {
 	now := t.store.opts.Now().Unix()
 	// An SSTable that holds only purgeable tombstones may still shadow older rows in a memtable. Dropping it without
 	// this bound would resurrect them.
@@ -691,10 +691,10 @@ func (c *compaction) publish(old []*sstable.Table, result *compact.Result, fresh
 		t.store.opts.Listener.Ingesting(c.def, []token.Range{token.Whole()})
 	}
 	t.garbage.inherit(old, fresh, c.task.Reclaims)
-	// The outputs replace all inputs in one view. A view with only some of the inputs could show a row without the
+	// The outputs replace all inputs in one version. A version with only some of the inputs could show a row without the
 	// tombstone that this step has purged.
-	t.replaceView(func(v *view) *view {
-		return &view{active: v.active, flushing: v.flushing, files: append(withoutFiles(v.files, old), fresh...)}
+	t.replaceVersion(func(v *version) *version {
+		return &version{active: v.active, flushing: v.flushing, files: append(withoutFiles(v.files, old), fresh...)}
 	})
 	if !t.health.currentLoss().IsZero() {
 		t.publishLoss() // the loss of an input has ended with it, unless the step has recorded it for the table
@@ -735,7 +735,7 @@ func (c *compaction) liftsDeletions(old, fresh []*sstable.Table) bool {
 	if len(c.purgeKeys) == 0 && !slices.ContainsFunc(old, mayLift) {
 		return false
 	}
-	v := c.t.acquireView()
+	v := c.t.acquireVersion()
 	if v == nil {
 		return false
 	}
@@ -754,13 +754,13 @@ func filesNamed(files []*sstable.Table, ds []sstable.Descriptor) []*sstable.Tabl
 	return out
 }
 
-// memtables returns all memtables of a view, the active one last.
-func (v *view) memtables() []*tableMemtable { return append(slices.Clip(v.flushing), v.active) }
+// memtables returns all memtables of a version, the active one last.
+func (v *version) memtables() []*tableMemtable { return append(slices.Clip(v.flushing), v.active) }
 
 // outside passes the table's current SSTables and memtables to the callback. Before a compaction purges a tombstone,
 // the compaction uses them to check that the tombstone shadows no data outside the compaction's inputs.
 func (t *table) outside(look func(compact.Outside)) {
-	v := t.acquireView()
+	v := t.acquireVersion()
 	if v == nil { // the table is closed: allow no purging
 		look(compact.Outside{})
 		return
@@ -769,9 +769,9 @@ func (t *table) outside(look func(compact.Outside)) {
 	look(compact.Outside{Tables: v.runs, MemtableMin: v.memtableMin})
 }
 
-func (v *view) memtableMin(k row.Key) int64 {
+func (v *version) memtableMin(k row.Key) int64 {
 	least := int64(math.MaxInt64)
-	// The memtables that are being flushed count too. Their rows are in none of this view's SSTables, so nothing else
+	// The memtables that are being flushed count too. Their rows are in none of this version's SSTables, so nothing else
 	// would keep the tombstones that shadow them.
 	for _, g := range v.memtables() {
 		if ts, ok := g.memtable.MinTimestamp(k); ok {

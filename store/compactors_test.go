@@ -148,7 +148,7 @@ func TestKindIsKnownWhenRegistered(t *testing.T) {
 	defer s.Close()
 	table := s.table(def.ID)
 	for reason, want := range map[string]CompactionKind{"scrub": Scrub, "rebuild": Scrub, "recovery": Cleanup} {
-		c, err := table.chooseCompaction(pickFile(table.view.Load().files[0].Descriptor(), reason), true)
+		c, err := table.chooseCompaction(pickFile(table.version.Load().files[0].Descriptor(), reason), true)
 		must(t, err)
 		if got := s.Compactor.Running()[0].Kind; got != want {
 			t.Errorf("%s has the kind %d, want %d", reason, got, want)

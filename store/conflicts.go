@@ -80,7 +80,7 @@ func (r *Received) EachConflict(ctx context.Context, bytesMax int, visit func(mu
 	if err := t.flush(ctx); err != nil {
 		return err
 	}
-	v := t.acquireView()
+	v := t.acquireVersion()
 	if v == nil {
 		return errDropped(t.id)
 	}

@@ -53,7 +53,7 @@ var ErrFailedEarlier = errors.New("it had unreadable partitions before the resta
 // CorruptFiles lists the SSTables that are known to be corrupt, sorted by table id.
 func (s *Store) CorruptFiles() (out []CorruptFile) {
 	for _, t := range s.sortedTables() {
-		v := t.acquireView()
+		v := t.acquireVersion()
 		if v == nil {
 			continue // the table was dropped
 		}
@@ -131,7 +131,7 @@ func (t *table) noteRebuilt() {
 
 // acquireCorrupt is like acquireFiles, for the SSTables that are known to be corrupt.
 func (t *table) acquireCorrupt() (files []*sstable.Table) {
-	v := t.acquireView()
+	v := t.acquireVersion()
 	if v == nil {
 		return nil
 	}

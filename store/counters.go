@@ -24,9 +24,9 @@ type Counters struct {
 
 	// DecodedRows is the work of all reads, including the rows that were deleted or filtered out; see row.Work.
 	DecodedRows atomic.Uint64
-	// IndexEntries counts the entries for which reads have looked up a row, and StaleIndexEntries those whose row no
+	// IndexEntries counts the entries for which reads have looked up a row, and ObsoleteIndexEntries those whose row no
 	// longer had the value.
-	IndexEntries, StaleIndexEntries atomic.Uint64
+	IndexEntries, ObsoleteIndexEntries atomic.Uint64
 }
 
 // now returns the monotonic time since the store was opened, which is cheaper to read than the wall clock.

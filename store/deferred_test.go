@@ -128,7 +128,7 @@ func (h *timeSeries) respond(c *row.Command) (*response.Response, row.Sources) {
 
 // respondFromAll is like respond for a range read, but skips nothing. It also returns the number of SSTables.
 func (h *timeSeries) respondFromAll(c *row.Command) (*response.Response, int) {
-	v := h.s.table(h.def.ID).acquireView()
+	v := h.s.table(h.def.ID).acquireVersion()
 	defer v.release()
 	filter := c.FilterFor(c.Start.Key, nil) // a read that resumes has only that partition
 	var from []row.Partitions
@@ -294,7 +294,7 @@ func TestTimeSeriesReadOpensOnlyItsWindows(t *testing.T) {
 		}
 		wanted := &row.Filter{Slices: []row.Slice{{Start: from.Order, End: to.Order}}}
 		start, end := row.RangeBounds(token.Whole())
-		v := h.s.table(h.def.ID).acquireView()
+		v := h.s.table(h.def.ID).acquireVersion()
 		scanned := v.runs.Range(start, end, wanted, sstable.ReadOptions{Table: h.def})
 		if len(scanned) != 2 {
 			t.Errorf("a scan of a slice of %d windows opens %d SSTables, want 2", windows, len(scanned))

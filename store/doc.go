@@ -14,13 +14,13 @@
 // notified, so everything that a read can see is durable. The exception is the log's periodic mode, which applies and
 // acknowledges a write before the sync.
 //
-// # Views
+// # Versions
 //
-// Each table has a current view: an immutable, reference-counted list of its memtables and SSTables. A read holds one
-// view from start to end. Flushes, compactions, ingestion and truncation publish a new view, and a replaced SSTable is
-// deleted when the last view that contains it is released.
+// Each table has a current version: an immutable, reference-counted list of its memtables and SSTables. A read holds one
+// version from start to end. Flushes, compactions, ingestion and truncation publish a new version, and a replaced SSTable is
+// deleted when the last version that contains it is released.
 //
-// Only this package changes views. Subsystems that merely use a table's SSTables are packages below it: index
+// Only this package changes versions. Subsystems that merely use a table's SSTables are packages below it: index
 // (secondary indexes), repairhash (hashes for repair), snapshot (snapshots and incremental backups) and transfer
 // (streaming and import).
 //
@@ -33,7 +33,7 @@
 //  3. table.filesMutex: the table's set of SSTables is changing.
 //  4. The lock of the snapshot.Catalog, counterID.mutex or manifest.mu; only one of them.
 //  5. Store.memtableSwitch: shared by writers, exclusive while a memtable or a table definition is replaced.
-//  6. table.mu: the current view and the running compactions.
+//  6. table.mu: the current version and the running compactions.
 //  7. Leaf locks, which guard the fields of one struct: Compactor.mu, pendingDrops.mu, memtableMemory.mu,
 //     writeStripe.mu, profile.mu, garbageEstimates.mu, and the internal locks of index.Set and transfer.Staging.
 //

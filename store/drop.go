@@ -126,7 +126,7 @@ func (t *table) removeDropped(n *dropRecord) error {
 	t.filesMutex.Lock()
 	defer t.filesMutex.Unlock()
 
-	v, upTo := t.detachView()
+	v, upTo := t.detachVersion()
 	if v == nil {
 		return nil
 	}
@@ -156,7 +156,7 @@ func (t *table) removeDropped(n *dropRecord) error {
 
 // removeDroppedData removes the SSTables, log records and manifest of a dropped table. Even after an error, it returns
 // the SSTables of snapshotDropped, which the caller must release.
-func (t *table) removeDroppedData(n *dropRecord, v *view, upTo commitlog.Position) ([]*sstable.Table, error) {
+func (t *table) removeDroppedData(n *dropRecord, v *version, upTo commitlog.Position) ([]*sstable.Table, error) {
 	files, err := t.snapshotAndRemoveFiles(n, v, upTo)
 
 	// If the metadata is rolled back, a replay would bring back rows whose tombstones were in the removed SSTables.
@@ -175,7 +175,7 @@ func (t *table) removeDroppedData(n *dropRecord, v *view, upTo commitlog.Positio
 
 // snapshotAndRemoveFiles removes the SSTables of a dropped table once they are in its automatic snapshot. It returns
 // the SSTables of snapshotDropped, even after an error.
-func (t *table) snapshotAndRemoveFiles(n *dropRecord, v *view, upTo commitlog.Position) ([]*sstable.Table, error) {
+func (t *table) snapshotAndRemoveFiles(n *dropRecord, v *version, upTo commitlog.Position) ([]*sstable.Table, error) {
 	// Keep the SSTables rather than lose data without a snapshot.
 	logKept := func(err error) {
 		t.store.opts.Log.Error("cannot snapshot a dropped table, keeping its SSTables", "dirs", t.dirs, "error", err)
@@ -251,8 +251,8 @@ func (s *Store) addToSnapshot(x transfer.Location, tag string) error {
 }
 
 // snapshotDropped flushes a dropped table's memtables and takes its automatic snapshot, if that is enabled. It returns
-// all SSTables, those of the view first.
-func (t *table) snapshotDropped(n *dropRecord, v *view, upTo commitlog.Position) ([]*sstable.Table, error) {
+// all SSTables, those of the version first.
+func (t *table) snapshotDropped(n *dropRecord, v *version, upTo commitlog.Position) ([]*sstable.Table, error) {
 	files := slices.Clone(v.files)
 	if !t.keepsSnapshots() {
 		return files, nil
@@ -297,16 +297,16 @@ func (t *table) warnOfPartialSnapshot(err error) {
 		"table", t.def.Load().QualifiedName(), "error", err)
 }
 
-// detachView removes the table's view and returns it, so that no further read or write can start. It also returns the
-// end of the commit log. All of the table's records up to that position are in the view's memtables, or are about to be
+// detachVersion removes the table's version and returns it, so that no further read or write can start. It also returns the
+// end of the commit log. All of the table's records up to that position are in the version's memtables, or are about to be
 // applied to them.
-func (t *table) detachView() (*view, commitlog.Position) {
+func (t *table) detachVersion() (*version, commitlog.Position) {
 	s := t.store
 	s.memtableSwitch.Lock()
 	defer s.memtableSwitch.Unlock()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	v := t.view.Swap(nil)
+	v := t.version.Swap(nil)
 	if v != nil {
 		s.totalFileBytes.Add(-v.fileBytes())
 	}

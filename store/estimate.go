@@ -19,7 +19,7 @@ func (s *Store) Estimates(id schema.TableID, ranges []token.Range) []Estimate {
 	if t == nil {
 		return out
 	}
-	v := t.acquireView()
+	v := t.acquireVersion()
 	if v == nil {
 		return out
 	}

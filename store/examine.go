@@ -26,7 +26,7 @@ type lossCause uint8
 
 const (
 	causeNone lossCause = iota
-	// causeAbsent is for an SSTable whose files were missing or overwritten at a start. It is in no view.
+	// causeAbsent is for an SSTable whose files were missing or overwritten at a start. It is in no version.
 	causeAbsent
 	// causeIOError is for I/O errors that may still pass. Nothing is discarded because of them.
 	causeIOError
@@ -212,9 +212,9 @@ func (t *table) examineAll(ctx context.Context, u Urgency) error {
 	return errors.Join(errs...)
 }
 
-// acquireSuspects returns by name the SSTables of the view that are corrupt or have a loss, with a reference on each.
+// acquireSuspects returns by name the SSTables of the version that are corrupt or have a loss, with a reference on each.
 func (t *table) acquireSuspects(file *manifestFile) map[string]*sstable.Table {
-	v := t.acquireView()
+	v := t.acquireVersion()
 	if v == nil {
 		return nil
 	}
@@ -248,7 +248,7 @@ func (t *table) timeExamination(earlier examination, examine func(*examination) 
 	return e, nil
 }
 
-// examinePresent examines an SSTable of the view, and updates e.
+// examinePresent examines an SSTable of the version, and updates e.
 func (t *table) examinePresent(ctx context.Context, f *sstable.Table, entry manifestEntry, e *examination) error {
 	e.noteFailure(t.store.opts.Now())
 
@@ -328,11 +328,11 @@ func (t *table) findLostPartitions(ctx context.Context, f *sstable.Table, logsKe
 	return lost, cmp.Or(err, ps.Close())
 }
 
-// recordUnreadable replaces the loss of an SSTable of the view, unless the SSTable has been replaced.
+// recordUnreadable replaces the loss of an SSTable of the version, unless the SSTable has been replaced.
 func (t *table) recordUnreadable(f *sstable.Table, ranges []token.Range, cause lossCause) error {
 	t.filesMutex.Lock()
 	defer t.filesMutex.Unlock()
-	if !t.hasInView(f) {
+	if !t.hasInVersion(f) {
 		return nil
 	}
 
@@ -363,7 +363,7 @@ func (t *table) recordUnreadable(f *sstable.Table, ranges []token.Range, cause l
 func (t *table) recordDropped(f *sstable.Table, ranges []token.Range) error {
 	t.filesMutex.Lock()
 	defer t.filesMutex.Unlock()
-	if !t.hasInView(f) {
+	if !t.hasInVersion(f) {
 		return nil
 	}
 
@@ -371,8 +371,8 @@ func (t *table) recordDropped(f *sstable.Table, ranges []token.Range) error {
 	return t.recordLoss(Loss{Missing: ranges, Corrupt: ranges})
 }
 
-func (t *table) hasInView(f *sstable.Table) bool {
-	v := t.view.Load()
+func (t *table) hasInVersion(f *sstable.Table) bool {
+	v := t.version.Load()
 	return v != nil && slices.Contains(v.files, f)
 }
 

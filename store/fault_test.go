@@ -585,7 +585,7 @@ func TestCompactionsResumeAfterFullDisk(t *testing.T) {
 		}
 		s.health.failFlush(syscall.ENOSPC)
 		time.Sleep(compactionInterval / 2)
-		if n := len(s.table(def.ID).view.Load().files); n != 1 || s.Failure() != nil {
+		if n := len(s.table(def.ID).version.Load().files); n != 1 || s.Failure() != nil {
 			t.Errorf("%d SSTables, and the failure %v", n, s.Failure())
 		}
 	})

@@ -111,7 +111,7 @@ func (t *table) openFiles(epoch uint64, unknown unknownGeneration) error {
 		}
 	}
 	t.noteUnlisted(unlisted)
-	t.replaceView(func(v *view) *view { return &view{active: v.active, files: own} })
+	t.replaceVersion(func(v *version) *version { return &version{active: v.active, files: own} })
 	if now, _ := t.manifest.current(); !now.totalLoss().IsZero() {
 		t.publishLoss()
 	}
@@ -637,10 +637,10 @@ func (t *table) skipSequencesOfBackups(dir string) error {
 	return nil
 }
 
-// acquireFiles returns the table's SSTables with a reference on each, for releaseFiles to drop. Unlike a view it pins
+// acquireFiles returns the table's SSTables with a reference on each, for releaseFiles to drop. Unlike a version it pins
 // no memtable, so it suits long operations. It fails if the table was dropped.
 func (t *table) acquireFiles() ([]*sstable.Table, error) {
-	v := t.acquireView()
+	v := t.acquireVersion()
 	if v == nil {
 		return nil, errDropped(t.id)
 	}
@@ -648,8 +648,8 @@ func (t *table) acquireFiles() ([]*sstable.Table, error) {
 	return v.refFiles(), nil
 }
 
-// refFiles returns the view's SSTables with a reference on each, for releaseFiles to drop.
-func (v *view) refFiles() []*sstable.Table {
+// refFiles returns the version's SSTables with a reference on each, for releaseFiles to drop.
+func (v *version) refFiles() []*sstable.Table {
 	files := slices.Clone(v.files)
 	for _, f := range files {
 		f.Ref()

@@ -61,7 +61,7 @@ func (s *Store) FlushTombstones(ctx context.Context, ids []schema.TableID, befor
 // oldestUnflushedTombstone returns the least memtable.Stats.OldestTombstone of the table's memtables.
 func (t *table) oldestUnflushedTombstone() int64 {
 	oldest := int64(math.MaxInt64)
-	v := t.acquireView()
+	v := t.acquireVersion()
 	if v == nil {
 		return oldest
 	}
@@ -310,7 +310,7 @@ func (fl *flusher) largestTables() (tables []*table) {
 // flushDue reports whether the active memtable is older than the table's memtable_flush_period_in_ms, or has slowed
 // down too many vector searches or index reads.
 func (t *table) flushDue() bool {
-	v := t.acquireView()
+	v := t.acquireVersion()
 	if v == nil {
 		return false
 	}
@@ -338,7 +338,7 @@ func (m *tableMemtable) noteVectorSearch() {
 
 // memoryBytes returns what a flush of the active memtable would free.
 func (t *table) memoryBytes() int64 {
-	v := t.acquireView()
+	v := t.acquireVersion()
 	if v == nil {
 		return 0
 	}
@@ -362,11 +362,11 @@ func (t *table) switchMemtableLocked(fresh *tableMemtable) (upTo commitlog.Posit
 	upTo = t.store.log.Appended()
 	fresh.lower = upTo
 	fresh.entries = t.indexes.NewMemtable(fresh.memtable)
-	t.replaceView(func(v *view) *view {
+	t.replaceVersion(func(v *version) *version {
 		v.active.upper = upTo
-		return &view{active: fresh, flushing: append(slices.Clone(v.flushing), v.active), files: v.files}
+		return &version{active: fresh, flushing: append(slices.Clone(v.flushing), v.active), files: v.files}
 	})
-	fresh.unref() // the view holds its own reference
+	fresh.unref() // the version holds its own reference
 	return upTo
 }
 
@@ -411,7 +411,7 @@ func (t *table) flushInactive(ctx context.Context) error {
 // filesMutex.
 func (t *table) flushInactiveLocked() error {
 	t.redefined.Store(false)
-	v := t.acquireView()
+	v := t.acquireVersion()
 	defer t.store.memory.wakeWriter()
 	defer v.release()
 	for _, g := range v.flushing {
@@ -448,7 +448,7 @@ func (s *Store) UnflushableTables() (errs []error) {
 // requested.
 func (s *Store) FlushErrors() (errs []error) {
 	for _, t := range s.sortedTables() {
-		v := t.acquireView()
+		v := t.acquireVersion()
 		if v == nil {
 			continue
 		}
@@ -497,7 +497,7 @@ func (t *table) fullParts(g *tableMemtable) int {
 // restart would resurrect the row that it deleted.
 func (t *table) flushMemtable(g *tableMemtable) error {
 	// The log discards a table's records in order, so this flush would discard those of an older memtable too.
-	assert.That(slices.Index(t.view.Load().flushing, g) == 0, "store: a flush must take the oldest inactive memtable")
+	assert.That(slices.Index(t.version.Load().flushing, g) == 0, "store: a flush must take the oldest inactive memtable")
 
 	s := t.store
 	var files []*sstable.Table
@@ -524,14 +524,14 @@ func (t *table) flushMemtable(g *tableMemtable) error {
 		t.undiscardedLog.Store(new(g.upper))
 	}
 
-	t.replaceView(func(v *view) *view {
-		next := &view{active: v.active, files: slices.Concat(v.files, files)}
+	t.replaceVersion(func(v *version) *version {
+		next := &version{active: v.active, files: slices.Concat(v.files, files)}
 		next.flushing = slices.DeleteFunc(slices.Clone(v.flushing),
 			func(other *tableMemtable) bool { return other == g })
 		return next
 	})
 	if len(files) > 0 {
-		t.releaseFiles(files) // the view holds its own reference
+		t.releaseFiles(files) // the version holds its own reference
 		if slices.ContainsFunc(t.indexes.All(), func(x *index.Index) bool { return x.Vectors != nil }) {
 			// A flush does not build the segments of vector indexes, so have indexLoop build them.
 			s.indexes.Wake()

@@ -182,7 +182,7 @@ func TestScanPinsMemtable(t *testing.T) {
 			o.LogBytesMax = 1 << 30
 		})
 		defer s.Close()
-		defer s.table(def.ID).acquireView().release()
+		defer s.table(def.ID).acquireVersion().release()
 		writesUntil := func(flushes uint64) (n int) {
 			for ; s.stats.Flushes.Load() < flushes; n++ {
 				must(t, put(t, s, def, n, n))

@@ -87,7 +87,7 @@ func (t *table) isCompacting() bool {
 
 // footprints returns the Footprint of the table in each data directory that has some of its SSTables.
 func (t *table) footprints() map[string]Footprint {
-	v := t.acquireView()
+	v := t.acquireVersion()
 	if v == nil {
 		return nil
 	}

@@ -396,7 +396,7 @@ func TestGenerationsKeepEachOthersIndexEntries(t *testing.T) {
 	fill := func(def *schema.Table, epoch uint64) *table {
 		must(t, s.SetSchema(schemaOf(def), epoch))
 		filled := s.table(def.ID)
-		if !filled.indexes.Covers(&filled.view.Load().active.entries) {
+		if !filled.indexes.Covers(&filled.version.Load().active.entries) {
 			t.Errorf("the memtable of generation %s has no index entries", def.ID)
 		}
 		must(t, put(t, s, def, 1, 1))

@@ -30,18 +30,18 @@ func (s *Store) Hash(ctx context.Context, q *repairhash.Request) (h *repairhash.
 }
 
 func (t *table) forHashing(ranges []token.Range) repairhash.Table {
-	return repairhash.Table{Dir: t.dirs[0], View: func() (repairhash.View, error) {
-		// The memtables, the SSTables and the reads all come from one view. With separate views, a write that is
+	return repairhash.Table{Dir: t.dirs[0], Version: func() (repairhash.Version, error) {
+		// The memtables, the SSTables and the reads all come from one version. With separate versions, a write that is
 		// flushed in between could be in neither list, and an outdated saved hash would hide it.
-		v := t.acquireView()
+		v := t.acquireVersion()
 		if v == nil {
-			return repairhash.View{}, errDropped(t.id)
+			return repairhash.Version{}, errDropped(t.id)
 		}
 		if err := v.checkReadable(ranges); err != nil {
 			v.release()
-			return repairhash.View{}, err
+			return repairhash.Version{}, err
 		}
-		out := repairhash.View{Files: v.runs, Release: v.release}
+		out := repairhash.Version{Files: v.runs, Release: v.release}
 		for _, g := range v.memtables() {
 			out.Memtables = append(out.Memtables, g.memtable)
 		}

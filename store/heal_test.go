@@ -49,7 +49,7 @@ func (p *replicaPair) restartFrom(disk *vfstest.Mem) {
 	p.start()
 }
 
-func (p *replicaPair) files() []*sstable.Table { return p.store.table(p.def.ID).view.Load().files }
+func (p *replicaPair) files() []*sstable.Table { return p.store.table(p.def.ID).version.Load().files }
 
 // flip changes a bit in place, so that an open file sees it.
 func (p *replicaPair) flip(name string, bit int) {
@@ -517,7 +517,7 @@ func TestExaminationsPause(t *testing.T) {
 	defer s.Close()
 	must(t, put(t, s, def, 1, 1))
 	must(t, s.Flush(t.Context(), def.ID))
-	f := s.table(def.ID).view.Load().files[0]
+	f := s.table(def.ID).version.Load().files[0]
 
 	// Each read takes a second, so the result is the share of the time that the examinations take.
 	share := func(u Urgency, readsFail bool) float64 {

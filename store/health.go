@@ -288,6 +288,6 @@ func (h *health) handleResumeError(f *failure, err error) {
 
 // isFlushing reports whether some memtables have not been written to SSTables yet.
 func (t *table) isFlushing() bool {
-	v := t.view.Load()
+	v := t.version.Load()
 	return v != nil && len(v.flushing) > 0
 }

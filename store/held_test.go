@@ -221,7 +221,7 @@ func TestNewDefinitionSwitchesMemtable(t *testing.T) {
 			altered := next
 			must(t, s.SetSchema(schemaOf(altered.Finish()), epoch))
 			time.Sleep(2 * time.Second)
-			v := s.table(def.ID).acquireView()
+			v := s.table(def.ID).acquireVersion()
 			defer v.release()
 			if len(v.files) != want || len(v.flushing) != 0 {
 				t.Errorf("epoch %d: %d SSTables and %d old memtables, want %d and 0", epoch, len(v.files),

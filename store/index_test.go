@@ -346,7 +346,7 @@ func TestEntriesNeedFingerprint(t *testing.T) {
 	o, other := flushed(1), flushed(2)
 	hasEntries := func(s *Store) bool {
 		table := s.table(def.ID)
-		set := table.indexes.Entries(table.view.Load().files[0], table.indexes.All()[0])
+		set := table.indexes.Entries(table.version.Load().files[0], table.indexes.All()[0])
 		if set != nil {
 			must(t, set.Unref())
 		}
@@ -508,7 +508,7 @@ func TestCorruptIndexEntries(t *testing.T) {
 	must(t, h.s.table(h.def.ID).buildIndexes(context.Background(), nil, nil))
 	entries := func() *sstable.Table {
 		table := h.s.table(h.def.ID)
-		v := table.acquireView()
+		v := table.acquireVersion()
 		defer v.release()
 		set := table.indexes.Entries(v.files[0], table.indexes.All()[0])
 		if set != nil {

@@ -19,7 +19,7 @@ func (s *Store) Indexes() (out []index.Stats) {
 		if len(t.indexes.All()) == 0 {
 			continue
 		}
-		if v := t.acquireView(); v != nil {
+		if v := t.acquireVersion(); v != nil {
 			out = append(out, t.indexes.Stats(v.files)...)
 			v.release()
 		}
@@ -67,7 +67,7 @@ func (t *table) buildIndexes(ctx context.Context, rebuild []string, progress fun
 	var files []*sstable.Table
 	defer func() { t.releaseFiles(files) }()
 	return t.indexes.Build(ctx, rebuild, func() ([]*sstable.Table, error) {
-		v := t.acquireView()
+		v := t.acquireVersion()
 		if v == nil {
 			return nil, nil
 		}
@@ -93,7 +93,7 @@ func (s *Store) LeadingPredicate(c *row.Command, mode ReadMode) (int, error) {
 	if t == nil {
 		return 0, errDropped(c.Table.ID)
 	}
-	v := t.acquireView()
+	v := t.acquireVersion()
 	if v == nil {
 		return 0, errDropped(c.Table.ID)
 	}
@@ -130,7 +130,7 @@ func (r *readState) source() index.Source {
 
 // readNearest runs a vector search and takes ownership of v. It compares many vectors, so it never runs in NonBlocking
 // mode.
-func (t *table) readNearest(c *row.Command, v *view, mode ReadMode) (row.Partitions, error) {
+func (t *table) readNearest(c *row.Command, v *version, mode ReadMode) (row.Partitions, error) {
 	if mode == NonBlocking {
 		v.releaseAfter(mode)
 		return nil, ErrWouldBlock
@@ -139,11 +139,11 @@ func (t *table) readNearest(c *row.Command, v *view, mode ReadMode) (row.Partiti
 	r.startMeter() // so that the search can be canceled
 	v.active.noteVectorSearch()
 	err := r.cursor.OpenNearest(t.indexes, r.source(), func(c *row.Command) (row.Partitions, error) {
-		v := t.acquireView()
+		v := t.acquireVersion()
 		if v == nil {
 			return nil, errDropped(t.id)
 		}
-		return t.readView(c, v, Blocking), nil
+		return t.readVersion(c, v, Blocking), nil
 	})
 	if err != nil {
 		v.release()

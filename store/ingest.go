@@ -42,7 +42,7 @@ func (s *Store) ExportUnit(
 	if t == nil {
 		return nil, errDropped(id)
 	}
-	v := t.acquireView()
+	v := t.acquireVersion()
 	if v == nil {
 		return nil, errDropped(id)
 	}
@@ -223,7 +223,7 @@ func (s *Store) Ingest(ctx context.Context, in *Incoming) error {
 	if err != nil {
 		return fmt.Errorf("store: ingest SSTables into %s: %w", in.t.def.Load().QualifiedName(), err)
 	}
-	// Discard releases the purge horizon, so it must wait until the SSTables are in the view. Before that, a compaction
+	// Discard releases the purge horizon, so it must wait until the SSTables are in the version. Before that, a compaction
 	// could purge the tombstones that shadow their rows. A failure of Discard loses nothing, because the table has its
 	// own hard links to the files by now.
 	if err := in.Discard(); err != nil {
@@ -278,7 +278,7 @@ func (t *table) ingest(ctx context.Context, in *Incoming, sets []transfer.Locati
 	}
 
 	if err := t.commitIngestLocked(fresh, txn); err != nil {
-		// The SSTables are not in the view, but recovery may add them. Failing the store also stops its background
+		// The SSTables are not in the version, but recovery may add them. Failing the store also stops its background
 		// compactions, which could otherwise purge the tombstones that shadow their rows.
 		if errors.Is(err, sstable.ErrInDoubt) {
 			t.refuseInDoubt(err)
@@ -288,8 +288,8 @@ func (t *table) ingest(ctx context.Context, in *Incoming, sets []transfer.Locati
 
 	// The SSTables become visible only after the commit. Otherwise reads and repairs could rely on rows that a crash
 	// then rolls back.
-	t.replaceView(func(v *view) *view {
-		return &view{active: v.active, flushing: v.flushing, files: append(slices.Clone(v.files), fresh...)}
+	t.replaceVersion(func(v *version) *version {
+		return &version{active: v.active, flushing: v.flushing, files: append(slices.Clone(v.files), fresh...)}
 	})
 
 	// Cached partitions lack the new rows and tombstones, and would keep serving the old data.

@@ -73,7 +73,7 @@ func (e *LossError) Error() string {
 // Losses lists the tables that have lost data, sorted by id.
 func (s *Store) Losses() (out []TableLoss) {
 	for _, t := range s.sortedTables() {
-		if v := t.view.Load(); v != nil && !v.loss.IsZero() {
+		if v := t.version.Load(); v != nil && !v.loss.IsZero() {
 			out = append(out, TableLoss{t.def.Load(), v.loss})
 		}
 	}
@@ -178,7 +178,7 @@ func (s *Store) lossOf(id schema.TableID) (Loss, *schema.Table) {
 	if t == nil {
 		return Loss{}, nil
 	}
-	v := t.view.Load()
+	v := t.version.Load()
 	if v == nil {
 		return Loss{}, nil
 	}
@@ -231,8 +231,8 @@ func intersects(a, b []token.Range) bool {
 	return len(a) > 0 && len(b) > 0 && len(token.Intersection(a, b)) > 0
 }
 
-// checkReadable returns a *LossError if the view may have rows in some ranges whose tombstones were lost.
-func (v *view) checkReadable(ranges []token.Range) error {
+// checkReadable returns a *LossError if the version may have rows in some ranges whose tombstones were lost.
+func (v *version) checkReadable(ranges []token.Range) error {
 	if intersects(v.loss.Missing, ranges) {
 		return &LossError{v.t.def.Load()}
 	}
@@ -301,12 +301,12 @@ func (t *table) changeLoss(change func(*manifestFile)) error {
 	return nil
 }
 
-// publishLoss puts the manifest's Loss into a new view. The caller holds filesMutex, and the table is not closed.
+// publishLoss puts the manifest's Loss into a new version. The caller holds filesMutex, and the table is not closed.
 func (t *table) publishLoss() {
 	file, _ := t.manifest.current()
 	loss := file.totalLoss()
 	t.health.loss.Store(&loss)
-	t.replaceView(func(v *view) *view { return &view{active: v.active, flushing: v.flushing, files: v.files} })
+	t.replaceVersion(func(v *version) *version { return &version{active: v.active, flushing: v.flushing, files: v.files} })
 
 	if len(loss.Absent) == 0 {
 		t.stopAwaiting(t.dirs...)

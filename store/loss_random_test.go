@@ -360,7 +360,7 @@ func (x *lossTrial) snapshot(truncates bool) {
 	x.flushRow()
 	deletes := x.r.IntN(2) == 0
 	if deletes {
-		files := x.store.table(x.def.ID).view.Load().files
+		files := x.store.table(x.def.ID).version.Load().files
 		f := files[x.r.IntN(len(files))]
 		x.note("delete %s under the running store", f.Path())
 		x.remove(x.filesOf(transfer.Location{Dir: f.Dir(), Descriptor: f.Descriptor()})...)

@@ -221,7 +221,7 @@ func (p *replicaPair) work() {
 func (p *replicaPair) damage() (what string) {
 	dirs := p.store.DataDirs(p.def.ID)
 	var live []transfer.Location
-	for _, f := range p.store.table(p.def.ID).view.Load().files {
+	for _, f := range p.store.table(p.def.ID).version.Load().files {
 		live = append(live, transfer.Location{Dir: f.Dir(), Descriptor: f.Descriptor()})
 	}
 	must(p.t, p.store.Close())
@@ -665,7 +665,7 @@ func TestScrubSkipsReplacedSSTable(t *testing.T) {
 		must(t, put(t, s, def, key, key))
 		must(t, s.Flush(ctx, def.ID))
 	}
-	s.table(def.ID).view.Load().files[1].ReportCorruption(sstable.ErrCorrupt)
+	s.table(def.ID).version.Load().files[1].ReportCorruption(sstable.ErrCorrupt)
 	sum, err := s.Scrub(ctx, def.ID, ScrubOptions{}, func(int64) {
 		must(t, rebuildCorrupt(t, s, def))
 	})

@@ -481,7 +481,7 @@ func (o *Options) syncManifests() error {
 }
 
 // reconcile compares the manifest with the SSTables that were found when the table was opened. It returns those that
-// belong in the view, and records the loss of the listed ones that are missing or overwritten.
+// belong in the version, and records the loss of the listed ones that are missing or overwritten.
 func (m *manifest) reconcile(found []*sstable.Table) (own []*sstable.Table, err error) {
 	file, _ := m.current()
 	entries := make(map[string]manifestEntry, len(found))

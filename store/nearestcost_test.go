@@ -126,7 +126,7 @@ func TestSearchesFlushLargeMemtable(t *testing.T) {
 				}
 			}
 			time.Sleep(time.Minute)
-			if got := len(l.s.table(def.ID).view.Load().files); got != step.sstables {
+			if got := len(l.s.table(def.ID).version.Load().files); got != step.sstables {
 				t.Errorf("step %d: %d SSTables, want %d", i, got, step.sstables)
 			}
 		}

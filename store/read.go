@@ -52,9 +52,9 @@ func (s *Store) Read(c *row.Command, mode ReadMode) (row.Partitions, error) {
 	if mode == NonBlocking && (c.IsCostly() || t.expectsLong(c)) {
 		return nil, ErrWouldBlock
 	}
-	// The memtables and SSTables come from one view, which is held until the read is closed. If they were listed
+	// The memtables and SSTables come from one version, which is held until the read is closed. If they were listed
 	// separately, a flush in between could hide its rows from both lists.
-	v := t.acquireView()
+	v := t.acquireVersion()
 	if v == nil {
 		return nil, errDropped(c.Table.ID)
 	}
@@ -69,7 +69,7 @@ func (s *Store) Read(c *row.Command, mode ReadMode) (row.Partitions, error) {
 	if c.Nearest != nil && c.Keys == nil {
 		return t.readNearest(c, v, mode)
 	}
-	return t.readView(c, v, mode), nil
+	return t.readVersion(c, v, mode), nil
 }
 
 // expectsLong predicts whether a command is too much work for a NonBlocking read (see row.InlineRows). It assumes that
@@ -121,8 +121,8 @@ func (r *readState) collect(p row.Partition, err error) (row.Partition, error) {
 	return p, nil
 }
 
-// readView begins to read from a view, which is released when the partitions are closed.
-func (t *table) readView(c *row.Command, v *view, mode ReadMode) row.Partitions {
+// readVersion begins to read from a version, which is released when the partitions are closed.
+func (t *table) readVersion(c *row.Command, v *version, mode ReadMode) row.Partitions {
 	s := t.store
 	if c.Keys == nil {
 		return t.readRange(c, v, mode)
@@ -147,8 +147,8 @@ func (t *table) readView(c *row.Command, v *view, mode ReadMode) row.Partitions 
 	return r
 }
 
-// readRange is readView for a token range.
-func (t *table) readRange(c *row.Command, v *view, mode ReadMode) row.Partitions {
+// readRange is readVersion for a token range.
+func (t *table) readRange(c *row.Command, v *version, mode ReadMode) row.Partitions {
 	if choices := t.indexes.For(c); choices != nil {
 		r := &indexRead{readState: readState{t: t, c: c, v: v, mode: mode, pages: pagesMax}}
 		r.followed = new(index.Followed)
@@ -162,12 +162,12 @@ func (t *table) readRange(c *row.Command, v *view, mode ReadMode) row.Partitions
 	return r
 }
 
-// readState is the state that all kinds of read share: the command, the view of the table's memtables and SSTables that
+// readState is the state that all kinds of read share: the command, the version of the table's memtables and SSTables that
 // it reads, and buffers for merging one partition at a time. keyRead, rangeRead and indexRead embed it.
 type readState struct {
 	t         *table
 	c         *row.Command
-	v         *view
+	v         *version
 	mode      ReadMode
 	only      []token.Range // see sstable.ReadOptions.Only
 	filter    row.Filter    // for the current key
@@ -267,7 +267,7 @@ func (r *readState) gatherFiltered(k row.Key) (row.Partition, error) {
 // gatherParts appends to r.parts the versions of partition k from the memtables and SSTables, and returns their merge.
 // It returns nil if no source has the partition.
 func (r *readState) gatherParts(k row.Key) (row.Partition, error) {
-	// A memtable that is being flushed must be read too, because this view does not have its SSTable.
+	// A memtable that is being flushed must be read too, because this version does not have its SSTable.
 	for _, g := range r.v.flushing {
 		if err := r.getFrom(g, k); err != nil {
 			return nil, err
@@ -466,7 +466,7 @@ func (r *keyRead) Close() error {
 	s := r.t.store
 	r.collector.Release()
 	r.noteLength()
-	// The view is released after the partition has been closed. It may hold the last references to the SSTables that
+	// The version is released after the partition has been closed. It may hold the last references to the SSTables that
 	// the partition reads.
 	r.v.releaseAfter(r.mode)
 	if r.gathering {

@@ -71,8 +71,8 @@ func (t *table) examineAbsent(ctx context.Context, name string, entry manifestEn
 	return ctx.Err()
 }
 
-// readmit verifies the files of a listed SSTable, puts it into the view, and ends its loss. failed is its instance in
-// the view, or nil if it is absent.
+// readmit verifies the files of a listed SSTable, puts it into the version, and ends its loss. failed is its instance in
+// the version, or nil if it is absent.
 func (t *table) readmit(
 	ctx context.Context, dir string, d sstable.Descriptor, entry manifestEntry, failed *sstable.Table,
 ) error {
@@ -152,7 +152,7 @@ func returnsWhole(f *sstable.Table, entry manifestEntry) bool {
 	return err == nil && bytes == f.DataBytes()
 }
 
-// checkMayReturn returns errInUse if an SSTable must not enter the view now. entry is what the manifest had when the
+// checkMayReturn returns errInUse if an SSTable must not enter the version now. entry is what the manifest had when the
 // SSTable was examined. The caller holds filesMutex.
 func (t *table) checkMayReturn(f *sstable.Table, entry manifestEntry) error {
 	if t.isClosed() {
@@ -185,14 +185,14 @@ func (t *table) replaceInstance(failed, f *sstable.Table) error {
 	}
 
 	// A compaction that has the failed instance would delete the files under the new one.
-	t.replaceView(func(v *view) *view {
+	t.replaceVersion(func(v *version) *version {
 		files := v.files
 		if t.busyLocked()[failed] == nil && slices.Contains(files, failed) {
 			files = append(withoutFiles(files, []*sstable.Table{failed}), f)
 		}
-		return &view{active: v.active, flushing: v.flushing, files: files}
+		return &version{active: v.active, flushing: v.flushing, files: files}
 	})
-	if !t.hasInView(f) {
+	if !t.hasInVersion(f) {
 		return errInUse
 	}
 
@@ -203,7 +203,7 @@ func (t *table) replaceInstance(failed, f *sstable.Table) error {
 	return t.changeLoss(func(file *manifestFile) { file.setLost(name, nil, causeNone) })
 }
 
-// addReturned puts an absent SSTable into the view.
+// addReturned puts an absent SSTable into the version.
 func (t *table) addReturned(f *sstable.Table, entry manifestEntry) error {
 	t.filesMutex.Lock()
 	defer t.filesMutex.Unlock()
@@ -211,7 +211,7 @@ func (t *table) addReturned(f *sstable.Table, entry manifestEntry) error {
 		return err
 	}
 
-	// The view must follow the manifest even if only one copy was written. A later view would otherwise have neither
+	// The version must follow the manifest even if only one copy was written. A later version would otherwise have neither
 	// the SSTable nor its loss.
 	name := f.Descriptor().String()
 	err := t.manifest.update(func(file *manifestFile) { file.setLost(name, nil, causeNone) })
@@ -220,8 +220,8 @@ func (t *table) addReturned(f *sstable.Table, entry manifestEntry) error {
 	}
 
 	// The SSTable comes first. A compaction that sees the end of the loss may purge, and must see the SSTable too.
-	t.replaceView(func(v *view) *view {
-		return &view{active: v.active, flushing: v.flushing, files: append(slices.Clone(v.files), f)}
+	t.replaceVersion(func(v *version) *version {
+		return &version{active: v.active, flushing: v.flushing, files: append(slices.Clone(v.files), f)}
 	})
 	t.stopAwaiting(f.Dir())
 	t.publishLoss()

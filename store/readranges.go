@@ -16,7 +16,7 @@ type RangesReader struct {
 	p      token.Partitioner
 	ranges []token.Range
 	done   int
-	v      *view // released by Close; nil if the caller releases the view
+	v      *version // released by Close; nil if the caller releases the version
 }
 
 // ReadRanges returns a reader of the table's data in ranges. The caller must close it. There must be at least one
@@ -29,7 +29,7 @@ func (s *Store) ReadRanges(def *schema.Table, ranges []token.Range, behind []byt
 	if t == nil {
 		return nil, errDropped(def.ID)
 	}
-	v := t.acquireView()
+	v := t.acquireVersion()
 	if v == nil {
 		return nil, errDropped(def.ID)
 	}
@@ -54,8 +54,8 @@ func RangesCommand(t *schema.Table, ranges []token.Range, now int64) *row.Comman
 	return c
 }
 
-// readRanges reads from the memtables of a view and from some of its SSTables.
-func (t *table) readRanges(c *row.Command, ranges []token.Range, v *view, files *sstable.Runs) *RangesReader {
+// readRanges reads from the memtables of a version and from some of its SSTables.
+func (t *table) readRanges(c *row.Command, ranges []token.Range, v *version, files *sstable.Runs) *RangesReader {
 	all := &readState{t: t, c: c, v: v, mode: Sequential, only: ranges}
 	return &RangesReader{ps: all.merge(c.Start, files), c: c, p: t.store.opts.Partitioner, ranges: ranges}
 }

@@ -161,7 +161,7 @@ func (c *compaction) reportReclaim() {
 	s.stats.ReclaimedBytes.Add(uint64(freed))
 
 	tableBytes := c.bytes
-	if v := t.view.Load(); v != nil {
+	if v := t.version.Load(); v != nil {
 		tableBytes = v.fileBytes()
 	}
 	shortfall := max(0, 1-float64(freed)/float64(c.task.Gain.Freed+1))

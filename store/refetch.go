@@ -82,7 +82,7 @@ func (s *Store) BeginRefetch(ctx context.Context, id schema.TableID, ranges []to
 	if err := t.flushLocked(); err != nil {
 		return nil, err
 	}
-	v := t.view.Load()
+	v := t.version.Load()
 	r := &Refetch{Table: t.def.Load(), Ranges: token.Intersection(ranges, v.loss.Missing), t: t}
 	for _, f := range v.files {
 		if t.mayHavePartitionsIn(f, r.Ranges) {
@@ -296,14 +296,14 @@ func (r *Refetch) remove(ctx context.Context, files []*sstable.Table) error {
 	}
 	t := r.t
 	return r.step(ctx, func() error {
-		if len(withoutFiles(files, t.view.Load().files)) > 0 {
+		if len(withoutFiles(files, t.version.Load().files)) > 0 {
 			return errRefetchOvertaken
 		}
 		if err := t.removeFiles(files); err != nil {
 			return err
 		}
-		t.replaceView(func(v *view) *view {
-			return &view{active: v.active, flushing: v.flushing, files: withoutFiles(v.files, files)}
+		t.replaceVersion(func(v *version) *version {
+			return &version{active: v.active, flushing: v.flushing, files: withoutFiles(v.files, files)}
 		})
 		return nil
 	})

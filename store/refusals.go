@@ -60,7 +60,7 @@ func (t *table) discardLog(upTo commitlog.Position, gone ...*tableMemtable) erro
 
 // checkDiscard returns an error if a memtable that is not among gone may have records up to a position.
 func (t *table) checkDiscard(upTo commitlog.Position, gone ...*tableMemtable) error {
-	for _, g := range t.view.Load().memtables() {
+	for _, g := range t.version.Load().memtables() {
 		if g.lower.Compare(upTo) < 0 && !slices.Contains(gone, g) {
 			return fmt.Errorf("records up to %s would be discarded, but those after %s are not flushed", upTo, g.lower)
 		}

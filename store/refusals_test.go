@@ -97,7 +97,7 @@ func TestDiscardOfUnflushedRecordsIsRefused(t *testing.T) {
 	must(t, put(t, s, def, 1, 1))
 	table.switchMemtable()
 	must(t, put(t, s, def, 2, 2))
-	table.view.Load().flushing[0].upper = s.log.Appended()
+	table.version.Load().flushing[0].upper = s.log.Appended()
 	must(t, table.flushInactive(t.Context()))
 	if count := s.opts.Refusals.Count(assert.DiscardCommitLog); count != 1 {
 		t.Errorf("counted %d refusals, want 1", count)

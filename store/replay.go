@@ -48,7 +48,7 @@ func (s *Store) replay() error {
 
 	r.warnOfLogCorruption(&stats)
 	for _, t := range s.sortedTables() {
-		t.view.Load().active.lower = cmp.Or(t.view.Load().active.lower, s.log.Appended())
+		t.version.Load().active.lower = cmp.Or(t.version.Load().active.lower, s.log.Appended())
 		if err := t.manifest.limitFlushed(s.log.Appended()); err != nil {
 			return fmt.Errorf("store: replay: %w", err)
 		}
@@ -260,7 +260,7 @@ func (r *replayer) addUpdate(rec *commitlog.Record, number int, update []byte) (
 	if rec.Covered(commitlog.TableID(id)) || rec.Pos.Compare(r.lastFlushed) <= 0 {
 		return nil, nil // already in an SSTable
 	}
-	if g := t.view.Load().active; g.lower == (commitlog.Position{}) {
+	if g := t.version.Load().active; g.lower == (commitlog.Position{}) {
 		g.lower = commitlog.Position{Segment: rec.Pos.Segment, Offset: rec.Pos.Offset - 1}
 	}
 	prefix := r.s.opts.Partitioner.Prefix(key)
@@ -313,7 +313,7 @@ func (b *replayBatch) load(t *table, update []byte, prefix uint64) error {
 	if b.reading.IsEmpty() { // see table.applyUpdate
 		return nil
 	}
-	return t.view.Load().active.memtable.Load(&b.reading)
+	return t.version.Load().active.memtable.Load(&b.reading)
 }
 
 func (r *replayer) failure() error {
@@ -360,7 +360,7 @@ func (r *replayer) close(succeeded bool) error {
 
 // finishReplay makes the replayed rows readable.
 func (t *table) finishReplay() error {
-	if err := t.view.Load().active.memtable.Settle(t.def.Load().WithDropped()); err != nil {
+	if err := t.version.Load().active.memtable.Settle(t.def.Load().WithDropped()); err != nil {
 		return fmt.Errorf("%s: %w", t.def.Load().QualifiedName(), err)
 	}
 	return nil
@@ -412,7 +412,7 @@ func (r *replayer) flushLargest() error {
 	if err := t.finishReplay(); err != nil {
 		return err
 	}
-	files, err := t.writeMemtable(t.view.Load().active, commitlog.Position{})
+	files, err := t.writeMemtable(t.version.Load().active, commitlog.Position{})
 	if isUnflushable(err) {
 		t.markUnflushable(fmt.Errorf("store: flush %s: %w", t.def.Load().QualifiedName(), err))
 		return nil
@@ -422,7 +422,7 @@ func (r *replayer) flushLargest() error {
 	}
 	t.flushedInReplay = r.at
 	fresh := t.newReplayMemtable()
-	t.replaceView(func(v *view) *view { return &view{active: fresh, files: slices.Concat(v.files, files)} })
+	t.replaceVersion(func(v *version) *version { return &version{active: fresh, files: slices.Concat(v.files, files)} })
 	fresh.unref()
 	t.releaseFiles(files)
 	return nil

@@ -166,11 +166,11 @@ func (r *readState) readAndCache(k row.Key, at cache.Key, gate *writeStripe) (p 
 	begun, writing := gate.begun, gate.writing
 	gate.mu.Unlock()
 
-	// Load the definition and check the view only after reading the counters. If the read's view is no longer the
+	// Load the definition and check the version only after reading the counters. If the read's version is no longer the
 	// current one, it may lack writes that completed earlier. The cached partition would then be stale, and no later
 	// write might evict it.
 	def := r.t.def.Load()
-	if writing > 0 || !r.t.isCurrentView(r.v) {
+	if writing > 0 || !r.t.isCurrentVersion(r.v) {
 		return nil, false, nil
 	}
 
@@ -234,5 +234,5 @@ func (c *rowCache) insertUnlessWritten(at cache.Key, gate *writeStripe, begun ui
 	h.Release()
 }
 
-// isCurrentView reports whether a view is the current one.
-func (t *table) isCurrentView(v *view) bool { return t.view.Load() == v }
+// isCurrentVersion reports whether a version is the current one.
+func (t *table) isCurrentVersion(v *version) bool { return t.version.Load() == v }

@@ -137,7 +137,7 @@ func (s *Store) significantShare(freeBytes int64) float64 {
 // hasGrownMuch reports whether so much has been added to a table since its last sample that the garbage which that
 // may have made matters to a budget.
 func (t *table) hasGrownMuch(freeBytes int64) bool {
-	v := t.acquireView()
+	v := t.acquireVersion()
 	if v == nil {
 		return false
 	}
@@ -155,7 +155,7 @@ func (t *table) hasGrownMuch(freeBytes int64) bool {
 
 // isSampleOutdated reports whether a table is due for a sample by the time since its last one.
 func (t *table) isSampleOutdated() bool {
-	v := t.acquireView()
+	v := t.acquireVersion()
 	if v == nil {
 		return false
 	}
@@ -181,7 +181,7 @@ func (t *table) isSampleOutdated() bool {
 	return age >= sampleIntervalMax || compacted || g.unsampledBytes(v.files) > 0 || v.conditions() != sampledIn
 }
 
-func (v *view) conditions() conditions {
+func (v *version) conditions() conditions {
 	t := v.t
 	out := conditions{def: t.def.Load()}
 	now := t.store.opts.Now()
@@ -246,7 +246,7 @@ func (d deadCounter) steps(f *sstable.Table) (steps int64) {
 // changed by less than tolerance, a share of their bytes, it keeps them. It holds only a few SSTables at a time, so
 // compactions go on freeing theirs.
 func (sa *sampler) sample(ctx context.Context, t *table, tolerance float64) {
-	v := t.acquireView()
+	v := t.acquireVersion()
 	if v == nil {
 		return
 	}
@@ -332,9 +332,9 @@ func (sa *sampler) update(ctx context.Context, t *table, c candidate, seed uint6
 	return e
 }
 
-// beginSample records that a sample covers the SSTables of a view, and forgets those that have left the table. It
+// beginSample records that a sample covers the SSTables of a version, and forgets those that have left the table. It
 // returns the SSTables that are due, and the others.
-func (g *garbageEstimates) beginSample(v *view) (due, others []candidate) {
+func (g *garbageEstimates) beginSample(v *version) (due, others []candidate) {
 	now := v.t.store.opts.Now()
 	in := v.conditions()
 	added := g.unsampledBytes(v.files)
@@ -396,7 +396,7 @@ func (t *table) measure(ctx context.Context, f *sstable.Table, r *rand.Rand) (co
 // mayHideGarbage reports whether the tombstones of an old memtable may delete enough to exceed a budget. Nothing else
 // would flush them if the table is idle.
 func (t *table) mayHideGarbage(freeBytes int64) bool {
-	v := t.acquireView()
+	v := t.acquireVersion()
 	if v == nil {
 		return false
 	}

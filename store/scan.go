@@ -120,7 +120,7 @@ func (c *checksumScan) pace(ctx context.Context, t *table, f *sstable.Table, byt
 
 // acquireNamed returns one of the table's SSTables with a reference, or nil if it has been replaced.
 func (t *table) acquireNamed(name string) *sstable.Table {
-	v := t.acquireView()
+	v := t.acquireVersion()
 	if v == nil {
 		return nil
 	}
@@ -144,7 +144,7 @@ func (t *table) recordVerified(names []string) error {
 	now := t.store.opts.Now().Unix()
 	return t.manifest.update(func(file *manifestFile) {
 		file.SSTables = maps.Clone(file.SSTables)
-		for _, f := range t.view.Load().files {
+		for _, f := range t.version.Load().files {
 			name := f.Descriptor().String()
 			if e, ok := file.SSTables[name]; ok && f.Corruption() == nil && slices.Contains(names, name) {
 				e.Verified = now

@@ -73,7 +73,7 @@ func (sn *Snapshots) Take(ctx context.Context, tag string, ids []schema.TableID,
 		if t == nil {
 			continue
 		}
-		v := t.acquireView()
+		v := t.acquireVersion()
 		if v == nil {
 			continue
 		}
@@ -155,7 +155,7 @@ func (t *table) snapshotBeforeCompaction() error {
 	if !t.store.opts.SnapshotBeforeCompaction || t.isStaged() {
 		return nil
 	}
-	v := t.acquireView()
+	v := t.acquireVersion()
 	if v == nil { // the table was dropped
 		return nil
 	}

@@ -82,7 +82,7 @@ type spaceNeeds struct {
 
 func (s *Store) spaceNeeds() (needs spaceNeeds) {
 	for _, t := range s.sortedTables() {
-		if v := t.acquireView(); v != nil {
+		if v := t.acquireVersion(); v != nil {
 			needs.add(v)
 			v.release()
 		}
@@ -90,7 +90,7 @@ func (s *Store) spaceNeeds() (needs spaceNeeds) {
 	return needs
 }
 
-func (n *spaceNeeds) add(v *view) {
+func (n *spaceNeeds) add(v *version) {
 	tableBytes := v.fileBytes()
 	for _, g := range v.memtables() {
 		if g.memtable.IsEmpty() {

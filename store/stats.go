@@ -78,7 +78,7 @@ type TableInfo struct {
 func (s *Store) Tables() []TableInfo {
 	var out []TableInfo
 	for _, t := range s.liveTables() {
-		v := t.acquireView()
+		v := t.acquireVersion()
 		if v == nil {
 			continue
 		}
@@ -112,7 +112,7 @@ func (s *Store) StalledWrites() (now, total int64) {
 // Flushing returns how many memtables are being flushed, and how many wait for an earlier flush of their table.
 func (s *Store) Flushing() (active, pending int64) {
 	for _, t := range s.liveTables() {
-		if v := t.acquireView(); v != nil {
+		if v := t.acquireVersion(); v != nil {
 			n := int64(len(v.flushing))
 			active = active + min(n, 1)
 			pending = pending + max(n-1, 0)
@@ -128,7 +128,7 @@ func (s *Store) MemtableSize(id schema.TableID) (partitions, bytes int64) {
 	if t == nil {
 		return 0, 0
 	}
-	v := t.acquireView()
+	v := t.acquireVersion()
 	if v == nil {
 		return 0, 0
 	}
@@ -145,7 +145,7 @@ func (s *Store) MemtableSize(id schema.TableID) (partitions, bytes int64) {
 // other components.
 func (s *Store) UncompressedBytes() (n int64) {
 	for _, t := range s.sortedTables() {
-		v := t.acquireView()
+		v := t.acquireVersion()
 		if v == nil {
 			continue
 		}

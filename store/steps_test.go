@@ -39,7 +39,7 @@ func openSharded(t *testing.T, fs vfs.FS, compactors int) (*Store, *schema.Table
 }
 
 func runsOf(s *Store, def *schema.Table) *sstable.Runs {
-	v := s.table(def.ID).acquireView()
+	v := s.table(def.ID).acquireVersion()
 	defer v.release()
 	return v.runs
 }
@@ -121,7 +121,7 @@ func TestSplittingMakesFewFiles(t *testing.T) {
 	var peak atomic.Int64
 	s, def := openSharded(t, vfstest.NewFaulty(mem, func(vfstest.Op) vfstest.Fault {
 		if x := watched.Load(); x != nil {
-			peak.Store(max(peak.Load(), int64(len(x.view.Load().files))))
+			peak.Store(max(peak.Load(), int64(len(x.version.Load().files))))
 		}
 		return vfstest.Fault{}
 	}), 1)

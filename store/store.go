@@ -122,7 +122,7 @@ type Thresholds struct {
 	IndexFanout    int64 // index.Options.Fanout
 	PointReadRows  int   // index.Options.PointReadRows
 	ExhaustiveRows int   // index.Options.ExhaustiveRows
-	StaleEntries   int64 // see rewriteOverheadRows
+	ObsoleteEntries   int64 // see rewriteOverheadRows
 	InlineRows     int   // see row.InlineRows
 	SavedHashBytes int64 // both of repairhash.Limits
 	// EagerReclaiming lowers the budget for garbage to nothing, and samples a table after each flush.
@@ -145,7 +145,7 @@ type Store struct {
 	Archive   *Archive
 	Caches    Caches
 	Compactor *Compactor
-	LoadMeter *LoadMeter
+	LoadMeter *UsageMeter
 	Snapshots *Snapshots
 
 	opts Options
@@ -242,7 +242,7 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 	s.admission.woken = make(chan struct{}, 1)
 	s.admission.current.Store(unlimitedAllowance())
 	s.dirs.opts, s.drops.store = &s.opts, s
-	s.LoadMeter = &LoadMeter{s: s}
+	s.LoadMeter = &UsageMeter{s: s}
 	s.Archive, s.Snapshots = newArchive(s), newSnapshots(s)
 	s.Compactor = &Compactor{store: s, woken: make(chan struct{}, 1), workersMax: max(1, opts.Compactors)}
 	s.Compactor.reclaimer = &reclaimer{store: s}

@@ -48,8 +48,8 @@ type table struct {
 	// compactionMutex is held while compactions are paused; see pauseCompactions.
 	compactionMutex lock.Mutex
 
-	// view is nil once the table is closed. It is replaced with mu held, and read without it.
-	view atomic.Pointer[view]
+	// version is nil once the table is closed. It is replaced with mu held, and read without it.
+	version atomic.Pointer[version]
 
 	mu         checked.Mutex // guards the fields below
 	running    []*compaction
@@ -102,9 +102,9 @@ type table struct {
 	redefined atomic.Bool
 }
 
-// view is an immutable, reference-counted snapshot of a table's memtables and SSTables. (Cassandra calls it View, too.
-// It is unrelated to materialized views.)
-type view struct {
+// version is an immutable, reference-counted snapshot of a table's memtables and SSTables. The name is
+// Pebble's; Cassandra calls it View.
+type version struct {
 	t        *table
 	refs     atomic.Int32
 	active   *tableMemtable
@@ -129,8 +129,8 @@ type tableMemtable struct {
 	flushErr atomic.Pointer[error]
 	// slowSearches counts the vector searches that have found it large; see noteVectorSearch.
 	slowSearches atomic.Int64
-	// staleEntries counts the stale index entries that reads have followed to its partitions; see noteFollowedEntries.
-	staleEntries atomic.Int64
+	// obsoleteEntries counts the obsolete index entries that reads have followed to its partitions; see noteFollowedEntries.
+	obsoleteEntries atomic.Int64
 }
 
 func (m *tableMemtable) ref() {
@@ -157,10 +157,10 @@ func newTable(s *Store, def *schema.Table) *table {
 	if s.Caches.rows != nil {
 		t.rowCacheID.Store(s.Caches.rows.cache.NextFile())
 	}
-	v := &view{t: t, active: t.newReplayMemtable(), runs: sstable.NewRuns(nil)}
+	v := &version{t: t, active: t.newReplayMemtable(), runs: sstable.NewRuns(nil)}
 	v.refs.Store(1)
 	t.store.Caches.ref()
-	t.view.Store(v)
+	t.version.Store(v)
 	return t
 }
 
@@ -203,37 +203,37 @@ func (t *table) newReplayMemtable() *tableMemtable {
 	return g
 }
 
-// acquireView returns the current view for a reader, who must call release. It returns nil
+// acquireVersion returns the current version for a reader, who must call release. It returns nil
 // if the table was dropped.
-func (t *table) acquireView() *view {
+func (t *table) acquireVersion() *version {
 	for {
-		v := t.view.Load()
+		v := t.version.Load()
 		if v == nil {
 			return nil
 		}
-		// A view without references has been replaced and released, and must not be revived.
+		// A version without references has been replaced and released, and must not be revived.
 		if refs := v.refs.Load(); refs > 0 && v.refs.CompareAndSwap(refs, refs+1) {
 			return v
 		}
 	}
 }
 
-func (t *table) isClosed() bool { return t.view.Load() == nil }
+func (t *table) isClosed() bool { return t.version.Load() == nil }
 
-func (v *view) fileBytes() (n int64) {
+func (v *version) fileBytes() (n int64) {
 	for _, f := range v.files {
 		n += f.Bytes()
 	}
 	return n
 }
 
-func (v *view) release() { v.releaseAfter(Blocking) }
+func (v *version) release() { v.releaseAfter(Blocking) }
 
 // releaseAfter releases the reference of a read. The last reference deletes the SSTables that a compaction has
 // replaced, which is device I/O that a NonBlocking read must leave to another goroutine.
-func (v *view) releaseAfter(mode ReadMode) {
+func (v *version) releaseAfter(mode ReadMode) {
 	refs := v.refs.Add(-1)
-	assert.That(refs >= 0, "store: a view was released more often than it was acquired")
+	assert.That(refs >= 0, "store: a version was released more often than it was acquired")
 	if refs != 0 {
 		return
 	}
@@ -245,7 +245,7 @@ func (v *view) releaseAfter(mode ReadMode) {
 	v.free()
 }
 
-func (v *view) free() {
+func (v *version) free() {
 	v.active.unref()
 	for _, g := range v.flushing {
 		g.unref()
@@ -254,13 +254,13 @@ func (v *view) free() {
 	v.t.store.Caches.unref()
 }
 
-// replaceView publishes a new view of the table. The callback derives the new view from the current one, and runs with
-// t.mu held. replaceView takes the references that the new view holds on its memtables and SSTables. The table must not
+// replaceVersion publishes a new version of the table. The callback derives the new version from the current one, and runs with
+// t.mu held. replaceVersion takes the references that the new version holds on its memtables and SSTables. The table must not
 // be closed.
-func (t *table) replaceView(make func(old *view) *view) {
+func (t *table) replaceVersion(make func(old *version) *version) {
 	t.mu.Lock()
-	old := t.view.Load()
-	assert.That(old != nil, "store: the view of a closed table was replaced")
+	old := t.version.Load()
+	assert.That(old != nil, "store: the version of a closed table was replaced")
 	v := make(old)
 	v.t = t
 	v.loss = t.health.currentLoss()
@@ -279,10 +279,10 @@ func (t *table) replaceView(make func(old *view) *view) {
 		f.Ref()
 	}
 	t.store.totalFileBytes.Add(v.fileBytes() - old.fileBytes())
-	t.view.Store(v)
+	t.version.Store(v)
 	t.mu.Unlock()
 
-	// The old view is released last and outside t.mu, because its last reference deletes the replaced SSTables.
+	// The old version is released last and outside t.mu, because its last reference deletes the replaced SSTables.
 	old.release()
 }
 
@@ -294,7 +294,7 @@ func (t *table) pinMemtable() *tableMemtable {
 		assert.That(t.store.memtableSwitch.readers.Load() > 0, "store: a memtable was pinned without memtableSwitch")
 	}
 
-	v := t.view.Load()
+	v := t.version.Load()
 	if v == nil {
 		return nil
 	}
@@ -340,11 +340,11 @@ func (t *table) mergeUpdate(g *tableMemtable, u *row.Update) error {
 	return t.indexes.Add(&g.entries, u)
 }
 
-// close releases the view when the store is closed.
+// close releases the version when the store is closed.
 func (t *table) close() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if v := t.view.Swap(nil); v != nil {
+	if v := t.version.Swap(nil); v != nil {
 		t.store.totalFileBytes.Add(-v.fileBytes())
 		v.release()
 	}

@@ -31,11 +31,11 @@ import (
 // TRUNCATE, DROP and AcceptLoss also end the first four. A table that awaits all its directories is unflushable,
 // and only an unflushable table refuses writes. While one is in doubt, the whole store does.
 //
-// Reads and streams ask the Loss of their view instead of this type, so that they cannot combine the SSTables from
+// Reads and streams ask the Loss of their version instead of this type, so that they cannot combine the SSTables from
 // before a recovery with the Loss from after it. Any goroutine may read the atomic fields. Unless a comment says
 // otherwise, they change only while table.filesMutex is held, or while the table is being opened.
 type tableHealth struct {
-	loss    atomic.Pointer[Loss]    // what new views get; see publishLoss
+	loss    atomic.Pointer[Loss]    // what new versions get; see publishLoss
 	refetch atomic.Pointer[Refetch] // the one in progress, or nil
 	// awaitedDirs are the table's directories that had no SSTable at the start, although some are absent. A volume may
 	// yet be mounted there, which would hide whatever has been written.
@@ -51,7 +51,7 @@ type tableHealth struct {
 	unflushable   atomic.Pointer[error]
 	rewriteFailed bool // see rewriteToLog; only read while holding filesMutex
 
-	// inDoubt is set if the next start may find SSTables in the table that are not in its view; see refuseInDoubt. It
+	// inDoubt is set if the next start may find SSTables in the table that are not in its version; see refuseInDoubt. It
 	// is set without a lock.
 	inDoubt atomic.Bool
 	// purgeRefused is set once a step has been refused after which purging is not safe. It is set without a lock.
@@ -106,7 +106,7 @@ func (h *tableHealth) isOld(f *sstable.Table) bool {
 func (h *tableHealth) isSetApart(f *sstable.Table) bool { return f.Corruption() != nil || h.isOld(f) }
 
 // checkNotInDoubt guards the operations that remove rows or tombstones. They would miss the SSTables that are not in
-// the view, whose rows would come back at the next start.
+// the version, whose rows would come back at the next start.
 func (h *tableHealth) checkNotInDoubt() error {
 	if h.inDoubt.Load() {
 		return errors.New("a disk error has left it unknown which SSTables the table has; fix the disk and " +
@@ -125,7 +125,7 @@ func (h *tableHealth) limitPurging(gcBefore token.Times) token.Times {
 		return token.Times{}
 	}
 
-	// A compaction keeps the tombstones over the other SSTables of its view. An absent SSTable is in no view, and its
+	// A compaction keeps the tombstones over the other SSTables of its version. An absent SSTable is in no version, and its
 	// rows would come back with it.
 	absent := h.currentLoss().Absent
 	if len(absent) == 0 {

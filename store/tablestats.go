@@ -51,7 +51,7 @@ const levelsMax = 16
 func (s *Store) TableStats() []TableStats {
 	var out []TableStats
 	for _, t := range s.liveTables() {
-		if v := t.acquireView(); v != nil {
+		if v := t.acquireVersion(); v != nil {
 			out = append(out, t.stats(v))
 			v.release()
 		}
@@ -59,7 +59,7 @@ func (s *Store) TableStats() []TableStats {
 	return out
 }
 
-func (t *table) stats(v *view) TableStats {
+func (t *table) stats(v *version) TableStats {
 	def := t.def.Load()
 	out := TableStats{
 		Table:    def,

@@ -45,7 +45,7 @@ func (c *compaction) reportResult(written int64) {
 func (c *Compactor) Pending() map[*schema.Table]int {
 	out := map[*schema.Table]int{}
 	for _, t := range c.store.liveTables() {
-		v := t.view.Load()
+		v := t.version.Load()
 		if v == nil {
 			continue
 		}
@@ -120,7 +120,7 @@ func (t *table) preview(look func([]compact.Info, compact.State, compact.Options
 	busy := t.busyLocked()
 	t.mu.Unlock()
 
-	v := t.acquireView()
+	v := t.acquireVersion()
 	if v == nil {
 		return
 	}
@@ -205,7 +205,7 @@ func (s *Store) FilesOf(id schema.TableID, key []byte) (map[string]int32, error)
 	if t == nil {
 		return nil, errDropped(id)
 	}
-	v := t.acquireView()
+	v := t.acquireVersion()
 	if v == nil {
 		return nil, errDropped(id)
 	}

@@ -152,7 +152,7 @@ func (s *Store) RetentionAt(id schema.TableID, gcBefore token.Times) Retention {
 }
 
 func (t *table) retention(gcBefore token.Times) (r Retention) {
-	v := t.acquireView()
+	v := t.acquireVersion()
 	if v == nil {
 		return r
 	}

@@ -78,7 +78,7 @@ func TestLargestPartitions(t *testing.T) {
 		sum += p.Bytes
 	}
 	var data, others int64
-	v := s.table(def.ID).acquireView()
+	v := s.table(def.ID).acquireVersion()
 	for _, f := range v.files {
 		data, others = data+f.DataBytes(), others+f.Bytes()-f.StoredBytes()
 	}

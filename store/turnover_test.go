@@ -238,7 +238,7 @@ func (x *turnoverRun) load(rows int) {
 		must(x.t, err)
 		x.peakUsed = max(x.peakUsed, int64(u.Total-u.Free))
 		x.peakBytes = max(x.peakBytes, x.store.LoadBytes())
-		x.peakFiles = max(x.peakFiles, len(x.store.table(x.def.ID).view.Load().files))
+		x.peakFiles = max(x.peakFiles, len(x.store.table(x.def.ID).version.Load().files))
 	}
 }
 

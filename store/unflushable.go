@@ -86,7 +86,7 @@ func (s *Store) measureUnflushable() {
 		if !t.health.isUnflushable() {
 			continue
 		}
-		if v := t.acquireView(); v != nil {
+		if v := t.acquireVersion(); v != nil {
 			for _, g := range v.memtables() {
 				total += g.memtable.Bytes() + g.entries.Bytes()
 			}
@@ -146,7 +146,7 @@ func (t *table) rewriteToLogLocked() error {
 	s := t.store
 	stalls := s.log.Stats().Stalls
 	upTo := t.switchMemtable()
-	v := t.acquireView()
+	v := t.acquireVersion()
 	defer v.release()
 	for _, g := range v.flushing {
 		g.writers.Wait()
@@ -166,7 +166,7 @@ func (t *table) rewriteToLogLocked() error {
 	if err := t.discardFlushedLog(upTo, v.flushing...); err != nil {
 		return s.health.logError(err)
 	}
-	t.replaceView(func(v *view) *view { return &view{active: v.active, files: v.files} })
+	t.replaceVersion(func(v *version) *version { return &version{active: v.active, files: v.files} })
 	return nil
 }
 

@@ -199,10 +199,10 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 	periodicDoctor := alarm.New(alarm.Options{Self: c.ID(), Members: c.Members, Gossip: c.Gossip, Node: r.Operations,
 		Interval: r.Config.DoctorInterval, Webhook: newWebhook(r), Now: r.Now, Log: r.Log})
 	a.Controllers = append(a.Controllers, periodicDoctor.Controller())
-	s.Tables.Register(tables.Views())
-	s.Tables.Register(status.Views())
-	s.Tables.Register(repairs.Views())
-	s.Tables.Register(rebalancer.Views())
+	s.Tables.Register(tables.VirtualTables())
+	s.Tables.Register(status.VirtualTables())
+	s.Tables.Register(repairs.VirtualTables())
+	s.Tables.Register(rebalancer.VirtualTables())
 	if err := r.Metrics.Register(slices.Concat(status.Metrics(), tables.Metrics(), s.Health.Metrics(),
 		s.Health.Slowness().Metrics(),
 		c.Credentials.TLS.Metrics(), s.Backup.Metrics(), s.Feeds.Metrics(), scheduler.Metrics(),

@@ -341,7 +341,7 @@ func isStorageFailure(err error) bool {
 }
 
 func (c *Coordinator) readDone(r *Read, err error) {
-	if mayRetry := r.from == nil || !c.isStale(err); mayRetry && c.retryRead(r, err) {
+	if mayRetry := r.from == nil || !c.isOutdated(err); mayRetry && c.retryRead(r, err) {
 		return
 	}
 	c.noteLaterDefinition(err, r.State)

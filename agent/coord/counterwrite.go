@@ -143,8 +143,8 @@ func (p *counterPartition) CallDone(call *wire.Call) {
 // has been truncated or its disk is full, it retries with a new leader instead.
 func (p *counterPartition) done(err error) {
 	op, c := p.op, p.op.c
-	if c.isStale(err) {
-		c.noteStale(replica.ReasonStale, p.leader, p.state)
+	if c.isOutdated(err) {
+		c.noteOutdated(replica.ReasonOutdated, p.leader, p.state)
 		c.whenNewerState(p.state, c.deadlines.now()+time.Until(op.end), p.retryAt)
 		return
 	}
@@ -184,7 +184,7 @@ func (p *counterPartition) retryAt(s *meta.State) {
 	// in the old generation.
 	if p.counted && !hasRetired(s, p.request.Mutation) {
 		p.state = s
-		p.done(errStale)
+		p.done(errOutdated)
 		return
 	}
 	p.counted = false

@@ -207,7 +207,7 @@ func TestUnregisteredRepairHoldsPurging(t *testing.T) {
 		c.beginRepair(time.Now().Unix())
 		c.learn(c.state, 2)
 		write()
-		if err := <-done; replica.ReasonOf(err) != replica.ReasonStale {
+		if err := <-done; replica.ReasonOf(err) != replica.ReasonOutdated {
 			c.Errorf("a write of an earlier epoch: %v", err)
 		}
 		if n.store.Retention(m.Table).Receiving {

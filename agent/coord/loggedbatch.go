@@ -60,8 +60,8 @@ func (b *loggedBatch) EntryDone(err error) {
 	}
 	// A node that has stored the entry, or does so too late, would otherwise replay an attempt that has failed.
 	b.entry.Remove()
-	if c.isStale(err) {
-		c.retryWrite(w, errStale)
+	if c.isOutdated(err) {
+		c.retryWrite(w, errOutdated)
 		return
 	}
 	w.Err = replica.WriteTimeout(helenus.One, helenus.WriteBatchLog, 0, 1)

@@ -288,7 +288,7 @@ func (c *replicaCall) noteLocked(call *wire.Call, claimed bool) {
 		v.reason = replica.ReasonOf(call.Err)
 		v.overloaded = wire.KindOf(call.Err) == wire.Overloaded
 		c.err = call.Err
-		g.c.noteStale(v.reason, c.node, g.x.r.State)
+		g.c.noteOutdated(v.reason, c.node, g.x.r.State)
 		return
 	}
 
@@ -495,10 +495,10 @@ func (r *partRead) errNotEnough() error {
 	for i := range r.responses {
 		v := &r.responses[i]
 		switch {
-		case v.failed && v.reason == replica.ReasonStale:
+		case v.failed && v.reason == replica.ReasonOutdated:
 			// One stale replica outweighs all other failures. The read is then planned again with newer metadata, so
 			// the client sees no error from a change of replicas.
-			return errStale
+			return errOutdated
 		case v.failed && v.overloaded:
 			overloaded++
 			fallthrough

@@ -82,7 +82,7 @@ func (p peers) Alive(n *ring.Node) bool { return p.c.alive(n) }
 // Call implements lwt.Cluster and batchlog.Cluster.
 func (p peers) Call(n *ring.Node, call *wire.Call) { p.c.opts.Wire.Call(target(n), call) }
 
-// NoteStale implements lwt.Cluster and batchlog.Cluster.
-func (p peers) NoteStale(reason uint16, from *ring.Node, planned *meta.State) {
-	p.c.noteStale(reason, from, planned)
+// NoteOutdated implements lwt.Cluster and batchlog.Cluster.
+func (p peers) NoteOutdated(reason uint16, from *ring.Node, planned *meta.State) {
+	p.c.noteOutdated(reason, from, planned)
 }

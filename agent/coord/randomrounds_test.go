@@ -35,7 +35,7 @@ func TestRandomRoundsWithMaintenance(t *testing.T) {
 			ddl.Property{Name: "tombstone_gc", IsMap: true, Map: map[string]string{"mode": mode}})
 		run(t, s, func(c *nodes) {
 			h := &roundHistory{nodes: c, spec: s, r: rand.New(rand.NewPCG(seed, 1)), k: c.key(1), counts: counts,
-				replicas: []int{1, 2, 3}, stale: -1, deleted: map[string]bool{}}
+				replicas: []int{1, 2, 3}, outdated: -1, deleted: map[string]bool{}}
 			if faults := h.run(); len(faults) > 0 {
 				t.Errorf("seed %d:\n%s\nafter:\n%s", seed, strings.Join(faults, "\n"), strings.Join(h.log, "\n"))
 			}
@@ -53,7 +53,7 @@ type roundHistory struct {
 	counts map[string]int
 
 	replicas   []int
-	stale      int             // the replica that has lost its commit log, or -1
+	outdated      int             // the replica that has lost its commit log, or -1
 	staleUntil int64           // a repair time must exceed this to end the loss
 	pending    []func()        // the remaining steps of a repair or movement
 	writes     int             // the last write's number
@@ -83,7 +83,7 @@ func (h *roundHistory) run() (faults []string) {
 	h.repair()
 	h.endMaintenance()
 	for _, down := range h.replicas {
-		if h.stale < 0 || h.stale == down {
+		if h.outdated < 0 || h.outdated == down {
 			h.setDead(down, true)
 			h.mustSucceed(h.readAll(0))
 			h.setDead(down, false)
@@ -276,9 +276,9 @@ func (h *roundHistory) maintain() {
 		step := h.pending[0]
 		h.pending = h.pending[1:]
 		step()
-	case n == 0 && h.stale < 0 && !slices.Contains(h.replicas, 4):
+	case n == 0 && h.outdated < 0 && !slices.Contains(h.replicas, 4):
 		h.move()
-	case n == 1 && h.stale < 0:
+	case n == 1 && h.outdated < 0:
 		h.loseCommitLog(h.anyReplica())
 		time.Sleep(15 * time.Second) // an earlier repair would not end the loss
 		h.pending = append(h.pending, h.repair)
@@ -314,7 +314,7 @@ func (h *roundHistory) loseCommitLog(i int) {
 	if len(loss.Stale) == 0 {
 		h.Fatal("the node is not stale")
 	}
-	h.stale = i
+	h.outdated = i
 	h.staleUntil = max(loss.StaleAt, min(times.LastBallot()/1e6, loss.StaleAt+meta.PurgeMargin)) // as in agent/repair
 	h.counts["lost commit logs"]++
 }
@@ -355,12 +355,12 @@ func (h *roundHistory) repair() {
 			h.ok(h.all[i].store.FlushTombstones(h.Context(), h.state.Repairs[0].Tables, before-meta.PurgeMargin))
 		}
 		h.change(meta.EndRepair{ID: meta.RepairID{1}, Success: true})
-		if h.stale >= 0 && before > h.staleUntil {
-			h.ok(h.all[h.stale].store.EndStale(h.Context(), table.ID, whole))
-			h.stale = -1
+		if h.outdated >= 0 && before > h.staleUntil {
+			h.ok(h.all[h.outdated].store.EndStale(h.Context(), table.ID, whole))
+			h.outdated = -1
 			h.counts["repaired losses"]++
 		}
-		h.note("the repair ends, stale = %d", h.stale)
+		h.note("the repair ends, stale = %d", h.outdated)
 	}
 	h.pending = append(h.pending, finish, compare, end)
 }

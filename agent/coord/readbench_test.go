@@ -18,7 +18,7 @@ import (
 type readLoop struct {
 	c    *Coordinator
 	read Read
-	view row.View
+	view row.VisibleRows
 	scan row.Scan
 	left int
 	rows int

@@ -31,7 +31,7 @@ type readRepair struct {
 
 	mu     checked.Mutex     // guards the fields below
 	x      *replicatedRead   // the read that waits for this repair; nil if none is waiting
-	stale  bool              // a replica refused because the replicas have changed
+	outdated  bool              // a replica refused because the replicas have changed
 	full   []helenus.Failure // the replicas that refused because their disks are full
 	need   int               // the number of acknowledgements that the read still needs
 	left   int               // the number of calls that are outstanding
@@ -310,8 +310,8 @@ func (c *repairCall) proceed(failure error) {
 	}
 
 	switch reason := replica.ReasonOf(failure); reason {
-	case replica.ReasonStale:
-		r.stale = true
+	case replica.ReasonOutdated:
+		r.outdated = true
 	case replica.ReasonDiskFull:
 		r.full = append(r.full, helenus.Failure{From: c.node.Addr, Reason: reason})
 	}
@@ -329,8 +329,8 @@ func (c *repairCall) proceed(failure error) {
 	// The rows have been read, but the read fails if too few replicas have acknowledged the repair. Returning them
 	// would allow a later read to return older data.
 	var err error
-	if r.need > 0 && r.stale {
-		err = errStale
+	if r.need > 0 && r.outdated {
+		err = errOutdated
 	} else if r.need > 0 {
 		err = r.errUnacknowledgedLocked()
 	}

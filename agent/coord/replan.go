@@ -19,12 +19,12 @@ import (
 // metadata, and responses to the old plan are discarded. Clients only see higher latency. The same happens if the
 // request's table has been truncated; see agent/replica/retired.go.
 
-// errStale is the error of a request whose replicas have changed.
-var errStale error = replica.Failed(replica.ReasonStale, "the replicas have changed since the request was planned")
+// errOutdated is the error of a request whose replicas have changed.
+var errOutdated error = replica.Failed(replica.ReasonOutdated, "the replicas have changed since the request was planned")
 
-// noteStale asks for newer metadata if a replica has refused a request as stale.
-func (c *Coordinator) noteStale(reason uint16, from *ring.Node, planned *meta.State) {
-	if reason == replica.ReasonStale && c.opts.Fetcher != nil {
+// noteOutdated asks for newer metadata if a replica has refused a request as stale.
+func (c *Coordinator) noteOutdated(reason uint16, from *ring.Node, planned *meta.State) {
+	if reason == replica.ReasonOutdated && c.opts.Fetcher != nil {
 		c.opts.Fetcher.Behind(from.HostID, planned.Epoch+1)
 	}
 }
@@ -44,9 +44,9 @@ func (c *Coordinator) noteLaterDefinition(err error, planned *meta.State) {
 	}
 }
 
-// isStale reports whether a request must be planned again because of err.
-func (c *Coordinator) isStale(err error) bool {
-	return err != nil && c.opts.States != nil && replica.ReasonOf(err) == replica.ReasonStale
+// isOutdated reports whether a request must be planned again because of err.
+func (c *Coordinator) isOutdated(err error) bool {
+	return err != nil && c.opts.States != nil && replica.ReasonOf(err) == replica.ReasonOutdated
 }
 
 // whenNewerState waits for metadata newer than planned, and passes it to the callback on a new goroutine. The callback
@@ -87,7 +87,7 @@ func (c *Coordinator) retryWrite(w *Write, err error) bool {
 		})
 		return true
 	}
-	if !c.isStale(err) {
+	if !c.isOutdated(err) {
 		return false
 	}
 	c.whenNewerState(w.State, w.began+c.timeouts().Write, func(s *meta.State) {
@@ -130,7 +130,7 @@ func (w *Write) moveTo(s *meta.State) (done bool) {
 		w.logged, w.settled = false, nil // a replay of its old batchlog entry would omit the retired tables
 		return false
 	case w.origin == fromCounterLeader:
-		w.Err = errStale // the update starts again from its delta
+		w.Err = errOutdated // the update starts again from its delta
 		return true
 	case w.Type == helenus.WriteCAS:
 		return true // the round was decided in the old generation, and so before the TRUNCATE
@@ -297,7 +297,7 @@ func (c *Coordinator) retryRead(r *Read, err error) bool {
 		return true
 	}
 
-	if !c.isStale(err) {
+	if !c.isOutdated(err) {
 		return false
 	}
 	c.whenNewerState(r.State, r.deadline(), func(s *meta.State) {

@@ -364,8 +364,8 @@ func (r *replicatedWrite) hintForAny(x *replicaCopy, err error) {
 		return
 	}
 	var stored error // the outcome once the hint is durable
-	if r.ofStatement && (r.c.isStale(err) || r.hasRetired(x)) {
-		stored = errStale // the client may have sent the write after a TRUNCATE, and the hint would be dropped
+	if r.ofStatement && (r.c.isOutdated(err) || r.hasRetired(x)) {
+		stored = errOutdated // the client may have sent the write after a TRUNCATE, and the hint would be dropped
 	} else if r.ofStatement && replica.ReasonOf(err) == replica.ReasonSchema {
 		stored = err // the write is too large for the replica
 	}
@@ -488,7 +488,7 @@ func (r *replicatedWrite) countCopy(x *replicaCopy, err error) *Write {
 	x.failed = err != nil
 	if x.failed {
 		x.reason, x.overloaded = replica.ReasonOf(err), wire.KindOf(err) == wire.Overloaded
-		r.c.noteStale(x.reason, x.node, r.state)
+		r.c.noteOutdated(x.reason, x.node, r.state)
 		if r.w != nil {
 			r.w.laterBy = max(r.w.laterBy, replica.MustBeLaterBy(x.reason))
 		}
@@ -562,8 +562,8 @@ func (r *replicatedWrite) failureLocked(part int) error {
 	late, overloaded := false, false
 	for i := range r.copies {
 		x := &r.copies[i]
-		if x.failed && x.reason == replica.ReasonStale {
-			return errStale
+		if x.failed && x.reason == replica.ReasonOutdated {
+			return errOutdated
 		}
 		isOutsideLevel := r.level.IsLocal() && x.node.Datacenter != r.c.opts.Datacenter
 		if !x.failed || !containsPart(x.parts, int32(part)) || isOutsideLevel {

@@ -83,7 +83,7 @@ type Feeds struct {
 	ctx     context.Context // ends the requests of other nodes
 	cancel  context.CancelFunc
 	serving sync.WaitGroup
-	view    atomic.Pointer[view]
+	version    atomic.Pointer[version]
 	// checked is set once some member knows whether the cluster is a copy. Until then this node publishes nothing.
 	checked  atomic.Bool
 	updating lock.Mutex // keeps this node's updates of the record from conflicting with each other
@@ -115,19 +115,19 @@ func (f *Feeds) Close() {
 
 // RetentionBytes returns how much commit log a node keeps for feeds under the metadata s.
 func RetentionBytes(s *meta.State, self helenus.HostID) int64 {
-	return newView(s, nil).retentionBytes(self)
+	return newVersion(s, nil).retentionBytes(self)
 }
 
 // Applied must be called after the store has applied s, and before the node serves a request of that epoch. A new feed
 // begins at this point of the commit log.
 func (f *Feeds) Applied(s *meta.State) {
-	before := f.view.Load()
+	before := f.version.Load()
 	if before != nil && before.Epoch >= s.Epoch {
 		return
 	}
 
-	v := newView(s, before)
-	defer f.view.Store(v)
+	v := newVersion(s, before)
+	defer f.version.Store(v)
 	local := v.feedsOn(f.opts.Self)
 	old := f.allReporters()
 	if len(local)+len(old) == 0 && before != nil {
@@ -157,7 +157,7 @@ func (f *Feeds) Applied(s *meta.State) {
 }
 
 // acceptsLoss reports whether s gives up on nodes that may have the only copies of published rows. before may be nil.
-func acceptsLoss(before *view, s *meta.State) bool {
+func acceptsLoss(before *version, s *meta.State) bool {
 	m := s.Movement
 	if m == nil || len(m.Lost) == 0 {
 		return false
@@ -170,7 +170,7 @@ func acceptsLoss(before *view, s *meta.State) bool {
 
 // Unlogged implements store.Listener.
 func (f *Feeds) Unlogged(t *schema.Table, ranges []token.Range) {
-	v := f.view.Load()
+	v := f.version.Load()
 	if v != nil && slices.ContainsFunc(v.feedsOn(f.opts.Self), func(d *feed) bool { return d.follows(t) }) {
 		f.note(scanRequest{Table: t.QualifiedName(), Ranges: ranges, Reason: reasonUnlogged})
 	}
@@ -191,7 +191,7 @@ const streamWaitMax = 10 * time.Second
 
 // AwaitPublished implements stream.Feeds (rule 11).
 func (f *Feeds) AwaitPublished(ctx context.Context, table schema.TableID, receiver helenus.HostID) bool {
-	v := f.view.Load()
+	v := f.version.Load()
 	from, to := v.Node(f.opts.Self), v.Node(receiver)
 	if len(v.feeds) == 0 || from == nil || to == nil || from.Datacenter != to.Datacenter {
 		return false
@@ -211,7 +211,7 @@ func (f *Feeds) AwaitPublished(ctx context.Context, table schema.TableID, receiv
 
 // Controllers returns the cluster jobs: this node's reporters and lanes, its cursor file, and the leader's checks.
 func (f *Feeds) Controllers() []job.Controller {
-	idle := func(*meta.State) bool { return len(f.view.Load().feeds) == 0 }
+	idle := func(*meta.State) bool { return len(f.version.Load().feeds) == 0 }
 	save := func(context.Context, *meta.State) error { f.saveCursors(); return nil }
 	w := &workers{Feeds: f}
 	return []job.Controller{

@@ -114,7 +114,7 @@ func TestOtherRecordKeysCauseScan(t *testing.T) {
 		}).Finish()
 		f := New(Options{})
 		defer f.Close()
-		f.view.Store(&view{State: s})
+		f.version.Store(&version{State: s})
 		x := &newLane(f, d, 0, nil).encoder
 		m := new(imageBuilder).image(x.layoutsOf(table), []byte("a"), new(row.Row), 0)
 		return string(x.encode(event{image: &m}, time.Now()).Key)
@@ -165,7 +165,7 @@ func TestTopicsAfterRestore(t *testing.T) {
 	original, restored := New(Options{Metadata: new(jobStore)}), New(Options{Metadata: new(jobStore)})
 	claim := func(f *Feeds, id feedID, name string, partitions int) (int, error) {
 		l := &lane{Feeds: f, def: definition{ID: id}, id: laneID{Feed: id, Lane: 1}}
-		f.view.Store(&view{&meta.State{}, record{feeds: []*feed{{definition: l.def}}}})
+		f.version.Store(&version{&meta.State{}, record{feeds: []*feed{{definition: l.def}}}})
 		used, err := l.Claim(t.Context(), []sink.Topic{{Name: name, ID: 7, Partitions: partitions}}, &brokers)
 		return used[name], err
 	}

@@ -39,7 +39,7 @@ type lane struct {
 
 	// Only run uses the following fields.
 	out       sink.Sink // nil unless it is open
-	planned   *view     // the last result of plan
+	planned   *version     // the last result of plan
 	encoder   encoder
 	published window
 	size      batchSize
@@ -75,7 +75,7 @@ const (
 
 func newLane(f *Feeds, d *feed, i int, c *counts) *lane {
 	withSchema := sink.KindOf(d.URL) == sink.Kafka && !d.NoSchema
-	slots := newSlotMap(f.view.Load().Partitioner)
+	slots := newSlotMap(f.version.Load().Partitioner)
 	eventsMax := cmp.Or(d.BatchSize, batchEventsMax)
 	l := &lane{
 		Feeds:    f,
@@ -159,8 +159,8 @@ func (l *lane) attempt(ctx context.Context, retry *retryState, work func() error
 
 // plan returns the metadata for the next batch, and gives the batch's versions its last term (rule 8). That term is
 // below those of the lane's later publishers, and above all with which any lane has published a former table.
-func (l *lane) plan(ctx context.Context) (*view, error) {
-	if v := l.view.Load(); v != l.planned && v.lane(l.id) != nil && !v.byID(l.id.Feed).hasRecorded(v.State) {
+func (l *lane) plan(ctx context.Context) (*version, error) {
+	if v := l.version.Load(); v != l.planned && v.lane(l.id) != nil && !v.byID(l.id.Feed).hasRecorded(v.State) {
 		err := l.update(ctx, func(r *record) error {
 			if d := r.byID(l.id.Feed); d == nil || !r.recordTables(l.opts.Metadata.State(), d, l.opts.Clock.Now()) {
 				return job.ErrUnchanged
@@ -171,7 +171,7 @@ func (l *lane) plan(ctx context.Context) (*view, error) {
 			return nil, fmt.Errorf("record a change of the feed's tables: %w", err)
 		}
 	}
-	v := l.view.Load()
+	v := l.version.Load()
 	switch {
 	case v == l.planned:
 		return v, nil
@@ -323,7 +323,7 @@ func (l *lane) publishResolved(ctx context.Context) {
 		return
 	}
 	// The leader's time may be from before a table was added, and then holds for it only after its scan.
-	if d := l.view.Load().byID(l.id.Feed); d == nil || d.scanLanes() > 0 {
+	if d := l.version.Load().byID(l.id.Feed); d == nil || d.scanLanes() > 0 {
 		return
 	}
 	_, err := l.attempt(ctx, &l.resolvedRetry, func() error {

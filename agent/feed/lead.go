@@ -58,12 +58,12 @@ func (f *Feeds) poll(ctx context.Context, health []announced) polled {
 
 // lead is the leader's step. The members get its result with the next poll.
 func (f *Feeds) lead(ctx context.Context, _ *meta.State) error {
-	if len(f.view.Load().feeds) == 0 {
+	if len(f.version.Load().feeds) == 0 {
 		f.leader = leader{}
 		return nil
 	}
 	responses := f.poll(ctx, f.allAnnounced())
-	v := f.view.Load()
+	v := f.version.Load()
 	f.leader.observe(v.State, responses)
 	var health []announced
 	for _, d := range v.feeds {

@@ -193,7 +193,7 @@ func (f *Feeds) serveReport(ctx context.Context, from helenus.HostID, q reportRe
 
 // serveConfirm is the replica's half of batch.confirm.
 func (f *Feeds) serveConfirm(ctx context.Context, _ helenus.HostID, q confirmRequest) (confirmResponse, error) {
-	v := f.view.Load()
+	v := f.version.Load()
 	stale := q.Epoch < v.WritersEpoch || v.lane(q.Lane) == nil
 	err := f.opts.Store.SyncWrites(ctx)
 	return confirmResponse{Stale: stale, Epoch: v.Epoch, Uptime: time.Since(f.started)}, err
@@ -213,6 +213,6 @@ func (f *Feeds) servePoll(ctx context.Context, from helenus.HostID, q pollReques
 	for _, r := range f.allReporters() {
 		out.Feeds[r.created.ID] = r.status()
 	}
-	out.Epoch = f.view.Load().Epoch
+	out.Epoch = f.version.Load().Epoch
 	return out, nil
 }

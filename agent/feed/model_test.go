@@ -109,7 +109,7 @@ var scenarios = []scenario{
 
 // search explores breadth first, so the first wrong state ends a shortest trace.
 func search(m model, statesMax int) (count int, trace []string) {
-	start := state{may: m.may, views: [epochs]view{{old: m.replicas, next: m.replicas}}, used: m.replicas}
+	start := state{may: m.may, views: [epochs]version{{old: m.replicas, next: m.replicas}}, used: m.replicas}
 	states := []state{start}
 	parent := []int32{-1}
 	seen := map[state]struct{}{start: {}}
@@ -144,8 +144,8 @@ const nodes, epochs = 5, 6
 
 type budget struct{ moves, losses, takeovers, notes, truncates uint8 }
 
-// view is the metadata of one epoch. Sets of nodes have a bit for each of A to E.
-type view struct {
+// version is the metadata of one epoch. Sets of nodes have a bit for each of A to E.
+type version struct {
 	old, next uint8 // the replicas; they differ during a movement
 	term      uint8 // which publisher has the lane
 }
@@ -174,7 +174,7 @@ type state struct {
 	knows      [nodes]uint8
 	noted      uint8 // who has a gap or an ingestion after its cursor
 	lost, used uint8
-	views      [epochs]view
+	views      [epochs]version
 	epoch      uint8
 	streamed   bool
 	scanWanted bool
@@ -223,9 +223,9 @@ func members(set uint8) func(func(int) bool) {
 
 func majority(some, of uint8) bool { return 2*bits.OnesCount8(some&of) > bits.OnesCount8(of) }
 
-func (s *state) now() view { return s.views[s.epoch] }
+func (s *state) now() version { return s.views[s.epoch] }
 
-func (s *state) commit(v view) { s.epoch++; s.views[s.epoch] = v }
+func (s *state) commit(v version) { s.epoch++; s.views[s.epoch] = v }
 
 // wrong judges a state in which the feed has nothing left to do. A former publisher may still be stalled.
 func (m model) wrong(s *state) string {
@@ -330,7 +330,7 @@ func (m model) topology(s state, emit func(state, event)) {
 	if s.may.takeovers > 0 {
 		t := s
 		t.may.takeovers--
-		t.commit(view{v.old, v.next, 1})
+		t.commit(version{v.old, v.next, 1})
 		t.publishers[1].knows = t.epoch
 		t.scanWanted = s.scanWanted || s.publishers[0].scan
 		emit(t, event{text: "Q becomes the publisher; P does not know"})
@@ -358,7 +358,7 @@ func (m model) topology(s state, emit func(state, event)) {
 					t.may.moves--
 				}
 				t.used |= spare
-				t.commit(view{v.old, v.old&^me | spare, v.term})
+				t.commit(version{v.old, v.old&^me | spare, v.term})
 				t.knows[bits.TrailingZeros8(spare)] = t.epoch
 				t.scanWanted = s.scanWanted || (!majority(^s.lost, v.old) && m.fault != noLossScan)
 				emit(t, event{"a new node begins to take the place of $n", me, 0, 0})
@@ -371,7 +371,7 @@ func (m model) topology(s state, emit func(state, event)) {
 	to := v.next &^ v.old
 	if s.streamed {
 		t.streamed = false
-		t.commit(view{v.next, v.next, v.term})
+		t.commit(version{v.next, v.next, v.term})
 		emit(t, event{"the movement ends; $n may still report, or not", leaving, 0, 0})
 		return
 	}
@@ -437,7 +437,7 @@ func (m model) begin(s state, p int, emit func(state, event)) {
 }
 
 // readSets returns the smallest sets of replicas that a read may use.
-func (m model) readSets(v view, alive, reporter uint8, all bool) (sets []uint8) {
+func (m model) readSets(v version, alive, reporter uint8, all bool) (sets []uint8) {
 	if all {
 		return []uint8{v.old}
 	}

@@ -64,7 +64,7 @@ func (f *Feeds) create(ctx context.Context, q report.FeedSettings) (report.FeedS
 	if err := f.validate(s, d); err != nil {
 		return report.FeedSettings{}, err
 	}
-	if f.view.Load().byName(d.Name) != nil {
+	if f.version.Load().byName(d.Name) != nil {
 		return report.FeedSettings{}, errExists(d.Name)
 	}
 	warnings, err := f.probe(ctx, s, d)
@@ -307,7 +307,7 @@ func (f *Feeds) Adopt(ctx context.Context, from *meta.State, restored []*schema.
 
 	return f.update(ctx, func(r *record) error {
 		result := job.ErrUnchanged
-		for _, d := range newView(from, nil).feeds {
+		for _, d := range newVersion(from, nil).feeds {
 			follows := func(ks *schema.Keyspace) bool { return slices.ContainsFunc(ks.SortedTables(), d.follows) }
 			if d.isTail() || r.byName(d.Name) != nil || !slices.ContainsFunc(restored, follows) {
 				continue
@@ -337,9 +337,9 @@ func (d *definition) hasNodes(s *meta.State) bool {
 
 func (f *Feeds) list(ctx context.Context, q report.FeedName) (report.Feeds, error) {
 	out := report.Feeds{Feeds: []report.Feed{}}
-	if len(f.view.Load().feeds) > 0 {
+	if len(f.version.Load().feeds) > 0 {
 		responses := f.poll(ctx, nil)
-		v := f.view.Load()
+		v := f.version.Load()
 		for _, d := range v.feeds {
 			if q.Name == "" || q.Name == d.Name {
 				out.Feeds = append(out.Feeds, f.describe(v, d, responses))

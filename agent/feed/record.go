@@ -173,25 +173,25 @@ func (r *record) remove(match func(*feed) bool) bool {
 	return len(r.feeds) < before
 }
 
-// view is the metadata of one epoch with its decoded record. It is immutable.
-type view struct {
+// version is the metadata of one epoch with its decoded record. It is immutable.
+type version struct {
 	*meta.State
 	record
 }
 
-// newView decodes the record, unless before has the same. before may be nil.
-func newView(s *meta.State, before *view) *view {
+// newVersion decodes the record, unless before has the same. before may be nil.
+func newVersion(s *meta.State, before *version) *version {
 	if now := s.Job(meta.FeedsJob); now != nil && before != nil {
 		if old := before.Job(meta.FeedsJob); old != nil && *old == *now {
-			return &view{s, before.record}
+			return &version{s, before.record}
 		}
 	}
 	definitions, p, _ := storedRecord{Kind: meta.FeedsJob}.Load(s) // only this package writes the job
-	return &view{s, decodeRecord(definitions, p)}
+	return &version{s, decodeRecord(definitions, p)}
 }
 
 // feedsOn returns the feeds of a member's datacenter.
-func (v *view) feedsOn(host helenus.HostID) (out []*feed) {
+func (v *version) feedsOn(host helenus.HostID) (out []*feed) {
 	for _, d := range v.feeds {
 		if n := v.Node(host); n != nil && d.runsIn(n.Datacenter) {
 			out = append(out, d)
@@ -200,7 +200,7 @@ func (v *view) feedsOn(host helenus.HostID) (out []*feed) {
 	return out
 }
 
-func (v *view) retentionBytes(host helenus.HostID) (limit int64) {
+func (v *version) retentionBytes(host helenus.HostID) (limit int64) {
 	for _, d := range v.feedsOn(host) {
 		limit = max(limit, d.Limits.RetentionBytes)
 	}
@@ -378,7 +378,7 @@ func (f *Feeds) requestScans(ctx context.Context, id feedID, requests ...scanReq
 	return f.update(ctx, func(r *record) error {
 		result := job.ErrUnchanged
 		for _, q := range requests {
-			if d := r.byID(id); d != nil && d.requestScan(f.view.Load().Partitioner, q) {
+			if d := r.byID(id); d != nil && d.requestScan(f.version.Load().Partitioner, q) {
 				result = nil
 			}
 		}

@@ -68,7 +68,7 @@ func newReporter(f *Feeds, d *feed, at cursor) *reporter {
 func (r *reporter) run(ctx context.Context) {
 	defer r.memory.set(0)
 	for interval := r.created.interval(); ctx.Err() == nil; {
-		d := r.view.Load().byID(r.created.ID)
+		d := r.version.Load().byID(r.created.ID)
 		if d != nil {
 			interval = d.interval()
 		}
@@ -118,7 +118,7 @@ func (r *reporter) advance(ctx context.Context) (err error) {
 // seal sets r.end. It writes nothing to a log that is idle.
 func (r *reporter) seal() (err error) {
 	log := r.opts.Store.Archive
-	end := cursor{Position: r.end.Position, Epoch: r.view.Load().Epoch}
+	end := cursor{Position: r.end.Position, Epoch: r.version.Load().Epoch}
 	end.Second, _ = r.opts.Clock.Second()
 	if end.Position == (commitlog.Position{}) || !log.EndsAt(end.Position) {
 		end.Position, end.Second, err = log.SealVisible()
@@ -137,9 +137,9 @@ func (r *reporter) read() (err error) {
 	case commitlog.Position{}:
 		c.scans = []scanRequest{{Reason: reasonGap}}
 	default:
-		// The view is loaded after the seal. If it lacks a table that is being added, that table's scan reads this node
+		// The version is loaded after the seal. If it lacks a table that is being added, that table's scan reads this node
 		// later, and finds the writes that are skipped here.
-		v := r.view.Load()
+		v := r.version.Load()
 		s, d := v.State, v.byID(r.created.ID)
 		if d == nil {
 			return errNoFeed(r.created.Name)
@@ -203,7 +203,7 @@ func (c *chunk) add(a *commitlog.Archived, laneOf func(schema.TableID, []byte) i
 
 // send reports a chunk's updates, and removes those that have been published.
 func (r *reporter) send(ctx context.Context, c *chunk) (err error) {
-	v := r.view.Load()
+	v := r.version.Load()
 	d := v.byID(r.created.ID)
 	if d == nil {
 		return errNoFeed(r.created.Name)
@@ -262,7 +262,7 @@ func (r *reporter) whileTermsLast(ctx context.Context, d *feed) (_ context.Conte
 	wg.Go(func() {
 		defer cancel()
 		_, _ = meta.Await(ctx, r.opts.Metadata, func(*meta.State) bool { // it fails only when ctx ends
-			now := r.view.Load().byID(d.ID)
+			now := r.version.Load().byID(d.ID)
 			return now == nil ||
 				!slices.EqualFunc(now.lanes, d.lanes, func(a, b laneState) bool { return a.Term == b.Term })
 		})

@@ -54,7 +54,7 @@ var errMoving = errors.New("the rows are moving between nodes")
 
 // continueScan publishes one batch of a scan if one is due, and reports whether it did.
 func (l *lane) continueScan(ctx context.Context) bool {
-	if state := l.view.Load().lane(l.id); state == nil || state.Due == 0 || time.Now().Before(l.scanAt) {
+	if state := l.version.Load().lane(l.id); state == nil || state.Due == 0 || time.Now().Before(l.scanAt) {
 		return false
 	}
 	delay, err := l.attempt(ctx, &l.scanRetry, func() error {
@@ -94,7 +94,7 @@ func (l *lane) continueScan(ctx context.Context) bool {
 
 // fence ensures that the sink gets no more rows of a former table from this lane, and records that. A key may have moved
 // to another lane, whose scan must come after those rows: Kafka's compaction keeps the last event, whatever its version.
-func (l *lane) fence(ctx context.Context, v *view) error {
+func (l *lane) fence(ctx context.Context, v *version) error {
 	// A former publisher that is cut off can open the sink again. From now on, it can no longer confirm a read.
 	responses := l.poll(ctx, nil)
 	if !l.def.hasMajorities(v.State, func(h helenus.HostID) bool { _, ok := responses[h]; return ok }) {

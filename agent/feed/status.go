@@ -36,7 +36,7 @@ func (f *Feeds) announcedOf(id feedID) report.FeedHealth {
 // Health returns the leader's last check of each feed, except the temporary ones. It does not block.
 func (f *Feeds) Health() (out []report.FeedHealth) {
 	for _, a := range f.allAnnounced() {
-		if d := f.view.Load().byID(a.ID); d != nil && !d.isTail() {
+		if d := f.version.Load().byID(a.ID); d != nil && !d.isTail() {
 			out = append(out, a.Health)
 		}
 	}
@@ -44,7 +44,7 @@ func (f *Feeds) Health() (out []report.FeedHealth) {
 }
 
 // describe returns the status of a feed. v must have been loaded after the poll.
-func (f *Feeds) describe(v *view, d *feed, responses polled) report.Feed {
+func (f *Feeds) describe(v *version, d *feed, responses polled) report.Feed {
 	h := report.FeedHealth{Name: d.Name, State: report.FeedRunning, ScanLanes: d.scanLanes(), ScanReason: d.scanReason,
 		Resolved: cmp.Or(d.resolvedTime(v.State, responses), f.announcedOf(d.ID).Resolved)}
 	h.ScanTables, h.ScanPercent = d.describeScan(responses)

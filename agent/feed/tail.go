@@ -68,7 +68,7 @@ func (f *Feeds) tailOf(name string) (*tail, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.expireTailsLocked()
-	if f.tails[name] == nil || f.view.Load().byName(name) == nil {
+	if f.tails[name] == nil || f.version.Load().byName(name) == nil {
 		return nil, report.Errorf(report.NotFound, "the temporary feed %q has ended: it was dropped, its node has "+
 			"restarted, or its events were not fetched for %v", name, tailExpiry)
 	}
@@ -91,14 +91,14 @@ func (f *Feeds) tailEvents(ctx context.Context, q report.FeedName) (report.FeedE
 			out.Events = append(out.Events, string(e.Value))
 		}
 	}
-	if d := f.view.Load().byName(q.Name); d != nil {
+	if d := f.version.Load().byName(q.Name); d != nil {
 		out.Problem = f.announcedOf(d.ID).Problem
 	}
 	return out, nil
 }
 
 // dropAbandonedTails drops the temporary feeds of this node whose events nobody fetches.
-func (f *Feeds) dropAbandonedTails(ctx context.Context, v *view) error {
+func (f *Feeds) dropAbandonedTails(ctx context.Context, v *version) error {
 	for _, d := range v.feeds {
 		if !d.isTail() || d.lanes[0].Publisher != f.opts.Self.String() {
 			continue

@@ -52,7 +52,7 @@ func (f *Feeds) updateTopics(ctx context.Context, edit func(*topicOwners) error)
 		if err := edit(owners); err != nil {
 			return err
 		}
-		return owners.trim(f.view.Load())
+		return owners.trim(f.version.Load())
 	})
 }
 
@@ -76,7 +76,7 @@ func (l *lane) Claim(
 ) (map[string]int, error) {
 	var c claim
 	err := l.updateTopics(ctx, func(owners *topicOwners) (err error) {
-		if c, err = owners.claim(l.view.Load(), l.def.producers(), topics); err != nil {
+		if c, err = owners.claim(l.version.Load(), l.def.producers(), topics); err != nil {
 			return err
 		} else if !c.changed {
 			return job.ErrUnchanged
@@ -116,7 +116,7 @@ type claim struct {
 }
 
 // claim assigns topics to a feed, unless another existing feed owns one of them.
-func (owners *topicOwners) claim(v *view, self sink.Producers, topics []sink.Topic) (claim, error) {
+func (owners *topicOwners) claim(v *version, self sink.Producers, topics []sink.Topic) (claim, error) {
 	c := claim{partitions: map[string]int{}}
 	if (topicOwner{Producers: self}).isDropped(v) {
 		return c, errNoFeed(self.Feed)
@@ -151,7 +151,7 @@ func (owners *topicOwners) claim(v *view, self sink.Producers, topics []sink.Top
 }
 
 // isDropped reports whether the feed is gone, or has moved to another sink.
-func (o topicOwner) isDropped(v *view) bool {
+func (o topicOwner) isDropped(v *version) bool {
 	return !slices.ContainsFunc(v.feeds, func(d *feed) bool { return d.producers().ID == o.ID })
 }
 
@@ -171,7 +171,7 @@ func (owners *topicOwners) topicsOf(p sink.Producers, cluster string) map[string
 }
 
 // trim removes the owners without topics, and then the oldest dropped feeds until the rest fits.
-func (owners *topicOwners) trim(v *view) error {
+func (owners *topicOwners) trim(v *version) error {
 	*owners = slices.DeleteFunc(*owners, func(o topicOwner) bool { return len(o.Topics) == 0 })
 	for {
 		if text, err := json.Marshal(owners); err != nil || len(text) <= topicOwnersBytesMax {

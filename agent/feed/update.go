@@ -14,7 +14,7 @@ import (
 // updateFeed changes a feed's settings. The feed keeps its cursors, so no change event is lost, and few updates need a
 // scan.
 func (f *Feeds) updateFeed(ctx context.Context, q report.FeedUpdate) (report.FeedSettings, error) {
-	v := f.view.Load()
+	v := f.version.Load()
 	before := v.byName(q.Name)
 	if before == nil || before.isTail() {
 		return report.FeedSettings{}, errNoFeed(q.Name)

@@ -31,7 +31,7 @@ type runningWorker struct {
 }
 
 func (w *workers) reconcile(ctx context.Context, s *meta.State) error {
-	v := w.view.Load()
+	v := w.version.Load()
 	if v.Epoch != s.Epoch {
 		return nil // a lane must not read with metadata from before its term; another call follows
 	}

@@ -54,7 +54,7 @@ func (f faultyTarget) ApplyHint(w *replica.LocalWrite) {
 		w.Err = errors.New("the disk is full")
 		return
 	case w.Epoch < state.WritersEpoch:
-		w.Err = replica.Failed(replica.ReasonStale, "the replicas have changed")
+		w.Err = replica.Failed(replica.ReasonOutdated, "the replicas have changed")
 		return
 	}
 	var wanted []byte

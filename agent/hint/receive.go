@@ -157,7 +157,7 @@ func (b *receivedBatch) WriteDone(*replica.LocalWrite) {
 		if err == nil {
 			continue
 		}
-		if replica.ReasonOf(err) == replica.ReasonStale {
+		if replica.ReasonOf(err) == replica.ReasonOutdated {
 			b.h.release(b.size)
 			b.q.Fail(fmt.Errorf("apply hints: %w", err))
 			return

@@ -519,7 +519,7 @@ func (loader *Loader) ingestLoaded(l loadTarget, age transfer.Age, ingest func()
 		}
 		return ingest()
 	})
-	if err != nil && replica.ReasonOf(err) == replica.ReasonStale {
+	if err != nil && replica.ReasonOf(err) == replica.ReasonOutdated {
 		return errReplicasChanged()
 	}
 	return err

@@ -291,7 +291,7 @@ func (po *prepareOp) checkDrops() error {
 	state := po.a.opts.States.State()
 	if t := applying.Schema.Table(po.command.Table.ID); t != nil && applying.Epoch > state.Epoch {
 		if err := row.CheckColumnsKept(po.command.Table, t); err != nil {
-			return replica.Failed(replica.ReasonStale, "%s", err.Error())
+			return replica.Failed(replica.ReasonOutdated, "%s", err.Error())
 		}
 	}
 	if po.m.Epoch >= state.SchemaEpoch {
@@ -300,7 +300,7 @@ func (po *prepareOp) checkDrops() error {
 	if t := state.Schema.Table(po.command.Table.ID); t == nil || len(t.Dropped) == 0 {
 		return nil
 	}
-	return replica.Failed(replica.ReasonStale,
+	return replica.Failed(replica.ReasonOutdated,
 		"the schema has changed in epoch %d, and the request was planned in epoch %d", state.SchemaEpoch, po.m.Epoch)
 }
 

@@ -32,7 +32,7 @@ func (p *Proposal) checkRepairs(s *meta.State) error {
 		return nil
 	}
 	if !MayWrite(s, p.Table, p.Key, p.Newest) {
-		return replica.Failed(replica.ReasonStale, "the round's timestamp is over an hour before a repair time")
+		return replica.Failed(replica.ReasonOutdated, "the round's timestamp is over an hour before a repair time")
 	}
 	// A running repair must see the data that it makes obsolete. It may have scanned this replica already, and another
 	// round may replace the data at its source before the scan there. The repair's own proposals are unanimous.

@@ -27,7 +27,7 @@ type selectRun struct {
 	slices     []row.Slice     // buffer for the command's slices
 	predicates []row.Predicate // buffer for the command's predicates
 	view       expr.Row
-	live       row.View
+	live       row.VisibleRows
 
 	rowsMax      int // the statement's LIMIT minus the rows of earlier pages
 	perPartition int

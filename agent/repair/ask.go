@@ -43,7 +43,7 @@ func (r *Repairs) call(ctx context.Context, to wire.Target, v wire.VerbID, reque
 		if mayBeBusy && wire.KindOf(err) == wire.Overloaded {
 			limit = busyTriesMax
 		}
-		isPermanent := reason == replica.ReasonStale || reason == replica.ReasonSchema || stream.IsCorrupt(err)
+		isPermanent := reason == replica.ReasonOutdated || reason == replica.ReasonSchema || stream.IsCorrupt(err)
 		final := isPermanent || try >= limit
 		if err == nil || final || !pause.For(ctx, backoff.Delay(try-1)) {
 			return response, err

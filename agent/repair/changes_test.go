@@ -328,7 +328,7 @@ func TestViewSendersAreChosenAfterMovement(t *testing.T) {
 			c.moveToken(5e18)
 			q := &hashRequest{about: about{Epoch: running.Began, ID: running.ID, Table: c.def.ID}}
 			err := ask(c.Context(), c.all[0].repairs, c.all[1].target, verbHash, q, new(hashResponse))
-			if replica.ReasonOf(err) != replica.ReasonStale {
+			if replica.ReasonOf(err) != replica.ReasonOutdated {
 				t.Errorf("a sender that was chosen before the movement responds with %v", err)
 			}
 		}

@@ -372,4 +372,4 @@ func (r *roundsResponse) AppendTo(dst []byte) []byte { return codec.Append(dst, 
 // Decode implements wire.Message.
 func (r *roundsResponse) Decode(b []byte) error { return codec.Decode(b, r) }
 
-var errStale = replica.Failed(replica.ReasonStale, "the replicas have changed since the repair started")
+var errOutdated = replica.Failed(replica.ReasonOutdated, "the replicas have changed since the repair started")

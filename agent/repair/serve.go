@@ -197,7 +197,7 @@ func (r *Repairs) admit(ctx context.Context, m *about) error {
 		return r.confirm(ctx, running.Began)
 	}
 	if m.isOutdated(s) {
-		return errStale
+		return errOutdated
 	}
 	if m.ID != (meta.RepairID{}) && !s.ServesRepair(m.ID, m.Epoch) {
 		return errEnded(m.ID)
@@ -223,7 +223,7 @@ func (r *Repairs) confirm(ctx context.Context, e meta.Epoch) error {
 }
 
 func errEnded(id meta.RepairID) error {
-	return replica.Failed(replica.ReasonStale, "repair %s has finished or was cancelled", id)
+	return replica.Failed(replica.ReasonOutdated, "repair %s has finished or was cancelled", id)
 }
 
 func (r *Repairs) sizes(_ context.Context, q *wire.Request) (wire.Message, error) {
@@ -310,7 +310,7 @@ func (r *Repairs) reportViewUpdates(ctx context.Context, m *about) error {
 	// This node may have begun to leave since the senders were chosen, even during the scan, and have handed its
 	// updates over to one that has already responded.
 	if m.isOutdated(r.opts.Metadata.State()) {
-		return errStale
+		return errOutdated
 	}
 	return nil
 }

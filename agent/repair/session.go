@@ -610,9 +610,9 @@ func (se *session) failed(i int, err error) error {
 		return err
 	case se.about.comparesSources():
 		return fmt.Errorf("compare with source %s: %w", se.to[i].Addr.Addr(), err)
-	case replica.ReasonOf(err) == replica.ReasonStale && se.s.Unregistered:
+	case replica.ReasonOf(err) == replica.ReasonOutdated && se.s.Unregistered:
 		return fmt.Errorf("%w, on replica %s: repair again", ErrEpochChanged, se.to[i].Addr.Addr())
-	case replica.ReasonOf(err) == replica.ReasonStale:
+	case replica.ReasonOf(err) == replica.ReasonOutdated:
 		return helenus.Invalid("the replicas changed during the repair, or it was cancelled: repair again (%s)",
 			err.Error())
 	case wire.KindOf(err) == wire.Unreachable || wire.KindOf(err) == wire.Timeout:

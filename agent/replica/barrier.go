@@ -109,7 +109,7 @@ func (r *Replica) admit(planned meta.Epoch, changed func(*meta.State) meta.Epoch
 	counter = r.barrier.enter()
 	s := r.opts.States.State()
 	if e := changed(s); planned < e {
-		err = r.stale(planned, e)
+		err = r.outdated(planned, e)
 	} else if check != nil {
 		err = check(s)
 	}
@@ -121,17 +121,17 @@ func (r *Replica) admit(planned meta.Epoch, changed func(*meta.State) meta.Epoch
 		// The end of a movement can take a token from this node without changing ReadersEpoch. A read from before that
 		// was routed correctly, so it must be planned again and not be reported as a bug.
 		if planned < s.WritersEpoch {
-			return counter, r.stale(planned, s.WritersEpoch)
+			return counter, r.outdated(planned, s.WritersEpoch)
 		}
 		return counter, r.misrouted(s, foreign.table, foreign.token)
 	}
 	return counter, err
 }
 
-// stale counts a request that the barrier rejects, and returns its error.
-func (r *Replica) stale(planned, changed meta.Epoch) error {
+// outdated counts a request that the barrier rejects, and returns its error.
+func (r *Replica) outdated(planned, changed meta.Epoch) error {
 	r.stats.Refused.Add(1)
-	return Failed(ReasonStale, "the replicas have changed in epoch %d, and the request was planned in epoch %d",
+	return Failed(ReasonOutdated, "the replicas have changed in epoch %d, and the request was planned in epoch %d",
 		changed, planned)
 }
 
@@ -145,7 +145,7 @@ func (r *Replica) checkRefetches(s *meta.State, w *LocalWrite) (err error) {
 	}
 	eachPartition(w.Mutation, func(id schema.TableID, _ []byte) {
 		if e := s.RefetchEpoch(id); err == nil && w.Epoch < e {
-			err = r.stale(w.Epoch, e)
+			err = r.outdated(w.Epoch, e)
 		}
 	})
 	return err

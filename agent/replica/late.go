@@ -80,7 +80,7 @@ func checkNewBatch(s *meta.State, w *LocalWrite) error {
 		cutOff = cutOff || late != meta.LateAccepted
 	})
 	if cutOff {
-		return Failed(ReasonStale, "the batch was planned in epoch %d, before a repair of its partitions", w.Epoch)
+		return Failed(ReasonOutdated, "the batch was planned in epoch %d, before a repair of its partitions", w.Epoch)
 	}
 	return nil
 }

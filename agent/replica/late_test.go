@@ -98,7 +98,7 @@ func TestRowsOfAnEndedRepair(t *testing.T) {
 	defer r.Close()
 	done := make(told, 1)
 	r.Write(&LocalWrite{Mutation: []byte("old"), Repair: meta.RepairID{1}, Owner: done})
-	if err := <-done; ReasonOf(err) != ReasonStale {
+	if err := <-done; ReasonOf(err) != ReasonOutdated {
 		t.Errorf("got %v", err)
 	}
 	if err := r.Confirm(t.Context(), 0); err != nil { // nothing is left in the barrier

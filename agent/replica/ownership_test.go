@@ -128,7 +128,7 @@ func TestReadOfEarlierReadersIsStale(t *testing.T) {
 	for _, read := range []func(meta.Epoch, *row.Command, ReadOwner){r.ReadStored, r.Read} {
 		var o outcome
 		read(s.Epoch-1, command, &o)
-		if ReasonOf(o.err) != ReasonStale {
+		if ReasonOf(o.err) != ReasonOutdated {
 			t.Fatalf("got %v, want a stale read", o.err)
 		}
 	}

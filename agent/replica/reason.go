@@ -18,9 +18,9 @@ const (
 	ReasonSchema     uint16 = 3 // the replica does not know the table
 	ReasonReadSize   uint16 = 4
 	ReasonNodeDown   uint16 = 5
-	// ReasonStale means that the replicas have changed since the request was planned, or that its table has been
+	// ReasonOutdated means that the replicas have changed since the request was planned, or that its table has been
 	// dropped or truncated. It is internal and never reaches clients.
-	ReasonStale uint16 = 0x100
+	ReasonOutdated uint16 = 0x100
 	// ReasonRepair means that a late write must wait for a running repair. It is internal and never reaches clients.
 	ReasonRepair uint16 = 0x101
 	// ReasonDiskFull means that the replica has no space for a write. Clients find it only in the message of an error.
@@ -59,7 +59,7 @@ func ReasonOf(err error) uint16 {
 	code := helenus.ErrorCode(0)
 	switch {
 	case store.IsDropped(err):
-		return ReasonStale
+		return ReasonOutdated
 	case errors.As(err, &tombstones):
 		return ReasonTombstones
 	case errors.As(err, &large):

@@ -14,7 +14,7 @@ import (
 // checkTable returns an error if a request names a table that has been retired.
 func checkTable(s *meta.State, planned meta.Epoch, id schema.TableID) error {
 	if planned < s.Epoch && s.Retired(id) {
-		return Failed(ReasonStale, "table %s was dropped or truncated after epoch %d, in which the request was planned",
+		return Failed(ReasonOutdated, "table %s was dropped or truncated after epoch %d, in which the request was planned",
 			id, planned)
 	}
 	return nil
@@ -37,7 +37,7 @@ func checkTables(s *meta.State, planned meta.Epoch, mutation []byte) (err error)
 func Undecodable(s *meta.State, planned meta.Epoch, cause error) error {
 	reason := ReasonSchema
 	if planned < s.Epoch {
-		reason = ReasonStale
+		reason = ReasonOutdated
 	}
 	return Failed(reason, "%s (at epoch %d)", cause.Error(), s.Epoch)
 }

@@ -330,7 +330,7 @@ func (v *viewedWrite) viewsDifferIn(s *meta.State) (differ bool) {
 // a cell to a new column. These updates would leave that row without a dead marker, or replace it without that cell.
 func (v *viewedWrite) startOver(s *meta.State) {
 	if v.w.Epoch < s.WritersEpoch { // this node may have given up the partition, and would no longer relay the write
-		v.finish(v.r.stale(v.w.Epoch, s.WritersEpoch))
+		v.finish(v.r.outdated(v.w.Epoch, s.WritersEpoch))
 		return
 	}
 	v.release()

@@ -31,7 +31,7 @@ type LocalWrite struct {
 	Plain    bool                // see store.PendingWrite; ignored if Began is set
 	// SkipDropped is as in store.PendingWrite. Set it if other replicas get the same mutation, or if it is a hint.
 	// A DROP would otherwise cost this replica the updates for the other tables, which nobody sends again. The write
-	// still fails, with ReasonStale, because its client may have meant a new table of the same name.
+	// still fails, with ReasonOutdated, because its client may have meant a new table of the same name.
 	SkipDropped bool
 	// Deadline is when the write fails with ReasonTimeout if it is still waiting to enter the commit log: for partition
 	// locks, memtable space or a log buffer. Zero means writeWaitMax after its start.
@@ -149,7 +149,7 @@ func (r *Replica) applyWrite(w *LocalWrite) {
 	// A repair may have read these rows before they were deleted. Once it has ended, another repair can release their
 	// tombstones, so applying the rows could resurrect them.
 	if w.Repair != (meta.RepairID{}) && !r.opts.States.State().ServesRepair(w.Repair, w.Epoch) {
-		w.Err = Failed(ReasonStale, "repair %s has ended or was cancelled", w.Repair)
+		w.Err = Failed(ReasonOutdated, "repair %s has ended or was cancelled", w.Repair)
 		r.endUnstored(w)
 		return
 	}

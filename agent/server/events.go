@@ -33,19 +33,19 @@ func eventBitOf(t proto.EventType) (eventBits, bool) {
 	return 0, false
 }
 
-// watch compares each new view of the cluster with the previous one and pushes the differences as events to the
+// watch compares each new snapshot of the cluster with the previous one and pushes the differences as events to the
 // registered connections. It also ends the connections of dropped roles.
 func (s *Server) watch(ctx context.Context) {
-	seen := s.clusterView()
+	seen := s.clusterSnapshot()
 	for {
-		// Get the channels before taking the view, so that a change between the two is not missed.
+		// Get the channels before taking the snapshot, so that a change between the two is not missed.
 		state := s.opts.State.Changed()
 		var peers <-chan struct{}
 		if s.opts.Peers != nil {
 			peers = s.opts.Peers.Changed()
 		}
 
-		now := s.clusterView()
+		now := s.clusterSnapshot()
 		if now.state.Roles != seen.state.Roles {
 			s.endRevoked(ctx)
 		}
@@ -79,8 +79,8 @@ func (s *Server) watch(ctx context.Context) {
 	}
 }
 
-// clusterView is a snapshot of the cluster state that is visible to clients.
-type clusterView struct {
+// clusterSnapshot is a snapshot of the cluster state that is visible to clients.
+type clusterSnapshot struct {
 	state *meta.State
 	nodes []peer     // sorted by host ID; excludes this node and joining nodes
 	self  *meta.Node // nil while this node is joining
@@ -94,8 +94,8 @@ type peer struct {
 	unannounced bool
 }
 
-func (s *Server) clusterView() clusterView {
-	p := clusterView{state: s.opts.State.State()}
+func (s *Server) clusterSnapshot() clusterSnapshot {
+	p := clusterSnapshot{state: s.opts.State.State()}
 	if s.opts.Peers == nil {
 		return p
 	}
@@ -111,25 +111,25 @@ func (s *Server) clusterView() clusterView {
 	return p
 }
 
-func (v clusterView) find(id helenus.HostID) (peer, bool) {
-	i, ok := slices.BinarySearchFunc(v.nodes, id,
+func (sn clusterSnapshot) find(id helenus.HostID) (peer, bool) {
+	i, ok := slices.BinarySearchFunc(sn.nodes, id,
 		func(n peer, id helenus.HostID) int { return bytes.Compare(n.HostID[:], id[:]) })
 	if !ok {
 		return peer{}, false
 	}
-	return v.nodes[i], true
+	return sn.nodes[i], true
 }
 
 // nodeEvents returns the events that describe the difference between v, the previous snapshot of the cluster, and the
 // current snapshot. They are in the order that drivers expect: NEW_NODE before UP, and DOWN before REMOVED_NODE.
 // It marks the unannounced nodes in now.
-func (v clusterView) nodeEvents(now clusterView) []proto.Event {
+func (sn clusterSnapshot) nodeEvents(now clusterSnapshot) []proto.Event {
 	var out []proto.Event
 	add := func(kind proto.EventType, change string, n *meta.Node) {
 		out = append(out, proto.Event{Type: kind, Change: change, Node: n.Native})
 	}
 
-	for _, old := range v.nodes {
+	for _, old := range sn.nodes {
 		n, stays := now.find(old.HostID)
 		// A node may restart between two snapshots. Its connections are lost, so report DOWN anyway.
 		if old.serving != 0 && !(stays && n.serving == old.serving) {
@@ -141,7 +141,7 @@ func (v clusterView) nodeEvents(now clusterView) []proto.Event {
 	}
 
 	for i, n := range now.nodes {
-		old, known := v.find(n.HostID)
+		old, known := sn.find(n.HostID)
 		switch isNew := !known || old.unannounced; {
 		case isNew && n.serving == 0:
 			now.nodes[i].unannounced = true
@@ -156,7 +156,7 @@ func (v clusterView) nodeEvents(now clusterView) []proto.Event {
 	}
 
 	// A driver gets events from only one node, which must therefore report its own move too.
-	if v.self != nil && now.self != nil && !slices.Equal(v.self.Tokens, now.self.Tokens) {
+	if sn.self != nil && now.self != nil && !slices.Equal(sn.self.Tokens, now.self.Tokens) {
 		add(proto.EventTopology, "MOVED_NODE", now.self)
 	}
 	return out

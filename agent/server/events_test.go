@@ -44,14 +44,14 @@ func TestNodeEvents(t *testing.T) {
 			[]string{"DOWN 1", "REMOVED_NODE 1", "NEW_NODE 2", "UP 2"}},
 	} {
 		var got []string
-		for _, e := range (clusterView{nodes: c.old}).nodeEvents(clusterView{nodes: c.now}) {
+		for _, e := range (clusterSnapshot{nodes: c.old}).nodeEvents(clusterSnapshot{nodes: c.now}) {
 			got = append(got, fmt.Sprintf("%s %d", e.Change, e.Node.Addr().As4()[3]))
 		}
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: %q, want %q", c.name, got, c.want)
 		}
 	}
-	before, after := clusterView{self: node(1, "0", 1).Node}, clusterView{self: node(1, "7", 1).Node}
+	before, after := clusterSnapshot{self: node(1, "0", 1).Node}, clusterSnapshot{self: node(1, "7", 1).Node}
 	if got := before.nodeEvents(after); len(got) != 1 || got[0].Change != "MOVED_NODE" {
 		t.Errorf("this node has moved: %v", got)
 	}

@@ -27,7 +27,7 @@ type reader struct {
 	result
 	// earlier is what the reader had before the current command. A call may need several, and each may start again.
 	earlier   result
-	view      row.View
+	view      row.VisibleRows
 	deletions undeclaredDeletions // of the current partition
 }
 

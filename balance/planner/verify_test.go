@@ -42,7 +42,7 @@ func TestStaleGoals(t *testing.T) {
 			t.Errorf("%s: %v", c.name, err)
 			continue
 		}
-		if v.Valid || !v.Stale || len(v.Steps) > 0 || !strings.HasPrefix(v.Reason, "stale: ") ||
+		if v.Valid || !v.Outdated || len(v.Steps) > 0 || !strings.HasPrefix(v.Reason, "stale: ") ||
 			!strings.Contains(v.Reason, c.want) || len(v.Ownership.Before) != len(later.Nodes) {
 			t.Errorf("%s: %+v, not %q", c.name, v, c.want)
 		}

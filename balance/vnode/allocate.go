@@ -42,13 +42,13 @@ type allocator struct {
 	w      *Planner
 	tokens [][]balance.Position // of all nodes, before the allocation
 	node   int
-	views  []*view            // the first is that of the node's circle
-	now    *balance.Layout    // the current layout of the first view
+	objectives  []*objective            // the first is that of the node's circle
+	now    *balance.Layout    // the current layout of the first objective
 	arcs   []balance.Position // the ranges in which a token may be placed, by their end tokens
 }
 
-// view is one way to count the nodes' shares. An allocator minimizes the sum of the costs of its views.
-type view struct {
+// objective is one way to count the nodes' shares. An allocator minimizes the sum of the costs of its objectives.
+type objective struct {
 	r      *balance.Replay
 	node   int
 	weight float64   // multiplies the costs
@@ -74,7 +74,7 @@ const rackWeight = 0.1
 // allocate chooses count tokens for the node.
 func (a *allocator) allocate(count int) ([]balance.Position, error) {
 	w, v := a.w, a.node
-	own := a.views[0].r
+	own := a.objectives[0].r
 	a.candidates()
 	for k := range count {
 		a.aimAt(k+1, count)
@@ -99,8 +99,8 @@ func (a *allocator) allocate(count int) ([]balance.Position, error) {
 
 func (pl *Planner) newAllocator(tokens [][]balance.Position, v int) *allocator {
 	c := pl.circleOf(v)
-	own := pl.newView(c, tokens, v, 1)
-	return &allocator{w: pl, tokens: tokens, node: v, views: []*view{own}, now: own.r.Layout(c.Domain)}
+	own := pl.newObjective(c, tokens, v, 1)
+	return &allocator{w: pl, tokens: tokens, node: v, objectives: []*objective{own}, now: own.r.Layout(c.Domain)}
 }
 
 // evenOutRack makes the allocator also even out the ranges that the nodes of its rack would have if each rack stored
@@ -116,23 +116,23 @@ func (a *allocator) evenOutRack() {
 			func(v int) bool { return nodes[v].Rack != nodes[a.node].Rack },
 		),
 	}
-	a.views = append(a.views, a.w.newView(rack, a.tokens, a.node, rackWeight))
+	a.objectives = append(a.objectives, a.w.newObjective(rack, a.tokens, a.node, rackWeight))
 }
 
 // aimAt sets the targets for the k-th of n tokens.
 func (a *allocator) aimAt(k, n int) {
-	for _, x := range a.views {
+	for _, x := range a.objectives {
 		x.target = x.ideal[a.node] * float64(k) / float64(n)
 	}
 }
 
 func (a *allocator) apply(step balance.Action) {
-	for _, x := range a.views {
+	for _, x := range a.objectives {
 		x.r.Apply(step, nil)
 	}
 }
 
-func (pl *Planner) newView(c *balance.Circle, tokens [][]balance.Position, v int, weight float64) *view {
+func (pl *Planner) newObjective(c *balance.Circle, tokens [][]balance.Position, v int, weight float64) *objective {
 	places, seen := pl.counted(c, tokens)
 	n := len(tokens)
 	own := make([][]balance.Position, len(tokens))
@@ -143,7 +143,7 @@ func (pl *Planner) newView(c *balance.Circle, tokens [][]balance.Position, v int
 	for _, p := range places {
 		r.Fill(p)
 	}
-	x := &view{r: r, node: v, weight: weight, ideal: make([]float64, n), marked: make([]bool, n)}
+	x := &objective{r: r, node: v, weight: weight, ideal: make([]float64, n), marked: make([]bool, n)}
 	for i := range x.gains {
 		x.gains[i] = make([]float64, n)
 	}
@@ -199,7 +199,7 @@ func (a *allocator) candidates() {
 	for i, p := range pos { // rank by width and by the owner's load
 		own := a.now.Owners[i]
 		held := 1.0
-		if x := a.views[0]; x.ideal[own] > 0 {
+		if x := a.objectives[0]; x.ideal[own] > 0 {
 			held = x.r.Stored[own].Float() / x.ideal[own]
 		}
 		all[i] = arc{p, -a.width(i).Float() * held * held}
@@ -284,7 +284,7 @@ func (a *allocator) within(end balance.Position) (at balance.Position, cost floa
 	if width.Less(balance.At(8)) {
 		return at, 0, false
 	}
-	for _, x := range a.views {
+	for _, x := range a.objectives {
 		x.forgetProbes()
 		for k, quarter := range []uint64{1, 3} {
 			x.probe(balance.Advance(left, width.Fraction(quarter, 4), a.w.Model.Size), x.gains[k])
@@ -294,37 +294,37 @@ func (a *allocator) within(end balance.Position) (at balance.Position, cost floa
 	return balance.Advance(left, width.Fraction(uint64(f*(1<<20)), 1<<20), a.w.Model.Size), cost, true
 }
 
-func (vi *view) forgetProbes() {
-	for _, v := range vi.seen {
-		vi.gains[0][v] = 0
-		vi.gains[1][v] = 0
-		vi.marked[v] = false
+func (ob *objective) forgetProbes() {
+	for _, v := range ob.seen {
+		ob.gains[0][v] = 0
+		ob.gains[1][v] = 0
+		ob.marked[v] = false
 	}
-	vi.seen = vi.seen[:0]
+	ob.seen = ob.seen[:0]
 }
 
 // probe adds to into[v] the bytes that each node v would gain if the new token were at p. Losses are negative.
-func (vi *view) probe(p balance.Position, into []float64) {
-	step := balance.Action{Kind: balance.MoveToken, Node: vi.node, To: []balance.Position{p}}
-	vi.r.Try(step, func(c balance.RangeChange) {
+func (ob *objective) probe(p balance.Position, into []float64) {
+	step := balance.Action{Kind: balance.MoveToken, Node: ob.node, To: []balance.Position{p}}
+	ob.r.Try(step, func(c balance.RangeChange) {
 		w := c.Place.Between(c.Left, c.Right).Float()
 		for _, v := range c.After {
 			if !slices.Contains(c.Before, v) {
-				vi.note(v, into, w)
+				ob.note(v, into, w)
 			}
 		}
 		for _, v := range c.Before {
 			if !slices.Contains(c.After, v) {
-				vi.note(v, into, -w)
+				ob.note(v, into, -w)
 			}
 		}
 	})
 }
 
-func (vi *view) note(v int32, into []float64, w float64) {
-	if !vi.marked[v] {
-		vi.marked[v] = true
-		vi.seen = append(vi.seen, v)
+func (ob *objective) note(v int32, into []float64, w float64) {
+	if !ob.marked[v] {
+		ob.marked[v] = true
+		ob.seen = append(ob.seen, v)
 	}
 	into[v] += w
 }
@@ -334,7 +334,7 @@ func (vi *view) note(v int32, into []float64, w float64) {
 // ternary search finds its minimum.
 func (a *allocator) lowest() (f, cost float64) {
 	at := func(f float64) (sum float64) {
-		for _, x := range a.views {
+		for _, x := range a.objectives {
 			for _, v := range x.seen {
 				g0, g1 := x.gains[0][v], x.gains[1][v]
 				sum += x.cost(v, x.r.Stored[v].Float()+g0+float64(float64((g1-g0)*(f-0.25))*2))
@@ -358,7 +358,7 @@ func (a *allocator) lowest() (f, cost float64) {
 	}
 
 	cost = at(f)
-	for _, x := range a.views {
+	for _, x := range a.objectives {
 		for _, v := range x.seen {
 			cost -= x.cost(v, x.r.Stored[v].Float())
 		}
@@ -367,20 +367,20 @@ func (a *allocator) lowest() (f, cost float64) {
 }
 
 // cost returns the weighted, squared relative deviation that node v would have if it stored held bytes.
-func (vi *view) cost(v int32, held float64) float64 {
-	ideal := vi.ideal[v]
+func (ob *objective) cost(v int32, held float64) float64 {
+	ideal := ob.ideal[v]
 	if ideal == 0 {
 		return 0
 	}
 	off := held/ideal - 1
-	if int(v) == vi.node {
-		off = (held - vi.target) / ideal
+	if int(v) == ob.node {
+		off = (held - ob.target) / ideal
 	}
-	return float64(vi.weight * float64(off*off))
+	return float64(ob.weight * float64(off*off))
 }
 
 func (a *allocator) total() (sum float64) {
-	for _, x := range a.views {
+	for _, x := range a.objectives {
 		for v := range x.ideal {
 			sum += x.cost(int32(v), x.r.Stored[v].Float())
 		}

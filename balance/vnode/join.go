@@ -75,8 +75,8 @@ func JoinTokens(r *balance.Ring, j balance.Join, count, factor int, seed uint64)
 		if err != nil {
 			return nil, err
 		}
-		fewer.views[0].weight = lateRackWeight
-		a.views = append(a.views, fewer.views[0])
+		fewer.objectives[0].weight = lateRackWeight
+		a.objectives = append(a.objectives, fewer.objectives[0])
 	}
 	return a.allocate(count)
 }

@@ -13,7 +13,7 @@ type picker struct {
 	w       *Planner
 	acts    []balance.Action
 	norm    int
-	circles []*view // per circle, the current and ideal sizes of its nodes
+	circles []*objective // per circle, the current and ideal sizes of its nodes
 	circle  []int   // per action, its circle
 	taken   map[balance.Position]bool
 	gain    []float64 // per action, by how much it would reduce the weighted deviations
@@ -49,7 +49,7 @@ func (pl *Planner) Pick(acts []balance.Action, limit, norm int) (out []balance.A
 		for _, v := range pl.Circles[i].Nodes {
 			group[v] = i
 		}
-		p.circles = append(p.circles, pl.newView(&pl.Circles[i], tokens, pl.Circles[i].Nodes[0], 1))
+		p.circles = append(p.circles, pl.newObjective(&pl.Circles[i], tokens, pl.Circles[i].Nodes[0], 1))
 	}
 	for _, a := range acts {
 		p.circle = append(p.circle, group[a.Node])
@@ -119,7 +119,7 @@ func (p *picker) updateGain(i, picked int) {
 }
 
 // deviation returns the relative deviation that node v would have if it stored held bytes, raised to the power p.norm.
-func (p *picker) deviation(c *view, v int32, held float64) float64 {
+func (p *picker) deviation(c *objective, v int32, held float64) float64 {
 	if c.ideal[v] == 0 {
 		return 0
 	}

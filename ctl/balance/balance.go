@@ -40,7 +40,7 @@ func Module() cli.Module {
 const (
 	exitMovesNeeded = 2 // with --check
 	exitImpossible  = 3 // no plan exists, or the given plan is invalid
-	exitStale       = 4 // the ring has changed since the plan was made
+	exitOutdated       = 4 // the ring has changed since the plan was made
 )
 
 // balancing holds the flags of ctl balance. Its methods define and run the subcommands.
@@ -212,8 +212,8 @@ since the plan was made).`,
 // verdictExitCode returns the exit code for a verdict.
 func verdictExitCode(v *balance.Verdict) int {
 	switch {
-	case v.Stale:
-		return exitStale
+	case v.Outdated:
+		return exitOutdated
 	case !v.Valid:
 		return exitImpossible
 	}

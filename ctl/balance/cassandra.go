@@ -53,8 +53,8 @@ func (b *balancing) openCassandra(
 
 func (r *cassandraRun) run(ctx context.Context, ring *balance.Ring, p *balance.Plan) error {
 	result, err := r.cluster.Balance(ctx, ring, p, r.pacing)
-	if errors.Is(err, orchestrate.ErrStale) {
-		return cli.Exit(exitStale, err)
+	if errors.Is(err, orchestrate.ErrOutdated) {
+		return cli.Exit(exitOutdated, err)
 	}
 	if err != nil {
 		return err

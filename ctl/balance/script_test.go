@@ -102,7 +102,7 @@ func TestScript(t *testing.T) {
 	s.want("first", 0, "b move -50\nb cleanup\nc's cleanup\n", "")
 	s.want("again", 0, "b cleanup\nc's cleanup\n", "b is at -50 already")
 	s.write("tokens.b", "-90\n")
-	s.want("changed ring", exitStale, "", "the ring has changed")
+	s.want("changed ring", exitOutdated, "", "the ring has changed")
 	if err := os.Remove("tokens.b"); err != nil {
 		t.Fatal(err)
 	}
@@ -125,7 +125,7 @@ func TestScriptMovesTwice(t *testing.T) {
 	s.write("tokens.c", "250\n")
 	s.want("after the first step", 0, "a cleanup\nc cleanup\nc move 200\na cleanup\nc cleanup\n", "c is at 250 already")
 	s.write("tokens.c", "251\n")
-	s.want("elsewhere", exitStale, "", "c is not at 210")
+	s.want("elsewhere", exitOutdated, "", "c is not at 210")
 }
 
 // TestScriptLeaves checks that a node counts as gone only if another node's status says so, whichever way the plan
@@ -194,7 +194,7 @@ func TestScriptJoins(t *testing.T) {
 	s.plan("show", "plan.json")
 	s.want("again, and moved on", 0, "a cleanup\na cleanup\nn cleanup\n", "n is at 200 already")
 	s.write("tokens.n", "201\n")
-	s.want("with another token", exitStale, "", "n has joined without token 250")
+	s.want("with another token", exitOutdated, "", "n has joined without token 250")
 }
 
 func TestScriptRefusesHostileNames(t *testing.T) {

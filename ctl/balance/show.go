@@ -381,7 +381,7 @@ func (b *balancing) actualTable(w io.Writer) {
 	fmt.Fprint(w, "\nexpected from the token ranges:\n")
 }
 
-func (b *balancing) ownershipTable(w io.Writer, v *picture.View, own balance.Ownership) {
+func (b *balancing) ownershipTable(w io.Writer, v *picture.Scene, own balance.Ownership) {
 	ascii := b.style().ASCII
 	ideal := "of ideal"
 	if v.Arcs {

@@ -60,7 +60,7 @@ func (d *Dir) Put(ctx context.Context, name string, r io.Reader) error {
 	}
 	temp := path.Join(d.root, tempDir, rand.Text())
 	in := &source{r: contextReader{ctx, r}}
-	defer func() { _ = d.fs.Remove(temp) }() // if this fails, removeStale tries again
+	defer func() { _ = d.fs.Remove(temp) }() // if this fails, removeAbandoned tries again
 	err = d.write(temp, in)
 	if in.err != nil {
 		return in.err
@@ -79,7 +79,7 @@ func (d *Dir) write(temp string, r io.Reader) error {
 	if err != nil {
 		return err
 	}
-	d.removeStale(temp)
+	d.removeAbandoned(temp)
 	// Hiding the file's ReadFrom makes the copy use this buffer.
 	if _, err = io.CopyBuffer(struct{ io.Writer }{f}, r, make([]byte, 128<<10)); err == nil {
 		err = f.Sync()
@@ -104,9 +104,9 @@ func (d *Dir) link(temp, file string) error {
 	return cmp.Or(d.fs.SyncDir(path.Dir(file)), err)
 }
 
-// removeStale removes the temporary files that crashes have left. It takes the time from fresh, a file that was just
+// removeAbandoned removes the temporary files that crashes have left. It takes the time from fresh, a file that was just
 // created, so that it compares only times of the file server's clock. Errors are ignored: the next Put tries again.
-func (d *Dir) removeStale(fresh string) {
+func (d *Dir) removeAbandoned(fresh string) {
 	clock, ok := d.fs.(interface {
 		ModTime(name string) (time.Time, error)
 	})

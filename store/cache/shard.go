@@ -25,7 +25,7 @@ type shard struct {
 	hands      [slabClasses]hand
 	nextVictim int // the last slab considered for reassignment
 	use        [slabClasses]classUsage
-	views      map[int32]*view // by slot, for the blocks that have a Shortcut
+	views      map[int32]*link // by slot, for the blocks that have a Shortcut
 	usedBytes  int64           // the size of the blocks in entries
 
 	hits, misses, evictions uint64
@@ -69,7 +69,7 @@ type hand struct {
 
 func (s *shard) init(c *Cache) {
 	s.cache = c
-	s.entries, s.views = make(map[Key]int32), make(map[int32]*view)
+	s.entries, s.views = make(map[Key]int32), make(map[int32]*link)
 	s.usedBytes = 0
 	s.slots = nil
 	s.unused = nil

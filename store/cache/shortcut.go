@@ -13,17 +13,17 @@ import (
 // memory before Close. A reader that finds the Shortcut unchanged after reading has therefore seen only its block.
 //
 // The zero Shortcut leads nowhere. It is safe for concurrent use.
-type Shortcut struct{ to atomic.Pointer[view] }
+type Shortcut struct{ to atomic.Pointer[link] }
 
-// view connects a Shortcut with a block. A view is never reused, so comparing pointers detects every eviction.
-type view struct {
+// link connects a Shortcut with a block. A link is never reused, so comparing pointers detects every eviction.
+type link struct {
 	words Words
 	from  *Shortcut
-	hits  atomic.Int32 // reads since the shard last collected them, up to about viewHitsMax
+	hits  atomic.Int32 // reads since the shard last collected them, up to about linkHitsMax
 }
 
-// viewHitsMax stops the counting, so that readers on different cores do not keep writing to the same cache line.
-const viewHitsMax = 256
+// linkHitsMax stops the counting, so that readers on different cores do not keep writing to the same cache line.
+const linkHitsMax = 256
 
 // Words is a block that is read as little-endian 64-bit integers.
 type Words []atomic.Uint64
@@ -48,14 +48,14 @@ func (s *Shortcut) Read(fn func(Words)) bool {
 		return false
 	}
 	fn(v.words)
-	if v.hits.Load() < viewHitsMax {
+	if v.hits.Load() < linkHitsMax {
 		v.hits.Add(1)
 	}
 	return s.to.Load() == v
 }
 
 // Keep makes the Shortcut lead to a block on the Go heap, which is never evicted.
-func (s *Shortcut) Keep(block []byte) { s.to.Store(&view{words: WordsOf(block)}) }
+func (s *Shortcut) Keep(block []byte) { s.to.Store(&link{words: WordsOf(block)}) }
 
 // Link makes a Shortcut lead to the block for as long as that is cached. A block can have only one Shortcut.
 func (h *Handle) Link(from *Shortcut) {
@@ -66,7 +66,7 @@ func (h *Handle) Link(from *Shortcut) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if at := &s.slots[h.slot]; at.cached && !at.linked {
-		v := &view{words: WordsOf(h.data), from: from}
+		v := &link{words: WordsOf(h.data), from: from}
 		at.linked, s.views[h.slot] = true, v
 		from.to.Store(v)
 	}

@@ -396,7 +396,7 @@ func (j *Job) maxPurgeable() func(row.Key) int64 {
 					limit = m.MinTimestamp
 				}
 			}
-			clear(tables) // do not retain the view's SSTables
+			clear(tables) // do not retain the version's SSTables
 		})
 		return limit
 	}

@@ -40,7 +40,7 @@ type nearestSearch struct {
 	best  []ranked // the best rows so far, the most similar first
 	seen  map[string]bool
 	order []byte
-	live  row.View
+	live  row.VisibleRows
 }
 
 // ranked is a row or a candidate, with the similarity of its vector.

@@ -189,7 +189,7 @@ func (r *largeReader) Next() (*row.Unfiltered, error) {
 		}
 
 		// The lists still hold rows that later deletions cover. They must be filtered here, because row.Merge returns a
-		// single source as it is, and a View does not apply deletions.
+		// single source as it is, and a VisibleRows does not apply deletions.
 		if active := newerDeletion(r.deletion, r.open); out != nil && !active.IsLive() {
 			out = r.under.Under(out, active)
 		}

@@ -12,10 +12,10 @@ import (
 	"helenus/store/row"
 )
 
-// loading holds the records that Load has written to a shard's arena, and that Settle has not yet added to the index.
+// unsorted holds the records that Load has written to a shard's arena, and that Settle has not yet added to the index.
 // They are in arrival order, and one key may have several records. Inserting into the index causes most of the CPU
 // cache misses of an update, so it is much faster to sort all records once at the end.
-type loading struct {
+type unsorted struct {
 	chunks [][]entry // all chunks except the last are full
 	// recent remembers recently seen token prefixes, one per hash slot. An update whose prefix is found here probably
 	// belongs to a partition with many updates, and is merged into the index right away. Otherwise a large partition
@@ -49,7 +49,7 @@ func (s *shard) load(m *Memtable, u *row.Update) error {
 	s.lock(m)
 	defer s.unlock(m)
 	if s.loading == nil {
-		s.loading = new(loading)
+		s.loading = new(unsorted)
 	}
 	prefix := u.Key().Prefix
 	recent := &s.loading.recent[prefix%recentSize]
@@ -70,18 +70,18 @@ func (s *shard) load(m *Memtable, u *row.Update) error {
 	return nil
 }
 
-func (l *loading) add(s *shard, e entry) {
-	last := len(l.chunks) - 1
-	if last < 0 || len(l.chunks[last]) == cap(l.chunks[last]) {
+func (un *unsorted) add(s *shard, e entry) {
+	last := len(un.chunks) - 1
+	if last < 0 || len(un.chunks[last]) == cap(un.chunks[last]) {
 		size := firstChunkEntries
 		if last >= 0 {
-			size = min(2*cap(l.chunks[last]), chunkEntriesMax)
+			size = min(2*cap(un.chunks[last]), chunkEntriesMax)
 		}
-		l.chunks = append(l.chunks, make([]entry, 0, size))
+		un.chunks = append(un.chunks, make([]entry, 0, size))
 		s.arena.charge(int64(size) * int64(unsafe.Sizeof(e)))
 		last++
 	}
-	l.chunks[last] = append(l.chunks[last], e)
+	un.chunks[last] = append(un.chunks[last], e)
 }
 
 // Settle indexes all loaded updates and makes them readable. t is the table's schema.
@@ -147,8 +147,8 @@ func (s *shard) keyAt(r ref) []byte { return recordKey(s.arena.from(r)) }
 // sort returns the loaded entries together with those already in the index x, sorted by token prefix. Tokens are
 // usually uniformly distributed, so it first distributes the entries over buckets of equal token width, and then sorts
 // each small bucket.
-func (l *loading) sort(x *index) []entry {
-	chunks := l.chunks
+func (un *unsorted) sort(x *index) []entry {
+	chunks := un.chunks
 	if x.count > 0 {
 		have := make([]entry, 0, x.count)
 		for p := (position{}); !x.end(p); p = x.next(p) {
@@ -202,7 +202,7 @@ func (l *loading) sort(x *index) []entry {
 }
 
 // mergeAll merges all records of one key into one. At most one of them is large.
-func (s *shard) mergeAll(m *Memtable, t *schema.Table, l *loading, group []entry) (ref, error) {
+func (s *shard) mergeAll(m *Memtable, t *schema.Table, l *unsorted, group []entry) (ref, error) {
 	if len(group) == 1 {
 		return group[0].r, nil
 	}
@@ -225,7 +225,7 @@ func (s *shard) mergeAll(m *Memtable, t *schema.Table, l *loading, group []entry
 }
 
 // merge merges two or more records, of which only the first may be large.
-func (s *shard) merge(m *Memtable, t *schema.Table, l *loading, group []entry) (ref, error) {
+func (s *shard) merge(m *Memtable, t *schema.Table, l *unsorted, group []entry) (ref, error) {
 	w := s.w
 	first := s.arena.from(group[0].r)
 	prefix, key := group[0].prefix, recordKey(first)

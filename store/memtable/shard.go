@@ -21,7 +21,7 @@ type shard struct {
 	// updated finds the rows of large partitions that were written more than once, without a search of their lists.
 	updated map[rowKey]ref
 
-	loading *loading // non-nil between Load and Settle
+	loading *unsorted // non-nil between Load and Settle
 }
 
 // writer is the reusable scratch space for applying an update.

@@ -5,7 +5,7 @@
 // is saved to disk, so that the next repair reads only the partitions that may have changed; see savedHashes and
 // docs/design/repair.md.
 //
-// Package store calls it and supplies the data as a View. It never modifies rows.
+// Package store calls it and supplies the data as a Version. It never modifies rows.
 package repairhash
 
 import (
@@ -44,12 +44,12 @@ type Hasher struct {
 // Table is a table to hash.
 type Table struct {
 	Dir string // hashes are saved in its subdirectory DirName
-	// View returns the table's current data, or an error if the table was dropped.
-	View func() (View, error)
+	// Version returns the table's current data, or an error if the table was dropped.
+	Version func() (Version, error)
 }
 
-// View is a table's memtables and SSTables at one moment. They stay open until Release is called.
-type View struct {
+// Version is a table's memtables and SSTables at one moment. They stay open until Release is called.
+type Version struct {
 	Memtables []*memtable.Memtable
 	Files     *sstable.Runs
 	// Read returns the partitions in ranges, which must be ascending. It merges them from all Memtables and from files,
@@ -189,7 +189,7 @@ func ReadLargePartition(r *field.Reader) LargePartition {
 }
 
 // Hash returns one hash per leaf. For large ranges it saves the hash of each partition, and rereads only partitions
-// that may have changed since the last call. Every grid gets a fresh View, so that a long request does not pin flushed
+// that may have changed since the last call. Every grid gets a fresh Version, so that a long request does not pin flushed
 // memtables.
 func (ha *Hasher) Hash(ctx context.Context, t Table, q *Request) (*Hashes, error) {
 	h := &hashing{
@@ -212,7 +212,7 @@ func (ha *Hasher) Hash(ctx context.Context, t Table, q *Request) (*Hashes, error
 		h.buf.details = h.buf.details[:0]
 
 		var err error
-		if h.v, err = t.View(); err != nil {
+		if h.v, err = t.Version(); err != nil {
 			return nil, err
 		}
 		err = func() error {
@@ -238,7 +238,7 @@ type hashing struct {
 	out    *Hashes
 	hasher row.Hasher
 	buf    *buffers
-	v      View // view for the current grid
+	v      Version // version for the current grid
 
 	blocksBytes int // see Request.BlocksBytesMax
 }

@@ -41,12 +41,12 @@ type savedHash struct {
 	sources uint64
 	sum     uint64
 	bytes   uint32 // partition size, for a plain entry
-	detail  uint32 // plainHash, staleHash, or 1 + an index into hashDetails
+	detail  uint32 // plainHash, outdatedHash, or 1 + an index into hashDetails
 }
 
 const (
 	plainHash = 0              // one small partition in which nothing expires or is deleted
-	staleHash = math.MaxUint32 // the hash is out of date, and the rows must be read again
+	outdatedHash = math.MaxUint32 // the hash is out of date, and the rows must be read again
 
 	inMemtable = 1
 )
@@ -186,7 +186,7 @@ func (h *hashing) updateSaved(ctx context.Context, s span) (*savedHashes, error)
 		if err != nil {
 			return nil, err
 		}
-		stale, err := h.readStale(ctx, entries, files)
+		stale, err := h.readOutdated(ctx, entries, files)
 		if err != nil {
 			return nil, err
 		}
@@ -288,7 +288,7 @@ func (h *hashing) carryOver(piece *savedHashes, files []*sstable.Table) ([]saved
 	for i := range entries {
 		e := &entries[i]
 		if e.sources&gone != 0 || (e.detail != plainHash && !h.isStillValid(e)) {
-			e.detail = staleHash
+			e.detail = outdatedHash
 		}
 		if e.sources&^same == 0 && e.sources != 0 {
 			continue
@@ -310,7 +310,7 @@ func (h *hashing) carryOver(piece *savedHashes, files []*sstable.Table) ([]saved
 		}
 	}
 
-	entries = withSources(entries, added, staleHash)
+	entries = withSources(entries, added, outdatedHash)
 	if emptied {
 		entries = slices.DeleteFunc(entries, func(e savedHash) bool { return e.sources == 0 })
 	}
@@ -359,7 +359,7 @@ func addSource(list []tokenSources, prefixes []uint64, source uint64) []tokenSou
 
 // withSources records new sources for some tokens. For each element of the list added, it sets the element's source
 // bits in the entry with the same token, or creates an entry with the given detail if there is none. If detail is
-// staleHash, it also marks the existing entries that it changes as stale. It modifies both lists.
+// outdatedHash, it also marks the existing entries that it changes as stale. It modifies both lists.
 func withSources(entries []savedHash, added []tokenSources, detail uint32) []savedHash {
 	missing, at := added[:0], 0
 	for _, a := range added {
@@ -369,8 +369,8 @@ func withSources(entries []savedHash, added []tokenSources, detail uint32) []sav
 		if at < len(entries) && entries[at].prefix == a.prefix {
 			e := &entries[at]
 			e.sources |= a.sources
-			if detail == staleHash {
-				e.detail = staleHash
+			if detail == outdatedHash {
+				e.detail = outdatedHash
 			}
 		} else {
 			missing = append(missing, a)
@@ -389,17 +389,17 @@ func withSources(entries []savedHash, added []tokenSources, detail uint32) []sav
 	return entries
 }
 
-// readStale recomputes the hashes of all stale entries in one pass over the SSTables that hold their tokens, and
+// readOutdated recomputes the hashes of all stale entries in one pass over the SSTables that hold their tokens, and
 // reports whether there were any. It ignores partitions that have no entry; those were written after carryOver looked
 // at the memtables.
-func (h *hashing) readStale(ctx context.Context, entries []savedHash, files []*sstable.Table) (read bool, err error) {
+func (h *hashing) readOutdated(ctx context.Context, entries []savedHash, files []*sstable.Table) (read bool, err error) {
 	var ranges []token.Range
 	var stale []*savedHash
 	sources := uint64(0)
 	last := -2
 	for i := range entries {
 		e := &entries[i]
-		if e.detail != staleHash {
+		if e.detail != outdatedHash {
 			continue
 		}
 		if last == i-1 {

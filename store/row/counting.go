@@ -48,7 +48,7 @@ type CounterUpdate struct {
 	// The following fields are used by Append.
 	next      shard // the id, kind and minimum clock of the shards that Append writes
 	now       existingRows
-	view      View
+	view      VisibleRows
 	cells     []Cell
 	out       Unfiltered
 	row       Row

@@ -1,5 +1,5 @@
 // Package row is the data model of the storage engine: cells, rows, tombstones and partitions. It defines which write
-// wins (Merge), when tombstones may be dropped (Purger) and what a read returns (View). It also encodes mutations and
+// wins (Merge), when tombstones may be dropped (Purger) and what a read returns (VisibleRows). It also encodes mutations and
 // read commands.
 //
 // The main types are Cell, Row, Marker (a range tombstone boundary), Partition (an iterator over the rows of one
@@ -235,14 +235,14 @@ type Filter struct {
 	Reversed bool
 	// Statics and Regulars select columns by their index in the table's Statics and Regulars; nil selects all.
 	// Memtables and SSTables still return the cells of unselected columns, possibly without values, as well as all row
-	// markers and deletions. View needs these to decide whether a row is live, and then drops them.
+	// markers and deletions. VisibleRows needs these to decide whether a row is live, and then drops them.
 	Statics  []bool
 	Regulars []bool
 	// SkipStatic makes memtables and SSTables leave out static rows, so that the read need not open an SSTable only for
 	// its static row. Statics must then select no column.
 	SkipStatic bool
 	// Elements, for the selected columns that it names, limits the selection to some elements. A Collector treats the
-	// others like those of an unselected column, but View does not drop them.
+	// others like those of an unselected column, but VisibleRows does not drop them.
 	Elements []ElementRange
 	// Meter is charged by the memtables and SSTables that are read. It may be nil.
 	Meter *Meter

@@ -23,14 +23,14 @@ type Scan struct {
 	Horizon Horizon
 }
 
-// Horizon gives the times before which a table's tombstones may be purged; see Purger.GCBefore. A View asks for them
+// Horizon gives the times before which a table's tombstones may be purged; see Purger.GCBefore. A VisibleRows asks for them
 // only when it meets a tombstone.
 type Horizon interface{ GCBefore() token.Times }
 
-// View filters merged partitions down to what a client may see at the command's time. It yields the live rows that are
+// VisibleRows filters merged partitions down to what a client may see at the command's time. It yields the live rows that are
 // in the slices, satisfy the predicates and are within the limits, each with only its live cells of the selected
-// columns. It skips partitions without live data. View implements Partitions.
-type View struct {
+// columns. It skips partitions without live data. VisibleRows implements Partitions.
+type VisibleRows struct {
 	c            *Command
 	staticCounts bool
 	scan         *Scan
@@ -60,20 +60,20 @@ type visibleRow struct {
 	cells []Cell
 }
 
-// Visible returns a View of merged partitions. If staticCounts is set, a partition with only live static columns counts
+// Visible returns a VisibleRows of merged partitions. If staticCounts is set, a partition with only live static columns counts
 // as one row, as CQL requires when no clustering column is restricted. scan may be nil.
-func Visible(ps Partitions, c *Command, staticCounts bool, scan *Scan) *View {
-	v := new(View)
+func Visible(ps Partitions, c *Command, staticCounts bool, scan *Scan) *VisibleRows {
+	v := new(VisibleRows)
 	v.Reset(ps, c, staticCounts, scan)
 	return v
 }
 
-// Reset reinitializes the View as Visible does, and keeps its buffers.
-func (v *View) Reset(ps Partitions, c *Command, staticCounts bool, scan *Scan) {
+// Reset reinitializes the VisibleRows as Visible does, and keeps its buffers.
+func (v *VisibleRows) Reset(ps Partitions, c *Command, staticCounts bool, scan *Scan) {
 	if scan == nil {
 		scan = new(Scan)
 	}
-	// Reset only the fields that are used throughout the read; the others are set for each partition or row. A View is
+	// Reset only the fields that are used throughout the read; the others are set for each partition or row. A VisibleRows is
 	// large, so clearing all of it would slow down small reads.
 	v.c = c
 	v.staticCounts = staticCounts
@@ -86,12 +86,12 @@ func (v *View) Reset(ps Partitions, c *Command, staticCounts bool, scan *Scan) {
 	v.test.reset(c, c.Predicates)
 }
 
-// Capacity returns the number of cells and slices that the View's buffers can hold, so that a pool can discard large
+// Capacity returns the number of cells and slices that the VisibleRows's buffers can hold, so that a pool can discard large
 // ones.
-func (v *View) Capacity() int { return cap(v.row.cells) + cap(v.static.cells) + cap(v.buf) }
+func (v *VisibleRows) Capacity() int { return cap(v.row.cells) + cap(v.static.cells) + cap(v.buf) }
 
 // Next implements Partitions. The Partition's own Next yields rows only.
-func (v *View) Next() (Partition, error) {
+func (v *VisibleRows) Next() (Partition, error) {
 	for !v.done {
 		if n := v.c.Limits.Partitions; n > 0 && v.parts >= n {
 			break
@@ -118,10 +118,10 @@ func (v *View) Next() (Partition, error) {
 }
 
 // Close implements Partitions.
-func (v *View) Close() error { return v.ps.Close() }
+func (v *VisibleRows) Close() error { return v.ps.Close() }
 
 // begin finds the first live row of p and reports whether p is visible.
-func (v *View) begin(p Partition) (bool, error) {
+func (v *VisibleRows) begin(p Partition) (bool, error) {
 	f := v.c.FilterFor(p.Key(), v.buf)
 	// Only the slices of a resumed partition are in v.buf. The slices of any other partition are the command's own, and
 	// using them as the buffer would overwrite them.
@@ -170,9 +170,9 @@ func (v *View) begin(p Partition) (bool, error) {
 	return false, v.checkTombstoneLimit()
 }
 
-func (v *View) checkTombstoneLimit() error { return v.scan.check(v.c.Table, v.scan.TombstonesMax) }
+func (v *VisibleRows) checkTombstoneLimit() error { return v.scan.check(v.c.Table, v.scan.TombstonesMax) }
 
-func (v *View) nextLive() (*Row, error) {
+func (v *VisibleRows) nextLive() (*Row, error) {
 	if n := v.c.Limits.PerPartition; n > 0 && v.returned >= n {
 		return nil, nil
 	}
@@ -222,7 +222,7 @@ func (v *View) nextLive() (*Row, error) {
 }
 
 // tombstones returns the counter for the current partition. Most partitions have no tombstone, and need none.
-func (v *View) tombstones() *tombstoneCounter {
+func (v *VisibleRows) tombstones() *tombstoneCounter {
 	if v.counter.c == nil {
 		v.counter = tombstoneCounter{c: v.c, count: &v.scan.TombstoneCount, gcBefore: math.MinInt64,
 			pastGraceBefore: v.scan.PastGraceBefore}
@@ -234,7 +234,7 @@ func (v *View) tombstones() *tombstoneCounter {
 }
 
 // inSlice advances the current slice to a row and reports whether the row is in it.
-func (v *View) inSlice(order []byte) bool {
+func (v *VisibleRows) inSlice(order []byte) bool {
 	if v.c.Filter.Reversed {
 		for v.slice >= 0 && len(v.slices[v.slice].Start) > 0 && bytes.Compare(order, v.slices[v.slice].Start) <= 0 {
 			v.slice--
@@ -249,7 +249,7 @@ func (v *View) inSlice(order []byte) bool {
 
 // visiblePart returns r with only its live cells of the selected columns, or nil if the row is not live. A live cell in
 // any column keeps the row alive, even if that column is not selected. The result is built in buf.
-func (v *View) visiblePart(r *Row, buf *visibleRow, selected []bool) *Row {
+func (v *VisibleRows) visiblePart(r *Row, buf *visibleRow, selected []bool) *Row {
 	if r.Pieces != nil {
 		return v.visiblePieces(r, buf, selected)
 	}
@@ -301,7 +301,7 @@ func (v *View) visiblePart(r *Row, buf *visibleRow, selected []bool) *Row {
 }
 
 // visiblePieces is visiblePart for a row with Pieces, in a read of everything. It counts no tombstones.
-func (v *View) visiblePieces(r *Row, buf *visibleRow, selected []bool) *Row {
+func (v *VisibleRows) visiblePieces(r *Row, buf *visibleRow, selected []bool) *Row {
 	assert.That(selected == nil && len(v.c.Predicates) == 0, "row: a read that filters needs a Collector")
 	buf.out = Row{Static: r.Static, Whole: r.Whole, Clustering: r.Clustering, Liveness: NoLiveness(), Deletion: Live()}
 	if r.Liveness.IsLive(v.c.Now) {
@@ -335,8 +335,8 @@ func (p *livePieces) Next() ([]Cell, error) {
 	return p.cells, nil
 }
 
-// visiblePartition is the current partition of a View.
-type visiblePartition View
+// visiblePartition is the current partition of a VisibleRows.
+type visiblePartition VisibleRows
 
 func (p *visiblePartition) Key() Key           { return p.p.Key() }
 func (p *visiblePartition) Deletion() Deletion { return Live() }
@@ -350,7 +350,7 @@ func (p *visiblePartition) StaticRow() *Row {
 }
 
 func (p *visiblePartition) Next() (*Unfiltered, error) {
-	v := (*View)(p)
+	v := (*VisibleRows)(p)
 	r := v.ahead
 	v.ahead = nil
 	if r == nil {

@@ -55,7 +55,7 @@ func (b *chunkIndexBuilder) encoded() []byte {
 }
 
 // openChunkIndex opens the chunk index that begins at an offset of Summary.db, if the file does not end there.
-func (l loader) openChunkIndex(file *blockFile, at int64) (samples, error) {
+func (op opener) openChunkIndex(file *blockFile, at int64) (samples, error) {
 	if at == file.size {
 		return samples{}, nil
 	}
@@ -73,8 +73,8 @@ func (l loader) openChunkIndex(file *blockFile, at int64) (samples, error) {
 	}
 
 	count := int((file.size - start) / chunkEntryBytes)
-	return l.newSamples(file, count, func(page int, dst []byte) error {
-		return l.decodeChunkPage(file, start+int64(page)*pageSamples*chunkEntryBytes, dst)
+	return op.newSamples(file, count, func(page int, dst []byte) error {
+		return op.decodeChunkPage(file, start+int64(page)*pageSamples*chunkEntryBytes, dst)
 	}), nil
 }
 
@@ -138,13 +138,13 @@ func (t *Table) findInChunk(p *partition, segment int, want pointLookup) (bool, 
 		return false, errUseIndex
 	}
 
-	p.setView(want.view)
+	p.setSchema(want.bound)
 	start, found, err := p.search(from, end, want.key)
 	if err != nil {
 		return false, orUseIndex(err)
 	}
 	if found {
-		return true, p.openAt(want.view, &indexEntry{key: want.key.Bytes, dataPos: start}, want.key.Prefix, want.filter)
+		return true, p.openAt(want.bound, &indexEntry{key: want.key.Bytes, dataPos: start}, want.key.Prefix, want.filter)
 	}
 
 	// Other keys with this token prefix may be in earlier chunks.

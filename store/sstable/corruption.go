@@ -37,7 +37,7 @@ func (t *Table) ReportCorruption(err error) {
 // span must not wrap around the ring. The token prefixes of all keys must lie strictly between those of its ends, unless
 // that is an end of the ring.
 func OpenUnreadable(o OpenOptions, span token.Range, cause error) *Table {
-	t := newLoader(o)
+	t := newOpener(o)
 	t.unreadable = cause
 	t.unreadableSpan = span
 	t.summary = &summary{}
@@ -60,9 +60,9 @@ func OpenUnreadable(o OpenOptions, span token.Range, cause error) *Table {
 
 // readSizes tries to read the partition sizes and the timestamp bases from the Statistics.db of an unreadable SSTable.
 // A scrub uses them to size the bloom filter of its output and to encode timestamps compactly.
-func (l loader) readSizes() {
-	if m, err := readStatistics(l.o.FS, l.o.Dir, l.o.Descriptor, l.o.Limits); err == nil {
-		l.meta.PartitionSizes, l.meta.header.bases = m.PartitionSizes, m.header.bases
+func (op opener) readSizes() {
+	if m, err := readStatistics(op.o.FS, op.o.Dir, op.o.Descriptor, op.o.Limits); err == nil {
+		op.meta.PartitionSizes, op.meta.header.bases = m.PartitionSizes, m.header.bases
 	}
 }
 

@@ -248,7 +248,7 @@ func FuzzRead(f *testing.F) {
 	f.Add(b[20:])
 	f.Fuzz(func(t *testing.T, b []byte) {
 		d := rowDecoder{layout: tab.layout, bases: tab.meta.header.bases, table: w.table,
-			mapping: tab.view.Load().mapping}
+			mapping: tab.bound.Load().mapping}
 		e := rowEncoder{layout: tab.layout, bases: d.bases, table: w.table}
 		var h head
 		for len(b) > 0 {
@@ -312,7 +312,7 @@ func FuzzParts(f *testing.F) {
 		_, _, _ = decodeChecksums(b)
 		parseTxn(b)
 		_, _, _ = scanChecksums(bytes.NewReader(b), int64(len(b)), &checksumsFile{blockFile: new(blockFile)})
-		tab := newLoader(OpenOptions{Partitioner: partitioner, Cache: blocks})
+		tab := newOpener(OpenOptions{Partitioner: partitioner, Cache: blocks})
 		tab.index = &blockFile{size: 1 << 40}
 		file := tab.files.residentFile(Summary, append([]byte{}, b...))
 		if s, err := tab.openSummary(file); err == nil {

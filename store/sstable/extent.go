@@ -121,7 +121,7 @@ func (t *Table) Extent() Extent { return t.ExtentFor(&row.Filter{}) }
 func (t *Table) ExtentFor(f *row.Filter) Extent {
 	c := t.meta.coverage
 	if c == coversAll || (c == coversAllButStatics && f.SkipStatic) {
-		return t.view.Load().extent
+		return t.bound.Load().extent
 	}
 	return Extent{}
 }

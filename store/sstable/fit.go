@@ -15,7 +15,7 @@ import (
 // CheckSchema verifies that an imported SSTable matches its table in the types of the partition key, clustering and
 // other columns. Open checks only what is needed to decode the rows.
 func (t *Table) CheckSchema() error {
-	def := t.view.Load().table
+	def := t.bound.Load().table
 	h := &t.meta.header
 	if err := t.checkKey(def); err != nil {
 		return err

@@ -18,8 +18,8 @@ import (
 //
 // The schema settles it for the columns that it has. For dropped columns, or without a schema, the rows do: every row
 // states its length, so decoding fails at the first value that is read in the wrong way.
-func (l loader) freezeUDTs() {
-	def, h := l.o.Table, &l.meta.header
+func (op opener) freezeUDTs() {
+	def, h := op.o.Table, &op.meta.header
 	*h, _ = h.withFrozenUDTs(func(name string) bool {
 		return def != nil && def.Column(name) != nil && !def.Column(name).IsComplex()
 	})
@@ -27,7 +27,7 @@ func (l loader) freezeUDTs() {
 	if !differs {
 		return
 	}
-	if n := l.decodableBytes(h); n < l.data.size && l.decodableBytes(&frozen) > n {
+	if n := op.decodableBytes(h); n < op.data.size && op.decodableBytes(&frozen) > n {
 		*h = frozen
 	}
 }
@@ -48,7 +48,7 @@ func (h header) withFrozenUDTs(selected func(name string) bool) (_ header, diffe
 }
 
 // decodableBytes returns how much of Data can be decoded with a header, or -1 if the header contradicts itself.
-func (l loader) decodableBytes(h *header) (n int64) {
+func (op opener) decodableBytes(h *header) (n int64) {
 	def, err := h.schema()
 	if err != nil {
 		return -1
@@ -57,8 +57,8 @@ func (l loader) decodableBytes(h *header) (n int64) {
 	if err != nil {
 		return -1
 	}
-	l.view.Store(&schemaView{table: def, mapping: m})
-	_ = l.eachPartition(func(p *partition) error { // an error only ends the count
+	op.bound.Store(&boundSchema{table: def, mapping: m})
+	_ = op.eachPartition(func(p *partition) error { // an error only ends the count
 		err := p.drain(nil)
 		n = p.w.pos + 1
 		return err

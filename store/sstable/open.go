@@ -45,21 +45,21 @@ func Open(o OpenOptions) (*Table, error) {
 	return t, nil
 }
 
-// loader is a Table that is being opened or rebuilt, and that no other goroutine can see yet. Its methods set the
+// opener is a Table that is being opened or rebuilt, and that no other goroutine can see yet. Its methods set the
 // Table's fields without synchronization and may rewrite components, which the methods of a shared Table must not do.
-type loader struct{ *Table }
+type opener struct{ *Table }
 
-func newLoader(o OpenOptions) loader {
+func newOpener(o OpenOptions) opener {
 	t := &Table{o: o}
 	t.fs.FS = o.FS
 	t.o.FS = &t.fs
 	t.files = componentSet{o: &t.o, lastCacheKey: cache.Key{File: o.Cache.NextFile()}}
 	t.refs.Store(1)
-	return loader{t}
+	return opener{t}
 }
 
 func open(o OpenOptions) (*Table, error) {
-	t := newLoader(o)
+	t := newOpener(o)
 	t.segmentCacheID = o.Keys.NextFile()
 	if err := t.open(); err != nil {
 		return nil, errors.Join(err, t.files.close())
@@ -73,80 +73,80 @@ func open(o OpenOptions) (*Table, error) {
 	return t.Table, nil
 }
 
-func (l loader) open() error {
-	if err := l.files.openChecksums(); err != nil {
+func (op opener) open() error {
+	if err := op.files.openChecksums(); err != nil {
 		return err
 	}
-	if err := l.openRows(); err != nil {
+	if err := op.openRows(); err != nil {
 		return err
 	}
-	if err := l.readLookup(); err != nil {
+	if err := op.readLookup(); err != nil {
 		return err
 	}
-	if l.foreign && l.o.Unverified {
+	if op.foreign && op.o.Unverified {
 		return nil
 	}
-	if l.foreign {
-		return l.adopt()
+	if op.foreign {
+		return op.adopt()
 	}
-	return l.files.forgetAbsent()
+	return op.files.forgetAbsent()
 }
 
 // openRows opens the components needed for a sequential scan. The SSTable is foreign if no checksums are loaded.
-func (l loader) openRows() (err error) {
-	v := l.o.Descriptor.Version
-	if l.o.ReadOnly {
-		l.layout, err = v.readOnlyLayout()
+func (op opener) openRows() (err error) {
+	v := op.o.Descriptor.Version
+	if op.o.ReadOnly {
+		op.layout, err = v.readOnlyLayout()
 	} else {
-		l.layout, err = v.layout()
+		op.layout, err = v.layout()
 	}
 	if err != nil {
 		return err
 	}
 
-	if err := l.readMeta(); err != nil {
+	if err := op.readMeta(); err != nil {
 		return err
 	}
-	if l.data, err = l.files.openFile(Data); err != nil {
-		return err
-	}
-
-	if l.layout.trie {
-		l.index = l.files.residentFile(Index, nil)
-	} else if l.index, err = l.files.openFile(Index); err != nil {
+	if op.data, err = op.files.openFile(Data); err != nil {
 		return err
 	}
 
-	if l.foreign = l.files.sums == nil; l.foreign {
-		if err := l.files.sumAll(); err != nil {
+	if op.layout.trie {
+		op.index = op.files.residentFile(Index, nil)
+	} else if op.index, err = op.files.openFile(Index); err != nil {
+		return err
+	}
+
+	if op.foreign = op.files.sums == nil; op.foreign {
+		if err := op.files.sumAll(); err != nil {
 			return err
 		}
 	}
 
-	if err := l.readCompression(); err != nil {
+	if err := op.readCompression(); err != nil {
 		return err
 	}
-	if l.foreign && l.o.Unverified {
-		err = l.useCRC()
+	if op.foreign && op.o.Unverified {
+		err = op.useCRC()
 	} else {
-		err = l.useChecksums()
+		err = op.useChecksums()
 	}
 
-	if err == nil && l.layout.cassandra3 {
-		l.freezeUDTs()
-		err = l.useSchema()
+	if err == nil && op.layout.cassandra3 {
+		op.freezeUDTs()
+		err = op.useSchema()
 	}
 	return err
 }
 
 // useChecksums makes reads of Data and Index use l.files.sums.
-func (l loader) useChecksums() error {
-	l.index.sums, l.data.sums = l.files.sums[Index], l.files.sums[Data]
-	l.index.blockSize = l.index.sums.block
-	if l.info == nil {
-		l.data.blockSize = l.data.sums.block
+func (op opener) useChecksums() error {
+	op.index.sums, op.data.sums = op.files.sums[Index], op.files.sums[Data]
+	op.index.blockSize = op.index.sums.block
+	if op.info == nil {
+		op.data.blockSize = op.data.sums.block
 	}
-	for _, f := range []*blockFile{l.data, l.index} {
+	for _, f := range []*blockFile{op.data, op.index} {
 		if c := f.sums.bytes; c != f.stored {
 			return f.corrupt(min(f.stored, c), fmt.Errorf("file is %d bytes, expected %d", f.stored, c))
 		}
@@ -156,121 +156,121 @@ func (l loader) useChecksums() error {
 
 // readMeta reads Statistics.db. It ignores a mismatch with Checksums.db and relies on the file's internal checksums,
 // because Cassandra's offline tools rewrite this file without updating Checksums.db.
-func (l loader) readMeta() error {
-	b, err := l.files.read(Statistics)
+func (op opener) readMeta() error {
+	b, err := op.files.read(Statistics)
 	if b == nil {
-		return cmp.Or(err, l.files.corrupt(Statistics, -1, errors.New("missing")))
+		return cmp.Or(err, op.files.corrupt(Statistics, -1, errors.New("missing")))
 	}
-	if l.meta, err = decodeMeta(b, l.o.Descriptor.Version, l.layout); err != nil {
-		return l.files.corrupt(Statistics, -1, err)
+	if op.meta, err = decodeMeta(b, op.o.Descriptor.Version, op.layout); err != nil {
+		return op.files.corrupt(Statistics, -1, err)
 	}
-	l.level.Store(l.meta.Level)
-	l.repaired.Store(l.meta.RepairedAt)
-	l.pending.Store(l.meta.PendingRepair != [16]byte{})
-	if strings.HasSuffix(l.meta.Partitioner, ".LocalPartitioner") {
+	op.level.Store(op.meta.Level)
+	op.repaired.Store(op.meta.RepairedAt)
+	op.pending.Store(op.meta.PendingRepair != [16]byte{})
+	if strings.HasSuffix(op.meta.Partitioner, ".LocalPartitioner") {
 		return errors.New("it belongs to a secondary index of Cassandra: leave it out, because Helenus builds " +
 			"indexes from the table's SSTables")
 	}
-	if l.o.Partitioner == nil {
-		if l.o.Partitioner, err = token.ByName(l.meta.Partitioner); err != nil {
+	if op.o.Partitioner == nil {
+		if op.o.Partitioner, err = token.ByName(op.meta.Partitioner); err != nil {
 			return err
 		}
 	}
-	if name := l.meta.Partitioner; name != l.o.Partitioner.Name() {
-		return fmt.Errorf("SSTable uses partitioner %s, expected %s", name, l.o.Partitioner.Name())
+	if name := op.meta.Partitioner; name != op.o.Partitioner.Name() {
+		return fmt.Errorf("SSTable uses partitioner %s, expected %s", name, op.o.Partitioner.Name())
 	}
-	if l.layout.cassandra3 {
+	if op.layout.cassandra3 {
 		return nil // The header may be wrong, so openRows first calls freezeUDTs.
 	}
-	return l.useSchema()
+	return op.useSchema()
 }
 
 // useSchema maps the file's columns to the schema of the options, or to the one that the header describes.
-func (l loader) useSchema() (err error) {
-	if l.o.Table == nil {
-		if l.o.Table, err = l.meta.header.schema(); err != nil {
-			return l.files.corrupt(Statistics, -1, err)
+func (op opener) useSchema() (err error) {
+	if op.o.Table == nil {
+		if op.o.Table, err = op.meta.header.schema(); err != nil {
+			return op.files.corrupt(Statistics, -1, err)
 		}
 	}
-	return l.SetSchema(l.o.Table)
+	return op.SetSchema(op.o.Table)
 }
 
-func (l loader) readCompression() error {
-	file, err := l.files.openPaged(CompressionInfo)
+func (op opener) readCompression() error {
+	file, err := op.files.openPaged(CompressionInfo)
 	if err != nil || file == nil {
 		return err
 	}
-	f, d := l.data, file.decoderAt(0, compressionHeadMax)
-	if l.info, err = decodeCompression(d, file.size, l.layout); err != nil {
+	f, d := op.data, file.decoderAt(0, compressionHeadMax)
+	if op.info, err = decodeCompression(d, file.size, op.layout); err != nil {
 		return file.invalid(int64(d.at), err)
 	}
-	l.info.file = file
-	if at := l.files.compressionCopy; at.to > 0 {
-		file.backup = io.NewSectionReader(l.files.reopened(Checksums), at.from, at.to-at.from)
+	op.info.file = file
+	if at := op.files.compressionCopy; at.to > 0 {
+		file.backup = io.NewSectionReader(op.files.reopened(Checksums), at.from, at.to-at.from)
 	}
-	if l.info.dataBytes == 0 {
-		return l.files.corrupt(CompressionInfo, -1, errShort)
+	if op.info.dataBytes == 0 {
+		return op.files.corrupt(CompressionInfo, -1, errShort)
 	}
-	f.info = l.info
-	f.size = l.info.dataBytes
-	f.blockSize = int64(l.info.ChunkBytes)
-	if f.codec, err = l.info.codec(); err != nil {
-		return l.files.corrupt(CompressionInfo, -1, err)
+	f.info = op.info
+	f.size = op.info.dataBytes
+	f.blockSize = int64(op.info.ChunkBytes)
+	if f.codec, err = op.info.codec(); err != nil {
+		return op.files.corrupt(CompressionInfo, -1, err)
 	}
 	return nil
 }
 
 // readLookup opens the summary and filter, and rebuilds them if they are missing or corrupt.
-func (l loader) readLookup() error {
-	l.files.countBytes()
-	if l.layout.trie {
-		l.summary = &summary{first: l.meta.FirstKey, last: l.meta.LastKey}
+func (op opener) readLookup() error {
+	op.files.countBytes()
+	if op.layout.trie {
+		op.summary = &summary{first: op.meta.FirstKey, last: op.meta.LastKey}
 		return nil
 	}
 	var missing []Component
 	for _, c := range []Component{Filter, Summary} {
-		if c == Filter && l.layout.cassandra3 {
+		if c == Filter && op.layout.cassandra3 {
 			continue
 		}
-		found, err := l.openLookup(c, nil)
+		found, err := op.openLookup(c, nil)
 		if err != nil && !errors.Is(err, ErrCorrupt) {
 			return err
 		}
-		if !found && (c == Summary || l.meta.FilterChance < 1) {
+		if !found && (c == Summary || op.meta.FilterChance < 1) {
 			missing = append(missing, c)
 		}
 	}
-	l.rebuilt = missing
+	op.rebuilt = missing
 
 	// Cassandra's summary has no chunk index.
-	isAdopted := l.foreign && !l.o.ReadOnly
-	if isAdopted && !slices.Contains(missing, Summary) && l.summary.chunks.count == 0 &&
-		l.data.size > l.data.blockSize {
+	isAdopted := op.foreign && !op.o.ReadOnly
+	if isAdopted && !slices.Contains(missing, Summary) && op.summary.chunks.count == 0 &&
+		op.data.size > op.data.blockSize {
 		missing = append(slices.Clip(missing), Summary)
 	}
 	if len(missing) == 0 {
 		return nil
 	}
 
-	if !l.foreign {
-		if _, err := l.files.readChecksums(); err != nil {
+	if !op.foreign {
+		if _, err := op.files.readChecksums(); err != nil {
 			return err
 		}
 	}
-	files, err := l.rebuildLookup(missing)
+	files, err := op.rebuildLookup(missing)
 	if err != nil {
 		return err
 	}
-	if !l.o.ReadOnly {
-		if err := l.replaceFiles(files); err != nil {
+	if !op.o.ReadOnly {
+		if err := op.replaceFiles(files); err != nil {
 			return err
 		}
 		files = nil
-		l.files.countBytes()
+		op.files.countBytes()
 	}
 
 	for _, c := range missing {
-		if _, err := l.openLookup(c, files[c]); err != nil {
+		if _, err := op.openLookup(c, files[c]); err != nil {
 			return err
 		}
 	}
@@ -278,33 +278,33 @@ func (l loader) readLookup() error {
 }
 
 // openLookup opens the filter or the summary, from content if that is not nil. It reports whether it succeeded.
-func (l loader) openLookup(c Component, content []byte) (found bool, err error) {
+func (op opener) openLookup(c Component, content []byte) (found bool, err error) {
 	var file *blockFile
 	if content != nil {
-		file = l.files.residentFile(c, content)
-	} else if file, err = l.files.openPaged(c); file == nil {
+		file = op.files.residentFile(c, content)
+	} else if file, err = op.files.openPaged(c); file == nil {
 		return false, err
 	}
 	if c == Filter {
-		l.filter, err = openFilter(file)
+		op.filter, err = openFilter(file)
 	} else {
-		l.summary, err = l.openSummary(file)
+		op.summary, err = op.openSummary(file)
 	}
 	return err == nil, err
 }
 
 // rebuildLookup returns new contents for the filter, the summary or both, from one pass over Index.
-func (l loader) rebuildLookup(wanted []Component) (map[Component][]byte, error) {
+func (op opener) rebuildLookup(wanted []Component) (map[Component][]byte, error) {
 	var keys filterBuilder
 	if slices.Contains(wanted, Filter) {
-		chance := l.meta.FilterChance
-		keys.f = newFilter(min(l.meta.Partitions(), l.o.Limits.filterKeys(chance)), chance)
+		chance := op.meta.FilterChance
+		keys.f = newFilter(min(op.meta.Partitions(), op.o.Limits.filterKeys(chance)), chance)
 	}
-	s := &summaryBuilder{chunks: chunkIndexBuilder{chunkBytes: l.data.blockSize}}
+	s := &summaryBuilder{chunks: chunkIndexBuilder{chunkBytes: op.data.blockSize}}
 	n := int64(0)
-	interval := intervalOf(l.o.Table)
-	err := l.eachEntry(func(at int64, e *indexEntry, prefix uint64) error {
-		s.sample(n, interval, l.o.Limits, row.Key{Prefix: prefix, Bytes: e.key}, at, e.dataPos)
+	interval := intervalOf(op.o.Table)
+	err := op.eachEntry(func(at int64, e *indexEntry, prefix uint64) error {
+		s.sample(n, interval, op.o.Limits, row.Key{Prefix: prefix, Bytes: e.key}, at, e.dataPos)
 		keys.add(e.key)
 		s.last = append(s.last[:0], e.key...)
 		n++
@@ -315,7 +315,7 @@ func (l loader) rebuildLookup(wanted []Component) (map[Component][]byte, error) 
 		files[Filter] = f.append(nil)
 	}
 	if slices.Contains(wanted, Summary) {
-		files[Summary] = s.encode(l.o.Table)
+		files[Summary] = s.encode(op.o.Table)
 	}
 	return files, err
 }

@@ -298,7 +298,7 @@ func (t *Table) find(p *partition, at int, want pointLookup) (bool, error) {
 		e.key, p.guessed = want.key.Bytes, true
 		// The segment holds no keys, so openAt compares the key with the one in Data. A mismatch means that another key
 		// has the same token prefix or, more rarely, that the SSTable is corrupt. Searching Index.db tells which.
-		err = p.openAt(want.view, &e, want.key.Prefix, want.filter)
+		err = p.openAt(want.bound, &e, want.key.Prefix, want.filter)
 		p.guessed = false
 		if !errors.Is(err, errKey) {
 			return err == nil, err
@@ -322,7 +322,7 @@ func (t *Table) walk(p *partition, at int, want pointLookup) (bool, error) {
 			return false, err
 		}
 		if string(e.key) == string(want.key.Bytes) {
-			return true, p.openAt(want.view, &e, want.key.Prefix, want.filter)
+			return true, p.openAt(want.bound, &e, want.key.Prefix, want.filter)
 		}
 		w.seek(e.promoted + e.size)
 	}

@@ -81,8 +81,8 @@ var errKey = errors.New("partition key does not match the index")
 const scanKeepBytes = 2 << 20
 
 // openAt positions p at the partition of index entry e. If e has no key, the key is read from Data.
-func (p *partition) openAt(v *schemaView, e *indexEntry, prefix uint64, filter *row.Filter) error {
-	p.setView(v)
+func (p *partition) openAt(v *boundSchema, e *indexEntry, prefix uint64, filter *row.Filter) error {
+	p.setSchema(v)
 	p.d.statics, p.d.regulars = filter.Statics, filter.Regulars
 	p.statics.statics, p.statics.regulars = filter.Statics, filter.Regulars
 	p.filter = filter
@@ -118,7 +118,7 @@ func (p *partition) openAt(v *schemaView, e *indexEntry, prefix uint64, filter *
 	return p.seekSlice()
 }
 
-func (p *partition) setView(v *schemaView) {
+func (p *partition) setSchema(v *boundSchema) {
 	p.d.mapping = v.mapping
 	p.d.table = v.table
 	p.statics.mapping = v.mapping

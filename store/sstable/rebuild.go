@@ -16,7 +16,7 @@ import (
 // Checksums.db is removed, which makes the SSTable foreign. It returns the components it changed; the caller must then
 // reopen the SSTable.
 func rebuild(o OpenOptions) (rebuilt []Component, err error) {
-	t := newLoader(o)
+	t := newOpener(o)
 	defer func() { err = errors.Join(err, t.files.close()) }()
 	if t.layout, err = o.Descriptor.Version.layout(); err != nil {
 		return nil, err
@@ -64,15 +64,15 @@ func rebuild(o OpenOptions) (rebuilt []Component, err error) {
 
 // rebuildForeign rebuilds Index and removes Filter and Summary, which Open regenerates. Without checksums there is no
 // way to tell which of the three is corrupt.
-func (l loader) rebuildForeign() error {
-	if err := l.files.sumAll(); err != nil {
+func (op opener) rebuildForeign() error {
+	if err := op.files.sumAll(); err != nil {
 		return err
 	}
-	if err := l.rebuildIndex(); err != nil {
+	if err := op.rebuildIndex(); err != nil {
 		return err
 	}
 	for _, c := range []Component{Filter, Summary} {
-		if err := l.o.FS.Remove(l.files.path(c)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := op.o.FS.Remove(op.files.path(c)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
@@ -97,18 +97,18 @@ func (t *Table) checkDataVerifiable() error {
 }
 
 // check verifies one component. Statistics is verified by its internal checksums, because Cassandra's tools rewrite it.
-func (l loader) check(c Component) error {
+func (op opener) check(c Component) error {
 	if c == Index { // may be too large to load whole
-		err := l.files.verifyFile(Index)
+		err := op.files.verifyFile(Index)
 		if errors.Is(err, fs.ErrNotExist) {
-			return l.files.corrupt(Index, -1, errors.New("missing"))
+			return op.files.corrupt(Index, -1, errors.New("missing"))
 		}
 		return err
 	}
-	b, err := l.files.read(c)
+	b, err := op.files.read(c)
 	if c == Statistics && b != nil {
-		if _, err := decodeMeta(b, l.o.Descriptor.Version, l.layout); err != nil {
-			return l.files.corrupt(Statistics, -1, err)
+		if _, err := decodeMeta(b, op.o.Descriptor.Version, op.layout); err != nil {
+			return op.files.corrupt(Statistics, -1, err)
 		}
 		return nil
 	}
@@ -116,56 +116,56 @@ func (l loader) check(c Component) error {
 }
 
 // rebuildIndex regenerates Index.db from Data, identical to what the original writer produced.
-func (l loader) rebuildIndex() (err error) {
-	if err := l.readMeta(); err != nil {
+func (op opener) rebuildIndex() (err error) {
+	if err := op.readMeta(); err != nil {
 		return err
 	}
-	if l.data, err = l.files.openFile(Data); err != nil {
+	if op.data, err = op.files.openFile(Data); err != nil {
 		return err
 	}
-	if err := l.readCompression(); err != nil {
-		return err
-	}
-
-	l.data.sums = l.files.sums[Data]
-	if l.info == nil {
-		l.data.blockSize = l.data.sums.block
-	}
-	if err := l.checkDataVerifiable(); err != nil {
+	if err := op.readCompression(); err != nil {
 		return err
 	}
 
-	name := l.files.path(Index)
-	out, err := createFile(l.o.FS, name+".tmp", l.o.Descriptor, Index)
+	op.data.sums = op.files.sums[Data]
+	if op.info == nil {
+		op.data.blockSize = op.data.sums.block
+	}
+	if err := op.checkDataVerifiable(); err != nil {
+		return err
+	}
+
+	name := op.files.path(Index)
+	out, err := createFile(op.o.FS, name+".tmp", op.o.Descriptor, Index)
 	if err != nil {
 		return err
 	}
-	if err = l.writeIndex(out); err == nil {
-		l.files.sums[Index], err = out.finish()
+	if err = op.writeIndex(out); err == nil {
+		op.files.sums[Index], err = out.finish()
 	}
 	out.close()
 	if err != nil {
-		return errors.Join(err, l.o.FS.Remove(name+".tmp"))
+		return errors.Join(err, op.o.FS.Remove(name+".tmp"))
 	}
 
-	if err := l.o.FS.Rename(name+".tmp", name); err != nil {
+	if err := op.o.FS.Rename(name+".tmp", name); err != nil {
 		return err
 	}
-	if err := l.o.FS.SyncDir(l.o.Dir); err != nil {
+	if err := op.o.FS.SyncDir(op.o.Dir); err != nil {
 		return err
 	}
-	return l.replaceFiles(nil)
+	return op.replaceFiles(nil)
 }
 
 // writeIndex writes the index entries of all partitions in Data.
-func (l loader) writeIndex(out *componentWriter) error {
+func (op opener) writeIndex(out *componentWriter) error {
 	w := &Writer{
-		o:      WriterOptions{ColumnIndexBytes: cmp.Or(l.o.ColumnIndexBytes, int(indexBlockWidthBase))},
-		layout: l.layout,
+		o:      WriterOptions{ColumnIndexBytes: cmp.Or(op.o.ColumnIndexBytes, int(indexBlockWidthBase))},
+		layout: op.layout,
 	}
 
 	count := int64(0)
-	err := l.eachPartition(func(p *partition) error {
+	err := op.eachPartition(func(p *partition) error {
 		count++
 		w.block.start(p.w.pos - p.start)
 		for {
@@ -181,7 +181,7 @@ func (l loader) writeIndex(out *componentWriter) error {
 
 		w.block.end(p.w.pos-p.start+1, w)
 		w.entry = appendUvint(appendBlock16(w.entry[:0], p.key), uint64(p.start))
-		w.entry = w.block.appendPromoted(w.entry, l.layout, p.deletion)
+		w.entry = w.block.appendPromoted(w.entry, op.layout, p.deletion)
 		out.write(w.entry)
 		return out.err
 	})
@@ -189,8 +189,8 @@ func (l loader) writeIndex(out *componentWriter) error {
 		return err
 	}
 
-	if want := l.meta.Partitions(); l.foreign && count != want {
-		return l.files.corrupt(Data, -1, fmt.Errorf("found %d partitions, expected %d", count, want))
+	if want := op.meta.Partitions(); op.foreign && count != want {
+		return op.files.corrupt(Data, -1, fmt.Errorf("found %d partitions, expected %d", count, want))
 	}
 	return nil
 }
@@ -202,7 +202,7 @@ func (t *Table) eachPartition(fn func(p *partition) error) error {
 	defer p.release()
 	// The next partition starts one byte later, because the end-of-partition flag has been peeked but not consumed.
 	for at := int64(0); at < t.data.size; at = p.w.pos + 1 {
-		if err := p.openAt(t.view.Load(), &indexEntry{dataPos: at}, 0, allRows()); err != nil {
+		if err := p.openAt(t.bound.Load(), &indexEntry{dataPos: at}, 0, allRows()); err != nil {
 			return err
 		}
 		if err := fn(p); err != nil {
@@ -213,28 +213,28 @@ func (t *Table) eachPartition(fn func(p *partition) error) error {
 }
 
 // replaceFiles atomically replaces each of the given components, and then updates Checksums.db.
-func (l loader) replaceFiles(files map[Component][]byte) error {
+func (op opener) replaceFiles(files map[Component][]byte) error {
 	for _, c := range slices.Sorted(maps.Keys(files)) {
-		if err := vfs.WriteFile(l.o.FS, l.files.path(c), files[c]); err != nil {
+		if err := vfs.WriteFile(op.o.FS, op.files.path(c), files[c]); err != nil {
 			return err
 		}
 		w := newSumWriter(c)
 		w.add(files[c])
-		l.files.sums[c] = w.finish()
+		op.files.sums[c] = w.finish()
 	}
-	if l.foreign {
+	if op.foreign {
 		return nil // adopt writes the checksums after it has verified the rest
 	}
-	return l.writeChecksums()
+	return op.writeChecksums()
 }
 
-func (l loader) writeChecksums() error {
+func (op opener) writeChecksums() error {
 	copied := componentCopies{}
-	for c := range l.files.sums {
+	for c := range op.files.sums {
 		if !isCopied(c) {
 			continue
 		}
-		b, err := vfs.ReadFile(l.o.FS, l.files.path(c), l.o.Limits.component())
+		b, err := vfs.ReadFile(op.o.FS, op.files.path(c), op.o.Limits.component())
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
@@ -243,17 +243,17 @@ func (l loader) writeChecksums() error {
 		}
 		copied[c] = b
 	}
-	b := l.files.sums.encode(copied)
-	if err := l.o.Limits.checkComponent(l.o.Descriptor, Checksums, int64(len(b))); err != nil {
+	b := op.files.sums.encode(copied)
+	if err := op.o.Limits.checkComponent(op.o.Descriptor, Checksums, int64(len(b))); err != nil {
 		// Report this as corruption, so that only this SSTable is unusable and the node still starts.
-		return l.files.corrupt(Checksums, -1, err)
+		return op.files.corrupt(Checksums, -1, err)
 	}
-	if err := vfs.WriteFile(l.o.FS, l.files.path(Checksums), b); err != nil || l.index == nil {
+	if err := vfs.WriteFile(op.o.FS, op.files.path(Checksums), b); err != nil || op.index == nil {
 		return err
 	}
 	// The SSTable is open, and its checksums were all loaded in order to write them. Page them from the new file.
-	if err := l.files.openChecksums(); err != nil {
+	if err := op.files.openChecksums(); err != nil {
 		return err
 	}
-	return l.useChecksums()
+	return op.useChecksums()
 }

@@ -14,7 +14,7 @@ import (
 // to verify it. Otherwise it could hit corruption after the caller has already written some of the partition's rows.
 type salvage struct {
 	t            *Table
-	view         *schemaView
+	bound         *boundSchema
 	lost         func(key []byte, err error) error
 	p            *partition
 	index        window
@@ -42,7 +42,7 @@ func (t *Table) Salvage(of *schema.Table, lost func(key []byte, err error) error
 
 func (s *salvage) begin(of *schema.Table) (err error) {
 	t := s.t
-	if s.view, err = t.viewOf(of); err != nil {
+	if s.bound, err = t.bind(of); err != nil {
 		return err
 	}
 	s.p = t.newPartition()
@@ -62,7 +62,7 @@ func (s *salvage) begin(of *schema.Table) (err error) {
 // component. If the rows cannot be verified by checksums, all of them are reported as lost, for the given cause.
 func (t *Table) salvageReopened(of *schema.Table, lost func(key []byte, err error) error,
 	cause error) (_ row.Partitions, err error) {
-	rows := newLoader(t.o)
+	rows := newOpener(t.o)
 	rows.o.Table = of
 	if t.unreadable != nil {
 		err = rows.files.openChecksums()
@@ -160,7 +160,7 @@ func (s *salvage) next() (key []byte, more bool) {
 }
 
 func (s *salvage) open(key []byte) error {
-	if err := s.p.openAt(s.view, &indexEntry{key: key, dataPos: s.entry.dataPos}, 0, allRows()); err != nil {
+	if err := s.p.openAt(s.bound, &indexEntry{key: key, dataPos: s.entry.dataPos}, 0, allRows()); err != nil {
 		return err
 	}
 	s.p.prefix = s.t.o.Partitioner.Prefix(s.p.key)

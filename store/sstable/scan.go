@@ -14,7 +14,7 @@ import (
 type tableRange struct {
 	t      *Table
 	p      *partition
-	view   *schemaView
+	bound   *boundSchema
 	filter *row.Filter
 	start  row.Bound // becomes Open once a partition after it is found
 	end    row.Bound
@@ -62,7 +62,7 @@ func (t *Table) Range(start, end row.Bound, filter *row.Filter, o ReadOptions) r
 	if o.Sequential {
 		r.builder = &segmentBuilder{index: spanReader{ahead: true}}
 	}
-	if r.view, r.err = t.viewOf(o.Table); r.err != nil || start.Open || t.layout.trie {
+	if r.bound, r.err = t.bind(o.Table); r.err != nil || start.Open || t.layout.trie {
 		return r
 	}
 
@@ -199,7 +199,7 @@ func (r *tableRange) next() (found bool, err error) {
 		r.p.start = e.dataPos
 		return true, nil
 	}
-	if err := r.p.openAt(r.view, &e, prefix, r.filter); err != nil {
+	if err := r.p.openAt(r.bound, &e, prefix, r.filter); err != nil {
 		return false, err
 	}
 	r.i++

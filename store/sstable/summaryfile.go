@@ -37,10 +37,10 @@ type samples struct {
 	decode func(page int, dst []byte) error // builds a page from the file
 }
 
-func (l loader) newSamples(file *blockFile, count int, decode func(page int, dst []byte) error) samples {
+func (op opener) newSamples(file *blockFile, count int, decode func(page int, dst []byte) error) samples {
 	return samples{
 		file:   file,
-		key:    l.files.newCacheKey(),
+		key:    op.files.newCacheKey(),
 		count:  count,
 		pages:  make([]summaryPage, (count+pageSamples-1)/pageSamples),
 		decode: decode,
@@ -68,8 +68,8 @@ const (
 )
 
 // openSummary reads the header of a summary, the keys after its samples, and its first page.
-func (l loader) openSummary(file *blockFile) (*summary, error) {
-	s := &summary{partitioner: l.o.Partitioner, indexBytes: l.index.size}
+func (op opener) openSummary(file *blockFile) (*summary, error) {
+	s := &summary{partitioner: op.o.Partitioner, indexBytes: op.index.size}
 
 	d := file.decoderAt(0, summaryHeadBytes)
 	// Skip the sampling interval. Lookups work with any interval, and with any sampling level.
@@ -82,7 +82,7 @@ func (l loader) openSummary(file *blockFile) (*summary, error) {
 	if d.err != nil {
 		return nil, file.invalid(0, d.err)
 	}
-	s.samples = l.newSamples(file, count, s.decodePage)
+	s.samples = op.newSamples(file, count, s.decodePage)
 
 	at := summaryHeadBytes + s.tableBytes
 	for _, key := range []*[]byte{&s.first, &s.last} {
@@ -96,7 +96,7 @@ func (l loader) openSummary(file *blockFile) (*summary, error) {
 	}
 
 	var err error
-	if s.chunks, err = l.openChunkIndex(file, at); err != nil {
+	if s.chunks, err = op.openChunkIndex(file, at); err != nil {
 		return nil, err
 	}
 	return s, s.read(0, false, func(cache.Words) {})

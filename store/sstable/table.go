@@ -55,8 +55,8 @@ type Table struct {
 	fs      tableFS // o.FS points to it
 	layout  layout
 	meta    *Meta
-	view    atomic.Pointer[schemaView]
-	other   atomic.Pointer[schemaView] // caches the mapping for the last ReadOptions.Table that differed from view
+	bound    atomic.Pointer[boundSchema]
+	other   atomic.Pointer[boundSchema] // caches the mapping for the last ReadOptions.Table that differed from bound
 	filter  *filterFile                // nil: the SSTable has none
 	summary *summary
 	data    *blockFile
@@ -71,7 +71,7 @@ type Table struct {
 	rebuilt    []Component
 	corruption atomic.Pointer[error]
 	faults     atomic.Int64 // see Faults
-	// unreadable is the cause of the failure if this is a placeholder from OpenUnreadable. data, index and view are
+	// unreadable is the cause of the failure if this is a placeholder from OpenUnreadable. data, index and bound are
 	// then nil.
 	unreadable error
 	// unreadableSpan contains all keys of a placeholder.
@@ -98,8 +98,8 @@ type Table struct {
 	segmentBuilders checked.Pool // *segmentBuilder
 }
 
-// schemaView pairs a schema version with the mapping of the file's columns to it.
-type schemaView struct {
+// boundSchema pairs a schema version with the mapping of the file's columns to it.
+type boundSchema struct {
 	table   *schema.Table
 	mapping *mapping
 	extent  Extent
@@ -112,19 +112,19 @@ func (t *Table) SetSchema(s *schema.Table) error {
 	}
 	v, err := t.resolve(s, false)
 	if err == nil {
-		t.view.Store(v)
+		t.bound.Store(v)
 	}
 	return err
 }
 
 // resolve maps the file's columns to those of the schema s. If the argument older is true, s may be an earlier version
 // of the table than the file was written with, and may lack some of the file's columns.
-func (t *Table) resolve(s *schema.Table, older bool) (*schemaView, error) {
+func (t *Table) resolve(s *schema.Table, older bool) (*boundSchema, error) {
 	m, err := t.meta.header.resolve(s, older)
 	if err != nil {
 		return nil, fmt.Errorf("sstable: %v of %s: %w", t.o.Descriptor, s.QualifiedName(), err)
 	}
-	return &schemaView{s, m, t.meta.extent(s)}, nil
+	return &boundSchema{s, m, t.meta.extent(s)}, nil
 }
 
 // HoldsDropped reports whether the SSTable may contain cells of a dropped column whose timestamps are later than the
@@ -143,9 +143,9 @@ func (t *Table) HoldsDropped(s *schema.Table) bool {
 	return false
 }
 
-// viewOf returns the view for schema s, or the current view if s is nil.
-func (t *Table) viewOf(s *schema.Table) (*schemaView, error) {
-	v := t.view.Load()
+// bind returns the mapping to schema s, or the current one if s is nil.
+func (t *Table) bind(s *schema.Table) (*boundSchema, error) {
+	v := t.bound.Load()
 	if s == nil || v.table == s {
 		return v, nil
 	}
@@ -219,7 +219,7 @@ func (t *Table) Descriptor() Descriptor { return t.o.Descriptor }
 func (t *Table) Partitioner() token.Partitioner { return t.o.Partitioner }
 
 // Schema returns the schema with which rows are decoded.
-func (t *Table) Schema() *schema.Table { return t.view.Load().table }
+func (t *Table) Schema() *schema.Table { return t.bound.Load().table }
 
 // Compression returns the table options that describe how Data is compressed.
 func (t *Table) Compression() map[string]string {
@@ -356,7 +356,7 @@ func (t *Table) Get(key row.Key, filter *row.Filter, o ReadOptions) (row.Partiti
 		return t.getInData(key, filter, o)
 	}
 
-	v, err := t.viewOf(o.Table)
+	v, err := t.bind(o.Table)
 	if err != nil {
 		return nil, err
 	}
@@ -427,7 +427,7 @@ func (t *Table) newPartition() *partition {
 type pointLookup struct {
 	key    row.Key
 	filter *row.Filter
-	view   *schemaView
+	bound   *boundSchema
 }
 
 // Path returns the path of the SSTable's Data.db.

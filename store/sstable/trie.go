@@ -26,7 +26,7 @@ func (r *tableRange) nextInData() (found bool, err error) {
 	if r.done = at >= r.t.data.size; r.done {
 		return false, nil
 	}
-	if err := p.openAt(r.view, &indexEntry{dataPos: at}, 0, r.filter); err != nil {
+	if err := p.openAt(r.bound, &indexEntry{dataPos: at}, 0, r.filter); err != nil {
 		return false, err
 	}
 	p.prefix = r.t.o.Partitioner.Prefix(p.key)

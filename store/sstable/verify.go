@@ -35,31 +35,31 @@ func (t *Table) checkForeign() (coverage, error) {
 
 // adopt verifies a foreign SSTable, and records its coverage and its checksums, so that later calls of Open need not
 // read it again.
-func (l loader) adopt() (err error) {
-	stored := l.meta.coverage
-	if l.meta.coverage, err = l.checkForeign(); err != nil || l.o.ReadOnly {
+func (op opener) adopt() (err error) {
+	stored := op.meta.coverage
+	if op.meta.coverage, err = op.checkForeign(); err != nil || op.o.ReadOnly {
 		return err
 	}
 
 	// Checksums.db comes last. After a crash before it, the SSTable is foreign again.
-	if l.meta.coverage != stored {
-		statistics, err := l.currentStatistics()
+	if op.meta.coverage != stored {
+		statistics, err := op.currentStatistics()
 		if err != nil {
 			return err
 		}
-		if err := l.replaceFiles(map[Component][]byte{Statistics: statistics}); err != nil {
+		if err := op.replaceFiles(map[Component][]byte{Statistics: statistics}); err != nil {
 			return err
 		}
 	}
-	if err := l.writeChecksums(); err != nil {
+	if err := op.writeChecksums(); err != nil {
 		return err
 	}
 
-	toc, err := l.files.readTOC()
+	toc, err := op.files.readTOC()
 	if err != nil || len(toc) == 0 {
 		return err
 	}
-	return vfs.WriteFile(l.o.FS, l.files.path(TOC), tocText(append(toc, Checksums)))
+	return vfs.WriteFile(op.o.FS, op.files.path(TOC), tocText(append(toc, Checksums)))
 }
 
 // Verify checks every component against its checksums. If full is set, it also decodes all rows and checks that Data
@@ -245,16 +245,16 @@ func (t *Table) checkCRC() error {
 
 // useCRC is useChecksums for a foreign SSTable that is not verified in full. Compressed chunks have their own
 // checksums, and uncompressed blocks are checked against CRC.db. Without that file, only the digest can vouch for them.
-func (l loader) useCRC() (err error) {
-	l.index.blockSize = checksumBlock(Index)
-	if l.info != nil {
+func (op opener) useCRC() (err error) {
+	op.index.blockSize = checksumBlock(Index)
+	if op.info != nil {
 		return nil
 	}
-	if _, ok := l.files.sums[CRC]; !ok {
-		return l.checkDigest()
+	if _, ok := op.files.sums[CRC]; !ok {
+		return op.checkDigest()
 	}
-	l.data.sums, err = l.readCRC()
-	l.data.blockSize = l.data.sums.block
+	op.data.sums, err = op.readCRC()
+	op.data.blockSize = op.data.sums.block
 	return err
 }
 
@@ -265,7 +265,7 @@ func (t *Table) checkRows() (coverage, error) {
 		return coverageUnknown, t.checkData()
 	}
 
-	view := t.view.Load()
+	view := t.bound.Load()
 	rows, chunks := coverageChecker{stored: view.extent}, chunkIndexChecker{t: t}
 	err := t.checkPartitions(func(p *partition) error {
 		if err := p.drain(rows.visitItem); err != nil {
@@ -316,7 +316,7 @@ func (t *Table) checkPartitions(drain func(p *partition) error) error {
 			}
 		}
 
-		if err := p.openAt(t.view.Load(), e, prefix, allRows()); err != nil {
+		if err := p.openAt(t.bound.Load(), e, prefix, allRows()); err != nil {
 			return err
 		}
 		if err := drain(p); err != nil {

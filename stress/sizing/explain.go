@@ -57,7 +57,7 @@ func inDatacenter(name string) string {
 }
 
 // explain describes the need and the inputs of the model.
-func (p *Plan) explain(need *Need, catalog *Catalog, loads []*load) {
+func (p *Plan) explain(need *Need, catalog *Catalog, loads []*demand) {
 	var parts []string
 	for _, l := range loads {
 		parts = append(parts, sentence("%v op/s of %v (%v) at %v on %v replicas of %v", l.total, l.Profile, l.Mix,
@@ -115,7 +115,7 @@ func (p *Plan) addMeasured(m *Measurement, warmup Warmup) {
 	}
 }
 
-func (p *Plan) addAssumptions(need *Need, catalog *Catalog, loads []*load) {
+func (p *Plan) addAssumptions(need *Need, catalog *Catalog, loads []*demand) {
 	add := func(name, format string, args ...any) {
 		p.Figures = append(p.Figures, Figure{"", name, sentence(format, args...), "assumed"})
 	}
@@ -152,7 +152,7 @@ func (p *Plan) addAssumptions(need *Need, catalog *Catalog, loads []*load) {
 	add("Ranges", "the demand for CPU, disk and network is within %v of the prediction", percent(demandError))
 }
 
-func (p *Plan) addNotes(c *Catalog, loads []*load) {
+func (p *Plan) addNotes(c *Catalog, loads []*demand) {
 	add := func(format string, args ...any) { p.Notes = append(p.Notes, sentence(format, args...)) }
 	p.Notes = slices.Clone(p.Warnings)
 	remote := false
@@ -182,15 +182,15 @@ func (p *Plan) addNotes(c *Catalog, loads []*load) {
 }
 
 // graceAdvice returns a sentence if a lower gc_grace_seconds would save much space, and otherwise "".
-func (l *load) graceAdvice() string {
+func (de *demand) graceAdvice() string {
 	const lower, worthwhile = day, 0.2
-	needed := l.footprint(1).needed()
-	saved := l.tombstoneBytes(l.grace()) - l.tombstoneBytes(lower)
+	needed := de.footprint(1).needed()
+	saved := de.tombstoneBytes(de.grace()) - de.tombstoneBytes(lower)
 	if saved < worthwhile*needed {
 		return ""
 	}
 	return sentence("With gc_grace_seconds = %v, %v would need %v less space, and be repaired more often. A tombstone "+
-		"is kept until a repair in any case.", int(lower.Seconds()), l.Profile, percent(saved/needed))
+		"is kept until a repair in any case.", int(lower.Seconds()), de.Profile, percent(saved/needed))
 }
 
 // arithmetic shows how the prediction follows from the figures.

@@ -50,12 +50,12 @@ type model struct {
 
 // local is the load of a table in one datacenter.
 type local struct {
-	*load
+	*demand
 	rate     float64 // the operations per second of this datacenter's clients
 	replicas float64
 }
 
-func newModel(need *Need, catalog *Catalog, loads []*load, datacenter string) *model {
+func newModel(need *Need, catalog *Catalog, loads []*demand, datacenter string) *model {
 	m := &model{need: need, catalog: catalog, datacenter: datacenter, demandFactor: 1}
 	for _, l := range loads {
 		if replicas := l.Table.Replicas.in(datacenter); replicas > 0 {

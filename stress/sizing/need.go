@@ -125,8 +125,8 @@ func (n *Need) CheckAvailability(t *Table, consistency string) error {
 	return nil
 }
 
-// load is a table with the figures that follow from the rest of the need.
-type load struct {
+// demand is a table with the figures that follow from the rest of the need.
+type demand struct {
 	*Table
 	need   *Need
 	goals  capacity.Goals // those of the need that apply to its operations
@@ -136,10 +136,10 @@ type load struct {
 }
 
 // loads checks the need, and returns a load for each table.
-func (n *Need) loads() (all []*load, err error) {
+func (n *Need) loads() (all []*demand, err error) {
 	var operations []capacity.Operation
 	for _, t := range n.Tables {
-		l := &load{Table: t, need: n}
+		l := &demand{Table: t, need: n}
 		for _, datacenter := range n.datacenters() {
 			l.total += t.Rates.in(datacenter)
 			l.copies += t.Replicas.in(datacenter)
@@ -165,63 +165,63 @@ func (n *Need) loads() (all []*load, err error) {
 	return all, n.Goals.Fit(operations)
 }
 
-func (l *load) ttl() time.Duration {
-	if l.TTL != nil {
-		return *l.TTL
+func (de *demand) ttl() time.Duration {
+	if de.TTL != nil {
+		return *de.TTL
 	}
-	return time.Duration(l.TTLSeconds) * time.Second
+	return time.Duration(de.TTLSeconds) * time.Second
 }
 
 // dailyWrites returns the bytes that one replica flushes per day.
-func (l *load) dailyWrites() float64 {
-	return l.total * l.need.Average * l.RowsWritten * l.RowBytes * day.Seconds()
+func (de *demand) dailyWrites() float64 {
+	return de.total * de.need.Average * de.RowsWritten * de.RowBytes * day.Seconds()
 }
 
-func (l *load) dailyGrowth() float64 {
-	if l.Data.bytes(l.Measurement)+l.Growth.bytes(l.Measurement) == 0 {
-		return l.dailyWrites()
+func (de *demand) dailyGrowth() float64 {
+	if de.Data.bytes(de.Measurement)+de.Growth.bytes(de.Measurement) == 0 {
+		return de.dailyWrites()
 	}
-	return l.Growth.bytes(l.Measurement)
+	return de.Growth.bytes(de.Measurement)
 }
 
 // overwrites reports whether most writes replace rows, instead of adding to the data.
-func (l *load) overwrites() bool { return l.dailyWrites() > 2*l.dailyGrowth() }
+func (de *demand) overwrites() bool { return de.dailyWrites() > 2*de.dailyGrowth() }
 
 // warmup returns the curve that applies. Reads of rows that were overwritten meet versions in several SSTables.
-func (l *load) warmup() Warmup {
-	if l.overwrites() && len(l.OverwrittenWarmup) > 0 {
-		return l.OverwrittenWarmup
+func (de *demand) warmup() Warmup {
+	if de.overwrites() && len(de.OverwrittenWarmup) > 0 {
+		return de.OverwrittenWarmup
 	}
-	return l.Warmup
+	return de.Warmup
 }
 
 // meanOver returns the highest mean rate during some time, as a fraction of the peak. Each day's operations are assumed
 // to come at the peak rate, one after the other.
-func (l *load) meanOver(d time.Duration) float64 {
+func (de *demand) meanOver(d time.Duration) float64 {
 	if d <= 0 {
 		return 1
 	}
 	whole, rest := math.Modf(days(d))
-	return (whole*l.need.Average + min(rest, l.need.Average)) / days(d)
+	return (whole*de.need.Average + min(rest, de.need.Average)) / days(d)
 }
 
 // operationsIn returns the most operations that all datacenters get during some time.
-func (l *load) operationsIn(d time.Duration) float64 { return l.total * l.meanOver(d) * d.Seconds() }
+func (de *demand) operationsIn(d time.Duration) float64 { return de.total * de.meanOver(d) * d.Seconds() }
 
 // bytesAt returns the size of one replica's live rows after some time. Under a TTL, the initial rows expire evenly.
-func (l *load) bytesAt(after time.Duration) float64 {
-	initial := l.Data.bytes(l.Measurement)
-	growth := l.dailyGrowth()
+func (de *demand) bytesAt(after time.Duration) float64 {
+	initial := de.Data.bytes(de.Measurement)
+	growth := de.dailyGrowth()
 	elapsed := days(after)
-	if life := days(l.ttl()); life > 0 && growth > 0 {
+	if life := days(de.ttl()); life > 0 && growth > 0 {
 		elapsed = min(elapsed, life)
 		initial *= 1 - elapsed/life
-		growth *= l.meanOver(l.ttl()) / l.need.Average
+		growth *= de.meanOver(de.ttl()) / de.need.Average
 	}
 	return initial + growth*elapsed
 }
 
 // dataBytes returns the size of one replica at its largest.
-func (l *load) dataBytes() float64 { return max(l.bytesAt(0), l.bytesAt(l.need.Horizon)) }
+func (de *demand) dataBytes() float64 { return max(de.bytesAt(0), de.bytesAt(de.need.Horizon)) }
 
 func days(d time.Duration) float64 { return d.Hours() / 24 }

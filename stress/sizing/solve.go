@@ -80,7 +80,7 @@ func Solve(need *Need, catalog *Catalog, choice Choice) (*Plan, error) {
 }
 
 // newModels returns a model for each datacenter that has replicas, or for only one of them.
-func newModels(need *Need, catalog *Catalog, loads []*load, only string) (models []*model, _ error) {
+func newModels(need *Need, catalog *Catalog, loads []*demand, only string) (models []*model, _ error) {
 	for _, datacenter := range need.datacenters() {
 		m := newModel(need, catalog, loads, datacenter)
 		if len(m.tables) > 0 && cmp.Or(only, datacenter) == datacenter {

@@ -47,53 +47,53 @@ func (f footprint) times(factor float64) footprint {
 	return footprint{f.rows * factor, f.indexes * factor, f.tombstones * factor, f.rounds * factor}
 }
 
-func (l *load) grace() time.Duration { return time.Duration(l.GraceSeconds) * time.Second }
+func (de *demand) grace() time.Duration { return time.Duration(de.GraceSeconds) * time.Second }
 
 // retention returns for how long after its write a tombstone or an expired row is kept, with some gc_grace_seconds. On
 // several replicas, it must also wait for the next repair; see docs/design/tombstones.md.
-func (l *load) retention(grace time.Duration) time.Duration {
-	if grace == 0 || l.copies == 1 {
+func (de *demand) retention(grace time.Duration) time.Duration {
+	if grace == 0 || de.copies == 1 {
 		return grace
 	}
 	return max(grace, report.DefaultRepairInterval(grace)+time.Hour)
 }
 
 // tombstoneBytes returns the size of the deleted and expired rows that one replica must keep.
-func (l *load) tombstoneBytes(grace time.Duration) float64 {
-	kept := l.retention(grace)
-	rows := l.operationsIn(kept) * l.Deletes
-	if ttl := l.ttl(); ttl > 0 && kept > ttl {
-		rows += l.operationsIn(kept-ttl) * (l.RowsWritten - l.Deletes)
+func (de *demand) tombstoneBytes(grace time.Duration) float64 {
+	kept := de.retention(grace)
+	rows := de.operationsIn(kept) * de.Deletes
+	if ttl := de.ttl(); ttl > 0 && kept > ttl {
+		rows += de.operationsIn(kept-ttl) * (de.RowsWritten - de.Deletes)
 	}
-	return rows * l.TombstoneBytes
+	return rows * de.TombstoneBytes
 }
 
 // footprint returns what a node needs that has some replicas of the table, usually a fraction of one.
-func (l *load) footprint(replicas float64) footprint {
-	rows := l.dataBytes()
-	f := footprint{rows: rows, indexes: rows * l.IndexBytes / l.RowBytes, tombstones: l.tombstoneBytes(l.grace())}
+func (de *demand) footprint(replicas float64) footprint {
+	rows := de.dataBytes()
+	f := footprint{rows: rows, indexes: rows * de.IndexBytes / de.RowBytes, tombstones: de.tombstoneBytes(de.grace())}
 	f = f.times(replicas)
 
-	rounds := l.operationsIn(report.DefaultRepairInterval(l.grace())) * l.Transactions * replicas
+	rounds := de.operationsIn(report.DefaultRepairInterval(de.grace())) * de.Transactions * replicas
 	limit := paxosGrowth * max(f.needed(), float64(diskbudget.Shard(int64(f.needed()))))
-	f.rounds = min(rounds*(l.RowBytes+paxosRoundBytes), limit)
+	f.rounds = min(rounds*(de.RowBytes+paxosRoundBytes), limit)
 	return f
 }
 
 // expiresByWindow reports whether all garbage is in time windows whose rows have expired.
-func (l *load) expiresByWindow() bool {
-	return l.WindowSeconds > 0 && l.ttl() > 0 && !l.overwrites() && l.Deletes == 0
+func (de *demand) expiresByWindow() bool {
+	return de.WindowSeconds > 0 && de.ttl() > 0 && !de.overwrites() && de.Deletes == 0
 }
 
 // garbageShare returns the fraction of the written bytes that become garbage.
-func (l *load) garbageShare() float64 {
-	if l.dailyWrites() == 0 {
+func (de *demand) garbageShare() float64 {
+	if de.dailyWrites() == 0 {
 		return 0
 	}
-	if l.ttl() > 0 {
+	if de.ttl() > 0 {
 		return 1
 	}
-	return max(1-l.dailyGrowth()/l.dailyWrites(), 0)
+	return max(1-de.dailyGrowth()/de.dailyWrites(), 0)
 }
 
 func tableBudget(needed float64) float64 { return float64(diskbudget.TableGarbageMax(int64(needed))) }

@@ -57,7 +57,7 @@ func (c *Console) overview(ctx context.Context, _ *http.Request, out *content) e
 	p.LatestErrors = logList{out.At, recent[:min(len(recent), latestErrorsMax)]}
 	overview.Busiest(p.Busiest)
 	p.Busiest = p.Busiest[:min(len(p.Busiest), busiestMax)]
-	p.Costliest = newStatementTable(&cluster.Statements, statementView{}, out.At)
+	p.Costliest = newStatementTable(&cluster.Statements, statementChoices{}, out.At)
 	out.Title = "Overview"
 	out.Cluster = cluster.About.Name
 	out.Body = p

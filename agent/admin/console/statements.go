@@ -16,26 +16,26 @@ import (
 // statementsMax limits the rows of the statements page.
 const statementsMax = 100
 
-// statementView is what the viewer has chosen on the statements page.
-type statementView struct {
+// statementChoices is what the viewer has chosen on the statements page.
+type statementChoices struct {
 	Sort  string // the key of a column; otherwise the order is by time
 	Total bool
 }
 
 // Link returns the URL of the page.
-func (v statementView) Link() string {
+func (c statementChoices) Link() string {
 	q := url.Values{}
-	if v.Sort != "" {
-		q.Set("sort", v.Sort)
+	if c.Sort != "" {
+		q.Set("sort", c.Sort)
 	}
-	if v.Total {
+	if c.Total {
 		q.Set("span", "total")
 	}
 	return (&url.URL{Path: "/statements", RawQuery: q.Encode()}).String()
 }
 
 // WithTotal returns the view of the same order for another span.
-func (v statementView) WithTotal(total bool) statementView { return statementView{v.Sort, total} }
+func (c statementChoices) WithTotal(total bool) statementChoices { return statementChoices{c.Sort, total} }
 
 // statementTable is the data of the "statements" template.
 type statementTable struct {
@@ -63,14 +63,14 @@ type statementCell struct {
 	More bool
 }
 
-func newStatementTable(all *report.Statements, view statementView, now time.Time) statementTable {
+func newStatementTable(all *report.Statements, view statementChoices, now time.Time) statementTable {
 	t := statementTable{Now: now}
 	columns := overview.StatementColumns()
 	statements := slices.Clone(all.Statements)
 	sorted := max(slices.IndexFunc(columns, func(c overview.StatementColumn) bool { return c.Key == view.Sort }), 0)
 	columns[sorted].Sort(statements)
 	for i, c := range columns {
-		t.Columns = append(t.Columns, statementHeading{Title: c.Title, Link: statementView{c.Key, view.Total}.Link(),
+		t.Columns = append(t.Columns, statementHeading{Title: c.Title, Link: statementChoices{c.Key, view.Total}.Link(),
 			Sorted: i == sorted, More: c.PerCall || c.Key == "errors"})
 	}
 	sum := all.Sum()
@@ -95,7 +95,7 @@ func newStatementTable(all *report.Statements, view statementView, now time.Time
 type statementsPage struct {
 	*report.Statements
 	Table  statementTable
-	View   statementView
+	View   statementChoices
 	Advice []report.Finding
 }
 
@@ -104,7 +104,7 @@ func (c *Console) statements(ctx context.Context, r *http.Request, out *content)
 	if err != nil {
 		return err
 	}
-	view := statementView{Sort: r.URL.Query().Get("sort"), Total: r.URL.Query().Get("span") == "total"}
+	view := statementChoices{Sort: r.URL.Query().Get("sort"), Total: r.URL.Query().Get("span") == "total"}
 	all, err := operation.Statements.Ask(ctx, c.opt.Node, report.StatementsRequest{Total: view.Total})
 	if err != nil {
 		return err

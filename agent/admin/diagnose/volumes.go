@@ -18,7 +18,7 @@ type Storage interface {
 	SnapshotBytes() (map[string]int64, error) // see snapshot.Catalog.ExclusiveBytes
 	// Shortage returns nil unless the data volumes are full. It fills in only what the live SSTables show.
 	Shortage() *report.Shortage
-	DataDirBytes(excluded ...string) int64 // see store.LoadMeter.DataDirBytes
+	DataDirBytes(excluded ...string) int64 // see store.UsageMeter.DataDirBytes
 	HintBytes() int64
 	// CommitLogBytes returns the size of the commit log's files, and the part of it that only the archive needs.
 	CommitLogBytes() (total, retained int64)

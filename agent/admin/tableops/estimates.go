@@ -22,8 +22,8 @@ type Estimates struct {
 	Store  *store.Store
 }
 
-// Views returns the rows of both tables, for the keyspaces that a read selects.
-func (e Estimates) Views() map[string]func(wanted func(keyspace string) bool) []system.Record {
+// VirtualTables returns the rows of both tables, for the keyspaces that a read selects.
+func (e Estimates) VirtualTables() map[string]func(wanted func(keyspace string) bool) []system.Record {
 	return map[string]func(func(string) bool) []system.Record{
 		"system.size_estimates":  e.sizeEstimates,
 		"system.table_estimates": e.tableEstimates,

@@ -121,7 +121,7 @@ func (h *CompactionHistory) since(t time.Time) (n int) {
 	return n
 }
 
-func (a *Admin) historyView() []system.Record {
+func (a *Admin) historyRecords() []system.Record {
 	var out []system.Record
 	for _, c := range a.opts.History.latest() {
 		id, err := uuid.Parse(c.ID)

@@ -66,8 +66,8 @@ func ListIndexBuild(jobs *job.Runner, t *schema.Table, total int64) (done func(b
 	return done, func(err error) { ended <- err }
 }
 
-// indexViews returns the system tables that describe indexes.
-func (a *Admin) indexViews() map[string]func() []system.Record {
+// indexTables returns the system tables that describe indexes.
+func (a *Admin) indexTables() map[string]func() []system.Record {
 	return map[string]func() []system.Record{
 		"system.IndexInfo":                        a.builtIndexes,
 		"system_views.sai_column_indexes":         a.attachedIndexes,

@@ -118,7 +118,7 @@ func (a *Admin) replicaMetrics() []metrics.Metric {
 			metrics.CounterKind, work(func(c *store.Counters) uint64 { return c.IndexEntries.Load() })),
 		metric("table_stale_index_entries", "Index entries whose row no longer had the value when a read looked it up.",
 			metrics.None, metrics.CounterKind,
-			work(func(c *store.Counters) uint64 { return c.StaleIndexEntries.Load() })),
+			work(func(c *store.Counters) uint64 { return c.ObsoleteIndexEntries.Load() })),
 		metric("table_tombstones_scanned", "Tombstones that local reads have scanned.", metrics.None,
 			metrics.CounterKind, reads(func(c *store.Counters) uint64 {
 				_, tombstones := c.PerRead((*metrics.Recent).Snapshot)

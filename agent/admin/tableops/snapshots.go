@@ -144,7 +144,7 @@ func (a *Admin) clearSnapshots(_ context.Context, r report.ClearSnapshotsRequest
 	})
 }
 
-func (a *Admin) snapshotsView() []system.Record {
+func (a *Admin) snapshotsRecords() []system.Record {
 	list, err := a.listSnapshots(context.Background(), report.Empty{})
 	if err != nil {
 		a.opts.Log.Error("cannot list snapshots", "error", err)

@@ -101,13 +101,13 @@ func (a *Admin) checkTables(_ context.Context, r tablesJob) error {
 	return err
 }
 
-// Views returns the rows of this package's system tables, by qualified table name.
-func (a *Admin) Views() map[string]func() []system.Record {
-	views := a.tableViews()
-	maps.Copy(views, a.indexViews())
-	views["system_views.snapshots"] = a.snapshotsView
-	views["system_views.sstable_tasks"] = a.tasksView
-	views["system.compaction_history"] = a.historyView
+// VirtualTables returns the rows of this package's system tables, by qualified table name.
+func (a *Admin) VirtualTables() map[string]func() []system.Record {
+	views := a.statisticsTables()
+	maps.Copy(views, a.indexTables())
+	views["system_views.snapshots"] = a.snapshotsRecords
+	views["system_views.sstable_tasks"] = a.tasksRecords
+	views["system.compaction_history"] = a.historyRecords
 	return views
 }
 

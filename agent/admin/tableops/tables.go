@@ -291,8 +291,8 @@ func (a *Admin) compactionHistory(context.Context, report.Empty) (report.Compact
 	return report.CompactionHistory{Compactions: append([]report.Compacted{}, a.opts.History.latest()...)}, nil
 }
 
-// tasksView renders system_views.sstable_tasks.
-func (a *Admin) tasksView() []system.Record {
+// tasksRecords renders system_views.sstable_tasks.
+func (a *Admin) tasksRecords() []system.Record {
 	var out []system.Record
 	for _, c := range a.opts.Store.Compactor.Running() {
 		r := system.Record{

@@ -62,7 +62,7 @@ func (c *Catalog) awaitRetired(ctx context.Context, r *meta.Retirement) error {
 	}
 	for {
 		changed := c.opts.Gossip.Changed()
-		view := c.opts.Gossip.View()
+		view := c.opts.Gossip.Snapshot()
 		hasApplied := func(n *ring.Node) bool {
 			if n.HostID == c.opts.Cluster.Self() {
 				return c.State().Epoch >= r.Epoch

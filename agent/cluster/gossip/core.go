@@ -39,7 +39,7 @@ type node struct {
 	failed    bool          // the node does not respond to the probes of Members
 	roundTrip time.Duration // round-trip time of the last probe, or zero
 
-	published *Endpoint // the Endpoint in the last View; nil if the state has changed since
+	published *Endpoint // the Endpoint in the last Snapshot; nil if the state has changed since
 }
 
 // event is a change of liveness.
@@ -75,7 +75,7 @@ type core struct {
 	checkedAt, pausedAt time.Duration
 	paused              bool
 
-	changed bool // a new View must be published
+	changed bool // a new Snapshot must be published
 	moved   bool // a member was added, removed or changed its address
 	events  []event
 	tally   tally
@@ -361,13 +361,13 @@ func (c *core) setProbeResult(id helenus.HostID, failed bool) {
 	}
 }
 
-// newView returns a new View, or nil if nothing has changed.
-func (c *core) newView() *View {
+// newSnapshot returns a new Snapshot, or nil if nothing has changed.
+func (c *core) newSnapshot() *Snapshot {
 	if !c.changed {
 		return nil
 	}
 	c.changed = false
-	v := &View{byID: make(map[helenus.HostID]*Endpoint, len(c.byID)), fullDisks: map[helenus.HostID]bool{}}
+	v := &Snapshot{byID: make(map[helenus.HostID]*Endpoint, len(c.byID)), fullDisks: map[helenus.HostID]bool{}}
 	for i := -1; i < len(c.members); i++ {
 		n := c.self
 		if i >= 0 {

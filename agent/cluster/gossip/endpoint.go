@@ -270,24 +270,24 @@ func find(values []value, k Key) (int, bool) {
 	return slices.BinarySearchFunc(values, k, func(v value, k Key) int { return int(v.key) - int(k) })
 }
 
-// View is an immutable snapshot of the gossip state of all members.
-type View struct {
+// Snapshot is an immutable snapshot of the gossip state of all members.
+type Snapshot struct {
 	byID      map[helenus.HostID]*Endpoint
 	fullDisks map[helenus.HostID]bool
 }
 
 // FullDisks returns the nodes whose disk usage exceeds a threshold. The value is true for DiskFull and false for
 // DiskStuffed. The caller must not modify the map.
-func (v *View) FullDisks() map[helenus.HostID]bool { return v.fullDisks }
+func (s *Snapshot) FullDisks() map[helenus.HostID]bool { return s.fullDisks }
 
 // Alive reports whether a node is up. This node always is.
-func (v *View) Alive(id helenus.HostID) bool {
-	e := v.byID[id]
+func (s *Snapshot) Alive(id helenus.HostID) bool {
+	e := s.byID[id]
 	return e != nil && e.Liveness == Up
 }
 
 // Endpoint returns a node's state, or nil if it is not a member.
-func (v *View) Endpoint(id helenus.HostID) *Endpoint { return v.byID[id] }
+func (s *Snapshot) Endpoint(id helenus.HostID) *Endpoint { return s.byID[id] }
 
 // Len returns the number of members, including this node.
-func (v *View) Len() int { return len(v.byID) }
+func (s *Snapshot) Len() int { return len(s.byID) }

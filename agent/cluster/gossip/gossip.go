@@ -78,7 +78,7 @@ type Gossip struct {
 }
 
 type publication struct {
-	view    *View
+	snapshot    *Snapshot
 	changed chan struct{} // closed when a newer one is published
 }
 
@@ -155,19 +155,19 @@ func (g *Gossip) Verbs() []wire.Verb {
 // Accept takes over memberlist's connections to the storage port; see wire.Options.OtherProtocol.
 func (g *Gossip) Accept(first byte, nc net.Conn) bool { return g.members.Accept(first, nc) }
 
-// View returns the latest View.
-func (g *Gossip) View() *View { return g.published.Load().view }
+// Snapshot returns the latest Snapshot.
+func (g *Gossip) Snapshot() *Snapshot { return g.published.Load().snapshot }
 
-// Changed returns a channel that is closed when the next View is published. To avoid missing a change, call Changed
-// first and then read the current View. Heartbeats alone do not cause a new View.
+// Changed returns a channel that is closed when the next Snapshot is published. To avoid missing a change, call Changed
+// first and then read the current Snapshot. Heartbeats alone do not cause a new Snapshot.
 func (g *Gossip) Changed() <-chan struct{} { return g.published.Load().changed }
 
 // Alive reports whether a node is up. This node always is.
-func (g *Gossip) Alive(id helenus.HostID) bool { return g.View().Alive(id) }
+func (g *Gossip) Alive(id helenus.HostID) bool { return g.Snapshot().Alive(id) }
 
 // Locate returns the address that a node announces, or else the target's.
 func (g *Gossip) Locate(to wire.Target) helenus.Endpoint {
-	if e := g.View().Endpoint(to.ID); e != nil && e.Target.Addr.IsValid() {
+	if e := g.Snapshot().Endpoint(to.ID); e != nil && e.Target.Addr.IsValid() {
 		return e.Target.Addr
 	}
 	return to.Addr
@@ -294,11 +294,11 @@ func (g *Gossip) round(w wire.Caller) {
 
 func (g *Gossip) now() instant { return instant{time.Since(g.began), g.opts.Now().Unix()} }
 
-// publishLocked publishes a View if anything has changed, and returns the liveness events since the last call.
+// publishLocked publishes a Snapshot if anything has changed, and returns the liveness events since the last call.
 func (g *Gossip) publishLocked() []event {
 	events := g.core.events
 	g.core.events = nil
-	if v := g.core.newView(); v != nil {
+	if v := g.core.newSnapshot(); v != nil {
 		if old := g.published.Swap(&publication{v, make(chan struct{})}); old != nil {
 			close(old.changed)
 		}

@@ -26,7 +26,7 @@ func TestThreeNodes(t *testing.T) {
 		default:
 			t.Error("nobody was told of a new View")
 		}
-		e := a.View().Endpoint(target(2).ID)
+		e := a.Snapshot().Endpoint(target(2).ID)
 		load, ok := e.LoadBytes()
 		if e.Text(KeyStatus) != "NORMAL,1" || !e.RPCReady() || e.Native().Port() != 9042 || load != 1<<20 || !ok ||
 			e.Epoch() != 1 ||
@@ -34,12 +34,12 @@ func TestThreeNodes(t *testing.T) {
 			!e.Alive() {
 			t.Errorf("node 2 as node 1 sees it: %+v", e)
 		}
-		if a.View().Endpoint(target(9).ID) != nil || a.View().Len() != 3 {
+		if a.Snapshot().Endpoint(target(9).ID) != nil || a.Snapshot().Len() != 3 {
 			t.Error("there is somebody who is no member")
 		}
-		view := a.View()
+		snapshot := a.Snapshot()
 		w.run(30 * time.Second)
-		if a.View() != view {
+		if a.Snapshot() != snapshot {
 			t.Error("heartbeats alone made a new View")
 		}
 		w.stop(1)
@@ -47,7 +47,7 @@ func TestThreeNodes(t *testing.T) {
 			return w.sees(0, false, 1) && w.sees(2, false, 1)
 		})
 		t.Logf("down after %v: %s", took, a.fact(1).Reason)
-		if e := a.View().Endpoint(target(2).ID); e.Liveness != Down || !strings.Contains(e.Reason, "no heartbeat for") {
+		if e := a.Snapshot().Endpoint(target(2).ID); e.Liveness != Down || !strings.Contains(e.Reason, "no heartbeat for") {
 			t.Errorf("no reason for being down: %+v", e)
 		}
 		if !strings.Contains(a.log.String(), "node is down") ||
@@ -111,7 +111,7 @@ func TestFiftyNodes(t *testing.T) {
 		w.nodes[7].Set(LocalState{Status: "NORMAL,7", RPCReady: false})
 		spread := w.until(8*time.Second, "all know that node 7 serves no clients", func() bool {
 			return !slices.ContainsFunc(w.nodes, func(m *member) bool {
-				return m.View().Endpoint(target(8).ID).RPCReady()
+				return m.Snapshot().Endpoint(target(8).ID).RPCReady()
 			})
 		})
 		w.stop(20)
@@ -147,7 +147,7 @@ func TestRestart(t *testing.T) {
 		w.nodes[2].Set(LocalState{Status: "NORMAL,2", RPCReady: false})
 		w.run(3 * time.Second)
 		for i := range 2 {
-			e := w.nodes[i].View().Endpoint(target(3).ID)
+			e := w.nodes[i].Snapshot().Endpoint(target(3).ID)
 			if e.Generation != wallAt+11 || e.RPCReady() || !e.Alive() {
 				t.Errorf("node %d sees %+v", i, e)
 			}
@@ -279,7 +279,7 @@ func TestNoMembersByGossip(t *testing.T) {
 		w.mu.Unlock()
 		w.run(20 * time.Second) // node 3 goes on talking, and does not know
 		for i := range 3 {
-			if v := w.nodes[i].View(); v.Endpoint(target(4).ID) != nil || v.Alive(target(4).ID) || v.Len() != 3 {
+			if v := w.nodes[i].Snapshot(); v.Endpoint(target(4).ID) != nil || v.Alive(target(4).ID) || v.Len() != 3 {
 				t.Errorf("node %d still knows the removed node", i)
 			}
 			if len(w.nodes[i].Stats().Nodes) != 3 {
@@ -312,7 +312,7 @@ func TestFalseClaimsAreIgnored(t *testing.T) {
 		lie(delta{id: target(2).ID, generation: wallAt, heartbeat: numberMax,
 			values: []value{{KeyRPCReady, numberMax, "false"}}})
 		w.until(10*time.Second, "the truth", func() bool {
-			a := w.nodes[0].View()
+			a := w.nodes[0].Snapshot()
 			return a.Endpoint(target(3).ID).Generation == wallAt+GenerationAhead-9 &&
 				a.Endpoint(target(2).ID).RPCReady()
 		})
@@ -375,7 +375,7 @@ func TestStop(t *testing.T) {
 		}
 		w.nodes[2].Start()
 		w.until(3*time.Second, "all up again", func() bool { return w.allSee(upTo(3)...) })
-		if e := w.nodes[0].View().Endpoint(w.nodes[2].self.ID); !e.RPCReady() {
+		if e := w.nodes[0].Snapshot().Endpoint(w.nodes[2].self.ID); !e.RPCReady() {
 			t.Error("the node does not say any more that it serves clients")
 		}
 		w.run(time.Minute)

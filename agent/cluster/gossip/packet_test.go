@@ -130,7 +130,7 @@ func FuzzPacket(f *testing.F) {
 					n, valuesMax, GenerationAhead)
 			}
 		}
-		c.newView()
+		c.newSnapshot()
 	})
 }
 

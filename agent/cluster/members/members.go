@@ -47,7 +47,7 @@ func (d *Directory) Alive(id helenus.HostID) bool { return id == d.Self() || d.o
 
 // Impaired reports whether a node has announced a problem that keeps it from working as a replica.
 func (d *Directory) Impaired(id helenus.HostID) bool {
-	e := d.opts.Gossip.View().Endpoint(id)
+	e := d.opts.Gossip.Snapshot().Endpoint(id)
 	return e != nil && e.Impaired()
 }
 
@@ -164,7 +164,7 @@ func (d *Directory) Behind(from helenus.HostID, e meta.Epoch) {
 // SchemaVersion returns the schema version that a live node advertises in gossip, if it is known. The last version of a
 // node that is down would keep the drivers that compare all peers waiting for schema agreement.
 func (d *Directory) SchemaVersion(id helenus.HostID) ([16]byte, bool) {
-	e := d.opts.Gossip.View().Endpoint(id)
+	e := d.opts.Gossip.Snapshot().Endpoint(id)
 	if e == nil || !e.Alive() {
 		return [16]byte{}, false
 	}
@@ -175,7 +175,7 @@ func (d *Directory) SchemaVersion(id helenus.HostID) ([16]byte, bool) {
 // NodesForClients returns the members of s, with the addresses that the live ones announce in gossip. A node that has
 // restarted at a new address serves clients even while the metadata cannot record that, and drivers must find it.
 func (d *Directory) NodesForClients(s *meta.State) []*meta.Node {
-	view := d.opts.Gossip.View()
+	view := d.opts.Gossip.Snapshot()
 	return s.NodesAt(func(id helenus.HostID) (broadcast, native helenus.Endpoint, ok bool) {
 		e := view.Endpoint(id)
 		if e == nil || !e.Alive() {
@@ -188,7 +188,7 @@ func (d *Directory) NodesForClients(s *meta.State) []*meta.Node {
 
 // Serving implements server.Peers.
 func (d *Directory) Serving(id helenus.HostID) (start int64) {
-	e := d.opts.Gossip.View().Endpoint(id)
+	e := d.opts.Gossip.Snapshot().Endpoint(id)
 	if e == nil || !e.Alive() || !e.RPCReady() {
 		return 0
 	}
@@ -207,7 +207,7 @@ func (d *Directory) AwaitPeers(ctx context.Context) {
 	defer timeout.Stop()
 	for !d.waited.Load() {
 		changed := d.opts.Gossip.Changed()
-		view := d.opts.Gossip.View()
+		view := d.opts.Gossip.Snapshot()
 		if !slices.ContainsFunc(Peers(d.State(), d.Self()), func(t wire.Target) bool {
 			e := view.Endpoint(t.ID)
 			return e == nil || e.Liveness == gossip.Unknown
@@ -262,7 +262,7 @@ func (d *Directory) Following() Following { return Following{d} }
 
 // Alive implements meta.Liveness.
 func (f Following) Alive(id helenus.HostID) bool {
-	e := f.opts.Gossip.View().Endpoint(id)
+	e := f.opts.Gossip.Snapshot().Endpoint(id)
 	if e == nil || e.AppliedEpoch() >= f.State().Epoch {
 		return f.Directory.Alive(id)
 	}

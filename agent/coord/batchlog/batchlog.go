@@ -37,8 +37,8 @@ type Cluster interface {
 	Alive(*ring.Node) bool
 	// Call sends a request to another node.
 	Call(*ring.Node, *wire.Call)
-	// NoteStale fetches newer metadata than planned if a node has rejected a request with replica.ReasonStale.
-	NoteStale(reason uint16, from *ring.Node, planned *meta.State)
+	// NoteOutdated fetches newer metadata than planned if a node has rejected a request with replica.ReasonOutdated.
+	NoteOutdated(reason uint16, from *ring.Node, planned *meta.State)
 	// WriteLate writes the updates of a replayed batch. It calls done once, with a nil error if every replica has
 	// either its updates or a durable hint. done must not start a write.
 	WriteLate(s *meta.State, updates [][]byte, began meta.WriteStart, done func(error))
@@ -94,7 +94,7 @@ var ErrNotStored = errors.New("batchlog: too few nodes have stored the batch")
 // EntryOwner is notified when an Entry has been stored.
 type EntryOwner interface {
 	// EntryDone is called exactly once, on a goroutine that may start writes. err is nil if enough nodes have stored
-	// the entry. Otherwise err has the reason replica.ReasonStale if a node has newer metadata, and is ErrNotStored
+	// the entry. Otherwise err has the reason replica.ReasonOutdated if a node has newer metadata, and is ErrNotStored
 	// in all other cases.
 	EntryDone(err error)
 }
@@ -115,7 +115,7 @@ type Entry struct {
 	askedOwn bool              // this node stands in for a second one; final once the owner has been notified
 	late     bool              // half the write timeout has passed
 	expired  bool              // all of it has passed
-	stale    error             // from a node that refused because the replicas have changed
+	outdated    error             // from a node that refused because the replicas have changed
 	full     []helenus.Failure // the nodes that refused because their disks are full
 	timer    *time.Timer
 }
@@ -250,7 +250,7 @@ func (n *batchlogNode) sendMutation(e meta.Epoch, mutation []byte, timeout time.
 // CallDone implements wire.CallOwner.
 func (n *batchlogNode) CallDone(call *wire.Call) {
 	if s := n.c.opts.States.State(); call.Err != nil && s.Epoch == n.message.Epoch {
-		n.c.cluster.NoteStale(replica.ReasonOf(call.Err), n.node, s)
+		n.c.cluster.NoteOutdated(replica.ReasonOf(call.Err), n.node, s)
 	}
 	if n.done != nil {
 		n.done(call.Err)
@@ -274,8 +274,8 @@ func (e *Entry) responded(from *ring.Node, err error) {
 	if err == nil {
 		e.stored++
 	}
-	if replica.ReasonOf(err) == replica.ReasonStale {
-		e.stale = err
+	if replica.ReasonOf(err) == replica.ReasonOutdated {
+		e.outdated = err
 	}
 	if replica.ReasonOf(err) == replica.ReasonDiskFull && from.Endpoint.IsValid() {
 		e.full = append(e.full, helenus.Failure{From: from.Endpoint, Reason: replica.ReasonDiskFull})
@@ -321,7 +321,7 @@ func (e *Entry) advanceLocked() {
 	case e.stored >= e.required:
 		e.finishLocked(nil)
 	case e.open == 0 || e.expired:
-		e.finishLocked(cmp.Or(e.stale, ErrNotStored))
+		e.finishLocked(cmp.Or(e.outdated, ErrNotStored))
 	default:
 		e.mu.Unlock()
 	}

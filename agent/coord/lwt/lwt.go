@@ -32,8 +32,8 @@ type Cluster interface {
 	SortByProximity([]*ring.Node)
 	// Call sends a request to a node, which may be this one.
 	Call(*ring.Node, *wire.Call)
-	// NoteStale starts to fetch newer metadata from a replica if reason is replica.ReasonStale.
-	NoteStale(reason uint16, from *ring.Node, planned *meta.State)
+	// NoteOutdated starts to fetch newer metadata from a replica if reason is replica.ReasonOutdated.
+	NoteOutdated(reason uint16, from *ring.Node, planned *meta.State)
 	// AwaitNewerState blocks until there is metadata newer than planned. It returns nil at the deadline or at shutdown.
 	AwaitNewerState(planned *meta.State, deadline time.Time) *meta.State
 	// Commit replicates a decided round like a plain write. done is called exactly once.

@@ -261,8 +261,8 @@ func (r *paxosRun) resetVotes() { r.received, r.failures = votes{}, nil }
 // noteFailure notes a replica's error and reports whether it means that the replicas have changed.
 func (r *paxosRun) noteFailure(v *paxosCall) (stale bool) {
 	reason := replica.ReasonOf(v.err)
-	r.c.cluster.NoteStale(reason, v.node, r.state)
-	if reason == replica.ReasonStale {
+	r.c.cluster.NoteOutdated(reason, v.node, r.state)
+	if reason == replica.ReasonOutdated {
 		return true
 	}
 	if !replica.IsNoResponse(reason) {

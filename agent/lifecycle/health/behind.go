@@ -46,7 +46,7 @@ func (m *Monitor) checkLag(l *lag) error {
 // if there are none. Comparing with them leaves the clients a node to go to: a change that no node can apply stops
 // none.
 func (m *Monitor) peersEpoch() meta.Epoch {
-	view := m.opts.Gossip.View()
+	view := m.opts.Gossip.Snapshot()
 	stored := m.opts.Cluster.State()
 	var epochs []meta.Epoch
 	for _, n := range stored.Nodes {

@@ -138,7 +138,7 @@ func (m *Monitor) TroubleOf(id helenus.HostID) string {
 	if id == m.opts.Cluster.Self() {
 		return m.diskTrouble().String()
 	}
-	e := m.opts.Gossip.View().Endpoint(id)
+	e := m.opts.Gossip.Snapshot().Endpoint(id)
 	if e == nil {
 		return ""
 	}
@@ -151,7 +151,7 @@ func (m *Monitor) NoticeOf(id helenus.HostID) string {
 	if id == m.opts.Cluster.Self() {
 		return recovery.Notice(m.opts.Store)
 	}
-	e := m.opts.Gossip.View().Endpoint(id)
+	e := m.opts.Gossip.Snapshot().Endpoint(id)
 	if e == nil {
 		return ""
 	}

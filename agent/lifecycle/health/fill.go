@@ -19,7 +19,7 @@ type measuredFill struct {
 // DiskFillOf returns how full a node's data volumes were when it last advertised that, or nil. It reads no disk, so
 // that ctl status also works on a node whose disk hangs.
 func (m *Monitor) DiskFillOf(id helenus.HostID) *report.DiskFill {
-	e := m.opts.Gossip.View().Endpoint(id)
+	e := m.opts.Gossip.Snapshot().Endpoint(id)
 	if e == nil {
 		return nil
 	}

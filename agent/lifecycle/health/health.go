@@ -178,7 +178,7 @@ func (m *Monitor) LoadOf(id helenus.HostID) (int64, bool) {
 	if id == m.opts.Cluster.Self() {
 		return m.LoadBytes(), true
 	}
-	if e := m.opts.Gossip.View().Endpoint(id); e != nil {
+	if e := m.opts.Gossip.Snapshot().Endpoint(id); e != nil {
 		return e.LoadBytes()
 	}
 	return 0, false

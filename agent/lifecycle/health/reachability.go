@@ -107,7 +107,7 @@ func (m *Monitor) checkReachability(running, blocked []helenus.HostID) error {
 		return nil
 	}
 	s := m.opts.Cluster.State()
-	view := m.opts.Gossip.View()
+	view := m.opts.Gossip.Snapshot()
 	var localBlocked []*meta.Node
 	local, serving := 0, false
 	for _, id := range running {

@@ -242,7 +242,7 @@ type Verdict struct {
 
 // Judge returns a Verdict for each live member that has gossiped its vitals. It sends no request.
 func (w *Watcher) Judge() map[helenus.HostID]Verdict {
-	view := w.opts.Gossip.View()
+	view := w.opts.Gossip.Snapshot()
 	places := map[helenus.Datacenter]map[helenus.HostID]*vitals{}
 	for _, n := range w.opts.States.State().Nodes {
 		var v *vitals

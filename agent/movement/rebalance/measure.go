@@ -424,19 +424,19 @@ func (re *Rebalancer) collect(
 	return parts, err
 }
 
-// viewRow is a measurement for system_views.ring_load.
-type viewRow struct {
+// ringLoadRow is a measurement for system_views.ring_load.
+type ringLoadRow struct {
 	text  string
 	taken time.Time
 }
 
 const viewRowAgeMax = 5 * time.Second
 
-// Views returns system_views.ring_load, through which ctl balance --contact reads the load. A query must not wait for
+// VirtualTables returns system_views.ring_load, through which ctl balance --contact reads the load. A query must not wait for
 // other nodes, so the first one starts a measurement and gets no row, and a later one takes the result.
-func (re *Rebalancer) Views() map[string]func() []system.Record {
+func (re *Rebalancer) VirtualTables() map[string]func() []system.Record {
 	return map[string]func() []system.Record{"system_views.ring_load": func() []system.Record {
-		if row := re.viewRow.Swap(nil); row != nil && time.Since(row.taken) < viewRowAgeMax {
+		if row := re.ringLoadRow.Swap(nil); row != nil && time.Since(row.taken) < viewRowAgeMax {
 			return []system.Record{{"key": "cluster", "json": row.text}}
 		}
 		if !re.viewWanted.Swap(true) {
@@ -449,7 +449,7 @@ func (re *Rebalancer) Views() map[string]func() []system.Record {
 	}}
 }
 
-func (re *Rebalancer) measureForView(ctx context.Context, _ *meta.State) error {
+func (re *Rebalancer) measureForTable(ctx context.Context, _ *meta.State) error {
 	if !re.viewWanted.Load() {
 		return nil
 	}
@@ -463,6 +463,6 @@ func (re *Rebalancer) measureForView(ctx context.Context, _ *meta.State) error {
 		load = &report.RingLoad{Problem: err.Error()}
 	}
 	text, err := json.Marshal(load)
-	re.viewRow.Store(&viewRow{string(text), time.Now()})
+	re.ringLoadRow.Store(&ringLoadRow{string(text), time.Now()})
 	return err
 }

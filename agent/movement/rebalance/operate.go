@@ -37,7 +37,7 @@ func (re *Rebalancer) begin(ctx context.Context, r report.BalanceRequest) (repor
 
 	run := report.Balancing{Request: r}
 	var steps []balance.Step
-	v, err := re.view(ctx, goal)
+	v, err := re.situation(ctx, goal)
 	if err == nil {
 		if err := live.CheckGoal(goal); err != nil {
 			return report.Balancing{}, err

@@ -18,15 +18,15 @@ import (
 // nextMax limits the planned moves that a run keeps in the metadata. It plans again when it has made them.
 const nextMax = 200
 
-// view is the ring as it is now, with a complete goal.
-type view struct {
+// situation is the ring as it is now, with a complete goal.
+type situation struct {
 	ring *balance.Ring
 	goal balance.Goal
 	load *report.RingLoad
 }
 
-func (re *Rebalancer) view(ctx context.Context, goal balance.Goal) (_ *view, err error) {
-	v := &view{goal: goal}
+func (re *Rebalancer) situation(ctx context.Context, goal balance.Goal) (_ *situation, err error) {
+	v := &situation{goal: goal}
 	if v.ring, err = live.Ring(ctx, re.opts.Node); err != nil {
 		return nil, err
 	}
@@ -47,29 +47,29 @@ func decodeGoal(r report.BalanceRequest) (goal balance.Goal, err error) {
 }
 
 // firstSteps checks the plan that a request has, or else makes one.
-func (v *view) firstSteps(r report.BalanceRequest) ([]balance.Step, error) {
+func (si *situation) firstSteps(r report.BalanceRequest) ([]balance.Step, error) {
 	if len(r.Moves) > 0 {
-		if steps := v.resume(r.Moves); len(steps) > 0 {
+		if steps := si.resume(r.Moves); len(steps) > 0 {
 			return steps, nil
 		}
 		// The plan comes from an earlier measurement. If only noise sets the two apart, the run has nothing to do.
-		if e, err := v.evenness(); err != nil || e.isSufficient {
+		if e, err := si.evenness(); err != nil || e.isSufficient {
 			return nil, err
 		}
 		return nil, errors.New("the plan is no longer possible, or no longer helps; make a new one")
 	}
-	p, err := planner.MakePlan(v.ring, v.goal)
+	p, err := planner.MakePlan(si.ring, si.goal)
 	if err != nil {
 		return nil, err
 	}
-	if planner.IsUnreachable(v.ring, p) {
+	if planner.IsUnreachable(si.ring, p) {
 		return nil, &balance.Impossible{Reason: strings.Join(p.Warnings, "; ")}
 	}
 	return p.Steps, nil
 }
 
 // prepare gives a run its first plan, and fixes its goal.
-func (re *Rebalancer) prepare(v *view, run *report.Balancing, steps []balance.Step) error {
+func (re *Rebalancer) prepare(v *situation, run *report.Balancing, steps []balance.Step) error {
 	run.Request.Moves = nil
 	goal, err := json.Marshal(v.goal)
 	run.State, run.Started = report.BalanceRunning, re.opts.Now().UTC().Truncate(time.Second)
@@ -82,26 +82,26 @@ func (re *Rebalancer) prepare(v *view, run *report.Balancing, steps []balance.St
 
 // remember returns the moves to keep for later. Each measurement gives a slightly different plan, and a run that
 // switched between them would stream much in vain.
-func (v *view) remember(steps []balance.Step) []report.PlannedMove {
-	return live.PlannedMoves(v.ring, steps[:min(len(steps), nextMax)])
+func (si *situation) remember(steps []balance.Step) []report.PlannedMove {
+	return live.PlannedMoves(si.ring, steps[:min(len(steps), nextMax)])
 }
 
 // resume returns the steps for planned moves, or nil if those are no longer possible or useful.
-func (v *view) resume(moves []report.PlannedMove) []balance.Step {
+func (si *situation) resume(moves []report.PlannedMove) []balance.Step {
 	var steps []balance.Step
 	for _, m := range moves {
 		steps = append(steps, balance.Step{Op: balance.OpMoveToken, Node: m.Node, From: m.From, To: m.To})
 	}
-	return planner.Resume(v.ring, v.goal, steps)
+	return planner.Resume(si.ring, si.goal, steps)
 }
 
-// viewFor measures the ring for the next move of a run.
-func (re *Rebalancer) viewFor(ctx context.Context, run *report.Balancing) (*view, error) {
+// situationFor measures the ring for the next move of a run.
+func (re *Rebalancer) situationFor(ctx context.Context, run *report.Balancing) (*situation, error) {
 	goal, err := decodeGoal(run.Request)
 	if err != nil {
 		return nil, err
 	}
-	v, err := re.view(ctx, goal)
+	v, err := re.situation(ctx, goal)
 	if err == nil && goal.By != "" && v.goal.By != goal.By {
 		err = fmt.Errorf("there is no longer enough data to balance by %s", goal.By)
 	}
@@ -109,29 +109,29 @@ func (re *Rebalancer) viewFor(ctx context.Context, run *report.Balancing) (*view
 }
 
 // remaining returns the steps that a run has left: those of its plan while they still help, or else a new plan's.
-func (v *view) remaining(run *report.Balancing) ([]balance.Step, error) {
-	goal := v.goal
+func (si *situation) remaining(run *report.Balancing) ([]balance.Step, error) {
+	goal := si.goal
 	if goal.MovesMax > 0 {
 		if goal.MovesMax -= run.Moves; goal.MovesMax <= 0 {
 			return nil, nil
 		}
 	}
-	steps := v.resume(run.Next)
+	steps := si.resume(run.Next)
 	if len(steps) > 0 && goal.BytesMax != "" && float64(run.Bytes)+steps[0].Bytes.Float() > goal.BytesMax.Float() {
 		return nil, nil
 	}
 	if len(steps) > 0 || goal.BytesMax != "" { // a budget, which every automatic run has, is for one plan
 		return steps, nil
 	}
-	if e, err := v.evenness(); err != nil || e.isSufficient {
+	if e, err := si.evenness(); err != nil || e.isSufficient {
 		return nil, err
 	}
-	p, err := planner.MakePlan(v.ring, goal)
+	p, err := planner.MakePlan(si.ring, goal)
 	if err != nil {
 		return nil, err
 	}
 	// Nobody can be asked about a plan that misses its goal, so it only replaces moves that the run began with.
-	if planner.MissesGoal(v.ring, p) && run.Moves >= run.Planned {
+	if planner.MissesGoal(si.ring, p) && run.Moves >= run.Planned {
 		return nil, nil
 	}
 	return p.Steps, nil
@@ -147,27 +147,27 @@ type evenness struct {
 }
 
 // evenness returns the zero value for token shares, which are exact.
-func (v *view) evenness() (e evenness, _ error) {
-	if !v.ring.Sampled() {
+func (si *situation) evenness() (e evenness, _ error) {
+	if !si.ring.Sampled() {
 		return e, nil
 	}
-	deviations, err := live.Deviations(v.ring, v.goal)
+	deviations, err := live.Deviations(si.ring, si.goal)
 	if err != nil {
 		return e, err
 	}
-	if e.resolution, err = live.Resolution(v.ring, v.load, v.goal.By); err != nil {
+	if e.resolution, err = live.Resolution(si.ring, si.load, si.goal.By); err != nil {
 		return e, err
 	}
-	e.worst = math.Abs(deviations[live.Farthest(v.ring, deviations)])
-	e.tolerance, _ = v.goal.Tolerance.Rat().Float64()
+	e.worst = math.Abs(deviations[live.Farthest(si.ring, deviations)])
+	e.tolerance, _ = si.goal.Tolerance.Rat().Float64()
 	e.isSufficient = e.worst <= e.tolerance+e.resolution
 	return e, nil
 }
 
 // withDown adds the nodes that are down to the reason why nothing more moves.
-func (v *view) withDown(reason string) string {
-	down := v.ring.Down()
-	if len(down) == 0 || !v.ring.Sampled() {
+func (si *situation) withDown(reason string) string {
+	down := si.ring.Down()
+	if len(down) == 0 || !si.ring.Sampled() {
 		return reason
 	}
 	if reason != "" {
@@ -177,29 +177,29 @@ func (v *view) withDown(reason string) string {
 }
 
 // verdict judges the actual load of the nodes. It is empty if the run has balanced token shares.
-func (v *view) verdict() string {
-	if e, _ := v.evenness(); e.isSufficient && e.worst > e.tolerance { // planning has reported any error
+func (si *situation) verdict() string {
+	if e, _ := si.evenness(); e.isSufficient && e.worst > e.tolerance { // planning has reported any error
 		return fmt.Sprintf("all token ranges are within %.1f%% of their share of %s, which meets the tolerance as far "+
-			"as can be measured: the figures are uncertain by %.1f%%", 100*e.worst, v.goal.By, 100*e.resolution)
+			"as can be measured: the figures are uncertain by %.1f%%", 100*e.worst, si.goal.By, 100*e.resolution)
 	}
-	loads, err := live.Explain(v.ring, v.load, v.goal)
-	if err == nil && len(loads.Nodes) == 0 && v.goal.By == balance.MeasureTraffic {
+	loads, err := live.Explain(si.ring, si.load, si.goal)
+	if err == nil && len(loads.Nodes) == 0 && si.goal.By == balance.MeasureTraffic {
 		return "too few requests have arrived since the last move to judge it; see ctl balance show --by traffic"
 	}
 	return loads.RunResult()
 }
 
 // describe returns the move for a step, given the current deviations.
-func (v *view) describe(s *balance.Step, before map[string]float64) (report.BalanceMove, error) {
-	m := report.BalanceMove{Node: s.Node, Host: v.ring.Nodes[v.ring.NodeIndex(s.Node)].HostID, From: s.From, To: s.To}
-	if v.ring.Measured() { // otherwise the amounts are numbers of tokens
+func (si *situation) describe(s *balance.Step, before map[string]float64) (report.BalanceMove, error) {
+	m := report.BalanceMove{Node: s.Node, Host: si.ring.Nodes[si.ring.NodeIndex(s.Node)].HostID, From: s.From, To: s.To}
+	if si.ring.Measured() { // otherwise the amounts are numbers of tokens
 		m.Bytes = int64(s.Bytes.Float())
 	}
-	moved, err := balance.Apply(v.ring, &v.goal, s)
-	if err != nil || !v.ring.Sampled() {
+	moved, err := balance.Apply(si.ring, &si.goal, s)
+	if err != nil || !si.ring.Sampled() {
 		return m, err
 	}
-	changes, err := live.Deviations(moved, v.goal)
+	changes, err := live.Deviations(moved, si.goal)
 	for id := range changes {
 		changes[id] -= before[id]
 	}

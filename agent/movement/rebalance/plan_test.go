@@ -53,7 +53,7 @@ func TestSkewNamesFullestNode(t *testing.T) {
 	for _, i := range emptiest {
 		c.data[i].Amount *= 0.4
 	}
-	v, err := c.view(t.Context(), balance.Goal{})
+	v, err := c.situation(t.Context(), balance.Goal{})
 	c.must(err)
 	skew, err := c.findSkew(c.state, v, nil)
 	if err != nil || skew == nil || skew.Ratio < 1 {
@@ -62,10 +62,10 @@ func TestSkewNamesFullestNode(t *testing.T) {
 }
 
 // viewOfSizes returns an exact measurement of nodes that store so many GB.
-func viewOfSizes(sizes ...int64) *view {
+func viewOfSizes(sizes ...int64) *situation {
 	r, _ := balance.NewRing(balance.Murmur3)
 	r.Loads = []balance.Load{{Name: "ks", DC: "dc", Factor: 1}}
-	v := &view{ring: r, goal: balance.Goal{By: balance.MeasureBytes, Tolerance: "0.1"}, load: &report.RingLoad{}}
+	v := &situation{ring: r, goal: balance.Goal{By: balance.MeasureBytes, Tolerance: "0.1"}, load: &report.RingLoad{}}
 	for i, size := range sizes {
 		id, at := fmt.Sprint("n", i), balance.At(uint64(i+1)<<60)
 		r.Nodes = append(r.Nodes, balance.Node{ID: id, HostID: id, DC: "dc", Rack: "r", Tokens: []balance.Position{at}})

@@ -77,8 +77,8 @@ type Rebalancer struct {
 	postponed postponedMove
 	rateEpoch meta.Epoch // see restartRate
 
-	// See Views.
-	viewRow    atomic.Pointer[viewRow]
+	// See VirtualTables.
+	ringLoadRow    atomic.Pointer[ringLoadRow]
 	viewWanted atomic.Bool
 	viewWake   chan struct{}
 }
@@ -128,7 +128,7 @@ func (re *Rebalancer) Controllers() []job.Controller {
 			Idle: func(s *meta.State) bool { return !isAbortWaiting(s) }},
 		{Kind: goalKind, OnLeader: re.watch, Interval: watchPoll, Idle: isUnwatched},
 		{Kind: "balance_rate", OnNode: re.restartRate},
-		{Kind: "balance_view", OnNode: re.measureForView, Wake: re.viewWake},
+		{Kind: "balance_view", OnNode: re.measureForTable, Wake: re.viewWake},
 	}
 }
 
@@ -352,7 +352,7 @@ func (re *Rebalancer) recordEffect(ctx context.Context, deviations map[string]fl
 
 // plan returns the next move with all that remain. The move is nil if there is none.
 func (re *Rebalancer) plan(
-	ctx context.Context, v *view, run *report.Balancing,
+	ctx context.Context, v *situation, run *report.Balancing,
 ) (*report.BalanceMove, []report.PlannedMove, error) {
 	var steps []balance.Step
 	deviations, err := live.Deviations(v.ring, v.goal)
@@ -373,7 +373,7 @@ func (re *Rebalancer) plan(
 func (re *Rebalancer) next(ctx context.Context, s *meta.State, run *report.Balancing) error {
 	var step *report.BalanceMove
 	var remaining []report.PlannedMove
-	v, err := re.viewFor(ctx, run)
+	v, err := re.situationFor(ctx, run)
 	if err == nil {
 		step, remaining, err = re.plan(ctx, v, run)
 	}

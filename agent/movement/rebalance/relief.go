@@ -48,21 +48,21 @@ func (re *Rebalancer) relief(ctx context.Context, _ report.Empty) (report.Relief
 }
 
 // staysMeasurable reports whether a run still has enough data per node to balance bytes after some nodes have joined.
-func (v *view) staysMeasurable(joins int) bool {
+func (si *situation) staysMeasurable(joins int) bool {
 	var bytes int64
-	for _, n := range v.load.Nodes {
+	for _, n := range si.load.Nodes {
 		bytes += n.Bytes
 	}
-	return bytes/int64(len(v.load.Nodes)+joins) >= v.load.Goal.WithDefaults().BytesMin
+	return bytes/int64(len(si.load.Nodes)+joins) >= si.load.Goal.WithDefaults().BytesMin
 }
 
 // viewWithoutTokens measures the ring for a report that has no tokens, and that any caller may therefore read. See
 // checkCaller.
-func (re *Rebalancer) viewWithoutTokens(ctx context.Context, goal balance.Goal) (*view, error) {
+func (re *Rebalancer) viewWithoutTokens(ctx context.Context, goal balance.Goal) (*situation, error) {
 	reader := operation.CallerOf(ctx)
 	reader.Level = operation.Administer
 
-	v, err := re.view(operation.WithCaller(ctx, reader), goal)
+	v, err := re.situation(operation.WithCaller(ctx, reader), goal)
 	if err != nil {
 		return nil, report.Errorf(report.Conflict, "%v", err)
 	}

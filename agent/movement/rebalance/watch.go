@@ -67,7 +67,7 @@ func (re *Rebalancer) watch(ctx context.Context, s *meta.State) error {
 	re.watched.measured = now
 
 	seen := report.BalanceWatch{Measured: before.Measured, Skew: before.Skew}
-	v, err := re.view(ctx, balance.Goal{})
+	v, err := re.situation(ctx, balance.Goal{})
 	if err == nil {
 		seen.Measured = v.ring.Sampled()
 		seen.Skew, err = re.findSkew(s, v, before.Skew)
@@ -105,7 +105,7 @@ func mostSkewed(r *balance.Ring, deviations map[string]float64, tolerance float6
 
 // findSkew returns the most skewed node, or nil if all nodes are close enough to balance. The skew counts as continuing
 // if the node of the previous skew, or a node in watchState.skewed, still deviates too far in the same direction.
-func (re *Rebalancer) findSkew(s *meta.State, v *view, previous *report.Skew) (*report.Skew, error) {
+func (re *Rebalancer) findSkew(s *meta.State, v *situation, previous *report.Skew) (*report.Skew, error) {
 	if !v.ring.Sampled() {
 		return nil, nil
 	}
@@ -162,7 +162,7 @@ func (re *Rebalancer) findSkew(s *meta.State, v *view, previous *report.Skew) (*
 }
 
 // startAutomatic starts a run to correct a skew, which may be nil, or returns the reason why it does not start one.
-func (re *Rebalancer) startAutomatic(ctx context.Context, s *meta.State, v *view, skew *report.Skew) error {
+func (re *Rebalancer) startAutomatic(ctx context.Context, s *meta.State, v *situation, skew *report.Skew) error {
 	if !v.ring.Sampled() {
 		return errors.New("there is too little data to measure")
 	}
@@ -217,24 +217,24 @@ var (
 )
 
 // planAutomatic limits v.goal to one day's work, and returns the steps for it.
-func (v *view) planAutomatic(goal report.BalanceGoal) ([]balance.Step, error) {
+func (si *situation) planAutomatic(goal report.BalanceGoal) ([]balance.Step, error) {
 	var stored int64
-	for _, n := range v.load.Nodes {
+	for _, n := range si.load.Nodes {
 		stored += n.Bytes
 	}
-	unlimited := v.goal
-	g := &v.goal
+	unlimited := si.goal
+	g := &si.goal
 	g.Tolerance = balance.DecimalOf(triggerPart * goal.Tolerance)
 	g.BytesMax = balance.Amount(fmt.Sprint(cmp.Or(goal.BudgetBytes, stored/10)))
 	g.WrittenMax = balance.Amount(fmt.Sprint(cmp.Or(goal.BudgetBytes, stored)))
 	g.OneWay, g.MovesMax = true, nextMax
-	p, err := planner.MakePlan(v.ring, v.goal)
+	p, err := planner.MakePlan(si.ring, si.goal)
 	if err != nil {
 		return nil, err
 	}
 	// A plan may fall short because of its budget, but only if later days can finish the work.
 	if p.Ownership.Stats.After.Worst > goal.Tolerance {
-		reachable, err := measured.IsReachable(v.ring, unlimited)
+		reachable, err := measured.IsReachable(si.ring, unlimited)
 		if err != nil || !reachable {
 			return nil, cmp.Or(err, errUnreachable)
 		}

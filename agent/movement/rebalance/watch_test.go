@@ -367,7 +367,7 @@ func TestReportsOfLargeCluster(t *testing.T) {
 	for _, n := range c.state.Nodes {
 		sum += size(c.report(n.HostID.String()))
 	}
-	v, err := c.view(t.Context(), balance.Goal{})
+	v, err := c.situation(t.Context(), balance.Goal{})
 	c.must(err)
 	t.Logf("the reports have %d bytes, and %d when merged", sum, size(v.load))
 	if max(sum, size(v.load)) > 4<<20 {

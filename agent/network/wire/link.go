@@ -164,9 +164,9 @@ const (
 	callBytes = 256
 	// chargeBytes is the minimum charge, so that several calls share one update of the budgets.
 	chargeBytes = 16 << 10
-	// staleAfter is how long frames may be queued before the timeouts in their headers must be reduced by the time
+	// adjustAfter is how long frames may be queued before the timeouts in their headers must be reduced by the time
 	// spent in the queue.
-	staleAfter = 2 * time.Millisecond
+	adjustAfter = 2 * time.Millisecond
 )
 
 // call queues a call, or fails it. It returns false if the link is gone and the call was not handled.
@@ -314,7 +314,7 @@ func (l *link) errorOf(err error) *Error {
 // their headers and drops the requests that have timed out.
 func (l *link) takeLocked(now time.Duration) []byte {
 	b := l.out
-	if now-l.outSince > staleAfter {
+	if now-l.outSince > adjustAfter {
 		b = l.sweepLocked(b, now)
 	}
 	l.out = l.spare[:0]

@@ -125,7 +125,7 @@ func rangesOf(p token.Partitioner, sectors []int) (ranges []token.Range) {
 func (s *Scheduler) noteDamage(sectors map[string][]int) (changed bool) {
 	before := s.damaged
 	s.damaged = map[schema.TableID][]token.Range{}
-	v := s.view()
+	v := s.version()
 	for _, t := range v.tables {
 		if len(sectors) == 0 {
 			break
@@ -142,7 +142,7 @@ func (s *Scheduler) noteDamage(sectors map[string][]int) (changed bool) {
 func (s *Scheduler) notePressure(names map[string]bool) (news bool) {
 	before := s.underPressure
 	s.underPressure = map[schema.TableID]bool{}
-	for _, t := range s.view().tables {
+	for _, t := range s.version().tables {
 		if len(names) == 0 || !names[t.QualifiedName()] {
 			continue
 		}
@@ -190,9 +190,9 @@ func (s *Scheduler) readiness(ctx context.Context, _ report.Empty) (report.Repai
 func (s *Scheduler) clearMissed() {
 	missed := s.opts.Host.Missed()
 	if len(missed) == 0 {
-		return // avoid building a view, which visits every range of every table
+		return // avoid building a version, which visits every range of every table
 	}
-	v := s.view()
+	v := s.version()
 	if s.cleared == v {
 		return
 	}
@@ -210,7 +210,7 @@ func (s *Scheduler) clearMissed() {
 
 // oldestRepairs returns the oldest repair time of a node's ranges of each table, and under the zero ID that of all
 // tables. The time is zero if some range was never repaired.
-func (v *view) oldestRepairs(host helenus.HostID) map[schema.TableID]time.Time {
+func (v *version) oldestRepairs(host helenus.HostID) map[schema.TableID]time.Time {
 	out := map[schema.TableID]time.Time{}
 	for table, at := range v.base.OldestRepairs(host) {
 		out[v.tables[table].ID] = at

@@ -101,7 +101,7 @@ func TestPlanningOfLargeCluster(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		step("the view of a new ring", func() { s.view() })
+		step("the view of a new ring", func() { s.version() })
 		step("the first plan", lead)
 		if n := len(c.State().Repairs); n < 10 || len(c.State().Repairs[0].Tables) != 550 {
 			t.Fatalf("%d repairs have begun, want at least 10 of all tables", n)

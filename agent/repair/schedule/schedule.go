@@ -113,7 +113,7 @@ type Options struct {
 // Scheduler starts repairs while this node is the leader, and coordinates those that the leader assigns to it.
 type Scheduler struct {
 	opts   Options
-	latest atomic.Pointer[view]
+	latest atomic.Pointer[version]
 
 	mu       checked.Mutex
 	finished []ended       // sessions that have ended but have not been passed to settle yet; guarded by mu
@@ -131,8 +131,8 @@ type Scheduler struct {
 	asked         time.Time                        // the last pollNodes
 	wake          time.Time                        // when to plan again if nothing happens
 	seen          time.Time                        // the time of the last step
-	planned       *view                            // the view that was last planned with
-	cleared       *view                            // the view that clearMissed last processed
+	planned       *version                            // the version that was last planned with
+	cleared       *version                            // the version that clearMissed last processed
 	work          sync.WaitGroup
 }
 
@@ -249,7 +249,7 @@ func (s *Scheduler) progressOf(e ended) plan.Outcome {
 
 // lead is the leader's step. It plans only if something has changed or the planner's wake-up time has come.
 func (s *Scheduler) lead(ctx context.Context, _ *meta.State) error {
-	v := s.view()
+	v := s.version()
 	now := s.opts.Now()
 	if !v.state.Founded() {
 		return nil
@@ -314,7 +314,7 @@ func (s *Scheduler) trackLiveness(state *meta.State, now time.Time) (changed boo
 }
 
 // cluster returns the planner's input: v plus the current time, liveness and busy nodes.
-func (s *Scheduler) cluster(v *view, now time.Time) *plan.Cluster {
+func (s *Scheduler) cluster(v *version, now time.Time) *plan.Cluster {
 	c := v.base
 	c.Now = now
 	c.Nodes = map[helenus.HostID]plan.Node{}
@@ -360,7 +360,7 @@ func replicasOf(state *meta.State, r *meta.Repair) (out []helenus.HostID) {
 // addLeaderState adds to c what only the leader knows: missed writes, overloaded nodes, tables under tombstone pressure
 // and its own sessions.
 func (s *Scheduler) addLeaderState(c *plan.Cluster) {
-	c.Tables = slices.Clone(c.Tables) // they belong to the view
+	c.Tables = slices.Clone(c.Tables) // they belong to the version
 	for i := range c.Tables {
 		c.Tables[i].TombstonePressure = s.underPressure[c.Tables[i].ID]
 		c.Tables[i].Damaged = s.damaged[c.Tables[i].ID]
@@ -382,7 +382,7 @@ func (s *Scheduler) addLeaderState(c *plan.Cluster) {
 }
 
 // begin records sessions in the metadata and starts each on its coordinating replica.
-func (s *Scheduler) begin(ctx context.Context, v *view, sessions []plan.Session) {
+func (s *Scheduler) begin(ctx context.Context, v *version, sessions []plan.Session) {
 	runs := make([]*run, len(sessions))
 	for i := range sessions {
 		runs[i] = &run{Session: sessions[i]}
@@ -445,7 +445,7 @@ var outcomes = map[plan.Outcome]string{
 }
 
 // request encodes a session for its coordinator.
-func request(v *view, session *run, epoch meta.Epoch) report.RepairTask {
+func request(v *version, session *run, epoch meta.Epoch) report.RepairTask {
 	r := report.RepairTask{LimitSeconds: int64(sessionLimit / time.Second)}
 	if session.repair != (meta.RepairID{}) {
 		r.Repair = session.repair.String()

@@ -362,7 +362,7 @@ func TestLeaderIsBusyOnlyAsReplica(t *testing.T) {
 		Tables: []schema.TableID{{1}}, Ranges: []token.Range{arc.Range}, Before: 1}}); err != nil {
 		t.Fatal(err)
 	}
-	if busy := leader.s.cluster(leader.s.view(), time.Now()).Busy; busy[leader.id] || len(busy) != 3 {
+	if busy := leader.s.cluster(leader.s.version(), time.Now()).Busy; busy[leader.id] || len(busy) != 3 {
 		t.Errorf("the busy nodes are %v, want %v", busy, hosts(arc.Replicas))
 	}
 }
@@ -379,7 +379,7 @@ func TestRunnerResolvesNamesInTheLeadersEpoch(t *testing.T) {
 		c.fails.Store(&note)
 		session := &run{repair: meta.RepairID{1},
 			Session: plan.Session{Tables: [][16]byte{{1}}, Ranges: []token.Range{token.Whole()}, Replicas: &plan.Set{}}}
-		task := request(runner.s.view(), session, c.State().Epoch+2)
+		task := request(runner.s.version(), session, c.State().Epoch+2)
 		runner.done.Go(func() { _, _ = runner.s.coordinate(t.Context(), task) })
 		synctest.Wait()
 		state, err := c.Commit(t.Context(), meta.Truncate{Table: schema.TableID{1}})

@@ -26,7 +26,7 @@ func (s *Scheduler) Handlers() operation.Handlers {
 }
 
 // wanted validates the names in a request, and returns a filter for the tables that it selects.
-func wanted(v *view, r report.TablesRequest) (func(*schema.Table) bool, error) {
+func wanted(v *version, r report.TablesRequest) (func(*schema.Table) bool, error) {
 	if r.Keyspace == "" {
 		return func(*schema.Table) bool { return true }, nil
 	}
@@ -46,7 +46,7 @@ func wanted(v *view, r report.TablesRequest) (func(*schema.Table) bool, error) {
 
 // observed returns the cluster as this node reports it. The leader does not plan with it, because it has a majority
 // whatever gossip says.
-func (s *Scheduler) observed(v *view) *plan.Cluster {
+func (s *Scheduler) observed(v *version) *plan.Cluster {
 	c := s.cluster(v, s.opts.Now())
 	if v.state.Founded() && !v.state.HasLiveMajority(s.opts.Members.Alive) {
 		c.PauseReason = "repairs wait for a majority of the metadata voters, except for ctl repair -local"
@@ -56,7 +56,7 @@ func (s *Scheduler) observed(v *view) *plan.Cluster {
 
 // status returns the running repairs and the age of each table's last repair.
 func (s *Scheduler) status(ctx context.Context, r report.TablesRequest) (report.RepairStatus, error) {
-	v := s.view()
+	v := s.version()
 	in, err := wanted(v, r)
 	if err != nil {
 		return report.RepairStatus{}, err
@@ -116,7 +116,7 @@ func tableOf(t *schema.Table, c *plan.Cluster, i int, r *plan.Review) report.Rep
 }
 
 // summary describes the repair state of the cluster in one line. It names the most overdue table, if any.
-func summary(v *view, c *plan.Cluster, reviews []plan.Review) string {
+func summary(v *version, c *plan.Cluster, reviews []plan.Review) string {
 	worst := -1
 	late := 0
 	never := 0
@@ -191,14 +191,14 @@ func span(d time.Duration) string {
 
 // Line returns the summary for ctl status, or "" if there is nothing to repair.
 func (s *Scheduler) Line() string {
-	v := s.view()
+	v := s.version()
 	c := s.observed(v)
 	return summary(v, c, c.Review())
 }
 
 // prove lists each range with the time of its last successful repair.
 func (s *Scheduler) prove(_ context.Context, r report.RepairQuery) (report.RepairProofs, error) {
-	v := s.view()
+	v := s.version()
 	out := report.RepairProofs{Ranges: []report.RepairProof{}}
 	in, err := wanted(v, report.TablesRequest{Keyspace: r.Keyspace, Tables: r.Tables})
 	if err != nil {
@@ -261,7 +261,7 @@ func (s *Scheduler) Metrics() []metrics.Metric {
 			Kind:   metrics.GaugeKind,
 			Labels: []string{"keyspace", "table"},
 			Read: func(emit func(metrics.Value)) {
-				v := s.view()
+				v := s.version()
 				c := s.cluster(v, s.opts.Now())
 				for i, r := range c.Review() {
 					if r.Pieces > 0 {

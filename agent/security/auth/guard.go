@@ -47,7 +47,7 @@ type Guard struct {
 	gate     gate
 	verified passwordCache
 	changes  passwordChanges
-	view     atomic.Pointer[view]
+	view     atomic.Pointer[rightsCache]
 }
 
 // New returns a Guard.

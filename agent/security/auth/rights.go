@@ -18,8 +18,8 @@ type Rights struct {
 	datacenters, groups []string // see meta.Role
 }
 
-// view caches the Rights derived from one version of the roles.
-type view struct {
+// rightsCache caches the Rights derived from one version of the roles.
+type rightsCache struct {
 	roles  *meta.Roles
 	rights sync.Map // *Rights by name
 }
@@ -28,7 +28,7 @@ type view struct {
 func (g *Guard) Rights(roles *meta.Roles, name string) *Rights {
 	v := g.view.Load()
 	if v == nil || v.roles != roles {
-		v = &view{roles: roles}
+		v = &rightsCache{roles: roles}
 		g.view.Store(v)
 	}
 	if r, ok := v.rights.Load(name); ok {

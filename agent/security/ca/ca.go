@@ -45,16 +45,16 @@ type Identity struct {
 	key      *nodeKey // nil if the node has none; constant once Start has returned
 	saved    saved    // the file as Open read it; Host is zero if there was none
 	securing bool     // see Start
-	view     atomic.Pointer[view]
+	version     atomic.Pointer[version]
 
-	mu     checked.Mutex // guards what follows, and serializes changes of view
+	mu     checked.Mutex // guards what follows, and serializes changes of version
 	host   helenus.HostID
 	cert   *tls.Certificate
-	certOf *view // the view that cert was issued under
+	certOf *version // the version that cert was issued under
 }
 
-// view is one version of the cluster's credentials, decrypted and indexed. It is immutable.
-type view struct {
+// version is one version of the cluster's credentials, decrypted and indexed. It is immutable.
+type version struct {
 	security *meta.Security // nil while an open cluster is being secured and has no CA yet
 	epoch    meta.Epoch     // of the metadata in which this version was first seen
 	hosts    map[meta.Fingerprint]helenus.HostID
@@ -73,12 +73,12 @@ func Open(opts Options) (*Identity, error) {
 	if id.saved, err = opts.Store.read(); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		opts.Log.Warn("cannot read the node's copy of the cluster credentials; using the metadata", "error", err)
 	}
-	id.view.Store(id.newView(id.saved.Security, id.saved.Epoch))
+	id.version.Store(id.newVersion(id.saved.Security, id.saved.Epoch))
 	return id, nil
 }
 
-func (id *Identity) newView(s *meta.Security, epoch meta.Epoch) *view {
-	v := &view{security: s, epoch: epoch, hosts: map[meta.Fingerprint]helenus.HostID{}}
+func (id *Identity) newVersion(s *meta.Security, epoch meta.Epoch) *version {
+	v := &version{security: s, epoch: epoch, hosts: map[meta.Fingerprint]helenus.HostID{}}
 	if s == nil {
 		return v
 	}
@@ -124,7 +124,7 @@ func (id *Identity) Start(host helenus.HostID, securing bool) (err error) {
 	id.mu.Lock()
 	id.host, id.securing = host, securing
 	id.mu.Unlock()
-	registered := id.view.Load().security.Node(host)
+	registered := id.version.Load().security.Node(host)
 	switch {
 	case securing && id.key == nil:
 		id.key, err = id.opts.Store.createKey()
@@ -145,8 +145,8 @@ func (id *Identity) Start(host helenus.HostID, securing bool) (err error) {
 func (id *Identity) Follow(s *meta.State) {
 	id.mu.Lock()
 	defer id.mu.Unlock()
-	if v := id.view.Load(); s.Security != nil && s.Security != v.security && s.Epoch >= v.epoch {
-		id.view.Store(id.newView(s.Security, s.Epoch))
+	if v := id.version.Load(); s.Security != nil && s.Security != v.security && s.Epoch >= v.epoch {
+		id.version.Store(id.newVersion(s.Security, s.Epoch))
 	}
 }
 
@@ -156,7 +156,7 @@ func (id *Identity) Follow(s *meta.State) {
 // The certificate's issuer and validity period do not matter. So neither a wrong clock nor a missed CA rotation can cut
 // a member off, and a stolen CA key cannot be used to pose as a member.
 func (id *Identity) Identify(c *x509.Certificate) (host helenus.HostID, revoked bool) {
-	v := id.view.Load()
+	v := id.version.Load()
 	host = v.hosts[pki.KeyFingerprint(c.PublicKey)]
 	return host, v.security.IsRevoked(host)
 }
@@ -164,7 +164,7 @@ func (id *Identity) Identify(c *x509.Certificate) (host helenus.HostID, revoked 
 // Issued reports whether c is a valid client certificate of this cluster: the cluster issued it, it has not expired,
 // and it has not been revoked.
 func (id *Identity) Issued(c *x509.Certificate) bool {
-	s := id.view.Load().security
+	s := id.version.Load().security
 	fingerprint := pki.Fingerprint(c.Raw)
 	return s != nil && id.opts.Now().Before(c.NotAfter) &&
 		slices.ContainsFunc(s.Clients,
@@ -174,7 +174,7 @@ func (id *Identity) Issued(c *x509.Certificate) bool {
 // Trusted returns the CA certificates that clients should trust, as PEM. During a rotation that is only the new CA,
 // because a client that kept trusting the previous one would defeat the rotation.
 func (id *Identity) Trusted() []byte {
-	s := id.view.Load().security
+	s := id.version.Load().security
 	if s == nil {
 		return nil
 	}
@@ -183,7 +183,7 @@ func (id *Identity) Trusted() []byte {
 
 // Expiry returns when the CA expires, or the zero time if there is none yet.
 func (id *Identity) Expiry() time.Time {
-	if s := id.view.Load().security; s != nil {
+	if s := id.version.Load().security; s != nil {
 		return pki.Expiry(s.Chain[0])
 	}
 	return time.Time{}
@@ -191,7 +191,7 @@ func (id *Identity) Expiry() time.Time {
 
 // GossipKey returns the current gossip key, or nil if the node does not have the cluster's secrets.
 func (id *Identity) GossipKey() []byte {
-	if s := id.view.Load().secrets; s != nil {
+	if s := id.version.Load().secrets; s != nil {
 		return s.gossipKey
 	}
 	return nil
@@ -211,7 +211,7 @@ const backdating = time.Hour
 func (id *Identity) Certificate() (*tls.Certificate, error) {
 	id.mu.Lock()
 	defer id.mu.Unlock()
-	v := id.view.Load()
+	v := id.version.Load()
 	now := id.opts.Now()
 	if id.cert != nil && id.certOf == v {
 		// The age is negative if the clock has been set back since.
@@ -235,7 +235,7 @@ func (id *Identity) Certificate() (*tls.Certificate, error) {
 
 // certify issues a certificate for the node key k, signed by the cluster's CA. If this node does not have the CA's
 // private key, the certificate is self-signed.
-func (k *nodeKey) certify(subject pki.Subject, v *view) (*tls.Certificate, error) {
+func (k *nodeKey) certify(subject pki.Subject, v *version) (*tls.Certificate, error) {
 	var leaf *x509.Certificate
 	var issuers [][]byte
 	var err error

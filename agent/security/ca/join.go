@@ -171,7 +171,7 @@ func (s *saved) servesAs(fresh saved) bool {
 func (a *Applicant) ask(
 	ctx context.Context, key *nodeKey, known *meta.Security, address string, token Token,
 ) (response joinResponse, err error) {
-	own, err := key.certify(pki.Subject{Name: "joining node", NotAfter: a.Now().Add(time.Hour)}, &view{})
+	own, err := key.certify(pki.Subject{Name: "joining node", NotAfter: a.Now().Add(time.Hour)}, &version{})
 	if err != nil {
 		return response, err
 	}

@@ -42,7 +42,7 @@ type Keeper struct {
 	stop context.CancelFunc
 
 	// Only the controller uses these.
-	written   *view                        // the last view in the Store
+	written   *version                        // the last version in the Store
 	departing map[helenus.HostID]time.Time // when this node, as leader, first saw each departing node
 }
 
@@ -78,7 +78,7 @@ func (keeper *Keeper) update(ctx context.Context, edit edit) (*meta.State, error
 	}
 	defer keeper.mu.Unlock()
 	for {
-		v := keeper.id.view.Load()
+		v := keeper.id.version.Load()
 		if v.secrets == nil {
 			return nil, report.Errorf(report.Overloaded, "this node does not have the cluster's CA yet; retry")
 		}
@@ -101,8 +101,8 @@ func (keeper *Keeper) update(ctx context.Context, edit edit) (*meta.State, error
 }
 
 // unlessConflict returns the error of a commit, or nil if the commit was refused because another node has changed the
-// credentials since view v. The caller may then retry. After any other error the change may have been committed.
-func (keeper *Keeper) unlessConflict(ctx context.Context, v *view, err error) error {
+// credentials since version v. The caller may then retry. After any other error the change may have been committed.
+func (keeper *Keeper) unlessConflict(ctx context.Context, v *version, err error) error {
 	var refusal *helenus.Error
 	if !errors.As(err, &refusal) || refusal.Code != helenus.CodeInvalid {
 		return err
@@ -112,7 +112,7 @@ func (keeper *Keeper) unlessConflict(ctx context.Context, v *view, err error) er
 	if _, late := meta.Await(
 		ctx,
 		keeper.opts.Metadata,
-		func(*meta.State) bool { return keeper.id.view.Load() != v },
+		func(*meta.State) bool { return keeper.id.version.Load() != v },
 	); late != nil {
 		return err
 	}
@@ -139,7 +139,7 @@ func (keeper *Keeper) maintain(ctx context.Context, state *meta.State) error {
 		return nil
 	}
 
-	v := keeper.id.view.Load()
+	v := keeper.id.version.Load()
 	own := keeper.id.key.public(keeper.opts.Self)
 	if v.security != nil && v != keeper.written {
 		if err := keeper.id.save(); err != nil {

@@ -49,10 +49,10 @@ func (keeper *Keeper) change(ctx context.Context, edit edit) (report.Empty, erro
 
 // security returns the current credentials, or the reason why there are none.
 func (keeper *Keeper) security() (*meta.Security, error) {
-	if keeper.id == nil || keeper.id.view.Load().security == nil {
+	if keeper.id == nil || keeper.id.version.Load().security == nil {
 		return nil, errNotManaged
 	}
-	return keeper.id.view.Load().security, nil
+	return keeper.id.version.Load().security, nil
 }
 
 func (keeper *Keeper) createToken(ctx context.Context, r report.JoinTokenRequest) (report.JoinToken, error) {

@@ -183,7 +183,7 @@ func (s Store) eraseKey() error {
 // no longer needed once the node is a member.
 func (id *Identity) save() error {
 	id.mu.Lock()
-	v := id.view.Load()
+	v := id.version.Load()
 	host := id.host
 	id.mu.Unlock()
 	return id.opts.Store.write(saved{Host: host, Security: v.security, Epoch: v.epoch, Settings: id.saved.Settings})

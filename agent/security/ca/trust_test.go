@@ -75,7 +75,7 @@ func TestRenewal(t *testing.T) {
 func TestSecretsStaySecret(t *testing.T) {
 	now := time.Now()
 	id := founder(t, nil, &now)
-	v := id.view.Load()
+	v := id.version.Load()
 	text, err := v.secrets.authority.PEM()
 	if err != nil {
 		t.Fatal(err)
@@ -155,7 +155,7 @@ func joinImpostor(t *testing.T, level meta.Level) error {
 	if err != nil {
 		t.Fatal(err)
 	}
-	stolen := removed.view.Load().security.Clone()
+	stolen := removed.version.Load().security.Clone()
 	near, far := net.Pipe()
 	go func() {
 		conn := tls.Server(far,

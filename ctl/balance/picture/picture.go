@@ -1,6 +1,6 @@
 // Package picture draws a token ring, and the effect of a plan on it, in a terminal or as SVG. ctl balance calls it.
 //
-// The main type is View, which holds the nodes with their tokens before and after the plan. A terminal shows up to 64
+// The main type is Scene, which holds the nodes with their tokens before and after the plan. A terminal shows up to 64
 // tokens as a circle, and more as one strip per rack.
 //
 // Throughout the package, a place is a position on the ring from 0 to 1, clockwise from the top, and a load is a node's
@@ -18,8 +18,8 @@ import (
 	"helenus/balance"
 )
 
-// View is the data from which a picture is drawn.
-type View struct {
+// Scene is the data from which a picture is drawn.
+type Scene struct {
 	DCs    []DC
 	Plan   bool // a plan is shown, so the After fields are set
 	ByRack bool // each rack is balanced as a separate ring
@@ -44,7 +44,7 @@ type DC struct {
 type Node struct {
 	Number        int
 	ID, Rack      string
-	RackIndex     int // index into View.Racks
+	RackIndex     int // index into Scene.Racks
 	Before, After []float64
 	LoadBefore    float64 // 0 if the node is not in the ring at that time
 	LoadAfter     float64
@@ -67,13 +67,13 @@ type Chord struct {
 	Title    string
 }
 
-// New builds the view of a ring and, unless p is nil, of a plan for it. own holds the nodes' shares, from the plan or
+// New builds the scene of a ring and, unless p is nil, of a plan for it. own holds the nodes' shares, from the plan or
 // from balance.Verify, and mode is the balancing mode with which they were computed. bytes formats amounts of data for
 // tooltips.
 func New(
 	r *balance.Ring, p *balance.Plan, own balance.Ownership, mode string, bytes func(balance.Amount) string,
-) *View {
-	v := &View{
+) *Scene {
+	v := &Scene{
 		Plan:   p != nil,
 		ByRack: mode == balance.ModeRack,
 		Arcs:   mode != balance.ModeReplicated,
@@ -91,14 +91,14 @@ func New(
 
 func spread(e balance.Evenness) Spread { return Spread{e.MaxOverMean, e.MinOverMean} }
 
-// builder makes a View.
+// builder makes a Scene.
 type builder struct {
-	v     *View
+	v     *Scene
 	ring  *balance.Ring
 	own   balance.Ownership
 	bytes func(balance.Amount) string
 	all   []draft
-	at    map[string][2]int // node ID to indexes into View.DCs and DC.Nodes
+	at    map[string][2]int // node ID to indexes into Scene.DCs and DC.Nodes
 }
 
 type draft struct {
@@ -366,8 +366,8 @@ func (d *DC) bins(n int, after bool, rack int) []float64 {
 
 // layers returns the rings to draw for a datacenter, as values for the rack parameter of DC.arcs. If racks are balanced
 // separately, there is one ring per rack. Otherwise the result is just -1, for a single ring with all racks.
-func (v *View) layers(d *DC) []int {
-	if !v.ByRack {
+func (sc *Scene) layers(d *DC) []int {
+	if !sc.ByRack {
 		return []int{-1}
 	}
 	var out []int
@@ -382,9 +382,9 @@ func (v *View) layers(d *DC) []int {
 
 // extremes is like DC.bins, but covers all layers of the datacenter. For each bin, it returns the load that is farthest
 // from 1 in any layer.
-func (v *View) extremes(d *DC, n int, after bool) []float64 {
+func (sc *Scene) extremes(d *DC, n int, after bool) []float64 {
 	out := make([]float64, n)
-	for _, rack := range v.layers(d) {
+	for _, rack := range sc.layers(d) {
 		for i, l := range d.bins(n, after, rack) {
 			if l != 0 && (out[i] == 0 || math.Abs(l-1) > math.Abs(out[i]-1)) {
 				out[i] = l

@@ -40,7 +40,7 @@ const svgStyle = `<style>
 // drawing accumulates SVG markup.
 type drawing struct {
 	strings.Builder
-	v *View
+	v *Scene
 }
 
 func (dr *drawing) put(format string, args ...any) { fmt.Fprintf(&dr.Builder, format, args...) }
@@ -63,11 +63,11 @@ func at(radius, place float64) string {
 }
 
 // SVG draws all datacenters side by side, as a self-contained document.
-func (v *View) SVG(title string) string {
-	w := &drawing{v: v}
-	perRow := min(len(v.DCs), 3)
-	rows := (len(v.DCs) + perRow - 1) / perRow
-	legendRows := (len(v.Racks) + 3) / 4
+func (sc *Scene) SVG(title string) string {
+	w := &drawing{v: sc}
+	perRow := min(len(sc.DCs), 3)
+	rows := (len(sc.DCs) + perRow - 1) / perRow
+	legendRows := (len(sc.Racks) + 3) / 4
 	width := panel * float64(perRow)
 	height := 70 + panel*float64(rows) + legendRow*float64(legendRows+2)
 
@@ -80,8 +80,8 @@ func (v *View) SVG(title string) string {
 	}
 
 	binned, bars := false, false
-	for i := range v.DCs {
-		d := &v.DCs[i]
+	for i := range sc.DCs {
+		d := &sc.DCs[i]
 		w.put(`<g transform="translate(%s %s)">`+"\n", num(panel*float64(i%perRow)), num(50+panel*float64(i/perRow)))
 		switch {
 		case d.hasVnodes():

@@ -23,27 +23,27 @@ const circleTokensMax = 64
 var rackColors = [...]int{33, 214, 36, 175, 117, 166, 227, 246}
 
 // Terminal draws all datacenters.
-func (v *View) Terminal(s Style) string {
+func (sc *Scene) Terminal(s Style) string {
 	if s.Width == 0 {
 		s.Width = 80
 	}
 	var out strings.Builder
 	circles, strips := false, false
-	for i := range v.DCs {
-		d := &v.DCs[i]
-		if len(v.DCs) > 1 {
+	for i := range sc.DCs {
+		d := &sc.DCs[i]
+		if len(sc.DCs) > 1 {
 			fmt.Fprintf(&out, "datacenter %s\n", d.Name)
 		}
 		if d.tokenCount() <= circleTokensMax {
-			out.WriteString(v.circle(d, s))
+			out.WriteString(sc.circle(d, s))
 			circles = true
 		} else {
-			out.WriteString(v.strips(d, s))
+			out.WriteString(sc.strips(d, s))
 			strips = true
 		}
 	}
 	if circles {
-		out.WriteString(v.legend(s))
+		out.WriteString(sc.legend(s))
 	}
 	if strips {
 		out.WriteString(heatLegend(s))
@@ -71,16 +71,16 @@ func (s Style) paint(color int, bold bool, text string) string {
 	return fmt.Sprintf("\x1b[%s38;5;%dm%s\x1b[0m", weight, color, text)
 }
 
-func (v *View) legend(s Style) string {
+func (sc *Scene) legend(s Style) string {
 	var parts []string
-	for i, name := range v.Racks {
+	for i, name := range sc.Racks {
 		if name == "" {
 			name = "(none)"
 		}
 		parts = append(parts, s.paint(rackColors[i%len(rackColors)], true, rackLetter(i))+" "+name)
 	}
 	line := "racks: " + strings.Join(parts, "  ") + "\n"
-	if v.Plan {
+	if sc.Plan {
 		line += "inner ring: now; outer ring: after the plan; *: moved; numbers refer to the node table\n"
 	}
 	return line
@@ -223,7 +223,7 @@ func ringRadius(tokens, width int) float64 {
 const labelWidth = 6
 
 // circle draws one datacenter. With a plan, the inner ring is the current state and the outer ring the result.
-func (v *View) circle(d *DC, s Style) string {
+func (sc *Scene) circle(d *DC, s Style) string {
 	radius := ringRadius(d.tokenCount(), s.Width)
 	cols := int(radius) + 2*labelWidth + 2
 	rows := int(radius/2) + 5
@@ -231,19 +231,19 @@ func (v *View) circle(d *DC, s Style) string {
 	cx := float64(cols) - 0.5
 	cy := float64(rows)*2 - 0.5
 	outer, inner := radius, radius*0.66
-	if v.Plan {
-		v.drawRing(c, d, false, cx, cy, inner, 1)
-		v.drawRing(c, d, true, cx, cy, outer, 2)
+	if sc.Plan {
+		sc.drawRing(c, d, false, cx, cy, inner, 1)
+		sc.drawRing(c, d, true, cx, cy, outer, 2)
 	} else {
-		v.drawRing(c, d, false, cx, cy, outer, 2)
+		sc.drawRing(c, d, false, cx, cy, outer, 2)
 	}
-	v.labels(c, d, cx, cy, outer)
-	v.middle(c, cols, rows)
+	sc.labels(c, d, cx, cy, outer)
+	sc.middle(c, cols, rows)
 	return c.String(s)
 }
 
 // drawRing draws the ranges of a datacenter as a circle whose line is thick dots wide, with a tick mark at every token.
-func (v *View) drawRing(c *canvas, d *DC, after bool, cx, cy, radius float64, thick int) {
+func (sc *Scene) drawRing(c *canvas, d *DC, after bool, cx, cy, radius float64, thick int) {
 	arcs := d.arcs(after, -1)
 	for _, a := range arcs {
 		n := &d.Nodes[a.node]
@@ -270,7 +270,7 @@ func (v *View) drawRing(c *canvas, d *DC, after bool, cx, cy, radius float64, th
 }
 
 // labels writes node numbers outside the ring. Moved nodes are placed first, in case space runs out.
-func (v *View) labels(c *canvas, d *DC, cx, cy, radius float64) {
+func (sc *Scene) labels(c *canvas, d *DC, cx, cy, radius float64) {
 	type label struct {
 		place float64
 		node  *Node
@@ -279,7 +279,7 @@ func (v *View) labels(c *canvas, d *DC, cx, cy, radius float64) {
 	for i := range d.Nodes {
 		n := &d.Nodes[i]
 		tokens := n.Before
-		if v.Plan {
+		if sc.Plan {
 			tokens = n.After
 		}
 		for _, t := range tokens {
@@ -314,11 +314,11 @@ func (v *View) labels(c *canvas, d *DC, cx, cy, radius float64) {
 }
 
 // middle writes the max/mean ratio in the center.
-func (v *View) middle(c *canvas, cols, rows int) {
-	lines := []string{fmt.Sprintf("max/mean %.2fx", v.Before.MaxOverMean)}
-	if v.Plan {
-		lines = []string{fmt.Sprintf("max/mean %.2fx", v.Before.MaxOverMean),
-			fmt.Sprintf("      -> %.2fx", v.After.MaxOverMean)}
+func (sc *Scene) middle(c *canvas, cols, rows int) {
+	lines := []string{fmt.Sprintf("max/mean %.2fx", sc.Before.MaxOverMean)}
+	if sc.Plan {
+		lines = []string{fmt.Sprintf("max/mean %.2fx", sc.Before.MaxOverMean),
+			fmt.Sprintf("      -> %.2fx", sc.After.MaxOverMean)}
 	}
 	for i, line := range lines {
 		c.text((cols-len(line)+1)/2, rows/2-len(lines)/2+i, line, -1, false, true)
@@ -355,13 +355,13 @@ func bar(load float64, ascii bool) rune {
 }
 
 // strips draws one line of loads per rack, from the smallest token to the largest.
-func (v *View) strips(d *DC, s Style) string {
+func (sc *Scene) strips(d *DC, s Style) string {
 	var racks []int
 	name := 0
 	for i := range d.Nodes {
 		if k := d.Nodes[i].RackIndex; !slices.Contains(racks, k) {
 			racks = append(racks, k)
-			name = max(name, len(v.Racks[k]))
+			name = max(name, len(sc.Racks[k]))
 		}
 	}
 	slices.Sort(racks)
@@ -370,14 +370,14 @@ func (v *View) strips(d *DC, s Style) string {
 	var out strings.Builder
 	for _, rack := range racks {
 		for _, after := range []bool{false, true} {
-			if after && !v.Plan {
+			if after && !sc.Plan {
 				continue
 			}
 			when := "now  "
 			if after {
 				when = "after"
 			}
-			fmt.Fprintf(&out, "%-*s  %s ", name, v.Racks[rack], when)
+			fmt.Fprintf(&out, "%-*s  %s ", name, sc.Racks[rack], when)
 			line := lineBuilder{style: s}
 			for _, l := range d.bins(width, after, rack) {
 				line.put(bar(l, s.ASCII), heat(l), false)

@@ -26,8 +26,8 @@ const (
 	slowMoveThreshold = 10 * time.Minute
 )
 
-// ErrStale means that the ring or the replication has changed since a plan was made.
-var ErrStale = errors.New("the ring or the replication has changed since the plan was made")
+// ErrOutdated means that the ring or the replication has changed since a plan was made.
+var ErrOutdated = errors.New("the ring or the replication has changed since the plan was made")
 
 // cleanup is the journal of balancing. It is saved before a move starts, and removed after the move's cleanup.
 //
@@ -63,7 +63,7 @@ func (c *Cluster) FinishMove(ctx context.Context) error {
 }
 
 // Balance makes the moves of a plan for ring, one at a time, and after each cleans up the nodes that the plan names. It
-// waits while a node is down. It returns ErrStale if anything else changes the ring. The result describes the moves
+// waits while a node is down. It returns ErrOutdated if anything else changes the ring. The result describes the moves
 // that were made, also after an error. If the ring has Loads (see Measure), it revises the plan after each move.
 func (c *Cluster) Balance(
 	ctx context.Context, ring *balance.Ring, plan *balance.Plan, pacing Pacing,
@@ -251,7 +251,7 @@ func (b *balancer) ready(ctx context.Context) error {
 		return err
 	})
 	if err == nil && (actual.Hash() != b.ring.Hash() || actual.Replication() != b.ring.Replication()) {
-		return ErrStale
+		return ErrOutdated
 	}
 	return err
 }
@@ -304,7 +304,7 @@ func (c *Cluster) checkSettled(ctx context.Context) error {
 	}
 	want := layout(c.members)
 	for _, m := range c.members {
-		switch seen, err := view(ctx, c.node(m.HostID)); {
+		switch seen, err := membersOf(ctx, c.node(m.HostID)); {
 		case err != nil:
 			return fmt.Errorf("%s: %w", m.Address, err)
 		case checkView(seen) != nil:

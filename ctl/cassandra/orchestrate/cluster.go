@@ -195,21 +195,21 @@ func follow(ctx context.Context, n operation.Node, job report.Job, err error) er
 // readRing updates c.members, and returns the node that it has asked. That is another member if the first node is down.
 func (c *Cluster) readRing(ctx context.Context) (operation.Node, error) {
 	n := c.opts.Node
-	members, firstErr := view(ctx, n)
+	members, firstErr := membersOf(ctx, n)
 	for i, err := 0, firstErr; err != nil; i++ {
 		if i == len(c.members) || ctx.Err() != nil {
 			return nil, firstErr
 		}
 		n = c.node(c.members[i].HostID)
-		members, err = view(ctx, n)
+		members, err = membersOf(ctx, n)
 	}
 	c.members = members
 	return n, nil
 }
 
-// view returns the ring as a node sees it. It fails unless the node takes part in gossip. A node that is starting
+// membersOf returns the ring as a node sees it. It fails unless the node takes part in gossip. A node that is starting
 // responds to JMX before it has loaded its schema, and would report that there is nothing to repair.
-func view(ctx context.Context, n operation.Node) ([]report.Member, error) {
+func membersOf(ctx context.Context, n operation.Node) ([]report.Member, error) {
 	gossip, err := ask(ctx, n, operation.StatusGossip, report.Empty{})
 	if err != nil {
 		return nil, err

@@ -96,8 +96,8 @@ func (n modelNode) To(id string) operation.Node {
 	return modelNode{n.model, at}
 }
 
-// view returns the tokens as a node knows them.
-func (n modelNode) view() []int64 {
+// membersOf returns the tokens as a node knows them.
+func (n modelNode) membersOf() []int64 {
 	if n.at%2 == 1 && time.Since(n.moved) < gossipDelay {
 		return n.previous
 	}
@@ -211,7 +211,7 @@ func (n modelNode) Do(ctx context.Context, s *operation.Spec, request any) (any,
 }
 
 func (n modelNode) ring() (out report.Ring) {
-	for i, t := range n.view() {
+	for i, t := range n.membersOf() {
 		m := report.Member{Address: fmt.Sprint("10.0.0.", i), HostID: hostID(i), Datacenter: "dc1", Rack: "r1",
 			Liveness: report.Up, Movement: report.Normal, Tokens: []string{fmt.Sprint(t)}}
 		if n.down[i] || (n.starting[i] && i != n.at) {
@@ -296,7 +296,7 @@ func (n modelNode) cleanup() report.Job {
 	}
 	n.cleanups++
 	n.cleaning[n.at] = true
-	works := slices.Equal(n.view(), n.tokens) && !n.dirty[n.at]
+	works := slices.Equal(n.membersOf(), n.tokens) && !n.dirty[n.at]
 	job, _ := n.background(n.cleanupTakes, func(bool) error {
 		delete(n.cleaning, n.at)
 		if works {
@@ -688,7 +688,7 @@ func TestCleanupStartsAgainIfTheRingChanges(t *testing.T) {
 		var cleaned map[int]bool
 		time.AfterFunc(30*time.Minute, func() { m.locked(func() { cleaned = maps.Clone(m.cleaning) }) })
 		time.AfterFunc(90*time.Minute, func() { m.locked(func() { m.tokens[6]++; maps.Copy(m.stale, cleaned) }) })
-		if err := m.ctl(forever, balanceAll); !errors.Is(err, ErrStale) || len(cleaned) != 1 || len(m.stale) > 0 {
+		if err := m.ctl(forever, balanceAll); !errors.Is(err, ErrOutdated) || len(cleaned) != 1 || len(m.stale) > 0 {
 			m.t.Errorf("%v are stale after the cleanup of %v: %v", m.stale, cleaned, err)
 		}
 	})

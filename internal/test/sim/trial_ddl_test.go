@@ -166,7 +166,7 @@ func (d *ddlLoad) checkError(what string, err error, began time.Duration, tables
 		explained = mayLackTable || outdated.MatchString(e.Message)
 	}
 	for _, f := range e.Failures {
-		if f.Reason >= replica.ReasonStale || (f.Reason == replica.ReasonSchema && !mayLackTable) {
+		if f.Reason >= replica.ReasonOutdated || (f.Reason == replica.ReasonSchema && !mayLackTable) {
 			explained = false
 		}
 	}

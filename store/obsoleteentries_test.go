@@ -54,7 +54,7 @@ func newJobTable(t *testing.T, layout jobLayout, overheadRows int64, compaction 
 	h := &jobTable{jobLayout: layout, t: t, def: def.Finish()}
 
 	o := tiny(vfstest.NewMem(), commitlog.Group, rand.New(rand.NewPCG(1, 1)))
-	o.Thresholds = Thresholds{StaleEntries: overheadRows}
+	o.Thresholds = Thresholds{ObsoleteEntries: overheadRows}
 	o.CommitLog = commitlog.Options{Mode: commitlog.Group, SegmentSize: 1 << 20, PreparePause: -1}
 	o.MemtableBytes = 64 << 20
 	o.CacheBytes = 16 << 20
@@ -146,7 +146,7 @@ func TestIndexQueryCostDoesNotGrowWithFinishedJobs(t *testing.T) {
 				}
 			}
 
-			stats, stale := h.s.Stats(), h.counters().StaleIndexEntries.Load()
+			stats, stale := h.s.Stats(), h.counters().ObsoleteIndexEntries.Load()
 			if flushes := stats.Flushes.Load(); flushes*rewriteOverheadRows > stale {
 				t.Errorf("%d stale entries have caused %d flushes", stale, flushes)
 			}

@@ -10,7 +10,7 @@ import (
 	"helenus/store/sstable"
 )
 
-// This file lets reads that follow stale index entries cause the flush or the rewrite that removes them. Each stale
+// This file lets reads that follow obsolete index entries cause the flush or the rewrite that removes them. Each stale
 // entry has cost the lookup of a row, which is about what it costs to write and index a row again. So a memtable or
 // SSTable is due once reads have wasted as many lookups on it as it has rows. See docs/design/indexes.md.
 
@@ -18,11 +18,11 @@ import (
 // later compaction of one more SSTable.
 const rewriteOverheadRows = 10_000
 
-const reasonStaleEntries = "stale index entries"
+const reasonObsoleteEntries = "stale index entries"
 
-// rewriteCost returns how many stale entries reads must have followed to pay for writing some data again.
+// rewriteCost returns how many obsolete entries reads must have followed to pay for writing some data again.
 func (t *table) rewriteCost(rows, bytes int64) int64 {
-	return cmp.Or(t.store.opts.StaleEntries, rewriteOverheadRows) + rows + int64(row.Work(int(bytes)))
+	return cmp.Or(t.store.opts.ObsoleteEntries, rewriteOverheadRows) + rows + int64(row.Work(int(bytes)))
 }
 
 func (t *table) flushCost(g *tableMemtable) int64 {
@@ -34,20 +34,20 @@ func (t *table) fileCost(f *sstable.Table) int64 {
 	return t.rewriteCost(max(f.Meta().Rows, f.Keys()), f.DataBytes())
 }
 
-// noteFollowedEntries charges the stale entries of a finished read to its active memtable and to their SSTables.
+// noteFollowedEntries charges the obsolete entries of a finished read to its active memtable and to their SSTables.
 func (t *table) noteFollowedEntries(read *index.Followed, active *tableMemtable) {
-	t.counters.IndexEntries.Add(uint64(read.Current + read.Stale))
-	t.counters.StaleIndexEntries.Add(uint64(read.Stale))
+	t.counters.IndexEntries.Add(uint64(read.Current + read.Obsolete))
+	t.counters.ObsoleteIndexEntries.Add(uint64(read.Obsolete))
 
 	// A read that mostly finds what it is looking for would gain little.
-	if read.Stale <= read.Current {
+	if read.Obsolete <= read.Current {
 		return
 	}
 
-	if pays(active.staleEntries.Add(read.StaleInMemtable), read.StaleInMemtable, t.flushCost(active)) {
+	if pays(active.obsoleteEntries.Add(read.ObsoleteInMemtable), read.ObsoleteInMemtable, t.flushCost(active)) {
 		t.store.memory.signalFlusher()
 	}
-	for f, stale := range read.StaleByFile {
+	for f, stale := range read.ObsoleteByFile {
 		if pays(t.indexes.AddWaste(f, stale), stale, t.fileCost(f)) {
 			t.store.Compactor.wake()
 		}
@@ -57,14 +57,14 @@ func (t *table) noteFollowedEntries(read *index.Followed, active *tableMemtable)
 // pays reports whether a total has reached a cost with its last addition.
 func pays(total, added, cost int64) bool { return total >= cost && total-added < cost }
 
-// wastesIndexReads reports whether a memtable should be flushed because of stale entries. Without compaction, those
+// wastesIndexReads reports whether a memtable should be flushed because of obsolete entries. Without compaction, those
 // flushes would leave ever more SSTables for each query to search.
 func (t *table) wastesIndexReads(g *tableMemtable) bool {
-	stale := g.staleEntries.Load()
+	stale := g.obsoleteEntries.Load()
 	return stale > 0 && stale >= t.flushCost(g) && t.store.Compactor.Enabled(t.id)
 }
 
-// backgroundPicker returns a picker that rewrites the SSTables that are due because of their stale entries, and
+// backgroundPicker returns a picker that rewrites the SSTables that are due because of their obsolete entries, and
 // otherwise asks the table's strategy. The rewrite removes the values that other SSTables overwrite or delete, and its
 // output gets new entries.
 func (t *table) backgroundPicker() picker {
@@ -74,6 +74,6 @@ func (t *table) backgroundPicker() picker {
 		if i < 0 || !o.Enabled {
 			return compact.Pick(tables, s, o)
 		}
-		return pickForRewrite(tables[i].ID, reasonStaleEntries, compact.GarbageCells)(tables, s, o)
+		return pickForRewrite(tables[i].ID, reasonObsoleteEntries, compact.GarbageCells)(tables, s, o)
 	}
 }

@@ -17,9 +17,9 @@ import (
 	"helenus/internal/window"
 )
 
-// view is the part of the planner's input that derives from one State. It is immutable; Scheduler.cluster adds the
+// version is the part of the planner's input that derives from one State. It is immutable; Scheduler.cluster adds the
 // rest.
-type view struct {
+type version struct {
 	state    *meta.State
 	schedule report.RepairSchedule
 	tables   []*schema.Table // parallel to base.Tables
@@ -31,21 +31,21 @@ type view struct {
 	problem error // set if the schedule cannot be decoded
 }
 
-// view returns the view of the latest State, building it if necessary.
-func (s *Scheduler) view() *view {
+// version returns the version of the latest State, building it if necessary.
+func (s *Scheduler) version() *version {
 	now := s.opts.Metadata.State()
 	v := s.latest.Load()
 	if v == nil || v.state != now {
-		v = newView(now, v, s.opts.Now())
+		v = newVersion(now, v, s.opts.Now())
 		s.latest.Store(v)
 	}
 	return v
 }
 
-// newView returns the view of a State. It reuses the rings of the previous view, which may be nil, because they are
+// newVersion returns the version of a State. It reuses the rings of the previous version, which may be nil, because they are
 // large and rarely change.
-func newView(s *meta.State, previous *view, now time.Time) *view {
-	v := &view{state: s, rings: map[*ring.Placement]*plan.Ring{}, undated: map[schema.TableID]time.Time{}}
+func newVersion(s *meta.State, previous *version, now time.Time) *version {
+	v := &version{state: s, rings: map[*ring.Placement]*plan.Ring{}, undated: map[schema.TableID]time.Time{}}
 	v.schedule, v.problem = read(s)
 	v.base = plan.Cluster{Intensity: v.schedule.Intensity, Partitioner: s.Partitioner}
 	if v.base.Intensity == 0 {

@@ -10,27 +10,27 @@ import (
 
 // Columns that Helenus does not measure stay null, because a zero would look like a measurement.
 
-// Views returns the rows of this package's tables in system_views, by qualified table name.
-func (a *Admin) Views() map[string]func() []system.Record {
+// VirtualTables returns the rows of this package's tables in system_views, by qualified table name.
+func (a *Admin) VirtualTables() map[string]func() []system.Record {
 	return map[string]func() []system.Record{
-		"system_views.clients":            a.clientsView,
-		"system_views.settings":           a.settingsView,
-		"system_views.caches":             a.cachesView,
-		"system_views.thread_pools":       a.poolsView,
-		"system_views.pending_hints":      a.hintsView,
-		"system_views.streaming":          a.streamingView,
-		"system_views.gossip_info":        a.gossipView,
-		"system_views.internode_outbound": a.outboundView,
-		"system_views.internode_inbound":  a.inboundView,
-		"system_views.batch_metrics":      a.batchesView,
-		"system_views.system_logs":        a.logsView,
-		"system_views.cql_metrics":        a.statementsView,
-		"system_views.statements":         a.statisticsView,
+		"system_views.clients":            a.clientsRecords,
+		"system_views.settings":           a.settingsRecords,
+		"system_views.caches":             a.cachesRecords,
+		"system_views.thread_pools":       a.poolsRecords,
+		"system_views.pending_hints":      a.hintsRecords,
+		"system_views.streaming":          a.streamingRecords,
+		"system_views.gossip_info":        a.gossipRecords,
+		"system_views.internode_outbound": a.outboundRecords,
+		"system_views.internode_inbound":  a.inboundRecords,
+		"system_views.batch_metrics":      a.batchesRecords,
+		"system_views.system_logs":        a.logsRecords,
+		"system_views.cql_metrics":        a.statementsRecords,
+		"system_views.statements":         a.statisticsRecords,
 		"system_views.slow_queries":       a.slowQueries,
 	}
 }
 
-func (a *Admin) clientsView() []system.Record {
+func (a *Admin) clientsRecords() []system.Record {
 	var out []system.Record
 	for _, c := range a.opts.Server.Clients() {
 		// Cassandra fills hostname by reverse DNS and falls back to the address. Always use the address, so that a read
@@ -65,7 +65,7 @@ func (a *Admin) clientsView() []system.Record {
 	return out
 }
 
-func (a *Admin) settingsView() []system.Record {
+func (a *Admin) settingsRecords() []system.Record {
 	var out []system.Record
 	for _, s := range a.opts.Settings.List() {
 		r := system.Record{"name": s.Name}
@@ -77,7 +77,7 @@ func (a *Admin) settingsView() []system.Record {
 	return out
 }
 
-func (a *Admin) cachesView() []system.Record {
+func (a *Admin) cachesRecords() []system.Record {
 	var out []system.Record
 	for _, c := range a.caches() {
 		ratio := math.NaN()
@@ -97,7 +97,7 @@ func (a *Admin) cachesView() []system.Record {
 	return out
 }
 
-func (a *Admin) poolsView() []system.Record {
+func (a *Admin) poolsRecords() []system.Record {
 	var out []system.Record
 	for _, p := range a.pools() {
 		r := system.Record{
@@ -120,7 +120,7 @@ func (a *Admin) poolsView() []system.Record {
 	return out
 }
 
-func (a *Admin) hintsView() []system.Record {
+func (a *Admin) hintsRecords() []system.Record {
 	var out []system.Record
 	for _, f := range a.opts.Hints.Hosts() {
 		if f.Segments == 0 {

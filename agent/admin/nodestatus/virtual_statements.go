@@ -25,9 +25,9 @@ type cachedRows struct {
 	epoch meta.Epoch // of the metadata before the rows were collected
 }
 
-// statisticsView renders system_views.statements, with the totals of the cluster. It blocks. The query engine skips the
+// statisticsRecords renders system_views.statements, with the totals of the cluster. It blocks. The query engine skips the
 // rows of other roles.
-func (a *Admin) statisticsView() []system.Record {
+func (a *Admin) statisticsRecords() []system.Record {
 	c := &a.statistics
 	c.lock.Lock()
 	defer c.lock.Unlock()

@@ -18,8 +18,8 @@ import (
 	"helenus/store/sstable"
 )
 
-// LoadMeter measures where on the ring a Store's bytes and requests are; see docs/design/balance.md.
-type LoadMeter struct {
+// UsageMeter measures where on the ring a Store's bytes and requests are; see docs/design/balance.md.
+type UsageMeter struct {
 	s *Store
 	// odds is the probability that a request is sampled, times 2^32. It is 0 during commit log replay.
 	odds atomic.Uint64
@@ -43,12 +43,12 @@ const (
 
 // Bytes returns the samples of each of a table's SSTables, in token order, and the size of its memtables. It fails if an
 // SSTable cannot be read.
-func (m *LoadMeter) Bytes(ctx context.Context, id schema.TableID) (out [][]token.Sample, unflushed int64, _ error) {
+func (m *UsageMeter) Bytes(ctx context.Context, id schema.TableID) (out [][]token.Sample, unflushed int64, _ error) {
 	t := m.s.table(id)
 	if t == nil {
 		return nil, 0, nil
 	}
-	if v := t.acquireView(); v != nil {
+	if v := t.acquireVersion(); v != nil {
 		unflushed = t.stats(v).MemtableBytes
 		v.release()
 	}
@@ -72,7 +72,7 @@ func (m *LoadMeter) Bytes(ctx context.Context, id schema.TableID) (out [][]token
 
 // Traffic returns samples of a keyspace's reads by key and writes, in no order. Their amounts are requests per day, and
 // requests is the decayed number of requests from which that rate was computed.
-func (m *LoadMeter) Traffic(keyspace string) (out []token.Sample, requests float64) {
+func (m *UsageMeter) Traffic(keyspace string) (out []token.Sample, requests float64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	out = slices.Clone(m.requests[keyspace])
@@ -85,7 +85,7 @@ func (m *LoadMeter) Traffic(keyspace string) (out []token.Sample, requests float
 }
 
 // Rate returns the decayed number of a keyspace's requests since RestartRate, and their average per second.
-func (m *LoadMeter) Rate(keyspace string) (requests, perSecond float64) {
+func (m *UsageMeter) Rate(keyspace string) (requests, perSecond float64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	requests = max(0, token.Total(m.requests[keyspace])-m.before[keyspace])
@@ -93,7 +93,7 @@ func (m *LoadMeter) Rate(keyspace string) (requests, perSecond float64) {
 }
 
 // RestartRate makes Rate ignore the requests so far. It does not affect Traffic.
-func (m *LoadMeter) RestartRate() {
+func (m *UsageMeter) RestartRate() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.before = map[string]float64{}
@@ -103,11 +103,11 @@ func (m *LoadMeter) RestartRate() {
 	m.secondsBefore = m.secondsLocked()
 }
 
-func (m *LoadMeter) secondsLocked() float64 { return m.seconds + (m.s.now() - m.decayed).Seconds() }
+func (m *UsageMeter) secondsLocked() float64 { return m.seconds + (m.s.now() - m.decayed).Seconds() }
 
 // DiskBytes returns the size of all files of some keyspaces, including those of dropped tables, and the part of it that
 // only snapshots and incremental backups keep. Like du, it counts a file with several hard links once.
-func (m *LoadMeter) DiskBytes(includes func(keyspace string) bool) (total, snapshots int64) {
+func (m *UsageMeter) DiskBytes(includes func(keyspace string) bool) (total, snapshots int64) {
 	for _, t := range m.s.opts.listTableDirs() {
 		if !includes(t.Keyspace) {
 			continue
@@ -133,7 +133,7 @@ func (m *LoadMeter) DiskBytes(includes func(keyspace string) bool) (total, snaps
 
 // DataDirBytes returns the size of all files in the data directories, except for those in the excluded subdirectories.
 // Besides the tables, these are the reserve files, the metadata and the node's other small files.
-func (m *LoadMeter) DataDirBytes(excluded ...string) int64 {
+func (m *UsageMeter) DataDirBytes(excluded ...string) int64 {
 	total, _ := m.DiskBytes(func(string) bool { return true })
 
 	isCounted := map[string]bool{}
@@ -163,7 +163,7 @@ type linkedFile struct {
 
 // sumFiles returns the size of the files in dir that are not in seen, and adds them to it. It skips what it cannot
 // read, because compactions remove files meanwhile.
-func (m *LoadMeter) sumFiles(dir string, seen map[linkedFile]bool) (bytes int64, subdirectories []string) {
+func (m *UsageMeter) sumFiles(dir string, seen map[linkedFile]bool) (bytes int64, subdirectories []string) {
 	names, _ := m.s.opts.FS.List(dir)
 	for _, name := range names {
 		info, err := m.s.opts.FS.Stat(dir + "/" + name)
@@ -180,7 +180,7 @@ func (m *LoadMeter) sumFiles(dir string, seen map[linkedFile]bool) (bytes int64,
 }
 
 // Capacity returns the size of the volumes that hold the data directories, in bytes.
-func (m *LoadMeter) Capacity() (bytes int64, _ error) {
+func (m *UsageMeter) Capacity() (bytes int64, _ error) {
 	sizes := map[uint64]uint64{}
 	for _, dir := range m.s.opts.dataDirs() {
 		u, err := m.s.opts.FS.DiskUsage(dir)
@@ -196,14 +196,14 @@ func (m *LoadMeter) Capacity() (bytes int64, _ error) {
 }
 
 // start begins to sample requests.
-func (m *LoadMeter) start() {
+func (m *UsageMeter) start() {
 	m.requests, m.decayed = map[string][]token.Sample{}, m.s.now()
 	m.odds.Store(1 << 32)
 }
 
 // noteRequest counts a request for a partition. The more requests there have been, the fewer are sampled, so a busy
 // node pays for one random number.
-func (m *LoadMeter) noteRequest(t *table, key []byte) {
+func (m *UsageMeter) noteRequest(t *table, key []byte) {
 	odds := m.odds.Load()
 	if uint64(rand.Uint32()) >= odds {
 		return
@@ -227,7 +227,7 @@ func (m *LoadMeter) noteRequest(t *table, key []byte) {
 }
 
 // adjustLocked sets the odds from the total of the samples, and returns that total.
-func (m *LoadMeter) adjustLocked() (total float64) {
+func (m *UsageMeter) adjustLocked() (total float64) {
 	for name, samples := range m.requests {
 		sum := token.Total(samples)
 		total += sum
@@ -240,7 +240,7 @@ func (m *LoadMeter) adjustLocked() (total float64) {
 }
 
 // decay ages the samples.
-func (m *LoadMeter) decay() {
+func (m *UsageMeter) decay() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	elapsed := m.s.now() - m.decayed

@@ -14,8 +14,8 @@ import (
 	"helenus/internal/meta"
 )
 
-// gossipView renders system_views.gossip_info. Package system ignores the values that Cassandra has no column for.
-func (a *Admin) gossipView() (out []system.Record) {
+// gossipRecords renders system_views.gossip_info. Package system ignores the values that Cassandra has no column for.
+func (a *Admin) gossipRecords() (out []system.Record) {
 	for _, n := range a.opts.Gossip.Stats().Nodes {
 		if n.Generation == 0 {
 			continue // never heard from
@@ -32,7 +32,7 @@ func (a *Admin) gossipView() (out []system.Record) {
 	return out
 }
 
-func (a *Admin) outboundView() (out []system.Record) {
+func (a *Admin) outboundRecords() (out []system.Record) {
 	state := a.opts.Members.State()
 	for _, p := range a.opts.Wire.Stats().Peers {
 		n := state.Node(p.Target.ID)
@@ -57,7 +57,7 @@ func (a *Admin) outboundView() (out []system.Record) {
 	return out
 }
 
-func (a *Admin) inboundView() (out []system.Record) {
+func (a *Admin) inboundRecords() (out []system.Record) {
 	state := a.opts.Members.State()
 	for id, s := range a.opts.Wire.Inbound() {
 		if n := state.Node(id); n != nil {
@@ -78,7 +78,7 @@ func peerRecord(n *meta.Node) system.Record {
 		"rack": string(n.Rack)}
 }
 
-func (a *Admin) batchesView() (out []system.Record) {
+func (a *Admin) batchesRecords() (out []system.Record) {
 	for kind, name := range map[query.BatchKind]string{query.BatchLogged: "logged", query.BatchUnlogged: "unlogged",
 		query.BatchCounter: "counter"} {
 		r := system.Record{"name": "partitions_per_" + name + "_batch"}
@@ -93,9 +93,9 @@ func (a *Admin) batchesView() (out []system.Record) {
 	return out
 }
 
-// logsView renders system_views.system_logs. It shows only what an operator with the lowest access level may see,
+// logsRecords renders system_views.system_logs. It shows only what an operator with the lowest access level may see,
 // because a grant on system_views must not reveal the text of errors.
-func (a *Admin) logsView() (out []system.Record) {
+func (a *Admin) logsRecords() (out []system.Record) {
 	perMilli := map[int64]int{}
 	for _, r := range a.opts.Logs.Records(report.LogsRequest{}, operation.View).Records {
 		words := []string{r.Message}
@@ -110,7 +110,7 @@ func (a *Admin) logsView() (out []system.Record) {
 	return out
 }
 
-func (a *Admin) statementsView() (out []system.Record) {
+func (a *Admin) statementsRecords() (out []system.Record) {
 	s := a.opts.Engine.Stats()
 	for name, value := range map[string]float64{
 		"prepared_statements_count":    float64(s.Prepared),
@@ -125,8 +125,8 @@ func (a *Admin) statementsView() (out []system.Record) {
 	return out
 }
 
-// streamingView renders system_views.streaming, with one row per table being streamed.
-func (a *Admin) streamingView() (out []system.Record) {
+// streamingRecords renders system_views.streaming, with one row per table being streamed.
+func (a *Admin) streamingRecords() (out []system.Record) {
 	for _, f := range a.opts.Stream.Active() {
 		r := system.Record{
 			"id": types.TimeUUIDFromMicros(f.Began.UnixMicro(),
