@@ -50,11 +50,13 @@ func (a *Agent) assemble() error {
 	if err != nil {
 		return withRemedy(err)
 	}
-	if a.cluster, err = member.Connect(s.store); err != nil {
+	a.cluster, err = member.Connect(s.store)
+	if err != nil {
 		return err
 	}
 	a.opened.relay = a.cluster.Relay
-	if a.data, err = openDataPath(r, a.cluster, s, &a.opened); err != nil {
+	a.data, err = openDataPath(r, a.cluster, s, &a.opened)
+	if err != nil {
 		return err
 	}
 	c, d := a.cluster, a.data
@@ -63,7 +65,8 @@ func (a *Agent) assemble() error {
 	a.opened.maintenance = a.maintenance
 	a.keeper = c.Credentials.NewKeeper(c.Log, d.catalog, c.Members, c.Audit)
 	a.fleet = newFleet(r, c, d, a.maintenance.mover, a.keeper)
-	if a.admin, err = admin.New(r, c, a.subsystems()); err != nil {
+	a.admin, err = admin.New(r, c, a.subsystems())
+	if err != nil {
 		return err
 	}
 

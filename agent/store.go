@@ -69,7 +69,8 @@ func openStorage(r *platform.Resources, c *cluster.Member, opts store.Options, o
 
 	state := c.Log.State()
 	opts.Listener, opts.Cluster = s.events, &storeCluster{member: c, events: s.events}
-	if s.store, err = store.Open(opts, state.Schema, uint64(state.Epoch)); err != nil {
+	s.store, err = store.Open(opts, state.Schema, uint64(state.Epoch))
+	if err != nil {
 		return s, err
 	}
 	opened.store, opened.compactions = s.store, s.compactions

@@ -62,12 +62,14 @@ func (l *Layout) count(m *Model, node int, tokens int32) {
 	switch {
 	case was == 0 && tokens > 0:
 		l.NodeCount++
-		if l.inRack[rack]++; l.inRack[rack] == 1 {
+		l.inRack[rack]++
+		if l.inRack[rack] == 1 {
 			l.RackCount++
 		}
 	case was > 0 && l.held[node] == 0:
 		l.NodeCount--
-		if l.inRack[rack]--; l.inRack[rack] == 0 {
+		l.inRack[rack]--
+		if l.inRack[rack] == 0 {
 			l.RackCount--
 		}
 	}

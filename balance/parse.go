@@ -180,11 +180,13 @@ func (in *ringJSON) emptyRing() (*Ring, error) {
 	r := &Ring{Partitioner: shortStrategy(in.Partitioner), Min: new(big.Int)}
 	var err error
 	if in.Min != "" {
-		if r.Min, err = number("min", in.Min); err != nil {
+		r.Min, err = number("min", in.Min)
+		if err != nil {
 			return nil, fmt.Errorf("balance: ring JSON: %w", err)
 		}
 	}
-	if r.Circumference, err = number("circumference", in.Circumference); err != nil {
+	r.Circumference, err = number("circumference", in.Circumference)
+	if err != nil {
 		return nil, fmt.Errorf("balance: ring JSON: %w", err)
 	}
 
@@ -211,7 +213,8 @@ func number(what string, s text) (*big.Int, error) {
 
 func (j *nodeJSON) node(r *Ring) (n Node, err error) {
 	n = Node{ID: j.ID, HostID: j.HostID, DC: j.DC, Rack: j.Rack, State: j.State}
-	if n.Weight, err = ParseWeight(Decimal(j.Weight)); err != nil {
+	n.Weight, err = ParseWeight(Decimal(j.Weight))
+	if err != nil {
 		return n, err
 	}
 	for _, f := range []struct {
@@ -222,7 +225,8 @@ func (j *nodeJSON) node(r *Ring) (n Node, err error) {
 		if f.text == "" || f.text == "?" {
 			continue
 		}
-		if *f.into, err = number(f.what, f.text); err != nil {
+		*f.into, err = number(f.what, f.text)
+		if err != nil {
 			return n, err
 		}
 	}

@@ -28,11 +28,13 @@ func (i *Instance) Identity(ctx context.Context) (out Identity, err error) {
 		{&out.ID, "instance-id"}, {&out.Region, "placement/region"}, {&out.Zone, "placement/availability-zone"},
 		{&private, "local-ipv4"},
 	} {
-		if *v.to, err = i.get(ctx, v.path); err != nil {
+		*v.to, err = i.get(ctx, v.path)
+		if err != nil {
 			return Identity{}, err
 		}
 	}
-	if out.Private, err = netip.ParseAddr(private); err != nil {
+	out.Private, err = netip.ParseAddr(private)
+	if err != nil {
 		return Identity{}, fmt.Errorf("cloud: local-ipv4 of %s: %w", i.url, err)
 	}
 	return out, nil

@@ -114,7 +114,8 @@ func login(ctx context.Context, c *cli.Context, name, fingerprint string, forget
 		l.CA = localCA(ctx, c)
 		l.TLS = l.CA != nil
 	default:
-		if l.CA, err = findCA(ctx, c, fingerprint); err != nil {
+		l.CA, err = findCA(ctx, c, fingerprint)
+		if err != nil {
 			return err
 		}
 		l.TLS = true

@@ -185,7 +185,8 @@ func (u *uploader) connect(ctx context.Context) (_ *chain.Writer, err error) {
 		return w, err
 	}
 	if u.logEnd == (commitlog.Position{}) { // the log must not outgrow the chain while the bucket is unreachable
-		if u.logEnd, _, err = u.opts.Store.Archive.Seal(); err != nil {
+		u.logEnd, _, err = u.opts.Store.Archive.Seal()
+		if err != nil {
 			return nil, fmt.Errorf("seal the commit log: %w", err)
 		}
 	}

@@ -154,7 +154,8 @@ func (b *Backup) listAll(ctx context.Context, settings report.BackupSettings) (_
 	l := &listing{of: destinationOf(settings), changed: b.opts.Metadata.State().Job(Kind).Changed}
 	l.found.seen = b.opts.Clock.Now().Unix()
 	uploaded := b.uploaded(ctx, settings)
-	if l.catalog, err = b.openOwn(ctx, l.of); err != nil {
+	l.catalog, err = b.openOwn(ctx, l.of)
+	if err != nil {
 		return nil, err
 	}
 	if err := l.found.findNewest(ctx, l.catalog); err != nil {
@@ -312,7 +313,8 @@ func (b *Backup) Health() *report.BackupHealth {
 	if age := b.opts.Clock.Now().Sub(h.Checked); !h.Checked.IsZero() && age > checkAgeMax {
 		h.Problem = fmt.Sprintf("the leader has not checked the backup for %s", age.Truncate(time.Minute))
 	}
-	if h.Diverged = settings.Diverged != nil; h.Diverged { // that needs no leader
+	h.Diverged = settings.Diverged != nil
+	if h.Diverged { // that needs no leader
 		h.Checked, h.Problem = b.opts.Clock.Now().UTC().Truncate(time.Second), settings.Diverged.Problem()
 	}
 	return b.withDrill(h)

@@ -42,7 +42,8 @@ func (m *Member) Connect(data *store.Store) (_ *Cluster, err error) {
 	if err := c.Lineage.Begin(); err != nil {
 		return nil, err
 	}
-	if c.Generation, err = gossip.NextGeneration(r.FS, r.MetadataDir(), r.Now(), r.Log); err != nil {
+	c.Generation, err = gossip.NextGeneration(r.FS, r.MetadataDir(), r.Now(), r.Log)
+	if err != nil {
 		return nil, err
 	}
 
@@ -76,7 +77,8 @@ func (m *Member) Connect(data *store.Store) (_ *Cluster, err error) {
 	opts.Locate = c.Gossip.Locate
 	opts.OtherProtocol = c.Gossip.Accept
 	opts.Seconds = m.Clock
-	if c.Wire, err = wire.New(opts); err != nil {
+	c.Wire, err = wire.New(opts)
+	if err != nil {
 		return nil, err
 	}
 

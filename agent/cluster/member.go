@@ -42,7 +42,8 @@ type Setup struct {
 func Configure(r *platform.Resources) (s Setup, _ error) {
 	var snitchErr, credentialsErr, seedsErr error
 	var public netip.Addr
-	if s.Snitch, snitchErr = NewSnitch(r); snitchErr == nil {
+	s.Snitch, snitchErr = NewSnitch(r)
+	if snitchErr == nil {
 		public = s.Snitch.Broadcast()
 	}
 	s.Credentials, credentialsErr = security.LoadCredentials(r, public) // may add seeds
@@ -145,7 +146,8 @@ func Open(r *platform.Resources, setup Setup) (_ *Member, err error) {
 	if err := m.Credentials.Start(m.Log); err != nil {
 		return nil, err
 	}
-	if m.Audit, err = security.OpenAudit(r, m.Node.Broadcast, m.Log); err != nil {
+	m.Audit, err = security.OpenAudit(r, m.Node.Broadcast, m.Log)
+	if err != nil {
 		return nil, err
 	}
 	m.Network = network.New(r, m.networkOptions())
@@ -192,7 +194,8 @@ func (m *Member) openLog() error {
 // logOptions sets m.Node, and returns the configuration of the metadata log without the credentials.
 func (m *Member) logOptions() (none metalog.Config, err error) {
 	r, p := m.r, m.r.Partitioner
-	if m.Node, err = DescribeNode(r, m.Snitch); err != nil {
+	m.Node, err = DescribeNode(r, m.Snitch)
+	if err != nil {
 		return none, err
 	}
 

@@ -23,7 +23,8 @@ func Inspect(r *platform.Resources, setup Setup) (m *Member, unauthenticated, er
 		options.OnState = id.Follow
 	}
 
-	if m.Log, err = metalog.Inspect(r.FS, options); err != nil {
+	m.Log, err = metalog.Inspect(r.FS, options)
+	if err != nil {
 		return nil, nil, err
 	}
 	if err := m.openLineage(true); err != nil {

@@ -222,7 +222,8 @@ func tableOptions(name string, field *string) *setting {
 	return &setting{name: name, set: func(v value) error {
 		texts, err := v.list()
 		for i, text := range texts {
-			if texts[i] = strings.ToLower(text); !ddl.IsTableOption(texts[i]) {
+			texts[i] = strings.ToLower(text)
+			if !ddl.IsTableOption(texts[i]) {
 				return fmt.Errorf("unknown table option %q", text)
 			}
 		}

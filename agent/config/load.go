@@ -272,7 +272,8 @@ func (l *loader) check() {
 	if c.BroadcastAddress == "" {
 		c.BroadcastAddress = c.ListenAddress
 	}
-	if c.broadcastRPCGiven = c.BroadcastRPCAddress != ""; !c.broadcastRPCGiven {
+	c.broadcastRPCGiven = c.BroadcastRPCAddress != ""
+	if !c.broadcastRPCGiven {
 		c.BroadcastRPCAddress = c.RPCAddress
 	}
 	if len(c.Seeds) == 0 {

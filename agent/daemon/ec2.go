@@ -147,7 +147,8 @@ func (s *setup) onEC2(ctx context.Context, command string, args []string) error 
 func (s *setup) useInstanceStore(ctx context.Context, format bool) (err error) {
 	disks := cloud.HostDisks()
 	if format {
-		if s.data, err = disks.MountInstanceStore(ctx, serviceHome); err != nil {
+		s.data, err = disks.MountInstanceStore(ctx, serviceHome)
+		if err != nil {
 			return fmt.Errorf("--format-instance-store: %w", err)
 		}
 		fmt.Fprintf(s.out, "The instance-store disks are mounted at %s.\n", strings.Join(s.data, ", "))

@@ -329,7 +329,8 @@ func (s *setup) prepare(c *config.Config, work func(node) error) error {
 			return err
 		}
 		n.used = metalog.IsUsed(disk, metadata)
-		if n.host, err = metalog.HostID(disk, metadata, crand.Reader); err != nil {
+		n.host, err = metalog.HostID(disk, metadata, crand.Reader)
+		if err != nil {
 			return fmt.Errorf("%w; free some space if the disk is full, run this command with sudo, or give "+
 				"another --data", err)
 		}

@@ -88,7 +88,8 @@ func (f *Feeds) saveCursors() {
 	if err != nil && !file.failing {
 		f.opts.Log.Warn("cannot save the cursors of changefeeds; retrying", "error", err)
 	}
-	if file.failing = err != nil; !file.failing {
+	file.failing = err != nil
+	if !file.failing {
 		file.saved = now
 	}
 	if len(positions) > 0 {

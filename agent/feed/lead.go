@@ -145,7 +145,8 @@ func (l *leader) candidates(s *meta.State, d *feed) (out []*candidate) {
 func (f *feed) assignLanes(candidates []*candidate) (changed bool) {
 	owners := make([]*candidate, len(f.lanes))
 	for i, l := range f.lanes {
-		if owners[i] = find(candidates, func(c *candidate) bool { return c.host == l.Publisher }); owners[i] != nil {
+		owners[i] = find(candidates, func(c *candidate) bool { return c.host == l.Publisher })
+		if owners[i] != nil {
 			owners[i].lanes++
 		}
 	}

@@ -162,7 +162,8 @@ func callAll[Q, R any](ctx context.Context, w wire.Caller, verb wire.VerbID, cal
 			return
 		case ended := <-done:
 			c := open[ended]
-			if c.err = ended.Err; c.err == nil {
+			c.err = ended.Err
+			if c.err == nil {
 				c.response = ended.Response.(*message[R]).body
 			}
 		}

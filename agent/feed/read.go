@@ -427,7 +427,8 @@ func (r *pageReader) add(p row.Partition, current *row.Row) error {
 
 // endIfFull ends a full page after a row, or after the partition if at is zero.
 func (r *pageReader) endIfFull(p row.Partition, at row.Clustering) {
-	if r.visited++; r.visited >= r.command.Limits.Rows || r.size >= batchBytes/2 || r.batch.lacksMemory() {
+	r.visited++
+	if r.visited >= r.command.Limits.Rows || r.size >= batchBytes/2 || r.batch.lacksMemory() {
 		r.page.more, r.page.key = true, row.Key{Prefix: p.Key().Prefix, Bytes: bytes.Clone(p.Key().Bytes)}
 		r.page.after = row.Clustering{Order: bytes.Clone(at.Order), Values: bytes.Clone(at.Values)}
 	}

@@ -62,7 +62,8 @@ func (f *Feeds) describe(v *version, d *feed, responses polled) report.Feed {
 	if lag := time.Duration(h.LagSeconds) * time.Second; lag > lagMax+d.interval() {
 		problem = cmp.Or(problem, fmt.Sprintf("the feed is %v behind", lag))
 	}
-	switch h.Problem = cmp.Or(f.clusterProblem(v.State, d, responses), problem); {
+	h.Problem = cmp.Or(f.clusterProblem(v.State, d, responses), problem)
+	switch {
 	case !f.isActive(v.State, d):
 		h.State, h.Problem = report.FeedPaused, d.pauseProblem()
 	case h.Problem != "":

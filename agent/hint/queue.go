@@ -113,7 +113,8 @@ func (q *queue) skipLocked() {
 // shrinkLocked accounts for hints that have left the queue. An empty queue has no age, which would hold back repair
 // times and close the hint window.
 func (q *queue) shrinkLocked(bytes int64) {
-	if q.bytes -= bytes; q.bytes == 0 {
+	q.bytes -= bytes
+	if q.bytes == 0 {
 		q.oldest = 0
 	}
 }
@@ -187,7 +188,8 @@ func (h *Hints) restoreQueue(q *queue) error {
 		q.number = max(q.number, s.number)
 	}
 	q.offset = min(q.offset, max(segmentHeader, q.segments[0].size)) // the file may have lost its end
-	if q.bytes -= q.offset - segmentHeader; q.bytes == 0 {
+	q.bytes -= q.offset - segmentHeader
+	if q.bytes == 0 {
 		q.skipLocked()
 		return nil
 	}

@@ -104,7 +104,8 @@ func (loader *Loader) loadTarget(ctx context.Context, spec loadSpec, planned met
 	if l.state.Node(loader.opts.Members.Self()) == nil {
 		return l, loader.opts.Members.ErrNotMember()
 	}
-	if l.def, err = loader.loadTable(spec.keyspace, spec.table, spec.staged); err != nil {
+	l.def, err = loader.loadTable(spec.keyspace, spec.table, spec.staged)
+	if err != nil {
 		return l, err
 	}
 	l.placement = l.state.Placement(spec.keyspace)
@@ -259,7 +260,8 @@ func (loader *Loader) route(
 	staged *transfer.Staging,
 	age transfer.Age,
 ) (to route, err error) {
-	if to.loadTarget, err = loader.loadTarget(ctx, x.loadSpec, 0); err != nil {
+	to.loadTarget, err = loader.loadTarget(ctx, x.loadSpec, 0)
+	if err != nil {
 		return to, err
 	}
 	if err := loader.checkData(to.loadTarget, age); err != nil {

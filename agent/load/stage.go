@@ -88,10 +88,12 @@ func (loader *Loader) stageChanges(s *meta.State, r report.LoadStageRequest) (ou
 
 	live, copies := make([]*schema.Table, len(r.Tables)), make([]*schema.Table, len(r.Tables))
 	for i, name := range r.Tables {
-		if live[i], err = loader.importTable(name.Keyspace, name.Table); err != nil {
+		live[i], err = loader.importTable(name.Keyspace, name.Table)
+		if err != nil {
 			return nil, err
 		}
-		if copies[i] = stagedCopy(s, live[i]); copies[i] == nil && r.Action != report.StageCreate {
+		copies[i] = stagedCopy(s, live[i])
+		if copies[i] == nil && r.Action != report.StageCreate {
 			return nil, errNotStaged(live[i])
 		}
 	}

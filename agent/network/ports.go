@@ -63,7 +63,8 @@ func (n *Network) Listen(ctx context.Context, memberlist bool) (d Ports, err err
 		if l.host == "" {
 			continue
 		}
-		if *l.to, err = n.r.Net.Listen(ctx, net.JoinHostPort(l.host, strconv.Itoa(l.port))); err != nil {
+		*l.to, err = n.r.Net.Listen(ctx, net.JoinHostPort(l.host, strconv.Itoa(l.port)))
+		if err != nil {
 			return d, fmt.Errorf("agent: listen for %s (%s): %w", l.who, l.settings, err)
 		}
 	}
@@ -84,7 +85,8 @@ func (n *Network) Listen(ctx context.Context, memberlist bool) (d Ports, err err
 		return d, nil
 	}
 	storage := net.JoinHostPort(n.r.Config.ListenAddress, strconv.Itoa(n.r.Config.StoragePort))
-	if d.Packets, err = n.r.Net.ListenPacket(ctx, storage); err != nil {
+	d.Packets, err = n.r.Net.ListenPacket(ctx, storage)
+	if err != nil {
 		return d, fmt.Errorf("agent: listen for other nodes on UDP (listen_address, storage_port): %w", err)
 	}
 	d.Packets = n.Dialer.Packets(d.Packets)
@@ -99,7 +101,8 @@ func (n *Network) openLocal(ctx context.Context, d *Ports) (err error) {
 	if bound := port.Addr(); bound.IsValid() && !bound.IsLoopback() {
 		port = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), port.Port())
 		if !bound.IsUnspecified() {
-			if d.Loopback, err = n.r.Net.Listen(ctx, port.String()); err != nil {
+			d.Loopback, err = n.r.Net.Listen(ctx, port.String())
+			if err != nil {
 				return fmt.Errorf("agent: listen for operators on loopback (admin_port must differ between the nodes "+
 					"of one machine): %w", err)
 			}
@@ -112,7 +115,8 @@ func (n *Network) openLocal(ctx context.Context, d *Ports) (err error) {
 	if path == config.AdminSocketAuto {
 		path = adminsocket.Default(port)
 	}
-	if d.Socket, err = n.r.ListenSocket(path); err != nil {
+	d.Socket, err = n.r.ListenSocket(path)
+	if err != nil {
 		return fmt.Errorf("agent: listen for operators (admin_socket): %w", err)
 	}
 	n.r.Log.Info("listening for local operators", "socket", path)

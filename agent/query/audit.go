@@ -51,7 +51,8 @@ func (ex *execution) beginAudit() {
 		return
 	}
 	clear(a.entries) // they may refer to the text of a large statement
-	if a.entries = a.entries[:0]; cap(a.entries) > keptMax/64 {
+	a.entries = a.entries[:0]
+	if cap(a.entries) > keptMax/64 {
 		a.entries = nil
 	}
 }

@@ -140,14 +140,16 @@ func (r *casRun) planCommand() error {
 			if len(p.rowOperations) == 0 && !p.makesRow && !p.removesRows {
 				continue
 			}
-			if r.unreadSlices, err = p.where.rowSlices(x, r.unreadSlices); err != nil {
+			r.unreadSlices, err = p.where.rowSlices(x, r.unreadSlices)
+			if err != nil {
 				return err
 			}
 			continue
 		}
 
 		from := len(r.slices)
-		if r.slices, err = p.where.rowSlices(x, r.slices); err != nil {
+		r.slices, err = p.where.rowSlices(x, r.slices)
+		if err != nil {
 			return err
 		}
 		if looks {

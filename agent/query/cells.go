@@ -121,7 +121,8 @@ func (ex *execution) cells() error {
 		if err != nil {
 			return err
 		}
-		if p.counters = hasCounters(u.Table); p.counters && r.Logged {
+		p.counters = hasCounters(u.Table)
+		if p.counters && r.Logged {
 			return helenus.Invalid("Cannot include a counter statement in a logged batch")
 		}
 		if err := p.counterLevel(ex.req.Params.Consistency); err != nil {
@@ -349,7 +350,8 @@ func (r *cellsRun) build(counters bool, micros int64) ([]byte, error) {
 	m.timestamp = micros
 	m.sentBytes = 0
 	for i, u := range r.Updates {
-		if m.plan = r.plans[i]; m.plan.counters != counters {
+		m.plan = r.plans[i]
+		if m.plan.counters != counters {
 			continue
 		}
 		for j := range u.Changes {

@@ -66,7 +66,8 @@ func newCheck(code *expr.Compiler, col *schema.Column, in parse.Check) (check, e
 				"but it was %s", in.Left, col.Type)
 		}
 		var err error
-		if c.length, err = strconv.Atoi(in.Value.Text); err != nil || in.Value.Kind != parse.Integer || c.length < 0 {
+		c.length, err = strconv.Atoi(in.Value.Text)
+		if err != nil || in.Value.Kind != parse.Integer || c.length < 0 {
 			return c, helenus.Invalid("%s is not a valid length", in.Value.Text)
 		}
 		return c, nil
@@ -94,7 +95,8 @@ func (c *check) compares() error {
 		return helenus.Invalid("%s and %s need to be numbers.", col.Name, c.Value.Text)
 	}
 	var err error
-	if c.want, err = col.Type.ParseConstant(kind, c.Value.Text); err != nil {
+	c.want, err = col.Type.ParseConstant(kind, c.Value.Text)
+	if err != nil {
 		return helenus.Invalid("%s and %s need to be numbers.", col.Name, c.Value.Text)
 	}
 	return nil

@@ -54,7 +54,8 @@ func (p *selectPlan) bindFilters(x *execution, out []row.Predicate) ([]row.Predi
 		}
 
 		var err error
-		if b.Values, err = f.wanted(x); err != nil {
+		b.Values, err = f.wanted(x)
+		if err != nil {
 			return nil, err
 		}
 		if f.op == parse.Like {

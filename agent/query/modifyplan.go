@@ -73,7 +73,8 @@ func (c *compiler) modify(v verb, name parse.QualifiedName, using parse.Using) (
 		return nil, err
 	}
 	p := &modifyPlan{verb: v, table: t}
-	if p.checks, err = c.tableChecks(t); err != nil {
+	p.checks, err = c.tableChecks(t)
+	if err != nil {
 		return nil, err
 	}
 	for _, col := range t.AllColumns() {
@@ -154,7 +155,8 @@ func (c *compiler) planInsert(s *parse.Insert) (statement, error) {
 	}
 
 	p.ifNotExists = s.IfNotExists
-	if p.where, err = c.analyse(p.table, relations); err != nil {
+	p.where, err = c.analyse(p.table, relations)
+	if err != nil {
 		return nil, err
 	}
 
@@ -204,7 +206,8 @@ func (c *compiler) planUpdate(s *parse.Update) (statement, error) {
 	if err := withoutContains(p.verb, s.Where); err != nil {
 		return nil, err
 	}
-	if p.conditions, err = c.conditions(p, s.Conditions); err != nil {
+	p.conditions, err = c.conditions(p, s.Conditions)
+	if err != nil {
 		return nil, err
 	}
 
@@ -229,7 +232,8 @@ func (c *compiler) planUpdate(s *parse.Update) (statement, error) {
 		return nil, err
 	}
 
-	if p.where, err = c.analyse(p.table, s.Where); err != nil {
+	p.where, err = c.analyse(p.table, s.Where)
+	if err != nil {
 		return nil, err
 	}
 	return c.finishModify(p, len(p.rowOperations) > 0 || p.conditionsOnRows())
@@ -245,7 +249,8 @@ func (c *compiler) planDelete(s *parse.Delete) (statement, error) {
 	if err := withoutContains(p.verb, s.Where); err != nil {
 		return nil, err
 	}
-	if p.conditions, err = c.conditions(p, s.Conditions); err != nil {
+	p.conditions, err = c.conditions(p, s.Conditions)
+	if err != nil {
 		return nil, err
 	}
 
@@ -265,7 +270,8 @@ func (c *compiler) planDelete(s *parse.Delete) (statement, error) {
 		}
 	}
 
-	if p.where, err = c.analyse(p.table, s.Where); err != nil {
+	p.where, err = c.analyse(p.table, s.Where)
+	if err != nil {
 		return nil, err
 	}
 	return c.finishModify(p, len(p.rowOperations) > 0 || p.conditionsOnRows())

@@ -81,7 +81,8 @@ func (c *compiler) nearest(p *selectPlan, s *parse.Select) (bool, error) {
 	}
 
 	n := &nearestPlan{column: col, slot: p.Slot(col), to: to}
-	if n.similarity, err = vector.ParseSimilarity(x.Similarity()); err != nil {
+	n.similarity, err = vector.ParseSimilarity(x.Similarity())
+	if err != nil {
 		return true, err
 	}
 	p.nearest = n

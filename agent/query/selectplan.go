@@ -74,7 +74,8 @@ func (c *compiler) planSelect(s *parse.Select) (statement, error) {
 		}
 	}
 
-	if p.where, err = c.analyse(t, s.Where); err != nil {
+	p.where, err = c.analyse(t, s.Where)
+	if err != nil {
 		return nil, err
 	}
 	if err := c.checkSelectWhere(p, s, statics); err != nil {
@@ -102,11 +103,13 @@ func (c *compiler) planSelect(s *parse.Select) (statement, error) {
 	}
 
 	limit := ColumnSpec{Keyspace: t.Keyspace, Table: t.Name, Name: "[limit]", Type: types.Native(types.Int)}
-	if p.limit, err = c.limit(s.Limit, limit); err != nil {
+	p.limit, err = c.limit(s.Limit, limit)
+	if err != nil {
 		return nil, err
 	}
 	limit.Name = "[per_partition_limit]"
-	if p.perPartition, err = c.limit(s.PerPartitionLimit, limit); err != nil {
+	p.perPartition, err = c.limit(s.PerPartitionLimit, limit)
+	if err != nil {
 		return nil, err
 	}
 

@@ -115,7 +115,8 @@ func (r *selectRun) prepare(x *execution, p *selectPlan) error {
 	}
 
 	var err error
-	if r.predicates, err = p.bindFilters(x, r.predicates); err != nil {
+	r.predicates, err = p.bindFilters(x, r.predicates)
+	if err != nil {
 		return err
 	}
 	r.command.Predicates = r.predicates
@@ -150,7 +151,8 @@ func (r *selectRun) prepare(x *execution, p *selectPlan) error {
 		}
 	}
 
-	if r.slices, err = p.where.rowSlices(x, r.slices[:0]); err != nil {
+	r.slices, err = p.where.rowSlices(x, r.slices[:0])
+	if err != nil {
 		return err
 	}
 	f.Slices = r.slices
@@ -612,7 +614,8 @@ func (r *selectRun) writeRow(x *execution) error {
 		x.req.Out.Cell(v.Bytes)
 	}
 	x.req.Out.EndRow()
-	if r.sizeBytes = x.req.Out.SizeBytes(); !r.command.Memory.Cover(r.sizeBytes) {
+	r.sizeBytes = x.req.Out.SizeBytes()
+	if !r.command.Memory.Cover(r.sizeBytes) {
 		return budget.ErrNoMemory
 	}
 	return nil

@@ -85,7 +85,8 @@ func (ex *execution) list(e expr.Expr, elem *types.Type) (v Value, out [][]byte,
 		if err := elem.Validate(b); err != nil {
 			return v, nil, helenus.Invalid("%s", err.Error())
 		}
-		if out[i], err = ex.Sorted(elem, b); err != nil {
+		out[i], err = ex.Sorted(elem, b)
+		if err != nil {
 			return v, nil, err
 		}
 	}

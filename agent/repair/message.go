@@ -117,7 +117,8 @@ func (h *hashRequest) read(r *field.Reader) {
 	*h = hashRequest{}
 	h.about.read(r)
 	if mode := r.Take(1); mode != nil {
-		if h.Mode = hashMode(mode[0]); h.Mode > smallBlocks {
+		h.Mode = hashMode(mode[0])
+		if h.Mode > smallBlocks {
 			r.Fail(fmt.Errorf("unknown hash mode %d", h.Mode))
 		}
 	}

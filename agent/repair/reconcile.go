@@ -237,7 +237,8 @@ func deletesOf(mutation []byte, t *schema.Table, p token.Partitioner) ([]byte, e
 		if err := u.Reset(updates[i], t, p); err != nil {
 			return nil, err
 		}
-		if updates[i], err = row.AppendUpdate(nil, t, row.Deletes(&u)); err != nil {
+		updates[i], err = row.AppendUpdate(nil, t, row.Deletes(&u))
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -460,7 +461,8 @@ func (p *part) fetchAfter(after, values []byte) error {
 	p.command.AfterValues = q.AfterValues
 	p.rest.Reset(a.rows, &p.command, s.x.r.opts.Partitioner)
 	p.from = &p.rest
-	if p.at, err = p.rest.Next(); p.at == nil || err != nil {
+	p.at, err = p.rest.Next()
+	if p.at == nil || err != nil {
 		return err
 	}
 	return p.forwardDeletion(p.at.Deletion())

@@ -140,13 +140,15 @@ func (m *Mutation) Decode(b []byte) error {
 		}
 	}
 	if flags&mutationLate != 0 {
-		if m.Began.Millis = r.Uvint63(); m.Began.Millis == 0 {
+		m.Began.Millis = r.Uvint63()
+		if m.Began.Millis == 0 {
 			r.Failf("missing start time")
 		}
 		m.Began.Epoch = meta.Epoch(r.Uvint())
 	}
 	if flags&mutationStamped != 0 {
-		if m.Stamp.Micros = r.Uvint63(); m.Stamp.Micros == 0 {
+		m.Stamp.Micros = r.Uvint63()
+		if m.Stamp.Micros == 0 {
 			r.Failf("missing timestamp")
 		}
 	}

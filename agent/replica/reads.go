@@ -186,7 +186,8 @@ func (rr *ReadResponse) Decode(b []byte) error {
 		rr.Filtered = int(r.UvintUpTo(math.MaxInt32))
 	}
 	if flags&readTraced != 0 {
-		if rr.Sources = string(r.Block()); rr.Sources == "" {
+		rr.Sources = string(r.Block())
+		if rr.Sources == "" {
 			r.Failf("empty sources")
 		}
 	}

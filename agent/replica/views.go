@@ -169,7 +169,8 @@ func (v *viewedWrite) readNext() {
 func (v *viewedWrite) Partitions(ps row.Partitions) (err error) {
 	defer assert.Recover(&err)
 	p := &v.parts[v.at]
-	if p.changes, err = p.feed.Pieces(ps, v.r.ViewPieceBytes()); err == nil {
+	p.changes, err = p.feed.Pieces(ps, v.r.ViewPieceBytes())
+	if err == nil {
 		v.addCopies(&p.feed, nil)
 	}
 	return err

@@ -110,9 +110,10 @@ func (c *Credentials) ApplyTo(log *metalog.Config) error {
 	switch {
 	case c.Identity.Prepared():
 		host, err := log.HostID(c.r.FS)
-		if log.Founding = c.Identity.Founding(
+		log.Founding = c.Identity.Founding(
 			host,
-		); err != nil || log.Founding == nil ||
+		)
+		if err != nil || log.Founding == nil ||
 			metalog.IsUsed(c.r.FS, log.Dir) {
 			return err
 		}

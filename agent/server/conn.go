@@ -309,7 +309,8 @@ func (c *conn) drain() bool {
 			c.refuse(perr)
 			c.wrongVersion = perr.VersionMismatch
 			// Skipping an oversized frame would also skip later requests if its length is wrong.
-			if c.tooBig = perr.Err.Code == helenus.CodeInvalid; perr.Fatal || c.tooBig {
+			c.tooBig = perr.Err.Code == helenus.CodeInvalid
+			if perr.Fatal || c.tooBig {
 				return false
 			}
 		case !ok:

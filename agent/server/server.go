@@ -327,7 +327,8 @@ func (s *Server) remove(c *conn) {
 	defer s.mu.Unlock()
 	delete(s.conns, c)
 	s.leaveRoleLocked(c)
-	if c.host.connections--; c.host.connections == 0 {
+	c.host.connections--
+	if c.host.connections == 0 {
 		delete(s.hosts, c.session.Client.Addr())
 	}
 	s.stats.Connections.Add(-1)

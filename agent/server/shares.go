@@ -136,7 +136,8 @@ func (s *shares) renew(now time.Time, t *timeSlice, round time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	// A reader that was preempted may still be in the previous second.
-	if t.second = now.Unix(); t.second != s.second && t.second != s.second-1 {
+	t.second = now.Unix()
+	if t.second != s.second && t.second != s.second-1 {
 		s.second = t.second
 		s.previous = s.current
 		s.current = map[string]roleDemand{}

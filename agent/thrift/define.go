@@ -187,7 +187,8 @@ func (def *CfDef) shape() (*shape, error) {
 	var p classParser
 	var composite bool
 	h := &shape{value: p.simple(def.Validator, "validator")}
-	if h.key, composite = p.components(def.KeyValidator, "key validator"); composite && len(h.key) == 1 {
+	h.key, composite = p.components(def.KeyValidator, "key validator")
+	if composite && len(h.key) == 1 {
 		return nil, unsupported("keys of a CompositeType with one component")
 	}
 
@@ -203,7 +204,8 @@ func (def *CfDef) shape() (*shape, error) {
 	case def.ColumnType != "" && def.ColumnType != "Standard":
 		return nil, helenus.Invalid("Invalid column type %s; use Standard or Super", def.ColumnType)
 	default:
-		if h.clustering, composite = p.components(def.Comparator, "comparator"); composite {
+		h.clustering, composite = p.components(def.Comparator, "comparator")
+		if composite {
 			h.layout = schema.ThriftComposite
 		}
 	}

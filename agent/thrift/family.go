@@ -219,11 +219,13 @@ func (p parent) span(start, finish []byte, reversed bool) (s span, err error) {
 }
 
 func (f *family) slice(s span) (out row.Slice) {
-	if out.StartSize = len(s.start.prefix); out.StartSize > 0 {
+	out.StartSize = len(s.start.prefix)
+	if out.StartSize > 0 {
 		_, c := row.AppendBound(nil, f.Table, s.start.prefix, s.start.side > 0)
 		out.Start, out.StartValues = c.Order, c.Values
 	}
-	if out.EndSize = len(s.end.prefix); out.EndSize > 0 {
+	out.EndSize = len(s.end.prefix)
+	if out.EndSize > 0 {
 		_, c := row.AppendBound(nil, f.Table, s.end.prefix, s.end.side > 0)
 		out.End, out.EndValues = c.Order, c.Values
 	}

@@ -147,7 +147,8 @@ func (r *reader) readPartition(key []byte) error {
 
 // grow accounts for another column or row of the result.
 func (r *reader) grow(n int) error {
-	switch r.sizeBytes += columnBytes + n; {
+	r.sizeBytes += columnBytes + n
+	switch {
 	case r.sizeBytes > r.bytesMax:
 		return helenus.Invalid("The result is larger than the limit of %d bytes; use a lower count or fewer keys",
 			r.bytesMax)
@@ -278,7 +279,8 @@ func (b *rowBuilder) add(clustering [][]byte, cell *row.Cell) error {
 func (b *rowBuilder) addSubcolumn(clustering [][]byte, cell *row.Cell) error {
 	begins := b.taken == 0 || b.Clustering[0].Type.Compare(clustering[0], b.superName) != 0
 	if begins {
-		if b.done = b.taken == b.count; b.done {
+		b.done = b.taken == b.count
+		if b.done {
 			return nil
 		}
 		b.taken++

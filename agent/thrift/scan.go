@@ -245,7 +245,8 @@ func (s *session) getPagedSlice(name string, keys KeyRange, startColumn []byte, 
 		if err != nil {
 			return nil, err
 		}
-		if r.result, err = s.readRange(sel, []keySpan{{*first, *first}}, &keys, level); err != nil {
+		r.result, err = s.readRange(sel, []keySpan{{*first, *first}}, &keys, level)
+		if err != nil {
 			return nil, err
 		}
 		first.Inclusive = false

@@ -259,7 +259,8 @@ func (s *session) keyspace() (string, error) {
 }
 
 func (s *session) traceNextQuery() ([]byte, error) {
-	if s.nextTrace = s.beginTrace("Thrift call"); s.nextTrace == nil {
+	s.nextTrace = s.beginTrace("Thrift call")
+	if s.nextTrace == nil {
 		return nil, helenus.Errorf(helenus.CodeOverloaded, "Too many traces are in progress")
 	}
 	return s.nextTrace.ID[:], nil

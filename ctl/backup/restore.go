@@ -61,10 +61,12 @@ status, watch or abort, put -- before its name.`,
 }
 
 func (r *restoring) run(ctx context.Context) (err error) {
-	if r.request.Time, err = parseTime(r.to, time.Now()); err != nil {
+	r.request.Time, err = parseTime(r.to, time.Now())
+	if err != nil {
 		return err
 	}
-	if r.request.Key, err = r.readKey(); err != nil {
+	r.request.Key, err = r.readKey()
+	if err != nil {
 		return err
 	}
 	if r.c.Output != "text" && !r.yes && !r.dryRun {
@@ -237,7 +239,8 @@ Live tables are not changed. To run drills regularly, use ctl backup enable --dr
 			if len(args) == 1 {
 				request.Keyspace, request.Table, _ = strings.Cut(args[0], ".")
 			}
-			if request.Key, err = x.readKey(); err != nil {
+			request.Key, err = x.readKey()
+			if err != nil {
 				return err
 			}
 			n := c.Node()

@@ -45,7 +45,8 @@ func (b *balancing) openCassandra(
 		run.pacing.Windows = append(run.pacing.Windows, w)
 	}
 	var err error
-	if run.cluster, err = orchestrate.OpenFor(ctx, b.c); err != nil {
+	run.cluster, err = orchestrate.OpenFor(ctx, b.c)
+	if err != nil {
 		return nil, err
 	}
 	return run, run.cluster.FinishMove(ctx)

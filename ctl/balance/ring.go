@@ -140,18 +140,21 @@ func (s *source) read(ctx context.Context, c *cli.Context, by string) (_ *balanc
 			return nil, err
 		}
 		login := cqlring.Login{User: credentials.Username, Password: credentials.Password}
-		if login.Dial, err = c.CQLDialer(credentials.TLS); err != nil {
+		login.Dial, err = c.CQLDialer(credentials.TLS)
+		if err != nil {
 			return nil, err
 		}
 
-		if s.load, err = cqlring.ReadLoad(ctx, cqlring.Dial(login), address); err != nil {
+		s.load, err = cqlring.ReadLoad(ctx, cqlring.Dial(login), address)
+		if err != nil {
 			return nil, err
 		}
 		return cqlring.ReadRing(ctx, cqlring.Dial(login), address, s.load == nil && by != balance.MeasureTokens)
 	}
 
 	c.Announce(ctx)
-	if s.load, err = live.Measure(ctx, c.AnyNode(), by); err != nil {
+	s.load, err = live.Measure(ctx, c.AnyNode(), by)
+	if err != nil {
 		return nil, err
 	}
 	return live.Ring(ctx, c.AnyNode())

@@ -55,7 +55,8 @@ unless it has a weight.`,
 					return cli.Usagef("--weight %q is not node=number or node=auto", w)
 				}
 			}
-			if change.BytesMin, err = optionalSize("min-size", sizeMin); err != nil {
+			change.BytesMin, err = optionalSize("min-size", sizeMin)
+			if err != nil {
 				return err
 			}
 
@@ -114,7 +115,8 @@ for some time. There is at most one run per day. It waits for topology changes a
 					return cli.Usagef("--after must be at least 1s")
 				}
 			}
-			if change.BudgetBytes, err = optionalSize("budget", budget); err != nil {
+			change.BudgetBytes, err = optionalSize("budget", budget)
+			if err != nil {
 				return err
 			}
 			return b.askGoal(cmd.Context(), &change, printAutomatic)

@@ -84,7 +84,8 @@ func (c *Context) password(username string) (string, error) {
 		switch {
 		case a.PasswordFile != "":
 			var err error
-			if a.read, err = c.ReadPassword(a.PasswordFile, username); err != nil {
+			a.read, err = c.ReadPassword(a.PasswordFile, username)
+			if err != nil {
 				a.err = Usagef("--password-file: %v", err)
 			}
 		case isTerminal(c.In) && isTerminal(escape.Raw(c.Err)):
@@ -294,7 +295,8 @@ func (c *Context) clientWith(address string, cr Credentials) (*adminclient.Clien
 	cr.TLS.Enabled = cr.TLS.Enabled || (cr.Username != "" && !isOwn(address))
 	cr.TLS.VerifyName = true
 	var err error
-	if options.TLS, err = cr.TLS.Config(c.Getenv); err != nil {
+	options.TLS, err = cr.TLS.Config(c.Getenv)
+	if err != nil {
 		return nil, err
 	}
 	if err := cr.checkPassword(); err != nil {

@@ -64,7 +64,8 @@ func (c *Context) FindCQL(ctx context.Context) (CQLAccess, error) {
 		return CQLAccess{}, err
 	}
 	access := CQLAccess{Address: ready.CQLAddress}
-	if access.Credentials, err = c.reportedCQL(ctx, ready.CQLAddress); err != nil {
+	access.Credentials, err = c.reportedCQL(ctx, ready.CQLAddress)
+	if err != nil {
 		return CQLAccess{}, err
 	}
 

@@ -123,7 +123,8 @@ func (c *Context) cassandraAt(address string) (*jmxadmin.Node, error) {
 
 	j := JMX{Address: address, SSH: c.ssh, Username: cr.Username, Password: cr.Password, guarded: !c.Access.JMX}
 	cr.TLS.VerifyName = j.guarded
-	if j.TLS, err = cr.TLS.Config(c.Getenv); err != nil {
+	j.TLS, err = cr.TLS.Config(c.Getenv)
+	if err != nil {
 		return nil, err
 	}
 	n := j.Node()

@@ -172,7 +172,8 @@ func (r *route) impliedTarget(ctx context.Context, mustBeChosen bool) (*target, 
 		if err != nil {
 			return nil, err
 		}
-		if r.implied, err = r.localTarget(ctx, l); err != nil {
+		r.implied, err = r.localTarget(ctx, l)
+		if err != nil {
 			return nil, err
 		}
 		if r.implied == nil && !mustBeChosen {

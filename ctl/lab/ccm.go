@@ -64,7 +64,8 @@ run this ctl and its helenus-agent, so run the command again if you move those.`
 // writeCCMDir writes an installation for two programs, and returns its absolute path.
 func writeCCMDir(dir, ctl, agent string) (_ string, err error) {
 	for _, path := range []*string{&dir, &ctl, &agent} {
-		if *path, err = filepath.Abs(*path); err != nil {
+		*path, err = filepath.Abs(*path)
+		if err != nil {
 			return "", err
 		}
 	}

@@ -176,7 +176,8 @@ func (n labNode) read() (addresses, error) {
 			*host = value
 		}
 		if port := ports[e.Key]; port != nil {
-			if *port, err = strconv.Atoi(value); err != nil {
+			*port, err = strconv.Atoi(value)
+			if err != nil {
 				return got, cli.Errorf("%s:%d: %s is not a port", n.configFile(), e.Line, value)
 			}
 		}

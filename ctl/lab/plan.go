@@ -140,10 +140,12 @@ func (f *upFlags) checkNode(l lab, existing int) error {
 func loadNode(n labNode) (*upNode, error) {
 	one := &upNode{labNode: n}
 	var err error
-	if one.at, err = n.read(); err != nil {
+	one.at, err = n.read()
+	if err != nil {
 		return nil, err
 	}
-	if one.place, err = n.readPlace(); err != nil {
+	one.place, err = n.readPlace()
+	if err != nil {
 		return nil, err
 	}
 	one.left = exists(n.leftFile())

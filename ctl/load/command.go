@@ -47,7 +47,8 @@ data on, and all replicas must be up. To resume an interrupted load, run the sam
 				return cli.Usagef("load requires at least one directory, and a --parallel from 1 to %d", ParallelMax)
 			}
 			for i := range dirs {
-				if dirs[i], err = filepath.Abs(dirs[i]); err != nil {
+				dirs[i], err = filepath.Abs(dirs[i])
+				if err != nil {
 					return cli.Error(err)
 				}
 			}

@@ -196,7 +196,8 @@ func (l *Loader) Prepare(ctx context.Context, dirs []string) error {
 	}
 
 	var err error
-	if l.journal, err = OpenJournal(l.FS, l.JournalDir, journalID); err != nil {
+	l.journal, err = OpenJournal(l.FS, l.JournalDir, journalID)
+	if err != nil {
 		fmt.Fprintf(l.Warnings, "ctl: warning: if this load is interrupted, it will start from the beginning: %v\n",
 			err)
 	}
@@ -220,7 +221,8 @@ func (l *Loader) announceMinTimestamps() {
 }
 
 func (l *Loader) add(s source) (err error) {
-	if s.partitioner, err = token.ByName(s.plan.Partitioner); err != nil {
+	s.partitioner, err = token.ByName(s.plan.Partitioner)
+	if err != nil {
 		return err
 	}
 	s.age = transfer.NoAge()

@@ -64,14 +64,17 @@ func readCatalog(ctx context.Context, s *session) (*catalog, error) {
 	c := &catalog{keyspaces: map[string]*keyspace{}, tables: map[string]*table{}}
 	c.datacenter = local[0].Text("data_center")
 	major, _, _ := strings.Cut(local[0].Text("release_version"), ".")
-	if c.release, _ = strconv.Atoi(major); c.release < 3 {
+	c.release, _ = strconv.Atoi(major)
+	if c.release < 3 {
 		return nil, fmt.Errorf("the %s runs Cassandra %s: upgrade it to 3.0 or later, and run nodetool upgradesstables",
 			s.name, local[0].Text("release_version"))
 	}
-	if c.partitioner, err = token.ByName(local[0].Text("partitioner")); err != nil {
+	c.partitioner, err = token.ByName(local[0].Text("partitioner"))
+	if err != nil {
 		return nil, fmt.Errorf("%s: %w", s.name, err)
 	}
-	if c.addresses, err = s.addresses(ctx); err != nil {
+	c.addresses, err = s.addresses(ctx)
+	if err != nil {
 		return nil, err
 	}
 

@@ -140,7 +140,8 @@ func (m *Migration) survey(ctx context.Context, st *state, choose func(*catalog)
 		return nil, err
 	}
 
-	if s.tables, err = choose(s.from); err != nil {
+	s.tables, err = choose(s.from)
+	if err != nil {
 		return nil, err
 	}
 	for _, t := range s.tables {
@@ -150,10 +151,12 @@ func (m *Migration) survey(ctx context.Context, st *state, choose func(*catalog)
 		s.keyspaces = slices.Compact(append(s.keyspaces, t.keyspace))
 	}
 
-	if s.ring, err = m.readRing(ctx, s.from.partitioner, s.Datacenter, s.keyspaces); err != nil {
+	s.ring, err = m.readRing(ctx, s.from.partitioner, s.Datacenter, s.keyspaces)
+	if err != nil {
 		return nil, err
 	}
-	if s.stats, err = m.readStats(ctx, s.ring.members, s.tables); err != nil {
+	s.stats, err = m.readStats(ctx, s.ring.members, s.tables)
+	if err != nil {
 		return nil, err
 	}
 	s.Nodes = len(s.ring.local)
@@ -168,10 +171,12 @@ func (m *Migration) survey(ctx context.Context, st *state, choose func(*catalog)
 }
 
 func (m *Migration) readCatalogs(ctx context.Context, s *survey) (err error) {
-	if s.from, err = readCatalog(ctx, m.source); err != nil {
+	s.from, err = readCatalog(ctx, m.source)
+	if err != nil {
 		return err
 	}
-	if s.to, err = readCatalog(ctx, m.target); err != nil {
+	s.to, err = readCatalog(ctx, m.target)
+	if err != nil {
 		return err
 	}
 	if overlap(s.from.hostIDs(), s.to.hostIDs()) {

@@ -164,7 +164,8 @@ func (co *command) connect(ctx context.Context) (disconnect func(), err error) {
 		return nil, fmt.Errorf("target: %w", err)
 	}
 	co.Target.CQL = target.Address
-	if co.Target.Connect, err = co.connector(target.TLS, target.Username, target.Password); err != nil {
+	co.Target.Connect, err = co.connector(target.TLS, target.Username, target.Password)
+	if err != nil {
 		return nil, err
 	}
 
@@ -311,7 +312,8 @@ again to load the data. Tables that need a pause are loaded into hidden copies; 
 				return co.Abort(ctx)
 			}
 
-			if o.DualWriters, err = parsePrefixes(dualWriters); err != nil {
+			o.DualWriters, err = parsePrefixes(dualWriters)
+			if err != nil {
 				return err
 			}
 			o.Files = co.files

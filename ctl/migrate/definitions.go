@@ -115,7 +115,8 @@ func conditions(where string) string {
 
 // compareRoles compares the roles and their grants, unless the source has none to migrate.
 func (m *Migration) compareRoles(ctx context.Context, s *survey, show func(Comparison)) (err error) {
-	if s.access, err = readAccess(ctx, m.source, helenus.Quorum); s.access == nil {
+	s.access, err = readAccess(ctx, m.source, helenus.Quorum)
+	if s.access == nil {
 		return err
 	}
 	ours, err := readAccess(ctx, m.target, helenus.One)

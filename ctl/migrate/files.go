@@ -93,7 +93,8 @@ func (s Shell) List(ctx context.Context, host, dir string) (map[string]int64, er
 	out, lines := map[string]int64{}, bufio.NewScanner(output)
 	for lines.Scan() {
 		size, name, _ := strings.Cut(lines.Text(), " ./")
-		if out[name], err = strconv.ParseInt(size, 10, 64); err != nil || strings.Contains(name, "/") {
+		out[name], err = strconv.ParseInt(size, 10, 64)
+		if err != nil || strings.Contains(name, "/") {
 			return nil, fmt.Errorf("cannot parse the line %q in the listing of %s", lines.Text(), dir)
 		}
 	}

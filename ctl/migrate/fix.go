@@ -39,7 +39,8 @@ func (v *verifier) fix(ctx context.Context, s *suspect) error {
 	if err != nil {
 		return err
 	}
-	if s.difference = v.difference(p); s.difference == "" {
+	s.difference = v.difference(p)
+	if s.difference == "" {
 		return nil
 	}
 	if v.digest(p) != s.digest {

@@ -91,7 +91,8 @@ func (m *Migration) Load(ctx context.Context, o LoadOptions) (LoadResult, error)
 	}
 	defer unlock()
 	l := &loader{Migration: m, LoadOptions: o, state: st}
-	if l.survey, err = m.survey(ctx, st, l.registered); err != nil {
+	l.survey, err = m.survey(ctx, st, l.registered)
+	if err != nil {
 		return LoadResult{}, err
 	}
 	if i := slices.IndexFunc(l.tables, func(t *table) bool { return l.of(t) == nil }); i >= 0 {
@@ -168,7 +169,8 @@ func (t *table) digest() string {
 func (l *loader) reconcile(ctx context.Context) (err error) {
 	for _, t := range l.tables {
 		if known := l.of(t); known.Loaded && !known.Done {
-			if known.Loaded, err = l.isStillLoaded(ctx, t); err != nil {
+			known.Loaded, err = l.isStillLoaded(ctx, t)
+			if err != nil {
 				return err
 			}
 		}

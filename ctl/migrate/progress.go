@@ -78,7 +78,8 @@ func (m *Migration) openProgress(o VerifyOptions) (*progress, error) {
 // save writes the file. A failure does not stop the comparison, because it only makes a later run repeat some work.
 func (p *progress) save() {
 	p.saved = time.Now()
-	if p.saveErr = p.file.FS.MkdirAll(filepath.Dir(p.file.Path)); p.saveErr == nil {
+	p.saveErr = p.file.FS.MkdirAll(filepath.Dir(p.file.Path))
+	if p.saveErr == nil {
 		p.saveErr = p.file.Save(p)
 	}
 }

@@ -25,11 +25,13 @@ func (m *Migration) checkRoles(ctx context.Context, s *survey, st *state) (err e
 	if m.SkipRoles || st.SkipRoles {
 		return nil
 	}
-	if s.access, err = readAccess(ctx, m.source, helenus.Quorum); s.access == nil {
+	s.access, err = readAccess(ctx, m.source, helenus.Quorum)
+	if s.access == nil {
 		return err
 	}
 	s.Roles = len(s.access["roles"])
-	if s.targetRoles, err = m.target.rows(ctx, helenus.One, "SELECT * FROM system_auth.roles"); err != nil {
+	s.targetRoles, err = m.target.rows(ctx, helenus.One, "SELECT * FROM system_auth.roles")
+	if err != nil {
 		s.problemf("cannot copy the roles: %v; enable authentication on the target and log in as a superuser, or add "+
 			"--skip-roles", err)
 		return ctx.Err()

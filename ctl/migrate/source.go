@@ -64,7 +64,8 @@ func (m *Migration) readRing(
 		if err != nil {
 			return nil, fmt.Errorf("source: %w", err)
 		}
-		if r.owned[ks], err = r.ownership(p, ranges.Ranges); err != nil {
+		r.owned[ks], err = r.ownership(p, ranges.Ranges)
+		if err != nil {
 			return nil, fmt.Errorf("source: cannot parse the ring of keyspace %s: %w", ks, err)
 		}
 		if len(token.Complement(slices.Concat(slices.Collect(maps.Values(r.owned[ks]))...))) > 0 {

@@ -416,14 +416,16 @@ func (v *verifier) settle(ctx context.Context, part *stretch) error {
 			if err != nil {
 				return err
 			}
-			if s.difference = v.difference(p); s.difference == "" {
+			s.difference = v.difference(p)
+			if s.difference == "" {
 				continue
 			}
 
 			if digest := v.digest(p); digest != s.digest {
 				s.digest, s.repeats = digest, 0
 			}
-			switch s.repeats++; {
+			s.repeats++
+			switch {
 			case s.repeats == confirmLooks && v.Fix:
 				if err := v.fix(ctx, s); err != nil {
 					return fmt.Errorf("cannot fix the row %s: %w", v.keyText(s.key), err)

@@ -40,7 +40,8 @@ type tableWrites struct {
 
 // countWrites reads the counts of the paused tables from all nodes of both clusters.
 func (l *loader) countWrites(ctx context.Context) (counts writeCounts, err error) {
-	if counts.Source, err = l.countWritesOf(ctx, "source", l.Source); err != nil {
+	counts.Source, err = l.countWritesOf(ctx, "source", l.Source)
+	if err != nil {
 		return counts, err
 	}
 	counts.Target, err = l.countWritesOf(ctx, "target", l.Target)

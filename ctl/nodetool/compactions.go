@@ -81,7 +81,8 @@ it and no other SSTable has older data of its partition; otherwise use ctl compa
 	granularity := cmd.Flags().StringP("granularity", "g", "ROW",
 		"ROW removes deleted partitions and rows; CELL also removes overwritten and deleted cells")
 	cmd.PreRunE = func(*cobra.Command, []string) error {
-		if r.Cells = strings.EqualFold(*granularity, "CELL"); !r.Cells && !strings.EqualFold(*granularity, "ROW") {
+		r.Cells = strings.EqualFold(*granularity, "CELL")
+		if !r.Cells && !strings.EqualFold(*granularity, "ROW") {
 			return cli.Usagef("--granularity must be ROW or CELL, got %q", *granularity)
 		}
 		return nil
@@ -108,7 +109,8 @@ func setCompactionThresholdCmd(c *cli.Context) *cobra.Command {
 			return r, cli.Usagef("setcompactionthreshold requires ks, cf, min, and max threshold args.")
 		}
 		r.Keyspace, r.Table = args[0], args[1]
-		if r.Min, err = strconv.Atoi(args[2]); err == nil {
+		r.Min, err = strconv.Atoi(args[2])
+		if err == nil {
 			r.Max, err = strconv.Atoi(args[3])
 		}
 		if err != nil {

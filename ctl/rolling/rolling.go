@@ -55,7 +55,8 @@ func (r *rolling) run(ctx context.Context) error {
 		return cli.Errorf("no node was stopped, because %v", err)
 	}
 
-	if r.journal, err = r.openJournal(cluster.ClusterID); err != nil {
+	r.journal, err = r.openJournal(cluster.ClusterID)
+	if err != nil {
 		return err
 	}
 	defer r.journal.close()

@@ -125,7 +125,8 @@ and tombstones. Each SSTable is examined by itself, so a partition in several SS
 // finish checks the flags and applies their defaults.
 func (o *partitionsOptions) finish(cmd *cobra.Command, minSize string) error {
 	var ok bool
-	if o.least.SizeBytes, ok = bytesize.Parse(minSize); !ok && cmd.Flags().Changed("min-size") {
+	o.least.SizeBytes, ok = bytesize.Parse(minSize)
+	if !ok && cmd.Flags().Changed("min-size") {
 		return cli.Usagef("invalid --min-size %q; use a number of bytes or a size such as 100MiB", minSize)
 	}
 	none := true
@@ -189,7 +190,8 @@ func (r *partitionsReport) fill(ctx context.Context, t *sstable.Table, w io.Writ
 }
 
 func (r *partitionsReport) addMatch(w io.Writer, s *partitionStats) error {
-	if r.Matching++; r.Matching <= matchesMax {
+	r.Matching++
+	if r.Matching <= matchesMax {
 		r.Matches = append(r.Matches, *s)
 	}
 	if !r.options.csv {

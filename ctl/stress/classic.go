@@ -223,7 +223,8 @@ func campaignEnv(ctx context.Context, c *cli.Context, s *classic.Settings) (camp
 	env.Worker = func(ctx context.Context, host string) (io.ReadWriteCloser, error) {
 		return startWorker(ctx, c, host, access.TLS)
 	}
-	if env.Dial, err = c.CQLDialer(access.TLS); err != nil {
+	env.Dial, err = c.CQLDialer(access.TLS)
+	if err != nil {
 		return env, cli.Errorf("%v", err)
 	}
 	return env, nil

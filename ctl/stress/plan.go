@@ -130,7 +130,8 @@ To find how many nodes a rate needs, use ctl size.`,
 				return cli.Usagef("--target was removed; ctl size PROFILE --rate RATE finds the number of nodes")
 			}
 			aim := campaign.CapacityOptions{}
-			if aim.Goals, err = capacity.ParseGoals(flags["--slo"]); err != nil {
+			aim.Goals, err = capacity.ParseGoals(flags["--slo"])
+			if err != nil {
 				return cli.Usagef("--slo: %v", err)
 			}
 			first, err := number(strings.TrimSuffix(flags["--from"], "/s"))
@@ -138,7 +139,8 @@ To find how many nodes a rate needs, use ctl size.`,
 				return cli.Usagef("--from %s is not a positive rate", flags["--from"])
 			}
 			aim.First = float64(first)
-			if aim.Trial, err = time.ParseDuration(flags["--trial"]); err != nil || aim.Trial < time.Second {
+			aim.Trial, err = time.ParseDuration(flags["--trial"])
+			if err != nil || aim.Trial < time.Second {
 				return cli.Usagef("--trial %s: must be at least 1s", flags["--trial"])
 			}
 			s, env, err := classicLine(cmd.Context(), c, rest)
@@ -250,7 +252,8 @@ func interleaved(ctx context.Context, c *cli.Context, args []string) (runs [2]*r
 	var lines [2]*classic.Settings
 	var envs [2]campaign.Env // a stored password must stay with the TLS settings of its own cluster
 	for i, n := range nodes {
-		if lines[i], envs[i], err = classicLine(ctx, c, append(slices.Clone(args), "-node", n)); err != nil {
+		lines[i], envs[i], err = classicLine(ctx, c, append(slices.Clone(args), "-node", n))
+		if err != nil {
 			return runs, err
 		}
 	}

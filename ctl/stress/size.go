@@ -177,7 +177,8 @@ func (f *sizeFlags) measure(ctx context.Context, c *cli.Context, tables []*table
 	for i, t := range missing {
 		file := t.workload.Profile.File
 		fmt.Fprintf(c.Err, "Measuring %s (%d of %d)\n", file, i+1, len(missing))
-		if t.Measurement, err = sizing.Measure(ctx, cluster, f.experiment, t.workload); err != nil {
+		t.Measurement, err = sizing.Measure(ctx, cluster, f.experiment, t.workload)
+		if err != nil {
 			return cli.Errorf("measure %s: %v", file, err)
 		}
 
@@ -242,7 +243,8 @@ func (f *sizeFlags) prepareExperiment(ctx context.Context, c *cli.Context) (*siz
 	}
 	contact := cmp.Or(f.node, access.Address)
 	login := classic.Settings{Nodes: classic.Nodes{Addresses: []string{contact}, Port: "9042", Listed: f.node != ""}}
-	if x.Env, err = campaignEnv(ctx, c, &login); err != nil {
+	x.Env, err = campaignEnv(ctx, c, &login)
+	if err != nil {
 		return nil, err
 	}
 	// A password that ctl has found by itself may only go to the address that was found with it.

@@ -254,7 +254,8 @@ func byDatacenter(parse func(string) (float64, error)) func(string) (sizing.ByDa
 			if _, repeated := all[name]; repeated || strings.ContainsFunc(name, unicode.IsControl) {
 				return nil, fmt.Errorf("the datacenter %q is listed twice, or has an invalid name", name)
 			}
-			if all[name], err = parse(strings.TrimSpace(item[at+1:])); err != nil {
+			all[name], err = parse(strings.TrimSpace(item[at+1:]))
+			if err != nil {
 				return nil, err
 			}
 		}

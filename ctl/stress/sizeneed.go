@@ -142,7 +142,8 @@ func readNeedEntry(dir string, entry yaml.Node) (*tableFlags, error) {
 // read parses a saved measurement or a profile.
 func (t *tableFlags) read(file string, data []byte) (err error) {
 	if bytes.HasPrefix(bytes.TrimSpace(data), []byte("{")) {
-		if t.Measurement, err = sizing.ParseMeasurement(data); err != nil {
+		t.Measurement, err = sizing.ParseMeasurement(data)
+		if err != nil {
 			return fmt.Errorf("%s is not a measurement of this ctl size: %w", file, err)
 		}
 		return nil

@@ -213,13 +213,15 @@ func (f *stressFlags) complete(kind string) error {
 		{"partitions", f.partitions, &w.Table.Partitions}}
 	for _, n := range numbers {
 		var err error
-		if *n.into, err = number(n.text); err != nil {
+		*n.into, err = number(n.text)
+		if err != nil {
 			return cli.Usagef("--%s: %v", n.flag, err)
 		}
 	}
 
 	var err error
-	if f.cfg.Consistency, err = helenus.ParseConsistency(f.level); err != nil {
+	f.cfg.Consistency, err = helenus.ParseConsistency(f.level)
+	if err != nil {
 		return cli.Usagef("--cl: %v", err)
 	}
 

@@ -23,7 +23,8 @@ func (idle *Idle) Add(nc net.Conn) {
 	}
 	var oldest net.Conn
 	idle.mu.Lock()
-	if idle.conns = append(idle.conns, nc); len(idle.conns) > idle.Max {
+	idle.conns = append(idle.conns, nc)
+	if len(idle.conns) > idle.Max {
 		oldest = idle.conns[0]
 		idle.conns = slices.Delete(idle.conns, 0, 1)
 	}

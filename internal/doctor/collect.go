@@ -191,7 +191,8 @@ func query(
 		return n, err
 	}
 
-	if n.Version, err = operation.Version.Ask(ctx, at, report.Empty{}); err != nil {
+	n.Version, err = operation.Version.Ask(ctx, at, report.Empty{})
+	if err != nil {
 		return n, err
 	}
 	if !n.Version.IsCassandra() {
@@ -200,10 +201,12 @@ func query(
 		}
 	}
 
-	if n.Compactions, err = operation.CompactionStats.Ask(ctx, at, report.Empty{}); err != nil {
+	n.Compactions, err = operation.CompactionStats.Ask(ctx, at, report.Empty{})
+	if err != nil {
 		return n, err
 	}
-	if n.Tracing, err = operation.GetTraceProbability.Ask(ctx, at, report.Empty{}); err != nil {
+	n.Tracing, err = operation.GetTraceProbability.Ask(ctx, at, report.Empty{})
+	if err != nil {
 		return n, err
 	}
 	settings, err := operation.Settings.Ask(ctx, at, report.Empty{})
@@ -218,7 +221,8 @@ func query(
 	}
 
 	if hasBackup {
-		if n.Backup, err = operation.BackupNode.Ask(ctx, at, report.Empty{}); err != nil {
+		n.Backup, err = operation.BackupNode.Ask(ctx, at, report.Empty{})
+		if err != nil {
 			return n, err
 		}
 	}
@@ -245,7 +249,8 @@ func queryCassandra(ctx context.Context, at operation.Node, n *Node) error {
 
 // queryHelenus adds the reports that Cassandra does not have.
 func queryHelenus(ctx context.Context, at operation.Node, n *Node) (err error) {
-	if n.Host, err = operation.Host.Ask(ctx, at, report.Empty{}); err != nil {
+	n.Host, err = operation.Host.Ask(ctx, at, report.Empty{})
+	if err != nil {
 		return err
 	}
 	// The status of the ring has this too, but asking each node for that would be quadratic in the number of nodes.

@@ -109,7 +109,8 @@ func (c *compiler) find(name string) *variable {
 
 // nest opens a scope and returns the function that closes it.
 func (c *compiler) nest() func() {
-	if c.depth++; c.depth > depthMax {
+	c.depth++
+	if c.depth > depthMax {
 		c.fail("nests deeper than %d levels", depthMax)
 	}
 	outer := len(c.scope)
@@ -176,7 +177,8 @@ func (c *compiler) typeArguments(class typ) typ {
 	args := make([]typ, class.arity())
 	for i := range args {
 		c.expect("<,"[i : i+1])
-		if args[i] = c.typ(); args[i].primitive() {
+		args[i] = c.typ()
+		if args[i].primitive() {
 			c.fail("%s cannot be a type argument: write %s", args[i], args[i].boxed())
 		}
 	}
@@ -297,7 +299,8 @@ func (c *compiler) declaration(final bool, t typ) statement {
 	for more := true; more; more = c.accept(",") {
 		v := variable{name: c.name(), typ: c.dimensions(t), final: final}
 		if !c.accept("=") {
-			if c.blanks++; final || c.blanks > 64 {
+			c.blanks++
+			if final || c.blanks > 64 {
 				c.fail("variable %s needs an initial value", v.name)
 			}
 			v.blank = 1 << (c.blanks - 1)
@@ -443,7 +446,8 @@ func (c *compiler) forEach(v variable) statement {
 	return func(f *frame) flow {
 		next := notNull(of.eval(f)).(collection).iterator(f)
 		return repeat(f, body, func(bool) (more bool) {
-			if f.vars[slot], more = next(); more {
+			f.vars[slot], more = next()
+			if more {
 				f.vars[slot] = item.eval(f)
 			}
 			return more
@@ -511,7 +515,8 @@ func (c *compiler) catches(body statement, before path) statement {
 		v := variable{final: c.accept("final")}
 		first := len(caught)
 		for more := true; more; more = c.accept("|") {
-			if v.typ = c.typ(); !v.typ.extends("Throwable") || slices.ContainsFunc(caught, v.typ.extends) {
+			v.typ = c.typ()
+			if !v.typ.extends("Throwable") || slices.ContainsFunc(caught, v.typ.extends) {
 				c.fail("%s is not an exception or has already been caught", v.typ)
 			}
 			caught = append(caught, v.typ)

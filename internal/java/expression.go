@@ -129,7 +129,8 @@ func (c *compiler) increment(to operand, op string, postfix bool) operand {
 		c.fail("bad operand type %s for operator %s", t, op)
 	}
 	one := constant(tInt, int32(1))
-	if to.typ = t.unboxed(); t != to.typ && to.place != nil {
+	to.typ = t.unboxed()
+	if t != to.typ && to.place != nil {
 		place := to.place
 		to.place = func(f *frame) func() *any { at := place(f); notNull(*at()); return at }
 	}

@@ -100,7 +100,8 @@ func (b bindings) apply(t typ) (typ, bool) {
 	class, args := t.split()
 	for i := range args {
 		var ok bool
-		if args[i], ok = b.apply(args[i]); !ok {
+		args[i], ok = b.apply(args[i])
+		if !ok {
 			return "", false
 		}
 	}
@@ -149,7 +150,8 @@ func (m *method) applicable(owner typ, args []operand, phase int) *resolved {
 	}
 
 	var ok bool
-	if r.result, ok = b.apply(m.result); !ok {
+	r.result, ok = b.apply(m.result)
+	if !ok {
 		if !strings.Contains(m.signature, ".new(") {
 			return nil
 		}

@@ -67,7 +67,8 @@ func parseRegex(pattern str) *regex {
 
 	var err error
 	r.source = out.String()
-	if r.tree, err = syntax.Parse(r.source, syntax.Perl); err != nil {
+	r.tree, err = syntax.Parse(r.source, syntax.Perl)
+	if err != nil {
 		unsupported("the pattern %q (%v)", pattern, err)
 	}
 	r.checkRepeats(pattern, r.tree)

@@ -104,7 +104,8 @@ type frame struct {
 
 // step subtracts n steps from the call's budget, and ends the call if the budget is used up.
 func (f *frame) step(n int) {
-	if f.Steps -= n; f.Steps < 0 {
+	f.Steps -= n
+	if f.Steps < 0 {
 		raise(ErrSteps)
 	}
 }
@@ -112,10 +113,12 @@ func (f *frame) step(n int) {
 // allocate subtracts n bytes from the call's budget, and ends the call if the budget is used up. Call it before any
 // allocation that can be much larger than its inputs.
 func (f *frame) allocate(n int) {
-	if f.Bytes -= n; f.Bytes < 0 {
+	f.Bytes -= n
+	if f.Bytes < 0 {
 		raise(ErrBytes)
 	}
-	if f.allocated += n; f.allocated-f.reserved >= reserveBytes && f.Memory != nil {
+	f.allocated += n
+	if f.allocated-f.reserved >= reserveBytes && f.Memory != nil {
 		f.reserved = f.allocated
 		if err := f.Memory.Reserve(f.allocated); err != nil {
 			raise(err)

@@ -199,7 +199,8 @@ func decodeState(b []byte, local []*schema.Keyspace) (_ *State, err error) {
 	}
 
 	s := e.State.clone()
-	if s.Partitioner, err = token.ByName(e.PartitionerName); err != nil {
+	s.Partitioner, err = token.ByName(e.PartitionerName)
+	if err != nil {
 		return nil, err
 	}
 

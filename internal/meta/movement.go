@@ -306,7 +306,8 @@ func (s *State) startMovement(old *State, m *Movement, running []helenus.HostID,
 	// otherwise be missing from Waits, and the donor would delete a range that it has not streamed.
 	m.Donors = s.donors(running)
 	m.Released = nil
-	if m.Waits = s.receivers(); len(m.Waits) == 0 {
+	m.Waits = s.receivers()
+	if len(m.Waits) == 0 {
 		m.Phase, s.readersChange = Switched, true
 	}
 

@@ -427,7 +427,8 @@ func (s *State) pruneRepairs(old *State) {
 	if len(s.Repairs) > 0 {
 		kept := make([]Repair, 0, len(s.Repairs))
 		for _, r := range s.Repairs {
-			if r.Tables = s.existing(r.Tables); len(r.Tables) > 0 && s.Node(r.Host) != nil &&
+			r.Tables = s.existing(r.Tables)
+			if len(r.Tables) > 0 && s.Node(r.Host) != nil &&
 				s.sameReplicasAs(old, &r) {
 				kept = append(kept, r)
 			}

@@ -156,7 +156,8 @@ func (p Publish) apply(s *State) (*State, error) {
 	n.Staging = nil
 	builds, keyspaces := slices.Clone(s.ViewBuilds), slices.Clone(p.Keyspaces)
 	for i, ks := range keyspaces {
-		if keyspaces[i], err = s.unstage(ks); err != nil {
+		keyspaces[i], err = s.unstage(ks)
+		if err != nil {
 			return nil, err
 		}
 		for _, t := range ks.SortedTables() {
@@ -172,7 +173,8 @@ func (p Publish) apply(s *State) (*State, error) {
 		}
 	}
 
-	if n.Schema, err = n.Merged(keyspaces); err != nil {
+	n.Schema, err = n.Merged(keyspaces)
+	if err != nil {
 		return nil, err
 	}
 	n.addDrops(p.Millis, s.Schema.Sorted()...)
@@ -191,7 +193,8 @@ func (s *State) Merged(keyspaces []*schema.Keyspace) (_ *schema.Schema, err erro
 	c := s.catalog()
 	c.Schema = s.Schema.WithStaged(nil)
 	for _, ks := range keyspaces {
-		if c.Schema, err = c.Merge(ks); err == nil {
+		c.Schema, err = c.Merge(ks)
+		if err == nil {
 			err = ddl.CheckMergedFunctions(s.Schema.Keyspaces[ks.Name], c.Schema.Keyspaces[ks.Name], ks)
 		}
 		if err != nil {

@@ -168,7 +168,8 @@ func validateType(t *types.Type, depth int, parts *int) error {
 	if depth > typeDepthMax {
 		return fmt.Errorf("types nest deeper than %d", typeDepthMax)
 	}
-	if *parts++; *parts > typePartsMax {
+	*parts++
+	if *parts > typePartsMax {
 		return fmt.Errorf("a type has more than %d nested fields and elements", typePartsMax)
 	}
 

@@ -155,7 +155,8 @@ func FetchesToRebuild(p *Placement, to helenus.HostID, mayGive func(*Node) bool)
 		for _, g := range quorumGroups(p.Strategy, r.Replicas) {
 			g.Nodes = slices.DeleteFunc(slices.Clone(g.Nodes),
 				func(n *Node) bool { return n.HostID == to || !mayGive(n) })
-			if g.Count = min(g.Count, len(g.Nodes)); g.Count > 0 {
+			g.Count = min(g.Count, len(g.Nodes))
+			if g.Count > 0 {
 				c.From = append(c.From, g)
 			}
 		}

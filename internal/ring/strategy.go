@@ -183,7 +183,8 @@ func (ne *Network) replicas(dst []*Node, t *Topology, i int) []*Node {
 
 		q.racks[owner.Rack] = true
 		dst = append(dst, owner)
-		if q.left--; q.left == 0 {
+		q.left--
+		if q.left == 0 {
 			open--
 		}
 	}

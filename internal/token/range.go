@@ -24,7 +24,8 @@ func ParseRange(p Partitioner, left, right string) (out Range, err error) {
 		if side.text == "" {
 			continue
 		}
-		if *side.to, err = p.Parse(side.text); err != nil {
+		*side.to, err = p.Parse(side.text)
+		if err != nil {
 			return out, fmt.Errorf("%s is not a token: %w", side.text, err)
 		}
 	}

@@ -129,7 +129,8 @@ func (p *Paced) next() *unlinked {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.queue[0] = nil
-	if p.queue = p.queue[1:]; len(p.queue) == 0 {
+	p.queue = p.queue[1:]
+	if len(p.queue) == 0 {
 		return nil
 	}
 	return p.queue[0]

@@ -220,7 +220,8 @@ const writebackBytes = 1 << 20
 // commit log would wait behind that. Instead, the writer slows down to the speed that the disk has left for it.
 func (f *realFile) Write(b []byte) (int, error) {
 	n, err := f.File.Write(b)
-	if f.dirtyBytes += n; err != nil || f.dirtyBytes < writebackBytes {
+	f.dirtyBytes += n
+	if err != nil || f.dirtyBytes < writebackBytes {
 		return n, err
 	}
 	f.dirtyBytes = 0

@@ -93,7 +93,8 @@ func (w *directWriter) Write(p []byte) (int, error) {
 	for rest := p; len(rest) > 0; {
 		n := copy(w.filling[w.filled:], rest)
 		rest = rest[n:]
-		if w.filled += n; w.filled < directBytes {
+		w.filled += n
+		if w.filled < directBytes {
 			break
 		}
 		w.wg.Wait()

@@ -98,7 +98,8 @@ func textOf(n ast.Node) string {
 func (b *builder) items(values []ast.Node) (items []Node, err error) {
 	items = make([]Node, len(values))
 	for i, v := range values {
-		if items[i], err = b.build(v); err != nil {
+		items[i], err = b.build(v)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -152,7 +153,8 @@ func (b *builder) entry(v *ast.MappingValueNode) (e Entry, err error) {
 		e.Key = textOf(v.Key)
 	}
 	e.Line, e.Column = place(v.Key)
-	if e.Value, err = b.build(v.Value); err != nil {
+	e.Value, err = b.build(v.Value)
+	if err != nil {
 		return e, err
 	}
 	if e.Value.line != e.Line {
@@ -201,7 +203,8 @@ func (b *builder) unique(entries []Entry) (out []Entry, err error) {
 
 	for i := range out {
 		if extended[i] {
-			if out[i].Value.entries, err = b.unique(out[i].Value.entries); err != nil {
+			out[i].Value.entries, err = b.unique(out[i].Value.entries)
+			if err != nil {
 				return nil, err
 			}
 		}

@@ -106,7 +106,8 @@ func (l *Log) readHeader(s *slot) (h segmentHeader, ok bool, err error) {
 		return h, false, err
 	}
 	defer f.Close()
-	if s.size, err = f.Size(); err != nil {
+	s.size, err = f.Size()
+	if err != nil {
 		return h, false, err
 	}
 	buf := make([]byte, headerSize)

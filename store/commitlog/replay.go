@@ -310,7 +310,8 @@ func (l *Log) deliver(
 
 			var ok bool
 			rec.Pos = pos
-			if rec.tables, rec.Payload, ok = parseData(body, rec.tables[:0]); !ok {
+			rec.tables, rec.Payload, ok = parseData(body, rec.tables[:0])
+			if !ok {
 				return fmt.Errorf("commitlog: replay %s: the record has changed since it was checked", pos)
 			}
 			if !book.needs(rec) {

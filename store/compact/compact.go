@@ -165,7 +165,8 @@ func ParseOptions(m map[string]string) (Options, error) {
 	}
 
 	var err error
-	if o.Strategy, err = strategyOf(m); err != nil {
+	o.Strategy, err = strategyOf(m)
+	if err != nil {
 		return o, err
 	}
 
@@ -262,7 +263,8 @@ func (o *Options) parseStrategyOption(k, v string) (err error) {
 	case "compaction_window_unit":
 		o.WindowSeconds = max(1, unitSeconds[v])
 	case "timestamp_resolution":
-		if o.Resolution = unitsOfSecond[v]; o.Resolution == 0 {
+		o.Resolution = unitsOfSecond[v]
+		if o.Resolution == 0 {
 			err = fmt.Errorf("unknown time unit %q", v)
 		}
 	case "bucket_low":

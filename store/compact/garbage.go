@@ -76,7 +76,8 @@ func (u *unshadowed) Next() (row.Partition, error) {
 	}
 
 	u.tables = u.job.Others.At(u.tables[:0], p.Key())
-	if u.sources, err = u.job.appendVersions(u.sources[:0], u.tables, p.Key(), &u.filter); err != nil {
+	u.sources, err = u.job.appendVersions(u.sources[:0], u.tables, p.Key(), &u.filter)
+	if err != nil {
 		return nil, err
 	}
 	if len(u.sources) == 0 {

@@ -188,7 +188,8 @@ func (j *Job) replace(op sstable.Operation, write func(*sstable.Txn) ([]sstable.
 		return nil, fmt.Errorf("compact: %w", err)
 	}
 	r := &Result{job: j, txn: txn}
-	if r.New, err = write(txn); err == nil && j.Open != nil {
+	r.New, err = write(txn)
+	if err == nil && j.Open != nil {
 		err = j.Open(r.New)
 	}
 	if err != nil {
@@ -461,7 +462,8 @@ type cancellablePartition struct {
 
 // Next implements row.Partition.
 func (p *cancellablePartition) Next() (*row.Unfiltered, error) {
-	if p.rows++; p.rows%rowsPerCancelCheck == 0 {
+	p.rows++
+	if p.rows%rowsPerCancelCheck == 0 {
 		if err := p.c.ctx.Err(); err != nil {
 			return nil, err
 		}

@@ -38,7 +38,8 @@ func (o *outsideRanges) Next() (row.Partition, error) {
 			return nil, err
 		}
 		at := o.partitioner.Token(p.Key().Bytes)
-		if o.ranges = rangesFrom(o.ranges, at); len(o.ranges) == 0 || !o.ranges[0].Contains(at) {
+		o.ranges = rangesFrom(o.ranges, at)
+		if len(o.ranges) == 0 || !o.ranges[0].Contains(at) {
 			return p, nil
 		}
 		if err := p.Close(); err != nil {

@@ -129,7 +129,8 @@ func (w *bucketWriter) writeRun() (err error) {
 		return nil
 	}
 	if w.file == nil {
-		if w.file, err = w.s.opts.FS.Create(w.name); err != nil {
+		w.file, err = w.s.opts.FS.Create(w.name)
+		if err != nil {
 			return err
 		}
 	}

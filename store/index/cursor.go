@@ -62,7 +62,8 @@ func (cursor *Cursor) Open(t *Set, choices Choices, from Source) error {
 
 // start chooses the indexes, and reads the first entry.
 func (cursor *Cursor) start(choices Choices) (err error) {
-	if cursor.entries, err = cursor.findEntries(choices, false); err != nil || cursor.entries == nil {
+	cursor.entries, err = cursor.findEntries(choices, false)
+	if err != nil || cursor.entries == nil {
 		return err
 	}
 	return cursor.readEntry()

@@ -84,7 +84,8 @@ type entryCursor struct {
 
 // read advances head to the next entry. At the end of the entries it leaves head nil and sets ended.
 func (c *entryCursor) read() (err error) {
-	if c.head, err = c.source.next(); c.head != nil {
+	c.head, err = c.source.next()
+	if c.head != nil {
 		c.token = c.head.Key.Prefix
 	}
 	c.ended = c.head == nil && err == nil

@@ -57,7 +57,8 @@ func byScore(a, b ranked) int { return cmp.Compare(b.score, a.score) }
 func (cursor *Cursor) OpenNearest(t *Set, from Source, read func(*row.Command) (row.Partitions, error)) (err error) {
 	c := from.Command
 	n := &nearestSearch{t: t, from: from, read: read, c: c, x: t.vectorIndex(c.Nearest.Column), seen: map[string]bool{}}
-	if n.similarity, err = vector.ParseSimilarity(n.x.Vectors.Similarity); err != nil {
+	n.similarity, err = vector.ParseSimilarity(n.x.Vectors.Similarity)
+	if err != nil {
 		return err
 	}
 	c.Sources.AddIndex(n.x.Declared.Name)
@@ -286,7 +287,8 @@ func (n *nearestSearch) considerRow(p row.Partition, r *row.Row) {
 	k := row.Key{Prefix: p.Key().Prefix, Bytes: bytes.Clone(p.Key().Bytes)}
 	fresh := ranked{Entry{Key: k, Order: bytes.Clone(r.Clustering.Order)}, likeness}
 	at, _ := slices.BinarySearchFunc(n.best, fresh, byScore)
-	if n.best = slices.Insert(n.best, at, fresh); len(n.best) > n.c.Nearest.Rows {
+	n.best = slices.Insert(n.best, at, fresh)
+	if len(n.best) > n.c.Nearest.Rows {
 		n.best = n.best[:n.c.Nearest.Rows]
 	}
 }

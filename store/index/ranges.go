@@ -256,7 +256,8 @@ func (r *runEntries) next() (e *Entry, err error) {
 		if err := r.close(); err != nil || len(r.rest) == 0 {
 			return nil, err
 		}
-		if r.open, err = mergeEntries(r.f.appendFile(nil, r.rest[0])); err != nil {
+		r.open, err = mergeEntries(r.f.appendFile(nil, r.rest[0]))
+		if err != nil {
 			return nil, err
 		}
 		r.rest = r.rest[1:]

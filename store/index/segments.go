@@ -161,7 +161,8 @@ func (s segment) row(number uint32) (block *row.Row, err error) {
 	if err := s.r.unpin(); err != nil {
 		return nil, err
 	}
-	if s.r.open, err = s.set.Get(Key(blockKey(s.number, number)), s.r.filter, sstable.ReadOptions{}); s.r.open != nil {
+	s.r.open, err = s.set.Get(Key(blockKey(s.number, number)), s.r.filter, sstable.ReadOptions{})
+	if s.r.open != nil {
 		block, err = nextBlock(s.r.open)
 	}
 	if block == nil && err == nil {

@@ -343,7 +343,8 @@ func (f *Feed) row(order []byte, stored *row.Row, around row.Deletion) error {
 
 	// The builder keeps pointers to the values after the next read, so they are copied. Cells that the update deletes
 	// need no copy.
-	if c.now = f.merger.Merge(some, c.deletion); c.now != nil && stored != nil {
+	c.now = f.merger.Merge(some, c.deletion)
+	if c.now != nil && stored != nil {
 		for i := range c.now.Cells {
 			f.arena.Cell(&c.now.Cells[i])
 		}

@@ -201,7 +201,8 @@ func (ind *index) split(p position) position {
 
 // next returns the position after p.
 func (ind *index) next(p position) position {
-	if p.at++; p.at >= ind.leaves[p.leaf].n {
+	p.at++
+	if p.at >= ind.leaves[p.leaf].n {
 		return position{p.leaf + 1, 0}
 	}
 	return p

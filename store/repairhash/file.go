@@ -25,7 +25,8 @@ func (h *hashing) loadHashFiles(wanted span) (out []*savedHashes) {
 			one.entries = h.buf.entries
 		}
 		var err error
-		if h.buf.text, err = vfs.ReadFileInto(h.buf.text, h.FS, h.dir.file(s), hashFileEnvelope.MaxBytes); err == nil {
+		h.buf.text, err = vfs.ReadFileInto(h.buf.text, h.FS, h.dir.file(s), hashFileEnvelope.MaxBytes)
+		if err == nil {
 			err = one.decode(h.buf.text)
 		}
 		if err == nil && one.span == s {

@@ -200,7 +200,8 @@ func (ha *Hasher) Hash(ctx context.Context, t Table, q *Request) (*Hashes, error
 		hasher: row.Hasher{BlockBytes: q.BlockBytes},
 	}
 
-	if h.buf, _ = ha.buffers.Get().(*buffers); h.buf == nil {
+	h.buf, _ = ha.buffers.Get().(*buffers)
+	if h.buf == nil {
 		h.buf = new(buffers)
 	}
 	defer ha.buffers.Put(h.buf)
@@ -212,7 +213,8 @@ func (ha *Hasher) Hash(ctx context.Context, t Table, q *Request) (*Hashes, error
 		h.buf.details = h.buf.details[:0]
 
 		var err error
-		if h.v, err = t.Version(); err != nil {
+		h.v, err = t.Version()
+		if err != nil {
 			return nil, err
 		}
 		err = func() error {

@@ -68,7 +68,8 @@ func (co *Collector) Reset(p Partition, c *Command, meter *Meter) (_ Partition, 
 	co.Partition = p
 	co.c = c
 	co.meter = meter
-	if co.static = p.StaticRow(); co.static != nil && co.changes(co.static) {
+	co.static = p.StaticRow()
+	if co.static != nil && co.changes(co.static) {
 		co.static, err = co.collect(&co.statics, co.static)
 	}
 	return co, err
@@ -102,7 +103,8 @@ func (co *Collector) Next() (*Unfiltered, error) {
 	if u == nil || err != nil || u.Row == nil || !co.changes(u.Row) {
 		return u, err
 	}
-	if co.u.Row, err = co.collect(&co.rows, u.Row); err != nil {
+	co.u.Row, err = co.collect(&co.rows, u.Row)
+	if err != nil {
 		return nil, err
 	}
 	return &co.u, nil

@@ -141,7 +141,8 @@ func (f *predicateFilter) Next() (Partition, error) {
 			f.filtered++
 		}
 		f.peeked = peekedPartition{Partition: (*matchedPartition)(f), ahead: true}
-		if f.peeked.first, err = f.next(); err != nil {
+		f.peeked.first, err = f.next()
+		if err != nil {
 			return nil, err
 		}
 		// Without a predicate on a regular column, a partition that matches is returned even if it has only a deletion

@@ -79,7 +79,8 @@ func (m *Meter) Spend(rows int) error {
 		return nil
 	}
 	m.spent += rows
-	if m.left -= rows; m.left >= 0 {
+	m.left -= rows
+	if m.left >= 0 {
 		return nil
 	}
 	return m.check(rows)

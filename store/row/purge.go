@@ -68,7 +68,8 @@ func (purger *Purger) Reset(p Partition) Partition {
 		}
 	}
 	purger.deletion = purger.purged(p.Deletion())
-	if purger.staticRow = p.StaticRow(); purger.staticRow != nil {
+	purger.staticRow = p.StaticRow()
+	if purger.staticRow != nil {
 		purger.staticRow = purger.row(purger.staticRow, &purger.static)
 	}
 	purger.guard.reset(purger, purger.staticRow)
@@ -169,7 +170,8 @@ func (purger *Purger) row(r *Row, buf *purgedRow) *Row {
 
 	buf.complex = buf.complex[:0]
 	for _, d := range r.Complex {
-		if d.Deletion = purger.purged(d.Deletion); !d.Deletion.IsLive() {
+		d.Deletion = purger.purged(d.Deletion)
+		if !d.Deletion.IsLive() {
 			buf.complex = append(buf.complex, d)
 		}
 	}
@@ -233,7 +235,8 @@ func (p *purgedPieces) Next() ([]Cell, error) {
 		if len(cells) == 0 || err != nil {
 			return nil, err
 		}
-		if p.cells = p.x.appendCells(p.cells[:0], p.static, cells); len(p.cells) > 0 {
+		p.cells = p.x.appendCells(p.cells[:0], p.static, cells)
+		if len(p.cells) > 0 {
 			return p.cells, nil
 		}
 	}
@@ -349,7 +352,8 @@ type peekedPartition struct {
 func (p *peekedPartition) reset(from Partition) (bool, error) {
 	p.Partition = from
 	var err error
-	if p.first, err = from.Next(); err != nil {
+	p.first, err = from.Next()
+	if err != nil {
 		return false, err
 	}
 	p.ahead = true

@@ -344,7 +344,8 @@ func (rd *RepairDiff) applyMarkers(m *Merger, at *Marker, now Deletion) {
 		s.need = need
 		if !need.IsLive() {
 			rd.missingOpen++
-			if s.known = at.Size != NoSize; s.known {
+			s.known = at.Size != NoSize
+			if s.known {
 				s.start = Marker{
 					Bound:       Clustering{Values: rd.arena.Bytes(at.Bound.Values)},
 					Size:        at.Size,

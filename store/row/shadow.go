@@ -28,7 +28,8 @@ func (s *Shadow) Reset(p, other Partition) (_ Partition, err error) {
 	s.Partition = p
 	s.other = other
 	s.open = Live()
-	if s.staticRow = p.StaticRow(); s.staticRow != nil {
+	s.staticRow = p.StaticRow()
+	if s.staticRow != nil {
 		s.staticRow = s.under(&s.static, s.staticRow, other.StaticRow())
 	}
 	s.ahead, err = other.Next()
@@ -49,7 +50,8 @@ func (s *Shadow) Next() (*Unfiltered, error) {
 		if err != nil {
 			return nil, err
 		}
-		if s.u.Row = s.under(&s.rows, u.Row, same); s.u.Row != nil {
+		s.u.Row = s.under(&s.rows, u.Row, same)
+		if s.u.Row != nil {
 			return &s.u, nil
 		}
 	}
@@ -66,7 +68,8 @@ func (s *Shadow) seek(order []byte) (same *Row, err error) {
 		case s.ahead.Marker != nil:
 			s.open = s.ahead.Marker.After
 		}
-		if s.ahead, err = s.other.Next(); err != nil {
+		s.ahead, err = s.other.Next()
+		if err != nil {
 			return nil, err
 		}
 	}

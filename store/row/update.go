@@ -399,7 +399,8 @@ type Mutation struct {
 // ReadMutation returns an iterator over the mutation b.
 func ReadMutation(b []byte) Mutation {
 	m := Mutation{cur: field.Read(b)}
-	if m.left = m.cur.Uvint(); m.left == 0 {
+	m.left = m.cur.Uvint()
+	if m.left == 0 {
 		m.cur.Failf("no updates")
 	}
 	return m

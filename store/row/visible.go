@@ -155,7 +155,8 @@ func (v *VisibleRows) begin(p Partition) (bool, error) {
 	var err error
 	// The first live row is read before the partition is returned. A partition with only deleted rows would otherwise
 	// count towards the limit on partitions.
-	if v.ahead, err = v.nextLive(); err != nil || v.ahead != nil {
+	v.ahead, err = v.nextLive()
+	if err != nil || v.ahead != nil {
 		return v.ahead != nil, err
 	}
 
@@ -170,7 +171,9 @@ func (v *VisibleRows) begin(p Partition) (bool, error) {
 	return false, v.checkTombstoneLimit()
 }
 
-func (v *VisibleRows) checkTombstoneLimit() error { return v.scan.check(v.c.Table, v.scan.TombstonesMax) }
+func (v *VisibleRows) checkTombstoneLimit() error {
+	return v.scan.check(v.c.Table, v.scan.TombstonesMax)
+}
 
 func (v *VisibleRows) nextLive() (*Row, error) {
 	if n := v.c.Limits.PerPartition; n > 0 && v.returned >= n {

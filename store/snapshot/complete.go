@@ -43,7 +43,8 @@ func CheckComplete(fsys vfs.FS, dirs []string) error {
 	var withoutManifest []string
 	for _, dir := range dirs {
 		var err error
-		if unclaimed[dir], err = dataNames(fsys, dir); err != nil {
+		unclaimed[dir], err = dataNames(fsys, dir)
+		if err != nil {
 			return err
 		}
 

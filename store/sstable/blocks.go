@@ -66,7 +66,8 @@ func (f *blockFile) locate(i int64, nonBlocking bool) (b storedBlock, err error)
 		}
 		return b, err
 	}
-	if b.offset, b.size, err = f.info.stored(i, f.stored, nonBlocking); err != nil {
+	b.offset, b.size, err = f.info.stored(i, f.stored, nonBlocking)
+	if err != nil {
 		return b, err
 	}
 	// An implausible offset must not cause a huge allocation.
@@ -373,7 +374,8 @@ func (w *window) peek(n int) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		if w.buf = block[w.pos%w.f.blockSize:]; len(w.buf) >= n {
+		w.buf = block[w.pos%w.f.blockSize:]
+		if len(w.buf) >= n {
 			return w.buf, nil
 		}
 	}

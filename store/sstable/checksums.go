@@ -76,7 +76,8 @@ func (s *sumWriter) add(p []byte) {
 		k := min(int64(len(p)), s.out.block-s.fill)
 		s.crc = crc32.Update(s.crc, castagnoli, p[:k])
 		p = p[k:]
-		if s.fill += k; s.fill == s.out.block {
+		s.fill += k
+		if s.fill == s.out.block {
 			s.out.sums = append(s.out.sums, s.crc)
 			s.crc, s.fill = 0, 0
 		}

@@ -157,7 +157,8 @@ func (cs *componentSet) openFile(c Component) (*blockFile, error) {
 		f.prefetcher = p
 	}
 
-	if f.stored, err = file.Size(); err != nil {
+	f.stored, err = file.Size()
+	if err != nil {
 		return f, err
 	}
 	if want, known := cs.sums[c]; known && c == Data && f.stored != want.bytes {

@@ -96,7 +96,8 @@ func (c *Converter) Add(fsys vfs.FS, dir string, d Descriptor) error {
 	o := OpenOptions{FS: fsys, Dir: dir, Descriptor: d, Table: c.table, Partitioner: c.partitioner, Cache: c.cache,
 		ReadOnly: true, Limits: Limits{ValueBytes: c.ValueBytesMax}}
 	if m, err := readStatistics(fsys, dir, d, o.Limits); err == nil { // otherwise Open reports the cause
-		if s.super = m.header.isSuper(); s.super {
+		s.super = m.header.isSuper()
+		if s.super {
 			o.Table = nil
 		} else if c.table.Compact == schema.Sparse {
 			o.Table = m.header.withHiddenColumns(c.table)
@@ -108,7 +109,8 @@ func (c *Converter) Add(fsys vfs.FS, dir string, d Descriptor) error {
 	}
 
 	var err error
-	if s.t, err = Open(o); err != nil {
+	s.t, err = Open(o)
+	if err != nil {
 		return err
 	}
 
@@ -233,7 +235,8 @@ func (c *Converter) fill(w *Writer, dataBytes int64) error {
 	dead := &deadPartition{now: c.OnlyDeadAt}
 	for w.Partitions() == 0 || (w.DataBytes() < dataBytes && !w.Full()) {
 		p, err := c.merged.Next()
-		if c.ended = p == nil; c.ended {
+		c.ended = p == nil
+		if c.ended {
 			return err
 		}
 		if counters {

@@ -27,7 +27,8 @@ func (p *deadPartition) Next() (*row.Unfiltered, error) {
 		if u == nil || err != nil || u.Marker != nil {
 			return u, err
 		}
-		if p.u.Row = p.rows.of(u.Row, p.now); p.u.Row != nil {
+		p.u.Row = p.rows.of(u.Row, p.now)
+		if p.u.Row != nil {
 			return &p.u, nil
 		}
 	}

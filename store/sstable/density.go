@@ -116,7 +116,8 @@ func (s *byteSampler) bisect(ctx context.Context, from, to summaryMark) error {
 // between returns the summary entry in the middle of two others.
 func (s *byteSampler) between(from, to summaryMark) (middle summaryMark, err error) {
 	middle.number = (from.number + to.number) / 2
-	if _, middle.indexOffset, err = s.summary.read(middle.number); err != nil {
+	_, middle.indexOffset, err = s.summary.read(middle.number)
+	if err != nil {
 		return middle, err
 	}
 	middle.bytesBefore, err = s.readEntry(middle.indexOffset)

@@ -72,7 +72,8 @@ func (t *Table) SampledPrefixes() []uint64 {
 	prefixes := make([]uint64, min(t.summary.count, sampledPrefixesMax))
 	for i := range prefixes {
 		var err error
-		if prefixes[i], err = t.summary.prefix(i * t.summary.count / len(prefixes)); err != nil {
+		prefixes[i], err = t.summary.prefix(i * t.summary.count / len(prefixes))
+		if err != nil {
 			return nil // The error has been recorded as corruption.
 		}
 	}

@@ -163,12 +163,14 @@ func (t *Table) spans(ranges []token.Range) (out []span, err error) {
 		}
 
 		if !r.Left.IsMin() {
-			if s.from, err = t.offsetAfter(r.Left); err != nil {
+			s.from, err = t.offsetAfter(r.Left)
+			if err != nil {
 				return nil, err
 			}
 		}
 		if !r.Right.IsMin() {
-			if s.to, err = t.offsetAfter(r.Right); err != nil {
+			s.to, err = t.offsetAfter(r.Right)
+			if err != nil {
 				return nil, err
 			}
 		}
@@ -210,7 +212,8 @@ func (e *Excerpt) initWhole() (err error) {
 	t := e.t
 	t.labelMutex.Lock() // so that the sizes belong to this version of Statistics.db
 	defer t.labelMutex.Unlock()
-	if e.statistics, err = t.files.statistics(); err != nil {
+	e.statistics, err = t.files.statistics()
+	if err != nil {
 		return err
 	}
 	body := append([]byte(t.o.Descriptor.Version), 0)
@@ -371,7 +374,8 @@ func (e *Excerpt) read(b []byte, offset int64) (int, error) {
 	if offset < x.header {
 		if e.headerIndex != i {
 			var err error
-			if e.header, err = e.sectionHeader(x); err != nil {
+			e.header, err = e.sectionHeader(x)
+			if err != nil {
 				e.headerIndex = -1
 				return 0, err
 			}

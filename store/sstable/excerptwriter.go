@@ -185,7 +185,8 @@ func (w *ExcerptWriter) nextFile() (err error) {
 	for {
 		if w.out != nil {
 			c := w.files[0].c
-			if w.sums[c], err = w.out.finish(); err != nil {
+			w.sums[c], err = w.out.finish()
+			if err != nil {
 				return err
 			}
 			w.out, w.files = nil, w.files[1:]
@@ -194,7 +195,8 @@ func (w *ExcerptWriter) nextFile() (err error) {
 			w.need = 0
 			return nil
 		}
-		if w.out, err = createComponent(w.o.FS, w.o.Dir, w.set, w.files[0].c); err != nil {
+		w.out, err = createComponent(w.o.FS, w.o.Dir, w.set, w.files[0].c)
+		if err != nil {
 			return err
 		}
 		if w.Uncached && w.files[0].c == Data && w.files[0].left >= uncachedBytesMin {
@@ -216,7 +218,8 @@ func (w *ExcerptWriter) filePiece(b []byte) error {
 		w.saved[f.c] = append(w.saved[f.c], b...)
 	}
 	w.out.write(b)
-	if f.left -= int64(len(b)); f.left == 0 {
+	f.left -= int64(len(b))
+	if f.left == 0 {
 		return w.nextFile()
 	}
 	w.expect(int(min(f.left, incomingPiece)), w.filePiece)
@@ -285,7 +288,8 @@ func (w *ExcerptWriter) beginBlocks(d *decoder) error {
 			return err
 		}
 		w.info = *info
-		if w.codec, err = info.codec(); err != nil {
+		w.codec, err = info.codec()
+		if err != nil {
 			return err
 		}
 		w.plain = make([]byte, 0, w.block)
@@ -293,7 +297,8 @@ func (w *ExcerptWriter) beginBlocks(d *decoder) error {
 
 	w.o.Bases = meta.Bases()
 	w.o.DataBytes = w.left
-	if w.w, err = NewWriter(w.o); err != nil {
+	w.w, err = NewWriter(w.o)
+	if err != nil {
 		return err
 	}
 	if w.Uncached && w.left >= uncachedBytesMin {

@@ -169,7 +169,8 @@ func (h *header) resolve(t *schema.Table, older bool) (*mapping, error) {
 	}
 	var m mapping
 	var err error
-	if m.statics, err = resolveColumns(t, h.statics, t.Statics, older); err != nil {
+	m.statics, err = resolveColumns(t, h.statics, t.Statics, older)
+	if err != nil {
 		return nil, err
 	}
 	m.regulars, err = resolveColumns(t, h.regulars, t.Regulars, older)

@@ -150,7 +150,8 @@ func (l *largeRow) consume(c *byteCursor, err error) error {
 
 // Rewind implements row.Pieces.
 func (l *largeRow) Rewind() {
-	if l.again = l.pieces == 1; !l.again {
+	l.again = l.pieces == 1
+	if !l.again {
 		l.w.seek(l.first.pos)
 		l.column = l.first.column
 		l.left = l.first.left
@@ -429,7 +430,8 @@ func (w *Writer) encodeLarge(r *row.Row, previous int64) error {
 			e.present[i], missing = true, missing-1
 		}
 		if e.present[i] {
-			if starts[i], err = e.appendColumnStart(nil, r, &columns[i], n); err != nil {
+			starts[i], err = e.appendColumnStart(nil, r, &columns[i], n)
+			if err != nil {
 				return err
 			}
 			size += int64(len(starts[i]))
@@ -470,7 +472,8 @@ func (w *Writer) encodePieces(r *row.Row, starts [][]byte) error {
 			if int(c.Column) < started-1 {
 				return fmt.Errorf("cells out of order at column %d", c.Column)
 			}
-			if w.data.pending, err = w.rows.appendCell(w.data.pending, &columns[c.Column], c, &r.Liveness); err != nil {
+			w.data.pending, err = w.rows.appendCell(w.data.pending, &columns[c.Column], c, &r.Liveness)
+			if err != nil {
 				return err
 			}
 			w.data.flushChunks()

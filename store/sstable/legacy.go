@@ -112,7 +112,8 @@ func (p *tidyPartition) join() (err error) {
 	}
 
 	for {
-		if p.ahead, err = p.Partition.Next(); p.ahead == nil || err != nil {
+		p.ahead, err = p.Partition.Next()
+		if p.ahead == nil || err != nil {
 			return err
 		}
 		// A row and a marker never have the same position.

@@ -266,7 +266,8 @@ func decodeMeta(b []byte, v Version, l layout) (*Meta, error) {
 	if d.err != nil {
 		return nil, invalid(metaValidation, "VALIDATION", d.err)
 	}
-	if m.header, err = decodeHeader(parts[metaHeader], l); err != nil {
+	m.header, err = decodeHeader(parts[metaHeader], l)
+	if err != nil {
 		return nil, invalid(metaHeader, "HEADER", err)
 	}
 	if err := m.decodeStats(parts[metaStats], l); err != nil {

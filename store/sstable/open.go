@@ -107,17 +107,22 @@ func (op opener) openRows() (err error) {
 	if err := op.readMeta(); err != nil {
 		return err
 	}
-	if op.data, err = op.files.openFile(Data); err != nil {
+	op.data, err = op.files.openFile(Data)
+	if err != nil {
 		return err
 	}
 
 	if op.layout.trie {
 		op.index = op.files.residentFile(Index, nil)
-	} else if op.index, err = op.files.openFile(Index); err != nil {
-		return err
+	} else {
+		op.index, err = op.files.openFile(Index)
+		if err != nil {
+			return err
+		}
 	}
 
-	if op.foreign = op.files.sums == nil; op.foreign {
+	op.foreign = op.files.sums == nil
+	if op.foreign {
 		if err := op.files.sumAll(); err != nil {
 			return err
 		}
@@ -161,7 +166,8 @@ func (op opener) readMeta() error {
 	if b == nil {
 		return cmp.Or(err, op.files.corrupt(Statistics, -1, errors.New("missing")))
 	}
-	if op.meta, err = decodeMeta(b, op.o.Descriptor.Version, op.layout); err != nil {
+	op.meta, err = decodeMeta(b, op.o.Descriptor.Version, op.layout)
+	if err != nil {
 		return op.files.corrupt(Statistics, -1, err)
 	}
 	op.level.Store(op.meta.Level)
@@ -172,7 +178,8 @@ func (op opener) readMeta() error {
 			"indexes from the table's SSTables")
 	}
 	if op.o.Partitioner == nil {
-		if op.o.Partitioner, err = token.ByName(op.meta.Partitioner); err != nil {
+		op.o.Partitioner, err = token.ByName(op.meta.Partitioner)
+		if err != nil {
 			return err
 		}
 	}
@@ -188,7 +195,8 @@ func (op opener) readMeta() error {
 // useSchema maps the file's columns to the schema of the options, or to the one that the header describes.
 func (op opener) useSchema() (err error) {
 	if op.o.Table == nil {
-		if op.o.Table, err = op.meta.header.schema(); err != nil {
+		op.o.Table, err = op.meta.header.schema()
+		if err != nil {
 			return op.files.corrupt(Statistics, -1, err)
 		}
 	}
@@ -201,7 +209,8 @@ func (op opener) readCompression() error {
 		return err
 	}
 	f, d := op.data, file.decoderAt(0, compressionHeadMax)
-	if op.info, err = decodeCompression(d, file.size, op.layout); err != nil {
+	op.info, err = decodeCompression(d, file.size, op.layout)
+	if err != nil {
 		return file.invalid(int64(d.at), err)
 	}
 	op.info.file = file
@@ -214,7 +223,8 @@ func (op opener) readCompression() error {
 	f.info = op.info
 	f.size = op.info.dataBytes
 	f.blockSize = int64(op.info.ChunkBytes)
-	if f.codec, err = op.info.codec(); err != nil {
+	f.codec, err = op.info.codec()
+	if err != nil {
 		return op.files.corrupt(CompressionInfo, -1, err)
 	}
 	return nil

@@ -144,7 +144,8 @@ func (s *segmentBuilder) readWanted(t *Table, at int, ranges []token.Range) erro
 	if err != nil {
 		return err
 	}
-	if s.starts = appendEntryStarts(s.starts[:0], b); len(s.starts) == 0 {
+	s.starts = appendEntryStarts(s.starts[:0], b)
+	if len(s.starts) == 0 {
 		return s.read(t, at) // malformed; let read report the error
 	}
 

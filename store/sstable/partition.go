@@ -196,7 +196,8 @@ func (p *partition) readDeletion() (err error) {
 	w := &p.w
 	size := 0
 	for more := true; size == 0; {
-		if p.deletion, size, err = p.t.layout.deletion(w.buf); err != nil {
+		p.deletion, size, err = p.t.layout.deletion(w.buf)
+		if err != nil {
 			return p.corrupt(err)
 		}
 		if size == 0 && !more {
@@ -350,7 +351,8 @@ func (p *partition) Next() (*row.Unfiltered, error) {
 		u, p.err = p.next()
 	}
 	if u != nil && !p.isLarge(&p.head) { // the pieces of a large row charge the meter themselves
-		if p.err = p.filter.Meter.Spend(row.Work(p.head.total)); p.err != nil {
+		p.err = p.filter.Meter.Spend(row.Work(p.head.total))
+		if p.err != nil {
 			return nil, p.err
 		}
 	}

@@ -61,7 +61,8 @@ func (t *Table) Probes(ctx context.Context, limits ProbeLimits, r *rand.Rand) ([
 	for i, s := range strata {
 		probes[i].Share = s.bytes / total
 		blocks := max(1, int(probes[i].Share*float64(limits.Probes))) * int(max(1, limits.Bytes/probedBlockBytes))
-		if probes[i].Parts, err = p.partsAt(s.indexOffset, blocks); err != nil {
+		probes[i].Parts, err = p.partsAt(s.indexOffset, blocks)
+		if err != nil {
 			return nil, err
 		}
 	}

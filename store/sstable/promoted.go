@@ -110,7 +110,8 @@ func (pi *promotedIndex) parse(l layout) error {
 	pi.headerBytes = c.uvint()
 	if !c.bad {
 		var n int
-		if pi.deletion, n, err = l.deletion(b[c.at:]); err != nil || n == 0 {
+		pi.deletion, n, err = l.deletion(b[c.at:])
+		if err != nil || n == 0 {
 			return pi.w.f.corrupt(pi.entry.promoted, errPromoted)
 		}
 		c.at += n
@@ -211,7 +212,8 @@ func (pi *promotedIndex) info(p *partition, i int) (blockInfo, error) {
 	hasOpen := c.byte()
 	if hasOpen == 1 {
 		var n int
-		if out.open, n, err = p.t.layout.deletion(b[c.at:]); err != nil || n == 0 {
+		out.open, n, err = p.t.layout.deletion(b[c.at:])
+		if err != nil || n == 0 {
 			return blockInfo{}, pi.w.f.corrupt(pi.w.pos, errPromoted)
 		}
 		c.at += n
@@ -322,7 +324,8 @@ func (c *promotedChecker) visit(order []byte) error {
 	}
 	isFirst := bytes.Equal(first, order)
 
-	if c.current, err = x.info(p, c.entered); err != nil {
+	c.current, err = x.info(p, c.entered)
+	if err != nil {
 		return err
 	}
 	c.entered++

@@ -18,7 +18,8 @@ import (
 func rebuild(o OpenOptions) (rebuilt []Component, err error) {
 	t := newOpener(o)
 	defer func() { err = errors.Join(err, t.files.close()) }()
-	if t.layout, err = o.Descriptor.Version.layout(); err != nil {
+	t.layout, err = o.Descriptor.Version.layout()
+	if err != nil {
 		return nil, err
 	}
 
@@ -36,7 +37,8 @@ func rebuild(o OpenOptions) (rebuilt []Component, err error) {
 		return nil, err
 	}
 
-	if t.foreign = t.files.sums == nil; t.foreign {
+	t.foreign = t.files.sums == nil
+	if t.foreign {
 		return []Component{Index}, t.rebuildForeign()
 	}
 
@@ -120,7 +122,8 @@ func (op opener) rebuildIndex() (err error) {
 	if err := op.readMeta(); err != nil {
 		return err
 	}
-	if op.data, err = op.files.openFile(Data); err != nil {
+	op.data, err = op.files.openFile(Data)
+	if err != nil {
 		return err
 	}
 	if err := op.readCompression(); err != nil {

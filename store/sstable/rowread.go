@@ -296,12 +296,14 @@ func (r *rowDecoder) markerBody(c *byteCursor, h *head) (err error) {
 	ends := h.kind == kindExclEnd || h.kind == kindInclEnd
 	starts := h.kind == kindInclStart || h.kind == kindExclStart
 	if !starts {
-		if m.Before, err = r.readDeletion(c); err != nil {
+		m.Before, err = r.readDeletion(c)
+		if err != nil {
 			return err
 		}
 	}
 	if !ends {
-		if m.After, err = r.readDeletion(c); err != nil {
+		m.After, err = r.readDeletion(c)
+		if err != nil {
 			return err
 		}
 	}
@@ -339,7 +341,8 @@ func (r *rowDecoder) rowStart(c *byteCursor, h *head) (err error) {
 			if err != nil {
 				return err
 			}
-			if w.Liveness.LocalTime, err = r.localTime(c.uvint()); err != nil {
+			w.Liveness.LocalTime, err = r.localTime(c.uvint())
+			if err != nil {
 				return err
 			}
 		}
@@ -348,7 +351,8 @@ func (r *rowDecoder) rowStart(c *byteCursor, h *head) (err error) {
 	}
 
 	if h.flags&flagDeletion != 0 {
-		if w.Deletion, err = r.readDeletion(c); err != nil {
+		w.Deletion, err = r.readDeletion(c)
+		if err != nil {
 			return err
 		}
 	}
@@ -487,11 +491,13 @@ func (r *rowDecoder) readCell(c *byteCursor, f *fileColumn, keep bool) (err erro
 		}
 		out.TTL, out.LocalTime = l.TTL, l.LocalTime
 	case flags&(cellDeleted|cellExpiring) != 0:
-		if out.LocalTime, err = r.localTime(c.uvint()); err != nil {
+		out.LocalTime, err = r.localTime(c.uvint())
+		if err != nil {
 			return err
 		}
 		if flags&cellExpiring != 0 {
-			if out.TTL, err = r.ttl(c.uvint()); err != nil {
+			out.TTL, err = r.ttl(c.uvint())
+			if err != nil {
 				return err
 			}
 		}

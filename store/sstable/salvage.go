@@ -14,7 +14,7 @@ import (
 // to verify it. Otherwise it could hit corruption after the caller has already written some of the partition's rows.
 type salvage struct {
 	t            *Table
-	bound         *boundSchema
+	bound        *boundSchema
 	lost         func(key []byte, err error) error
 	p            *partition
 	index        window
@@ -42,7 +42,8 @@ func (t *Table) Salvage(of *schema.Table, lost func(key []byte, err error) error
 
 func (s *salvage) begin(of *schema.Table) (err error) {
 	t := s.t
-	if s.bound, err = t.bind(of); err != nil {
+	s.bound, err = t.bind(of)
+	if err != nil {
 		return err
 	}
 	s.p = t.newPartition()
@@ -105,7 +106,8 @@ func (s *salvage) Next() (row.Partition, error) {
 				key, err = nil, nil
 			}
 		}
-		if s.skipped = err != nil; s.skipped {
+		s.skipped = err != nil
+		if s.skipped {
 			if err := s.lost(key, err); err != nil || s.withoutIndex {
 				return nil, err
 			}

@@ -14,7 +14,7 @@ import (
 type tableRange struct {
 	t      *Table
 	p      *partition
-	bound   *boundSchema
+	bound  *boundSchema
 	filter *row.Filter
 	start  row.Bound // becomes Open once a partition after it is found
 	end    row.Bound
@@ -62,7 +62,8 @@ func (t *Table) Range(start, end row.Bound, filter *row.Filter, o ReadOptions) r
 	if o.Sequential {
 		r.builder = &segmentBuilder{index: spanReader{ahead: true}}
 	}
-	if r.bound, r.err = t.bind(o.Table); r.err != nil || start.Open || t.layout.trie {
+	r.bound, r.err = t.bind(o.Table)
+	if r.err != nil || start.Open || t.layout.trie {
 		return r
 	}
 
@@ -79,7 +80,8 @@ func (t *Table) Range(start, end row.Bound, filter *row.Filter, o ReadOptions) r
 	}
 
 	r.at = max(from, 0) - 1
-	if _, r.err = r.nextSegment(); r.err == nil {
+	_, r.err = r.nextSegment()
+	if r.err == nil {
 		r.i = r.segment.find(start.Key.Prefix)
 	}
 	return r
@@ -209,7 +211,8 @@ func (r *tableRange) next() (found bool, err error) {
 // skip reports whether the partition with this token prefix lies outside the ranges of ReadOptions.Only. If so, it also
 // moves the iterator forward to the start of the next range.
 func (r *tableRange) skip(prefix uint64) (bool, error) {
-	if r.only = rangesFrom(r.only, prefix); len(r.only) == 0 {
+	r.only = rangesFrom(r.only, prefix)
+	if len(r.only) == 0 {
 		r.done = true
 		return true, nil
 	}
@@ -217,7 +220,8 @@ func (r *tableRange) skip(prefix uint64) (bool, error) {
 	if prefix >= wanted {
 		return false, nil
 	}
-	if r.i = r.segment.find(wanted); r.i == r.segment.len() {
+	r.i = r.segment.find(wanted)
+	if r.i == r.segment.len() {
 		at, err := r.t.summary.before(wanted, r.p.w.o.NonBlocking)
 		r.at = max(r.at, at-1) // skip the segments in between
 		return true, err

@@ -72,7 +72,8 @@ func (p *partition) peekFirstValue() (first uint64, size int) {
 		// the window load the whole block again, so that plainRow works for the following rows.
 		p.w.buf = nil
 	}
-	if p.err = p.peek(); p.err != nil || p.head.end || p.head.flags&flagMarker != 0 {
+	p.err = p.peek()
+	if p.err != nil || p.head.end || p.head.flags&flagMarker != 0 {
 		return 0, 0
 	}
 	values := row.ReadValues(p.d.table.ClusteringTypes(), len(p.d.table.Clustering), p.head.clustering.Values)

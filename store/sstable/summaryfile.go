@@ -96,7 +96,8 @@ func (op opener) openSummary(file *blockFile) (*summary, error) {
 	}
 
 	var err error
-	if s.chunks, err = op.openChunkIndex(file, at); err != nil {
+	s.chunks, err = op.openChunkIndex(file, at)
+	if err != nil {
 		return nil, err
 	}
 	return s, s.read(0, false, func(cache.Words) {})

@@ -23,7 +23,8 @@ func (r *tableRange) nextInData() (found bool, err error) {
 		}
 		at = p.w.pos + 1
 	}
-	if r.done = at >= r.t.data.size; r.done {
+	r.done = at >= r.t.data.size
+	if r.done {
 		return false, nil
 	}
 	if err := p.openAt(r.bound, &indexEntry{dataPos: at}, 0, r.filter); err != nil {
@@ -36,7 +37,8 @@ func (r *tableRange) nextInData() (found bool, err error) {
 // skipRest advances a forward read to the flag that ends the partition.
 func (p *partition) skipRest() error {
 	for p.err == nil {
-		if p.err = p.peek(); p.err != nil || p.head.end {
+		p.err = p.peek()
+		if p.err != nil || p.head.end {
 			break
 		}
 		_, p.err = p.skipItem()

@@ -37,7 +37,8 @@ func (t *Table) checkForeign() (coverage, error) {
 // read it again.
 func (op opener) adopt() (err error) {
 	stored := op.meta.coverage
-	if op.meta.coverage, err = op.checkForeign(); err != nil || op.o.ReadOnly {
+	op.meta.coverage, err = op.checkForeign()
+	if err != nil || op.o.ReadOnly {
 		return err
 	}
 

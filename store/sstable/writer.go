@@ -128,11 +128,13 @@ func NewWriter(o WriterOptions) (*Writer, error) {
 	if err != nil {
 		return nil, err
 	}
-	if w.index, err = createComponent(o.FS, o.Dir, o.Descriptor, Index); err != nil {
+	w.index, err = createComponent(o.FS, o.Dir, o.Descriptor, Index)
+	if err != nil {
 		out.close()
 		return nil, err
 	}
-	if w.data, err = newDataWriter(out, o.Limits.fitChunks(chunking, o.DataBytes)); err != nil {
+	w.data, err = newDataWriter(out, o.Limits.fitChunks(chunking, o.DataBytes))
+	if err != nil {
 		out.close()
 		w.index.close()
 		return nil, err
@@ -350,10 +352,12 @@ func (w *Writer) discard() error {
 
 func (w *Writer) finish() (*Meta, error) {
 	var err error
-	if w.sums[Data], err = w.data.finish(); err != nil {
+	w.sums[Data], err = w.data.finish()
+	if err != nil {
 		return nil, err
 	}
-	if w.sums[Index], err = w.index.finish(); err != nil {
+	w.sums[Index], err = w.index.finish()
+	if err != nil {
 		return nil, err
 	}
 

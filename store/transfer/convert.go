@@ -61,7 +61,8 @@ func (in *Staging) convert(ctx context.Context, b Batch, o ImportOptions) (hidde
 	}
 	for ; ; w = in.t.NewWriter() {
 		var tableDir string
-		if tableDir, w.Dir, err = in.makeDir(); err != nil {
+		tableDir, w.Dir, err = in.makeDir()
+		if err != nil {
 			return 0, err
 		}
 		w.Wrote = func(int64) error { return ctx.Err() }

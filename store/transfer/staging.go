@@ -132,7 +132,8 @@ func (f *IncomingFile) Received() int64 { return f.w.Received() }
 // Finish verifies the complete SSTable, syncs it and adds it to the Staging.
 func (f *IncomingFile) Finish() error {
 	var err error
-	if f.d, err = f.w.Finish(); err == nil {
+	f.d, err = f.w.Finish()
+	if err == nil {
 		f.in.addSet(f.dir, f.d)
 	}
 	return err

@@ -80,7 +80,8 @@ func (c Candidate) Before(o Candidate) bool {
 func NewSearch(by Similarity, dimension int, to []byte) *Search {
 	s := &Search{TagMax: math.MaxUint64, space: newSpace(by, dimension), to: to, scores: map[[2]uint32]float32{}}
 	var ok bool
-	if s.norm, ok = s.space.norm(to); !ok {
+	s.norm, ok = s.space.norm(to)
+	if !ok {
 		return nil
 	}
 	s.point = make([]float32, s.width)
@@ -227,7 +228,8 @@ func (s *Search) scan(l list, floor float32) error {
 		if word&duplicate == 0 {
 			c.same = c.Block
 		}
-		if c.tag = Tag(word >> tagShift); c.tag < s.TagMin || c.tag > s.TagMax {
+		c.tag = Tag(word >> tagShift)
+		if c.tag < s.TagMin || c.tag > s.TagMax {
 			continue
 		}
 		product := factor * s.dot(b[memberHeadBytes:size])
@@ -253,14 +255,16 @@ func (s *Search) dot(signs []byte) (sum float32) {
 // refine replaces a candidate's bound with its score.
 func (s *Search) refine(c *Candidate) error {
 	key := [2]uint32{c.Segment, c.same}
-	if c.Score, c.exact = s.scores[key]; c.exact {
+	c.Score, c.exact = s.scores[key]
+	if c.exact {
 		return nil
 	}
 	b, err := s.segments[c.Segment].blocks.Block(c.Block)
 	if err != nil {
 		return err
 	}
-	if c.Score, c.exact = s.similarity.Score(b, s.to); !c.exact {
+	c.Score, c.exact = s.similarity.Score(b, s.to)
+	if !c.exact {
 		return errBlock
 	}
 	if c.same != c.Block {

@@ -158,7 +158,8 @@ func open(s *classic.Settings, env Env) (*Campaign, error) {
 	}
 	c.env = env
 	var err error
-	if c.logs, err = openLogs(s, env); err != nil {
+	c.logs, err = openLogs(s, env)
+	if err != nil {
 		return nil, err
 	}
 	c.out = &lockedWriter{w: c.logs.text}
@@ -219,7 +220,8 @@ func (c *Campaign) readProfile(name string) (p *profile.Profile, err error) {
 		c.files = map[string][]byte{}
 	}
 	if c.files[name] == nil {
-		if c.files[name], err = c.env.Read(name); err != nil {
+		c.files[name], err = c.env.Read(name)
+		if err != nil {
 			return nil, fmt.Errorf("profile: %w", err)
 		}
 	}
@@ -430,7 +432,8 @@ func (l ClientLoad) String() string {
 
 // run runs a load on the workers, or on this machine if there are none.
 func (c *Campaign) run(ctx context.Context, spec loadSpec, cfg stress.Config) (res *stress.Result, err error) {
-	if cfg.Load, err = c.load(spec); err != nil {
+	cfg.Load, err = c.load(spec)
+	if err != nil {
 		return nil, err
 	}
 	if len(c.workers) > 0 {

@@ -34,7 +34,8 @@ func (c *Campaign) startWorkers(ctx context.Context) (err error) {
 		Mode: c.Mode, Errors: c.Errors, Driver: c.Own.Driver}
 	a.Nodes.Addresses, a.Nodes.File = c.addresses, ""
 	if c.Preset != nil {
-		if a.Preset, err = json.Marshal(c.Preset); err != nil {
+		a.Preset, err = json.Marshal(c.Preset)
+		if err != nil {
 			return err
 		}
 	}

@@ -188,7 +188,8 @@ func Interleaved(
 			return runs, errors.New("a comparison needs -rate threads=")
 		}
 
-		if cs[i], err = Start(ctx, s, envs[i]); err != nil {
+		cs[i], err = Start(ctx, s, envs[i])
+		if err != nil {
 			return runs, err
 		}
 		defer cs[i].Close()

@@ -35,7 +35,8 @@ func (c *Campaign) connect(ctx context.Context) error {
 	var failures []error
 	for _, a := range contacts {
 		cfg := c.config()
-		if c.conn, err = stress.Connect(ctx, cfg, a); err == nil {
+		c.conn, err = stress.Connect(ctx, cfg, a)
+		if err == nil {
 			break
 		}
 		failures = append(failures, err)
@@ -54,7 +55,8 @@ func (c *Campaign) connect(ctx context.Context) error {
 	if c.Nodes.Only {
 		c.discovery.only = contacts
 	}
-	if c.topology, err = c.discovery.selectNodes(members); err != nil {
+	c.topology, err = c.discovery.selectNodes(members)
+	if err != nil {
 		return err
 	}
 

@@ -72,7 +72,8 @@ func Explain(ctx context.Context, s *classic.Settings, env Env) error {
 
 // schemaOf takes a table's definition from the profile, or else reads it from a node.
 func (c *Campaign) schemaOf(ctx context.Context, t *target) (err error) {
-	if t.table.Schema, err = t.profile.Schema(); err != nil || t.table.Schema != nil {
+	t.table.Schema, err = t.profile.Schema()
+	if err != nil || t.table.Schema != nil {
 		return err
 	}
 	if c.conn == nil {

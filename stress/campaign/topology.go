@@ -77,7 +77,8 @@ func (d *discovery) refresh(ctx context.Context, cfg stress.Config, t *topology)
 // read returns the topology. It connects to address if it has no connection.
 func (d *discovery) read(ctx context.Context, cfg stress.Config, address string) (t topology, err error) {
 	if d.conn == nil {
-		if d.conn, err = stress.Connect(ctx, cfg, address); err != nil {
+		d.conn, err = stress.Connect(ctx, cfg, address)
+		if err != nil {
 			return t, err
 		}
 	}

@@ -64,7 +64,8 @@ func parseGoal(text string) (Goal, error) {
 	}
 
 	var err error
-	if g.Latency, err = time.ParseDuration(limit); err != nil || g.Latency <= 0 {
+	g.Latency, err = time.ParseDuration(limit)
+	if err != nil || g.Latency <= 0 {
 		return g, wrong
 	}
 

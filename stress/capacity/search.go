@@ -118,7 +118,8 @@ func (s *Search) Record(rate float64, kept bool) {
 			s.failed = 0
 			return
 		}
-		if s.failed++; s.failed < failures {
+		s.failed++
+		if s.failed < failures {
 			return // retry the rate, in case the failure was noise
 		}
 		if s.low == 0 {

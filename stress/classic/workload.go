@@ -52,7 +52,8 @@ func (w Workload) Settings() (*Settings, error) {
 		return nil, fmt.Errorf("operations %q: %w", w.Mix, err)
 	}
 	var err error
-	if s.Level, err = helenus.ParseConsistency(w.Consistency); err != nil {
+	s.Level, err = helenus.ParseConsistency(w.Consistency)
+	if err != nil {
 		return nil, err
 	}
 	if err := w.setPopulation(s); err != nil {

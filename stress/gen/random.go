@@ -73,7 +73,8 @@ func (r *fasterRandom) roll() {
 }
 
 func (r *fasterRandom) int64() int64 {
-	if r.used++; r.used == reseedEvery {
+	r.used++
+	if r.used == reseedEvery {
 		r.roll()
 	}
 	x := r.state

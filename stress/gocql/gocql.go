@@ -44,7 +44,8 @@ func Open(cfg *stress.Config) (stress.Driver, error) {
 			return nil, fmt.Errorf("gocql: %w", err)
 		}
 		hosts = append(hosts, host)
-		if c.Port, err = strconv.Atoi(port); err != nil {
+		c.Port, err = strconv.Atoi(port)
+		if err != nil {
 			return nil, fmt.Errorf("gocql: port of %s: %w", a, err)
 		}
 	}

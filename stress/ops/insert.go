@@ -139,7 +139,8 @@ func (k *insertKind) afterPrepare() (err error) {
 func markers(params []proto.Column, g *gen.Table) ([]int, error) {
 	indexes := make([]int, len(params))
 	for i, p := range params {
-		if indexes[i] = g.Index(p.Name); indexes[i] < 0 {
+		indexes[i] = g.Index(p.Name)
+		if indexes[i] < 0 {
 			return nil, fmt.Errorf("bind marker %d is for %s, which is not a column of the table; use a "+
 				"literal instead", i+1, p.Name)
 		}

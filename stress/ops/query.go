@@ -198,7 +198,8 @@ func (a *queryAction) begin() *proto.Request {
 	if a.load.opt.Inline {
 		a.inline()
 	}
-	if a.reading = a.read != nil; a.reading {
+	a.reading = a.read != nil
+	if a.reading {
 		a.read.Params.Values = a.read.Params.Values[:0]
 		for _, c := range a.rows.Clustering(a.row)[:len(a.rows.Keys)+len(a.rows.Clusterings)] {
 			a.read.Params.Values = append(a.read.Params.Values, proto.Value{Bytes: c})

@@ -138,7 +138,8 @@ func decode(n yaml.Node, required string, into fields) error {
 		case *yaml.Node:
 			*field = e.Value
 		case *string:
-			if *field = strings.Join(strings.Fields(text), " "); *field == "" {
+			*field = strings.Join(strings.Fields(text), " ")
+			if *field == "" {
 				return fmt.Errorf("line %d: %s must be a text", e.Line, e.Key)
 			}
 		case *float64:

@@ -148,7 +148,8 @@ func (a *Assessment) measure(nodes []ObservedNode, need *Need) {
 	for _, n := range nodes {
 		racks[n.Rack]++
 	}
-	if a.Zones = len(racks); a.Zones > 1 {
+	a.Zones = len(racks)
+	if a.Zones > 1 {
 		surge = float64(a.Nodes) / float64(a.Nodes-slices.Max(slices.Collect(maps.Values(racks))))
 	}
 	a.TrafficGrowth = trafficGrowth(nodes)

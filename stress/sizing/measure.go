@@ -216,10 +216,12 @@ func (e *experiment) run(ctx context.Context) error {
 	e.filledBytes = float64(filled.UncompressedBytes)
 
 	// The counts come before the trials, whose writes depend on the speed of the machines.
-	if m.Warmup, err = e.warmUp(ctx); err != nil {
+	m.Warmup, err = e.warmUp(ctx)
+	if err != nil {
 		return err
 	}
-	if m.OverwrittenWarmup, err = e.warmUpOverwritten(ctx); err != nil {
+	m.OverwrittenWarmup, err = e.warmUpOverwritten(ctx)
+	if err != nil {
 		return err
 	}
 	if err := e.runTrials(ctx); err != nil {
@@ -412,7 +414,8 @@ func (e *experiment) define(ctx context.Context) error {
 	}
 	defer c.Close()
 
-	if m.Operations, err = c.Operations(); err != nil {
+	m.Operations, err = c.Operations()
+	if err != nil {
 		return err
 	}
 	e.splitMix(c.Mix)

@@ -55,10 +55,12 @@ func (v *verifier) newTable(index int) (*verifiedTable, error) {
 	p := &v.candidate.parts[index]
 	w := Workload{Text: []byte(p.ProfileText), Mix: p.Mix, Consistency: p.Consistency, Replicas: int(p.replicas)}
 	var err error
-	if w.Profile, err = profile.Parse(p.Profile, w.Text); err != nil {
+	w.Profile, err = profile.Parse(p.Profile, w.Text)
+	if err != nil {
 		return nil, err
 	}
-	if w.Distribution, err = gen.ParseSpec(p.Distribution); err != nil {
+	w.Distribution, err = gen.ParseSpec(p.Distribution)
+	if err != nil {
 		return nil, err
 	}
 
@@ -71,12 +73,13 @@ func (v *verifier) newTable(index int) (*verifiedTable, error) {
 
 	// The name is a hash of everything that determines what the steps write, so that a different load is never resumed.
 	name := sha256.Sum256(fmt.Appendf(nil, "%d %d %d %d %s", index, t.wanted, t.passes, w.Replicas, w.Text))
-	if t.experiment, err = newExperiment(
+	t.experiment, err = newExperiment(
 		v.cluster,
 		v.Experiment,
 		w,
 		fmt.Sprintf("%s%x", verifyPrefix, name[:4]),
-	); err != nil {
+	)
+	if err != nil {
 		return nil, err
 	}
 
@@ -368,7 +371,8 @@ type host struct {
 
 func (v *verifier) readHosts(ctx context.Context) ([]host, error) {
 	return askAll(v.cluster, func(n operation.Node) (h host, err error) {
-		if h.Host, err = operation.Host.Ask(ctx, n, report.Empty{}); err != nil {
+		h.Host, err = operation.Host.Ask(ctx, n, report.Empty{})
+		if err != nil {
 			return h, err
 		}
 		h.usage, err = operation.Usage.Ask(ctx, n, report.KeyspaceRequest{})

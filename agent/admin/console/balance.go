@@ -108,7 +108,8 @@ func (l *ringLoad) measure(ctx context.Context, n operation.Node) error {
 	if err != nil {
 		return err
 	}
-	if l.Ring, err = live.Ring(ctx, n); err != nil {
+	l.Ring, err = live.Ring(ctx, n)
+	if err != nil {
 		return err
 	}
 	if err := live.Apply(l.Ring, &load, &l.goal); err != nil || !l.Ring.Sampled() {
@@ -202,10 +203,12 @@ func (c *Console) balance(ctx context.Context, r *http.Request, out *content) er
 	if r.URL.Query().Get("by") == balance.MeasureTraffic {
 		p.By = balance.MeasureTraffic
 	}
-	if p.Run, err = operation.BalanceStatus.Ask(ctx, c.opt.Node, report.Empty{}); err != nil {
+	p.Run, err = operation.BalanceStatus.Ask(ctx, c.opt.Node, report.Empty{})
+	if err != nil {
 		return err
 	}
-	if p.Load = c.load(ctx, p.By); p.Load.Shares != nil {
+	p.Load = c.load(ctx, p.By)
+	if p.Load.Shares != nil {
 		p.Rings = rings(cluster, p.Load)
 		if p.Run.State.Over() {
 			p.Plan = c.plan(ctx, p.Load)

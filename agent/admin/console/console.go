@@ -184,7 +184,8 @@ func (c *Console) page(name string, fill func(context.Context, *http.Request, *c
 			Long:    q.Get("span") == "12h",
 			Every:   5,
 		}
-		if what.Trend = q.Get("span") == "90d" && name != "table"; what.Trend {
+		what.Trend = q.Get("span") == "90d" && name != "table"
+		if what.Trend {
 			what.Every = 60 // these series are long, and change slowly
 		}
 		if caller := operation.CallerOf(ctx); caller.Via == operation.ViaConsole ||

@@ -87,7 +87,8 @@ func (c *Console) node(ctx context.Context, r *http.Request, out *content) error
 	if p.Node.Responded() {
 		p.Charts = append(trafficCharts(cluster), resourceCharts(cluster, p.Node)...)
 		p.Certificates = c.certificates(ctx, cluster, out.At)
-		if p.Info, err = operation.Info.Ask(ctx, c.to(&p.Node.Member), report.Empty{}); err != nil {
+		p.Info, err = operation.Info.Ask(ctx, c.to(&p.Node.Member), report.Empty{})
+		if err != nil {
 			return err
 		}
 	}

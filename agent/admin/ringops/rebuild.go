@@ -88,7 +88,8 @@ func (a *Admin) rebuildOf(r report.RebuildRequest) (what movement.Rebuild, err e
 			(len(sources) == 0 || sources[n.Endpoint.Addr()])
 	}}
 	if r.Tokens != "" {
-		if what.Ranges, err = parseRanges(state.Partitioner, r.Tokens); err != nil {
+		what.Ranges, err = parseRanges(state.Partitioner, r.Tokens)
+		if err != nil {
 			return what, report.Errorf(report.Invalid, "%s", err.Error())
 		}
 	}
@@ -104,7 +105,8 @@ func parseRanges(p token.Partitioner, text string) (out []token.Range, err error
 			return nil, fmt.Errorf("invalid range %q: expected (start,end],(start,end]", rest)
 		}
 		var r token.Range
-		if r.Left, err = p.Parse(strings.TrimSpace(left)); err == nil {
+		r.Left, err = p.Parse(strings.TrimSpace(left))
+		if err == nil {
 			r.Right, err = p.Parse(strings.TrimSpace(right))
 		}
 		if err != nil {

@@ -116,7 +116,8 @@ func ringOf(s *meta.State, nodes []*meta.Node) (*balance.Ring, error) {
 func tokensAt(s *meta.State, r *balance.Ring, at []balance.Position) (_ []token.Token, err error) {
 	tokens := make([]token.Token, len(at))
 	for i, p := range at {
-		if tokens[i], err = s.Partitioner.Parse(r.FormatToken(p)); err != nil {
+		tokens[i], err = s.Partitioner.Parse(r.FormatToken(p))
+		if err != nil {
 			return nil, err
 		}
 	}

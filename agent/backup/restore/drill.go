@@ -158,7 +158,8 @@ func (s *sample) restrictPart(whole *chain.Part) *chain.Part {
 	part := *whole
 	part.Tables = nil
 	for _, t := range whole.Tables {
-		if t.Ranges = s.restrict(t.Ranges); len(t.Ranges) > 0 && slices.Contains(s.Tables, t.ID) {
+		t.Ranges = s.restrict(t.Ranges)
+		if len(t.Ranges) > 0 && slices.Contains(s.Tables, t.ID) {
 			part.Tables = append(part.Tables, t)
 		}
 	}
@@ -218,7 +219,8 @@ func (r *Restorer) startDrill(ctx context.Context, q report.DrillRequest) (err e
 	}
 	down := slices.DeleteFunc(members(r.opts.Metadata.State()), r.opts.Members.Alive)
 	bytesMax := cmp.Or(q.BytesMax, drillBytesDefault)
-	if d.Sample, err = newSample(rand.New(rand.NewChaCha8(seed)), d.src.state, d.plan, bytesMax, down); err != nil {
+	d.Sample, err = newSample(rand.New(rand.NewChaCha8(seed)), d.src.state, d.plan, bytesMax, down)
+	if err != nil {
 		return err
 	}
 

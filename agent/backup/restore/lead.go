@@ -172,7 +172,8 @@ func (r *Restorer) publish(ctx context.Context, s *meta.State, j *run) error {
 	}
 	// The checks below use s, so they miss a table that is created from now on.
 	change := meta.Publish{Millis: r.opts.Now().UnixMilli(), KeepsTables: j.Asked.As != ""}
-	if change.Keyspaces, _, err = j.keyspaces(src.state, s, j.Mask); err != nil {
+	change.Keyspaces, _, err = j.keyspaces(src.state, s, j.Mask)
+	if err != nil {
 		return err
 	}
 	after, err := s.Merged(change.Keyspaces)

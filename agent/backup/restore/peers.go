@@ -82,7 +82,8 @@ type polled struct {
 
 // CallDone implements wire.CallOwner.
 func (p *polled) CallDone(c *wire.Call) {
-	if p.err = c.Err; p.err == nil {
+	p.err = c.Err
+	if p.err == nil {
 		p.err = codec.Decode(c.Response.(*wire.Block).Bytes, &p.pollResponse)
 	}
 	if p.err != nil {

@@ -107,10 +107,12 @@ func checkNames(q report.RestoreRequest) error {
 
 func (r *Restorer) findPoint(ctx context.Context, s *meta.State, d *draft) (err error) {
 	q, src := &d.Asked, d.src
-	if src.keys, err = r.parseKeys(d.key); err != nil {
+	src.keys, err = r.parseKeys(d.key)
+	if err != nil {
 		return err
 	}
-	if src.Catalog, err = r.openBackup(ctx, &d.run); err != nil {
+	src.Catalog, err = r.openBackup(ctx, &d.run)
+	if err != nil {
 		return err
 	}
 	if src.Cluster.Partitioner != s.Partitioner.Name() {
@@ -120,12 +122,14 @@ func (r *Restorer) findPoint(ctx context.Context, s *meta.State, d *draft) (err 
 
 	query := chain.Query{Time: q.Time, Keyspace: q.Keyspace, Table: q.Table, Datacenters: q.Datacenters}
 	viewer := backup.ViewerOf(backup.SettingsOf(s), q.From)
-	if src.Catalog, err = src.ChooseHistory(ctx, q.History, query, viewer); err != nil {
+	src.Catalog, err = src.ChooseHistory(ctx, q.History, query, viewer)
+	if err != nil {
 		return err
 	}
 	q.History = 0
 
-	if d.plan, err = src.Plan(ctx, query); err != nil {
+	d.plan, err = src.Plan(ctx, query)
+	if err != nil {
 		return err
 	}
 	d.Point = d.plan.Point

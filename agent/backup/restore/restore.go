@@ -271,7 +271,8 @@ type source struct {
 
 // readPoint reads the metadata of a restore point.
 func (src *source) readPoint(ctx context.Context, p chain.Point) (err error) {
-	if src.state, err = src.State(ctx, p, src.keys); err != nil {
+	src.state, err = src.State(ctx, p, src.keys)
+	if err != nil {
 		return err
 	}
 	src.ownerships, err = src.Ownerships(ctx, p)
@@ -295,10 +296,12 @@ func (src *source) readParts(ctx context.Context, p chain.Point, chains []int) (
 
 func (r *Restorer) openSource(ctx context.Context, j *run) (src *source, err error) {
 	src = new(source)
-	if src.keys, err = r.keys(j); err != nil {
+	src.keys, err = r.keys(j)
+	if err != nil {
 		return nil, err
 	}
-	if src.Catalog, err = r.openBackup(ctx, j); err != nil {
+	src.Catalog, err = r.openBackup(ctx, j)
+	if err != nil {
 		return nil, err
 	}
 	return src, src.readPoint(ctx, j.Point)

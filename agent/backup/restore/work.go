@@ -170,7 +170,8 @@ func (w *worker) prepare(ctx context.Context) (err error) {
 	w.enableCompactions(w.isCompacting())
 	w.liveBytes = w.measureLiveTables()
 
-	if w.src, err = w.openSource(ctx, w.job); err != nil {
+	w.src, err = w.openSource(ctx, w.job)
+	if err != nil {
 		return err
 	}
 	w.divisions = w.job.divide(w.state, w.state.Schema.Staged, w.src.ownerships, w.job.Mask)

@@ -88,7 +88,8 @@ func (p *publisher) step(ctx context.Context, s *meta.State) error {
 		p.token = token
 	} else if !p.token.IsStanding(s.Security) || (p.written != nil && stored.Version == "") {
 		// Deleting the object is how an operator rotates the token.
-		if p.token, err = p.opts.Keeper.NewStandingToken(ctx); err != nil {
+		p.token, err = p.opts.Keeper.NewStandingToken(ctx)
+		if err != nil {
 			return err
 		}
 		p.opts.Log.Info("created a new join token for EC2 instances")

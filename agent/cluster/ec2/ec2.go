@@ -185,7 +185,8 @@ func (f *Fleet) Vouch(ctx context.Context, from netip.Addr, claimed meta.Instanc
 	if err != nil {
 		return nil, err
 	}
-	if c.volumes, err = f.opts.Cloud.Volumes(ctx, c.region, f.opts.Cluster); err != nil {
+	c.volumes, err = f.opts.Cloud.Volumes(ctx, c.region, f.opts.Cluster)
+	if err != nil {
 		return nil, err
 	}
 	return func(state *meta.State, s *meta.Security, key *meta.NodeKey) (err error) {

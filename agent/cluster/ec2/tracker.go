@@ -29,7 +29,8 @@ func (t *tracker) recordSelf(ctx context.Context, s *meta.State) error {
 	}
 
 	self, err := t.opts.Cloud.Identity(ctx)
-	if t.recorded = err == nil && self.ID == key.Instance.ID; err != nil || t.recorded {
+	t.recorded = err == nil && self.ID == key.Instance.ID
+	if err != nil || t.recorded {
 		return err
 	}
 	groups, err := t.opts.Cloud.Groups(ctx, self.Region, t.opts.Cluster)

@@ -82,10 +82,12 @@ func (s *Snitch) ec2Keys(p *properties, ask *cloud.InstanceOptions) error {
 		return false, p.errorAt(e.line, "%s is %q, expected %s or %s", key, e.value, first, second)
 	}
 	var err error
-	if s.legacy, err = oneOf(keyScheme, schemeStandard, schemeLegacy); err != nil {
+	s.legacy, err = oneOf(keyScheme, schemeStandard, schemeLegacy)
+	if err != nil {
 		return err
 	}
-	if ask.Tokenless, err = oneOf(keyType, "v2", "v1"); err != nil {
+	ask.Tokenless, err = oneOf(keyType, "v2", "v1")
+	if err != nil {
 		return err
 	}
 	if e := p.get(keyTTL); e != nil { // validated but unused: the SDK sets its own TTL

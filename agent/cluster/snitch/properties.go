@@ -83,7 +83,8 @@ func (p *properties) parse(data []byte) error {
 		key, value := cut(text)
 		entry := property{line: at}
 		var err error
-		if entry.key, err = unescape(key); err == nil {
+		entry.key, err = unescape(key)
+		if err == nil {
 			entry.value, err = unescape(value)
 		}
 		if err != nil {

@@ -220,7 +220,8 @@ func (s *Snitch) gossiping(_ context.Context, o *Options) error {
 	dc, rack := p.get(keyDC), p.get(keyRack)
 	s.datacenter, s.rack = helenus.Datacenter(dc.value), helenus.Rack(rack.value)
 	if e := p.get(keyPreferLocal); e != nil {
-		if s.preferLocal, err = strconv.ParseBool(strings.ToLower(e.value)); err != nil {
+		s.preferLocal, err = strconv.ParseBool(strings.ToLower(e.value))
+		if err != nil {
 			return p.errorAt(e.line, "%s is %q, expected true or false", e.key, e.value)
 		}
 	}

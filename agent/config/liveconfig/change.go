@@ -127,7 +127,8 @@ func (s *Settings) publishLocked(persisted map[string]meta.Setting, changed map[
 
 // validate returns a change with the setting's current name and syntax, or an error if it cannot be made at run time.
 func (s *Settings) validate(r report.SettingChange) (_ report.SettingChange, err error) {
-	if r.Name, r.Value, err = config.Current(r.Name, r.Value); err != nil {
+	r.Name, r.Value, err = config.Current(r.Name, r.Value)
+	if err != nil {
 		return r, report.Errorf(report.Invalid, "%s", err.Error())
 	}
 	all := hotSettings()

@@ -103,7 +103,8 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 	r.conditionHolds, err = op.Statement.Decide(found)
 	switch {
 	case errors.Is(err, errMoreNeeded):
-		if r.enlarged++; r.enlarged > enlargedMax {
+		r.enlarged++
+		if r.enlarged > enlargedMax {
 			return false, ErrReadTooLarge
 		}
 		return true, nil

@@ -20,7 +20,8 @@ func (r *paxosRun) repair(f *roundSummary) (again bool, err error) {
 	for i := range sources {
 		// Every source includes the newest round's update, so that it never shows up as a difference. Otherwise the
 		// repair could write a part of that round to a table, outside of any commit.
-		if sources[i], err = f.withUpdate(f.rows[i:i+1], c, by); err != nil {
+		sources[i], err = f.withUpdate(f.rows[i:i+1], c, by)
+		if err != nil {
 			return false, err
 		}
 	}

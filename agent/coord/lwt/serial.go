@@ -25,7 +25,8 @@ func (pr *Proposer) Read(
 		if err = consume(s); !errors.Is(err, errMoreNeeded) {
 			return err
 		}
-		if s.enlarged++; s.enlarged > enlargedMax {
+		s.enlarged++
+		if s.enlarged > enlargedMax {
 			return ErrReadTooLarge
 		}
 	}

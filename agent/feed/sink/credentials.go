@@ -89,13 +89,15 @@ func (e Env) tlsConfig(c credentials) (*tls.Config, error) {
 			continue
 		}
 		var err error
-		if files[key], err = e.ReadFile(c[key]); err != nil {
+		files[key], err = e.ReadFile(c[key])
+		if err != nil {
 			return nil, fmt.Errorf("read the %s of the credentials: %w", key, cmp.Or(errors.Unwrap(err), err))
 		}
 	}
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if c["ca_file"] != "" {
-		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM(files["ca_file"]) {
+		config.RootCAs = x509.NewCertPool()
+		if !config.RootCAs.AppendCertsFromPEM(files["ca_file"]) {
 			return nil, errors.New("the ca_file of the credentials has no PEM certificate")
 		}
 	}

@@ -27,10 +27,12 @@ type situation struct {
 
 func (re *Rebalancer) situation(ctx context.Context, goal balance.Goal) (_ *situation, err error) {
 	v := &situation{goal: goal}
-	if v.ring, err = live.Ring(ctx, re.opts.Node); err != nil {
+	v.ring, err = live.Ring(ctx, re.opts.Node)
+	if err != nil {
 		return nil, err
 	}
-	if v.load, err = live.Measure(ctx, re.opts.Node, goal.By); err == nil && v.load != nil {
+	v.load, err = live.Measure(ctx, re.opts.Node, goal.By)
+	if err == nil && v.load != nil {
 		err = live.Apply(v.ring, v.load, &v.goal)
 	}
 	if !v.ring.Sampled() {
@@ -112,7 +114,8 @@ func (re *Rebalancer) situationFor(ctx context.Context, run *report.Balancing) (
 func (si *situation) remaining(run *report.Balancing) ([]balance.Step, error) {
 	goal := si.goal
 	if goal.MovesMax > 0 {
-		if goal.MovesMax -= run.Moves; goal.MovesMax <= 0 {
+		goal.MovesMax -= run.Moves
+		if goal.MovesMax <= 0 {
 			return nil, nil
 		}
 	}
@@ -155,7 +158,8 @@ func (si *situation) evenness() (e evenness, _ error) {
 	if err != nil {
 		return e, err
 	}
-	if e.resolution, err = live.Resolution(si.ring, si.load, si.goal.By); err != nil {
+	e.resolution, err = live.Resolution(si.ring, si.load, si.goal.By)
+	if err != nil {
 		return e, err
 	}
 	e.worst = math.Abs(deviations[live.Farthest(si.ring, deviations)])

@@ -181,7 +181,8 @@ func (w *Wire) readHello(socket net.Conn) (_ *inbound, err error) {
 	}
 	c.frames = countedSocket{nc, &w.stats.servedBytes}
 	if c.streamed {
-		if c.frames, err = newStream(c.frames); err != nil {
+		c.frames, err = newStream(c.frames)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -194,7 +195,8 @@ func (w *Wire) readHello(socket net.Conn) (_ *inbound, err error) {
 func (inb *inbound) greet(h *hello) welcome {
 	w := inb.w
 	var err error
-	switch inb.access, err = w.opts.Gate.Admit(inb.peer); {
+	inb.access, err = w.opts.Gate.Admit(inb.peer)
+	switch {
 	case errors.Is(err, ErrRemoved):
 		return refusal(statusRemoved, err.Error())
 	case err != nil:
@@ -407,13 +409,17 @@ func (inb *inbound) startHandler(h *header, body []byte, denied bool, came time.
 	r.From = inb.from
 	if h.flags&frameLZ4 == 0 {
 		r.body = append(r.body[:0], body...)
-	} else if r.body, err = h.unpack(r.body, body, n); err != nil {
-		r.open = false
-		inb.dropRequest(r)
-		return err
+	} else {
+		r.body, err = h.unpack(r.body, body, n)
+		if err != nil {
+			r.open = false
+			inb.dropRequest(r)
+			return err
+		}
 	}
 
-	if r.Message, err = v.requests.decode(r.body); err != nil {
+	r.Message, err = v.requests.decode(r.body)
+	if err != nil {
 		r.open = false
 		r.encodeFailure(helenus.CodeProtocol, bounded(fmt.Sprintf("cannot decode request %s: %v", v.Name, err)))
 		return nil

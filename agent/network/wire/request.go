@@ -157,7 +157,8 @@ func (r *Request) finish() {
 
 // wanted reports whether the caller is still waiting for the response.
 func (r *Request) wanted() bool {
-	if r.ended = r.w.now(); r.ended >= r.deadline || r.conn.isClosed() {
+	r.ended = r.w.now()
+	if r.ended >= r.deadline || r.conn.isClosed() {
 		r.verb.stats.unanswered.Add(1)
 		return false
 	}

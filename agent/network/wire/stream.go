@@ -42,7 +42,8 @@ type stream struct {
 func newStream(socket io.ReadWriter) (s *stream, err error) {
 	s = &stream{socket: errorReader{Reader: bufio.NewReaderSize(socket, restBytes)},
 		out: bufio.NewWriterSize(socket, restBytes)}
-	if s.encoder, err = compress.NewStreamWriter(s.out, windowBytes); err != nil {
+	s.encoder, err = compress.NewStreamWriter(s.out, windowBytes)
+	if err != nil {
 		return nil, err
 	}
 	s.decoder, err = compress.NewStreamReader(&s.socket, windowBytes)

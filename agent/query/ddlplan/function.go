@@ -128,7 +128,8 @@ func (pl *Planner) planCreateAggregate(s *parse.CreateAggregate) (*Definition, e
 		return nil, helenus.Invalid("Aggregate name '%s' is invalid", a.Name)
 	}
 
-	if a.Args, err = pl.argumentTypes(ks, "Argument", s.Args...); err != nil {
+	a.Args, err = pl.argumentTypes(ks, "Argument", s.Args...)
+	if err != nil {
 		return nil, err
 	}
 	state, err := pl.argumentTypes(ks, "State type", s.StateType)
@@ -214,7 +215,8 @@ func (pl *Planner) planDropFunction(s *parse.DropObject) (*Definition, error) {
 		Aggregate: s.Kind == "AGGREGATE",
 		IfExists:  s.IfExists,
 	}
-	if m.Args, err = pl.argumentTypes(ks, "Argument", s.Args...); err != nil {
+	m.Args, err = pl.argumentTypes(ks, "Argument", s.Args...)
+	if err != nil {
 		return nil, err
 	}
 	d := define("DROPPED", s.Kind, ks, m.Name, m)

@@ -405,7 +405,8 @@ func (pl *Planner) planAlterColumn(s *parse.AlterTable, ks string) (*Definition,
 	if t := pl.Schema.Find(ks, s.Table.Name); t != nil && t.Column(m.Rule.Column) != nil {
 		col := t.Column(m.Rule.Column)
 		var err error
-		if m.Rule, err = pl.columnRule(ks, t.Name, &s.Columns[0], col.Type, col); err != nil {
+		m.Rule, err = pl.columnRule(ks, t.Name, &s.Columns[0], col.Type, col)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -566,7 +567,8 @@ func (pl *Planner) columnRule(
 				"enable it with the dynamic_data_masking_enabled property on cassandra.yaml")
 		}
 		var err error
-		if r.Mask, err = pl.Mask(ks, table, d.Name, t, d.Mask); err != nil {
+		r.Mask, err = pl.Mask(ks, table, d.Name, t, d.Mask)
+		if err != nil {
 			return r, err
 		}
 		pl.noteMask(ks, r.Mask)

@@ -58,10 +58,12 @@ func (pl *Planner) planCreateView(s *parse.CreateView) (*Definition, error) {
 	}
 
 	if base := pl.Schema.Find(ks, m.Base); base != nil { // otherwise the commit reports the missing table
-		if m.Where, err = pl.viewConditions(base, s.Select.Where); err != nil {
+		m.Where, err = pl.viewConditions(base, s.Select.Where)
+		if err != nil {
 			return nil, err
 		}
-		if m.Order, err = viewOrder(base, &s.View); err != nil {
+		m.Order, err = viewOrder(base, &s.View)
+		if err != nil {
 			return nil, err
 		}
 	}

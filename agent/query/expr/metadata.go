@@ -34,7 +34,8 @@ func (c *Compiler) CheckMetadata(columns []ColumnSpec) error {
 // CountType adds the expanded size of t to *sumBytes, which it limits, and counts the work of traversing t.
 func (c *Compiler) CountType(t *types.Type, sumBytes *int) error {
 	n := t.ExpandedBytes(metadataBytesMax)
-	if *sumBytes += n; *sumBytes > metadataBytesMax {
+	*sumBytes += n
+	if *sumBytes > metadataBytesMax {
 		return errMetadataTooLarge()
 	}
 	return c.Env.step(n)

@@ -62,7 +62,8 @@ func (m *Meter) Hold(sizeBytes int) error {
 
 // Retain counts memory that is kept from row to row, until ReleaseGroup. sizeBytes is negative if it has shrunk.
 func (m *Meter) Retain(sizeBytes int) error {
-	if m.retainedBytes += sizeBytes; m.BytesMax > 0 && m.retainedBytes > m.BytesMax {
+	m.retainedBytes += sizeBytes
+	if m.BytesMax > 0 && m.retainedBytes > m.BytesMax {
 		return m.errTooLarge()
 	}
 	return m.Reserve(0)
@@ -100,7 +101,8 @@ func (m *Meter) Release(chargedBytes int) { m.chargedBytes = chargedBytes }
 
 // step counts work, in bytes processed, and consults Cancel from time to time. Once it has failed, so does every step.
 func (m *Meter) step(work int) error {
-	if m.work += stepWork + work; m.work < checkWork || m.Cancel == nil {
+	m.work += stepWork + work
+	if m.work < checkWork || m.Cancel == nil {
 		return nil
 	}
 	err := m.Cancel.Canceled()

@@ -131,7 +131,8 @@ func (c *Compiler) subscriptOf(e parse.Expr, t *types.Type, s *Scope) (subscript
 		if t.Kind != types.UDT {
 			return p, nil, helenus.Invalid("Invalid field selection: %s of type %s is not a user type", p.whole, t)
 		}
-		if p.field = slices.Index(t.FieldNames, e.Name); p.field < 0 {
+		p.field = slices.Index(t.FieldNames, e.Name)
+		if p.field < 0 {
 			return p, nil, helenus.Invalid("%s of type %s has no field %s", p.whole, t, e.Name)
 		}
 		return p, t.Elems[p.field], nil
@@ -316,7 +317,8 @@ func (c *Compiler) cellInfo(e *parse.CellInfo, s *Scope) (Expr, *types.Type, err
 
 	out.list = col.IsComplex() && t.IsMultiCell()
 	if len(parts) > 0 {
-		if out.part, _, err = c.Typed(e.X, nil, &Scope{Table: s.Table, Of: s.Of}); err != nil {
+		out.part, _, err = c.Typed(e.X, nil, &Scope{Table: s.Table, Of: s.Of})
+		if err != nil {
 			return nil, nil, err
 		}
 		_, out.slice = e.X.(*parse.Slice)
@@ -341,7 +343,8 @@ func (e *cellInfoExpr) Eval(x *Env, r *Row) (Value, error) {
 	only := make([]boundSubscript, len(e.cells))
 	for i, p := range e.cells {
 		var err error
-		if only[i], err = p.bind(x); err != nil {
+		only[i], err = p.bind(x)
+		if err != nil {
 			return Value{}, err
 		}
 	}

@@ -59,7 +59,8 @@ type meteredRunes struct {
 
 // ReadRune implements io.RuneReader.
 func (r *meteredRunes) ReadRune() (rune, int, error) {
-	if r.err = r.meter.step(r.work); r.err != nil {
+	r.err = r.meter.step(r.work)
+	if r.err != nil {
 		return 0, 0, r.err
 	}
 	return r.text.ReadRune()

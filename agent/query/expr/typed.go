@@ -139,7 +139,8 @@ func (c *Compiler) selectedFields(e *parse.UDTLit, t *types.Type, s *Scope) (Exp
 		if err != nil {
 			return nil, err
 		}
-		if out.fields[i], _, err = c.Typed(f.Value, t.Elems[i], s); err != nil {
+		out.fields[i], _, err = c.Typed(f.Value, t.Elems[i], s)
+		if err != nil {
 			return nil, err
 		}
 	}

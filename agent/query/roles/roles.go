@@ -351,7 +351,8 @@ func (s *Session) credentials(t *parse.Role, o *roleChanges) (c credentials, err
 		generatedPassword: o.generatesPassword,
 	}
 	if c.generatedName {
-		if c.role, err = policy.RoleName(o.ofName, rand); err != nil {
+		c.role, err = policy.RoleName(o.ofName, rand)
+		if err != nil {
 			return c, err
 		}
 	}

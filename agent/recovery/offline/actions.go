@@ -122,7 +122,8 @@ func (k *keeping) addMissingDirs() {
 }
 
 func (k *keeping) addCommitLog() {
-	if k.discardsLog = errors.Is(k.f.commitLog, commitlog.ErrRolledBack); k.discardsLog {
+	k.discardsLog = errors.Is(k.f.commitLog, commitlog.ErrRolledBack)
+	if k.discardsLog {
 		k.effects = append(k.effects, "Delete the old commit log. The node serves again after a repair, and the "+
 			"unflushed writes that only it had are lost.")
 		k.next = append(k.next, "Run ctl repair on it, or wait for automatic repair.")

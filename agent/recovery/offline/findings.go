@@ -50,10 +50,12 @@ type findings struct {
 // inspect reads the node's directories and asks its peers. It writes nothing.
 func (r *recovery) inspect(ctx context.Context) (f *findings, err error) {
 	f = &findings{}
-	if f.member, f.unauthenticated, err = cluster.Inspect(r.Resources, r.Setup); err != nil {
+	f.member, f.unauthenticated, err = cluster.Inspect(r.Resources, r.Setup)
+	if err != nil {
 		return nil, err
 	}
-	if f.rejoin, err = readRejoin(r.Resources); err != nil {
+	f.rejoin, err = readRejoin(r.Resources)
+	if err != nil {
 		return nil, err
 	}
 	if f.rejoin != nil && !(f.rejoin.IsEmptied && f.isNew()) {

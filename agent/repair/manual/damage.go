@@ -85,7 +85,8 @@ func (a *Admin) withoutDamage(ctx context.Context, s repair.Session) (intact []r
 		}
 		alone := s
 		alone.Tables = []schema.TableID{id}
-		if alone.Ranges = token.Subtract(s.Ranges, damaged[id]); len(alone.Ranges) > 0 {
+		alone.Ranges = token.Subtract(s.Ranges, damaged[id])
+		if len(alone.Ranges) > 0 {
 			intact = append(intact, alone)
 		}
 	}

@@ -288,7 +288,8 @@ func (c *Cluster) Review() []Review {
 			}
 			all.Pieces++
 			if p.RepairedAt.IsZero() {
-				if all.Never++; all.Never == 1 {
+				all.Never++
+				if all.Never == 1 {
 					never = p
 				}
 				continue

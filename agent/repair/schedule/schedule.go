@@ -131,8 +131,8 @@ type Scheduler struct {
 	asked         time.Time                        // the last pollNodes
 	wake          time.Time                        // when to plan again if nothing happens
 	seen          time.Time                        // the time of the last step
-	planned       *version                            // the version that was last planned with
-	cleared       *version                            // the version that clearMissed last processed
+	planned       *version                         // the version that was last planned with
+	cleared       *version                         // the version that clearMissed last processed
 	work          sync.WaitGroup
 }
 
@@ -524,7 +524,8 @@ func workOf(state *meta.State, r report.RepairTask) (w Work, err error) {
 
 	for _, text := range r.Ranges {
 		var x token.Range
-		if x.Left, err = state.Partitioner.Parse(text[0]); err == nil {
+		x.Left, err = state.Partitioner.Parse(text[0])
+		if err == nil {
 			x.Right, err = state.Partitioner.Parse(text[1])
 		}
 		if err != nil {

@@ -79,7 +79,8 @@ func (s *Settings) Set(key, text string) (err error) {
 	case "excluded_users":
 		s.Users.Excluded = parseList(text)
 	case "roll_cycle":
-		if s.RollCycle = strings.ToUpper(text); rollCycles[s.RollCycle] == 0 {
+		s.RollCycle = strings.ToUpper(text)
+		if rollCycles[s.RollCycle] == 0 {
 			err = fmt.Errorf("%q is not one of MINUTELY, HOURLY, DAILY", text)
 		}
 	case "block":

@@ -245,7 +245,8 @@ func (s *stream) writePart() bool {
 	part := s.batch[s.done:min(len(s.batch), s.done+partBytesMax)]
 	n, err := s.files.write(part[:bytes.LastIndexByte(part, '\n')+1], now, limits)
 	s.recordsWritten.Add(int64(bytes.Count(part[:n], []byte{'\n'})))
-	if s.done += n; s.done == len(s.batch) {
+	s.done += n
+	if s.done == len(s.batch) {
 		s.batch, s.done = s.batch[:0], 0
 		if cap(s.batch) > keptBytesMax {
 			s.batch = nil

@@ -129,7 +129,8 @@ func (g *gate) enter(ctx context.Context, keys ...laneKey) (*pass, error) {
 
 // takeSlot waits for permission to compute a hash.
 func (p *pass) takeSlot(ctx context.Context) error {
-	if p.slot = p.gate.slots.Acquire(ctx, 1) == nil; !p.slot {
+	p.slot = p.gate.slots.Acquire(ctx, 1) == nil
+	if !p.slot {
 		return errBusy()
 	}
 	return nil

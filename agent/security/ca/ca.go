@@ -45,7 +45,7 @@ type Identity struct {
 	key      *nodeKey // nil if the node has none; constant once Start has returned
 	saved    saved    // the file as Open read it; Host is zero if there was none
 	securing bool     // see Start
-	version     atomic.Pointer[version]
+	version  atomic.Pointer[version]
 
 	mu     checked.Mutex // guards what follows, and serializes changes of version
 	host   helenus.HostID
@@ -66,11 +66,13 @@ type version struct {
 func Open(opts Options) (*Identity, error) {
 	id := &Identity{opts: opts}
 	var err error
-	if id.key, err = opts.Store.readKey(); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	id.key, err = opts.Store.readKey()
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	// The file is only a cache once the node has metadata, so Start decides whether its loss matters.
-	if id.saved, err = opts.Store.read(); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	id.saved, err = opts.Store.read()
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		opts.Log.Warn("cannot read the node's copy of the cluster credentials; using the metadata", "error", err)
 	}
 	id.version.Store(id.newVersion(id.saved.Security, id.saved.Epoch))
@@ -89,7 +91,8 @@ func (id *Identity) newVersion(s *meta.Security, epoch meta.Epoch) *version {
 		v.hosts[k.TLS] = k.Host
 		if id.key != nil && k.TLS == id.key.fingerprint && len(k.DataKey) > 0 {
 			var err error
-			if v.secrets, err = id.key.decrypt(s, k.DataKey); err != nil {
+			v.secrets, err = id.key.decrypt(s, k.DataKey)
+			if err != nil {
 				id.opts.Log.Error("cannot decrypt the cluster's secrets", "error", err)
 			}
 		}

@@ -292,7 +292,8 @@ func (keeper *Keeper) rotateCA(ctx context.Context, r report.RotateCARequest) (r
 		}
 
 		if chain := next.Chain(); !bytes.Equal(chain[len(chain)-1], s.Chain[len(s.Chain)-1]) {
-			if s.Cross, err = secrets.authority.CrossSign(next); err != nil {
+			s.Cross, err = secrets.authority.CrossSign(next)
+			if err != nil {
 				return report.Errorf(report.Invalid,
 					"%v, so clients would stop trusting the nodes; supply a CA that has "+
 						"the same root", err)

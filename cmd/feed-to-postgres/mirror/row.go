@@ -66,7 +66,8 @@ func (r Row) At(second int64) (Row, error) {
 	}
 	for i, c := range columns {
 		if at := times.Columns[c.name]; at != nil {
-			if columns[i].value, err = expireColumn(c.value, at, times.Fields[c.name], hasExpired); err != nil {
+			columns[i].value, err = expireColumn(c.value, at, times.Fields[c.name], hasExpired)
+			if err != nil {
 				return r, err
 			}
 		}

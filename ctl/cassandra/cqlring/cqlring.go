@@ -147,7 +147,8 @@ func (r *reader) members(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if r.ring, err = balance.NewRing(all[0].Text("partitioner")); err != nil {
+	r.ring, err = balance.NewRing(all[0].Text("partitioner"))
+	if err != nil {
 		return err
 	}
 	for i, m := range all {

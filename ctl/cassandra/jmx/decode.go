@@ -144,7 +144,8 @@ func fromModifiedUTF8(text []byte) string {
 func (d *decoder) value() any { return d.tagged(d.byte()) }
 
 func (d *decoder) tagged(tag byte) any {
-	if d.depth++; d.depth > depthMax {
+	d.depth++
+	if d.depth > depthMax {
 		d.failf("it is nested too deeply")
 	}
 	defer func() { d.depth-- }()

@@ -288,7 +288,8 @@ func (c *conn) exchange(ctx context.Context, requests ...request) ([]Result, err
 	err := c.guard(ctx, func() (err error) {
 		d := newDecoder(c.in)
 		for i, r := range requests {
-			if results[i], err = d.response(r.void); err != nil {
+			results[i], err = d.response(r.void)
+			if err != nil {
 				return err
 			}
 		}

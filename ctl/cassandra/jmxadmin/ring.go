@@ -191,7 +191,8 @@ func (n *Node) describeCluster(ctx context.Context, _ report.Empty) (report.Clus
 		return c, err
 	}
 	c.Note = ring.Note
-	if c.DynamicSnitch = inner != ""; c.DynamicSnitch {
+	c.DynamicSnitch = inner != ""
+	if c.DynamicSnitch {
 		c.Snitch = inner
 	}
 	countMembers(&c, ring.Members)

@@ -231,7 +231,8 @@ func (re *repairer) start(ctx context.Context, sessions *sync.WaitGroup, s *plan
 		end := event{session: s, outcome: plan.Done}
 		for _, r := range ranges {
 			request.StartToken, request.EndToken = partitioner.Format(r.Left), partitioner.Format(r.Right)
-			if end.outcome, end.err = repairRange(ctx, n, request); end.err != nil {
+			end.outcome, end.err = repairRange(ctx, n, request)
+			if end.err != nil {
 				end.err = fmt.Errorf("the repair of %s in (%s,%s] on %s failed: %w", request.Keyspace,
 					request.StartToken, request.EndToken, address, end.err)
 				stopRepairs(ctx, n)
@@ -292,7 +293,8 @@ func (re *repairer) record(e event) error {
 	}
 
 	re.say("%v; it will be retried", e.err)
-	if re.streak++; re.streak <= streakMax {
+	re.streak++
+	if re.streak <= streakMax {
 		re.progressed = time.Now()
 	}
 	re.failures++

@@ -65,10 +65,12 @@ func (re *repairer) readTables(ctx context.Context) error {
 		return nil
 	}
 
-	if next.partitioner, err = token.ByName(about.Partitioner); err != nil {
+	next.partitioner, err = token.ByName(about.Partitioner)
+	if err != nil {
 		return err
 	}
-	if next.wanted, err = token.ParseRange(next.partitioner, re.request.StartToken, re.request.EndToken); err != nil {
+	next.wanted, err = token.ParseRange(next.partitioner, re.request.StartToken, re.request.EndToken)
+	if err != nil {
 		return report.Errorf(report.Invalid, "%v", err)
 	}
 	if err := next.readTokens(re.members); err != nil {

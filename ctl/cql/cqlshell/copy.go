@@ -227,8 +227,9 @@ func (s *Shell) importRows(ctx context.Context, o *copyCommand) (rows, bad int, 
 	defer f.Close()
 	x := &importer{copyCommand: o, s: s}
 	marks := strings.Repeat(", ?", len(o.columns))[2:]
-	if x.insert, err = s.conn.Prepare(ctx,
-		fmt.Sprintf("INSERT INTO %s (%s) VALUES (%s)", o.table, strings.Join(o.columns, ", "), marks), ""); err != nil {
+	x.insert, err = s.conn.Prepare(ctx,
+		fmt.Sprintf("INSERT INTO %s (%s) VALUES (%s)", o.table, strings.Join(o.columns, ", "), marks), "")
+	if err != nil {
 		return 0, 0, err
 	}
 	// The goroutines always return nil. Errors are counted per row, so that one bad row does not stop the import.
@@ -271,7 +272,8 @@ func (im *importer) note(line int, err error) {
 		im.rows++
 		return
 	}
-	if im.bad++; im.bad <= importErrorsMax {
+	im.bad++
+	if im.bad <= importErrorsMax {
 		fmt.Fprintf(im.s.opts.Err, "%s:%d:%s\n", im.file, line, errorText(err))
 	}
 }

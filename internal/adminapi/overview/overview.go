@@ -247,7 +247,8 @@ func (n *Node) ask(ctx context.Context, at operation.Node, q Request, moving boo
 		n.Copied, _ = operation.Movement.Ask(ctx, at, report.Empty{}) // best effort
 	}
 
-	if n.Compactions, err = operation.CompactionStats.Ask(ctx, at, report.Empty{}); err != nil {
+	n.Compactions, err = operation.CompactionStats.Ask(ctx, at, report.Empty{})
+	if err != nil {
 		return err
 	}
 	if q.Tables {

@@ -67,7 +67,8 @@ func (c *Conn) flush() {
 		c.out = c.w.Take(c.spare)
 		c.mu.Unlock()
 		c.spare = c.out
-		if c.out = c.out[c.try(c.out):]; len(c.out) > 0 {
+		c.out = c.out[c.try(c.out):]
+		if len(c.out) > 0 {
 			c.kick <- struct{}{} // cannot block: only the goroutine that set writing sends
 			return
 		}

@@ -48,7 +48,8 @@ func (c *Conn) Records(ctx context.Context, req *proto.Request) (out []Record, e
 			out = append(out, r)
 		}
 
-		if next.Params.PagingState = res.Rows.PagingState; next.Params.PagingState == nil {
+		next.Params.PagingState = res.Rows.PagingState
+		if next.Params.PagingState == nil {
 			return out, nil
 		}
 	}

@@ -377,7 +377,8 @@ func (p *parser) drop() Statement {
 func (p *parser) dropFunction(kind string) Statement {
 	s := &DropObject{Kind: kind, IfExists: p.ifExists()}
 	var ok bool
-	if s.Name, ok = p.functionName(); !ok {
+	s.Name, ok = p.functionName()
+	if !ok {
 		p.noViable()
 	}
 	if !p.accept(tokLParen) {

@@ -98,7 +98,8 @@ func (p *parser) describeNamed(s *Describe, k kind) {
 		return
 	}
 	var ok bool
-	if s.Name, ok = p.functionName(); !ok {
+	s.Name, ok = p.functionName()
+	if !ok {
 		p.noViable()
 	}
 }

@@ -119,7 +119,8 @@ func (p *parser) annotation() Statement {
 	}
 
 	p.expect(kwIs)
-	if s.Null = p.accept(kwNull); !s.Null {
+	s.Null = p.accept(kwNull)
+	if !s.Null {
 		s.Text = p.expectText(tokString)
 	}
 	return s
@@ -193,7 +194,8 @@ func (p *parser) check() Check {
 		c.Function = true
 	}
 	c.Op = p.comparison()
-	if c.Value = p.literal(); c.Value == nil {
+	c.Value = p.literal()
+	if c.Value == nil {
 		p.noViable()
 	}
 	return c

@@ -309,7 +309,8 @@ func (p *parser) functionResource() Resource {
 		return r
 	}
 	var ok bool
-	if r.Name, ok = p.functionName(); !ok {
+	r.Name, ok = p.functionName()
+	if !ok {
 		p.noViable()
 	}
 	p.expect(tokLParen)

@@ -125,7 +125,8 @@ func (p *parser) negated(r *Relation, first token) {
 		r.Value, r.Values = p.inValues()
 	case kwContains:
 		p.advance()
-		if r.Op, r.Value = p.contains(); r.Op == ContainsKey {
+		r.Op, r.Value = p.contains()
+		if r.Op == ContainsKey {
 			r.Op = NotContainsKey
 		} else {
 			r.Op = NotContains

@@ -384,7 +384,8 @@ func (d *Decoder) nextSegment() (more bool, err *helenus.Error) {
 		if len(payload) > d.skip {
 			return false, protocolErrorf("Frame longer than the message it is part of")
 		}
-		if d.skip -= len(payload); d.skip == 0 {
+		d.skip -= len(payload)
+		if d.skip == 0 {
 			d.inLarge = false
 		}
 		return true, nil

@@ -225,7 +225,8 @@ func (p *Params) decode(r *reader, v Version) {
 		p.Serial = r.consistency()
 	}
 	if p.Has(ParamTimestamp) {
-		if p.Timestamp = helenus.Timestamp(r.i64()); p.Timestamp == math.MinInt64 {
+		p.Timestamp = helenus.Timestamp(r.i64())
+		if p.Timestamp == math.MinInt64 {
 			r.fail("Out of bound timestamp, must be in [%d, %d] (got %d)", int64(math.MinInt64+1), int64(math.MaxInt64),
 				int64(p.Timestamp))
 		}

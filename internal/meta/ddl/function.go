@@ -86,10 +86,12 @@ func (c CreateFunction) apply(s *Catalog) (*Catalog, error) {
 	}
 
 	var err error
-	if f.Args, err = ResolveTypes(f.Args, ks); err != nil {
+	f.Args, err = ResolveTypes(f.Args, ks)
+	if err != nil {
 		return nil, err
 	}
-	if f.Returns, err = resolve(f.Returns, ks); err != nil {
+	f.Returns, err = resolve(f.Returns, ks)
+	if err != nil {
 		return nil, err
 	}
 
@@ -130,10 +132,12 @@ func (c CreateAggregate) apply(s *Catalog) (*Catalog, error) {
 	}
 
 	var err error
-	if a.Args, err = ResolveTypes(a.Args, ks); err != nil {
+	a.Args, err = ResolveTypes(a.Args, ks)
+	if err != nil {
 		return nil, err
 	}
-	if a.StateType, err = resolve(a.StateType, ks); err != nil {
+	a.StateType, err = resolve(a.StateType, ks)
+	if err != nil {
 		return nil, err
 	}
 	if err := bindAggregate(ks, &a); err != nil {

@@ -92,7 +92,8 @@ func (c CreateKeyspace) apply(s *Catalog) (*Catalog, error) {
 	if p.durable != nil {
 		ks.DurableWrites = *p.durable
 	}
-	if ks.Replication, err = s.replication(c.Name, p.replication, nil, c.DefaultFactor); err != nil {
+	ks.Replication, err = s.replication(c.Name, p.replication, nil, c.DefaultFactor)
+	if err != nil {
 		return nil, err
 	}
 	return s.withKeyspace(ks), nil

@@ -53,7 +53,8 @@ func openPebble(o settings) (engine, error) {
 		l.Compression = func() *sstable.CompressionProfile { return profile }
 	}
 	var err error
-	if e.db, err = pebble.Open(o.dir+"/data", options); err != nil {
+	e.db, err = pebble.Open(o.dir+"/data", options)
+	if err != nil {
 		e.cache.Unref()
 		return nil, err
 	}

@@ -34,7 +34,8 @@ func serve(p plan, name, dir, compress string, in io.Reader, out io.Writer) erro
 	debug.SetGCPercent(collectorPercent)
 	s := settings{dir: dir, cache: p.cache, memtable: p.memtable, block: p.block}
 	var err error
-	if s.compress, err = strconv.ParseBool(compress); err != nil {
+	s.compress, err = strconv.ParseBool(compress)
+	if err != nil {
 		return fmt.Errorf("compress: %w", err)
 	}
 	e, err := open(name, s)
@@ -90,7 +91,8 @@ func (s *step) measure(e engine, dir string) (r result, err error) {
 	r.Used, r.State = after.minus(before), e.state()
 	r.Cache = e.cacheUse()
 	r.Cache.Hits, r.Cache.Misses = r.Cache.Hits-cache.Hits, r.Cache.Misses-cache.Misses
-	if r.Data, err = dirBytes(dir + "/data"); err == nil {
+	r.Data, err = dirBytes(dir + "/data")
+	if err == nil {
 		r.Log, err = dirBytes(dir + "/log")
 	}
 	return r, err
@@ -128,7 +130,8 @@ func startProcess(name, dir string, compress bool) (*process, error) {
 	args := slices.Concat(os.Args[1:], []string{name, dir, strconv.FormatBool(compress)}) // the same flags
 	p := &process{name: name, dir: dir, cmd: exec.Command(self, args...)}
 	p.cmd.Stderr = os.Stderr
-	if p.orders, err = p.cmd.StdinPipe(); err != nil {
+	p.orders, err = p.cmd.StdinPipe()
+	if err != nil {
 		return nil, err
 	}
 	out, err := p.cmd.StdoutPipe()

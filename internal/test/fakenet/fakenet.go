@@ -216,7 +216,8 @@ func (p *pipe) read(b []byte) (int, error) {
 		case len(p.chunks) > 0 && !time.Now().Before(p.chunks[0].at):
 			c := &p.chunks[0]
 			n := copy(b, c.data)
-			if c.data = c.data[n:]; len(c.data) == 0 {
+			c.data = c.data[n:]
+			if len(c.data) == 0 {
 				p.chunks = p.chunks[1:]
 			}
 			p.size -= n

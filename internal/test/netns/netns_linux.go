@@ -52,7 +52,8 @@ func New(n int) (*Network, error) {
 
 func (n *Network) build(hosts int) error {
 	var err error
-	if n.bridge, err = newNamespace(); err != nil {
+	n.bridge, err = newNamespace()
+	if err != nil {
 		return err
 	}
 	var bridge int
@@ -68,7 +69,8 @@ func (n *Network) build(hosts int) error {
 			Address: netip.AddrFrom4([4]byte{10, 0, 0, byte(i + 1)}),
 			mac:     net.HardwareAddr{2, 0, 0, 0, 0, byte(i + 1)},
 		}
-		if h.ns, err = newNamespace(); err != nil {
+		h.ns, err = newNamespace()
+		if err != nil {
 			return err
 		}
 		n.Hosts = append(n.Hosts, h)

@@ -179,7 +179,8 @@ func (c *Generator) Table() string {
 		name := c.column(fmt.Sprintf("c%d", i), c.keyType(keyKinds), schema.Clustering)
 		clustering = append(clustering, name)
 		col := &c.columns[len(c.columns)-1]
-		if col.desc = c.Some(30); col.desc {
+		col.desc = c.Some(30)
+		if col.desc {
 			order = append(order, name+" DESC")
 		} else {
 			order = append(order, name+" ASC")

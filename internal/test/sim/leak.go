@@ -40,7 +40,8 @@ func (o *openFiles) Write(line []byte) (int, error) {
 		}
 		o.open[name]++
 	case vfstest.OpClose:
-		if o.open[name]--; o.open[name] == 0 {
+		o.open[name]--
+		if o.open[name] == 0 {
 			delete(o.open, name)
 		}
 	}

@@ -179,7 +179,8 @@ func (s *Sim) NewNode(o Options) (*Node, error) {
 		network = newNetwork(s)
 		network.unscheduled = true
 	}
-	if n.host, err = network.add(o.Name, o.Address); err != nil {
+	n.host, err = network.add(o.Name, o.Address)
+	if err != nil {
 		return nil, err
 	}
 	if !o.Unscheduled {
@@ -224,7 +225,8 @@ func (s *Sim) Readdress(nodes []*Node, addresses, seeds []string) error {
 		}
 		n.host.addr, s.net.byIP[addr] = addr, n.host
 		n.options.Address, n.options.Seeds = addresses[i], seeds
-		if n.cfg, err = n.options.config(); err != nil {
+		n.cfg, err = n.options.config()
+		if err != nil {
 			return err
 		}
 	}

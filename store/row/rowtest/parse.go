@@ -207,7 +207,8 @@ func (p *textParser) cells() (err error) {
 			at, ttl, expiring := strings.Cut(value, "!")
 			l := row.Liveness{LocalTime: row.NoDeletionTime}
 			var bad error
-			if l.Timestamp, bad = strconv.ParseInt(at, 10, 64); bad == nil && expiring {
+			l.Timestamp, bad = strconv.ParseInt(at, 10, 64)
+			if bad == nil && expiring {
 				l.TTL, l.LocalTime, bad = parseTTL(ttl)
 			}
 			err = errors.Join(err, bad)
@@ -259,24 +260,28 @@ func (p *textParser) cell(name, text string) error {
 		c.Timestamp, c.LocalTime = d.Timestamp, d.LocalTime
 	} else {
 		ts, ttl, expiring := strings.Cut(when, "!")
-		if c.Timestamp, err = strconv.ParseInt(ts, 10, 64); err != nil {
+		c.Timestamp, err = strconv.ParseInt(ts, 10, 64)
+		if err != nil {
 			return err
 		}
 		if expiring {
 			c.Flags |= row.Expiring
-			if c.TTL, c.LocalTime, err = parseTTL(ttl); err != nil {
+			c.TTL, c.LocalTime, err = parseTTL(ttl)
+			if err != nil {
 				return err
 			}
 		}
 	}
 
 	if complex {
-		if c.Path, err = ParseValue(row.PathType(col), path); err != nil {
+		c.Path, err = ParseValue(row.PathType(col), path)
+		if err != nil {
 			return err
 		}
 	}
 	if c.Flags&row.Tombstone == 0 {
-		if c.Value, err = ParseValue(row.ValueType(col, c.Path), text); err != nil {
+		c.Value, err = ParseValue(row.ValueType(col, c.Path), text)
+		if err != nil {
 			return err
 		}
 	}
@@ -327,7 +332,8 @@ func (p *textParser) rangeDeletion() error {
 			return fmt.Errorf("invalid bound %q", w)
 		}
 		rest, inclusive[i] = strings.CutPrefix(rest, "=")
-		if ends[i], err = ParseValues(p.t.ClusteringTypes(), rest); err != nil {
+		ends[i], err = ParseValues(p.t.ClusteringTypes(), rest)
+		if err != nil {
 			return err
 		}
 	}

@@ -87,7 +87,8 @@ func discover(ctx context.Context, src Source) (*cluster, error) {
 		return nil, err
 	}
 	defer func() { _ = conn.Close() }() // never fails
-	if c.tables, err = readDefinitions(ctx, conn); err != nil {
+	c.tables, err = readDefinitions(ctx, conn)
+	if err != nil {
 		return nil, err
 	}
 	addresses, err := cqlAddresses(ctx, conn)
@@ -169,7 +170,8 @@ func (c *cluster) sampleAll(ctx context.Context) error {
 	for _, n := range c.nodes {
 		g.Go(func() (err error) {
 			n.before = n.after
-			if n.after, err = c.sample(ctx, n); err != nil {
+			n.after, err = c.sample(ctx, n)
+			if err != nil {
 				return fmt.Errorf("read the statistics of %s: %w", n.address, err)
 			}
 			return nil

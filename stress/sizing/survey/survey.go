@@ -159,7 +159,8 @@ func readDefinitions(ctx context.Context, conn *client.Conn) ([]*definition, err
 	rows := map[string][]client.Record{}
 	for _, table := range []string{"keyspaces", "tables", "views", "indexes"} {
 		var err error
-		if rows[table], err = conn.QueryRecords(ctx, "SELECT * FROM system_schema."+table); err != nil {
+		rows[table], err = conn.QueryRecords(ctx, "SELECT * FROM system_schema."+table)
+		if err != nil {
 			return nil, fmt.Errorf("read system_schema.%s: %w", table, err)
 		}
 	}
