@@ -13,7 +13,7 @@ type Verdict struct {
 	Valid    bool   `json:"valid"`
 	Reason   string `json:"reason,omitempty"` // why the plan is invalid
 	Step     int    `json:"step,omitempty"`   // the invalid step, or 0 for the plan as a whole
-	Outdated    bool   `json:"stale,omitempty"`
+	Outdated bool   `json:"stale,omitempty"`
 	Balanced bool   `json:"balanced"`
 	// Rewritten and DeviationBound are as in Summary.
 	Rewritten      Amount  `json:"rewritten_bytes,omitempty"`

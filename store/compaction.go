@@ -169,8 +169,8 @@ func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, erro
 		return nil, nil
 	}
 
-	// The purge horizon is read again after the version is acquired. A load suspends purging before it adds SSTables, so
-	// the version may have loaded tombstones that the earlier horizon would purge before their rows have arrived.
+	// The purge horizon is read again after the version is acquired. A load suspends purging before it adds SSTables,
+	// so the version may have loaded tombstones that the earlier horizon would purge before their rows have arrived.
 	gcBefore = gcBefore.Min(t.gcBefore(def))
 
 	c := &compaction{
@@ -691,8 +691,8 @@ func (c *compaction) publish(old []*sstable.Table, result *compact.Result, fresh
 		t.store.opts.Listener.Ingesting(c.def, []token.Range{token.Whole()})
 	}
 	t.garbage.inherit(old, fresh, c.task.Reclaims)
-	// The outputs replace all inputs in one version. A version with only some of the inputs could show a row without the
-	// tombstone that this step has purged.
+	// The outputs replace all inputs in one version. A version with only some of the inputs could show a row without
+	// the tombstone that this step has purged.
 	t.replaceVersion(func(v *version) *version {
 		return &version{active: v.active, flushing: v.flushing, files: append(withoutFiles(v.files, old), fresh...)}
 	})
@@ -771,8 +771,8 @@ func (t *table) outside(look func(compact.Outside)) {
 
 func (v *version) memtableMin(k row.Key) int64 {
 	least := int64(math.MaxInt64)
-	// The memtables that are being flushed count too. Their rows are in none of this version's SSTables, so nothing else
-	// would keep the tombstones that shadow them.
+	// The memtables that are being flushed count too. Their rows are in none of this version's SSTables, so nothing
+	// else would keep the tombstones that shadow them.
 	for _, g := range v.memtables() {
 		if ts, ok := g.memtable.MinTimestamp(k); ok {
 			least = min(least, ts)

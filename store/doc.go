@@ -16,9 +16,9 @@
 //
 // # Versions
 //
-// Each table has a current version: an immutable, reference-counted list of its memtables and SSTables. A read holds one
-// version from start to end. Flushes, compactions, ingestion and truncation publish a new version, and a replaced SSTable is
-// deleted when the last version that contains it is released.
+// Each table has a current version: an immutable, reference-counted list of its memtables and SSTables. A read holds
+// one version from start to end. Flushes, compactions, ingestion and truncation publish a new version, and a replaced
+// SSTable is deleted when the last version that contains it is released.
 //
 // Only this package changes versions. Subsystems that merely use a table's SSTables are packages below it: index
 // (secondary indexes), repairhash (hashes for repair), snapshot (snapshots and incremental backups) and transfer

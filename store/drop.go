@@ -297,9 +297,9 @@ func (t *table) warnOfPartialSnapshot(err error) {
 		"table", t.def.Load().QualifiedName(), "error", err)
 }
 
-// detachVersion removes the table's version and returns it, so that no further read or write can start. It also returns the
-// end of the commit log. All of the table's records up to that position are in the version's memtables, or are about to be
-// applied to them.
+// detachVersion removes the table's version and returns it, so that no further read or write can start. It also returns
+// the end of the commit log. All of the table's records up to that position are in the version's memtables, or are
+// about to be applied to them.
 func (t *table) detachVersion() (*version, commitlog.Position) {
 	s := t.store
 	s.memtableSwitch.Lock()

@@ -212,7 +212,8 @@ func (t *table) examineAll(ctx context.Context, u Urgency) error {
 	return errors.Join(errs...)
 }
 
-// acquireSuspects returns by name the SSTables of the version that are corrupt or have a loss, with a reference on each.
+// acquireSuspects returns by name the SSTables of the version that are corrupt or have a loss, with a reference on
+// each.
 func (t *table) acquireSuspects(file *manifestFile) map[string]*sstable.Table {
 	v := t.acquireVersion()
 	if v == nil {

@@ -637,8 +637,8 @@ func (t *table) skipSequencesOfBackups(dir string) error {
 	return nil
 }
 
-// acquireFiles returns the table's SSTables with a reference on each, for releaseFiles to drop. Unlike a version it pins
-// no memtable, so it suits long operations. It fails if the table was dropped.
+// acquireFiles returns the table's SSTables with a reference on each, for releaseFiles to drop. Unlike a version it
+// pins no memtable, so it suits long operations. It fails if the table was dropped.
 func (t *table) acquireFiles() ([]*sstable.Table, error) {
 	v := t.acquireVersion()
 	if v == nil {

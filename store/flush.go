@@ -497,7 +497,10 @@ func (t *table) fullParts(g *tableMemtable) int {
 // restart would resurrect the row that it deleted.
 func (t *table) flushMemtable(g *tableMemtable) error {
 	// The log discards a table's records in order, so this flush would discard those of an older memtable too.
-	assert.That(slices.Index(t.version.Load().flushing, g) == 0, "store: a flush must take the oldest inactive memtable")
+	assert.That(
+		slices.Index(t.version.Load().flushing, g) == 0,
+		"store: a flush must take the oldest inactive memtable",
+	)
 
 	s := t.store
 	var files []*sstable.Table

@@ -223,9 +223,9 @@ func (s *Store) Ingest(ctx context.Context, in *Incoming) error {
 	if err != nil {
 		return fmt.Errorf("store: ingest SSTables into %s: %w", in.t.def.Load().QualifiedName(), err)
 	}
-	// Discard releases the purge horizon, so it must wait until the SSTables are in the version. Before that, a compaction
-	// could purge the tombstones that shadow their rows. A failure of Discard loses nothing, because the table has its
-	// own hard links to the files by now.
+	// Discard releases the purge horizon, so it must wait until the SSTables are in the version. Before that, a
+	// compaction could purge the tombstones that shadow their rows. A failure of Discard loses nothing, because the
+	// table has its own hard links to the files by now.
 	if err := in.Discard(); err != nil {
 		s.opts.Log.Warn("cannot remove the staging directory of ingested SSTables, will retry at the next start",
 			"dirs", in.t.dirs, "error", err)

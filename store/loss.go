@@ -306,7 +306,9 @@ func (t *table) publishLoss() {
 	file, _ := t.manifest.current()
 	loss := file.totalLoss()
 	t.health.loss.Store(&loss)
-	t.replaceVersion(func(v *version) *version { return &version{active: v.active, flushing: v.flushing, files: v.files} })
+	t.replaceVersion(
+		func(v *version) *version { return &version{active: v.active, flushing: v.flushing, files: v.files} },
+	)
 
 	if len(loss.Absent) == 0 {
 		t.stopAwaiting(t.dirs...)

@@ -162,8 +162,8 @@ func (t *table) readRange(c *row.Command, v *version, mode ReadMode) row.Partiti
 	return r
 }
 
-// readState is the state that all kinds of read share: the command, the version of the table's memtables and SSTables that
-// it reads, and buffers for merging one partition at a time. keyRead, rangeRead and indexRead embed it.
+// readState is the state that all kinds of read share: the command, the version of the table's memtables and SSTables
+// that it reads, and buffers for merging one partition at a time. keyRead, rangeRead and indexRead embed it.
 type readState struct {
 	t         *table
 	c         *row.Command

@@ -71,8 +71,8 @@ func (t *table) examineAbsent(ctx context.Context, name string, entry manifestEn
 	return ctx.Err()
 }
 
-// readmit verifies the files of a listed SSTable, puts it into the version, and ends its loss. failed is its instance in
-// the version, or nil if it is absent.
+// readmit verifies the files of a listed SSTable, puts it into the version, and ends its loss. failed is its instance
+// in the version, or nil if it is absent.
 func (t *table) readmit(
 	ctx context.Context, dir string, d sstable.Descriptor, entry manifestEntry, failed *sstable.Table,
 ) error {
@@ -211,8 +211,8 @@ func (t *table) addReturned(f *sstable.Table, entry manifestEntry) error {
 		return err
 	}
 
-	// The version must follow the manifest even if only one copy was written. A later version would otherwise have neither
-	// the SSTable nor its loss.
+	// The version must follow the manifest even if only one copy was written. A later version would otherwise have
+	// neither the SSTable nor its loss.
 	name := f.Descriptor().String()
 	err := t.manifest.update(func(file *manifestFile) { file.setLost(name, nil, causeNone) })
 	if file, _ := t.manifest.current(); file.SSTables[name].Cause == causeAbsent {

@@ -113,18 +113,18 @@ type Options struct {
 // Thresholds are the sizes above which the store takes another path. Zero means the default. Tests lower them to reach
 // those paths with little data; no value may change the result of a read.
 type Thresholds struct {
-	ShardBytes     int64 // the largest SSTable that a compaction aims to write
-	TableBytes     int64 // the SSTable size of leveled and unified compaction, instead of the table's option
-	FlushPartBytes int64 // the least amount of a memtable that justifies an SSTable of its own
-	DeleteBytes    int64 // Headroom.DeleteBytes, for nodes whose data is little more than the overhead of its SSTables
-	PieceBytes     int   // see Store.PieceBytes
-	IndexSortBytes int64 // index.Options.SortBytes
-	IndexFanout    int64 // index.Options.Fanout
-	PointReadRows  int   // index.Options.PointReadRows
-	ExhaustiveRows int   // index.Options.ExhaustiveRows
-	ObsoleteEntries   int64 // see rewriteOverheadRows
-	InlineRows     int   // see row.InlineRows
-	SavedHashBytes int64 // both of repairhash.Limits
+	ShardBytes      int64 // the largest SSTable that a compaction aims to write
+	TableBytes      int64 // the SSTable size of leveled and unified compaction, instead of the table's option
+	FlushPartBytes  int64 // the least amount of a memtable that justifies an SSTable of its own
+	DeleteBytes     int64 // Headroom.DeleteBytes, for nodes whose data is little more than the overhead of its SSTables
+	PieceBytes      int   // see Store.PieceBytes
+	IndexSortBytes  int64 // index.Options.SortBytes
+	IndexFanout     int64 // index.Options.Fanout
+	PointReadRows   int   // index.Options.PointReadRows
+	ExhaustiveRows  int   // index.Options.ExhaustiveRows
+	ObsoleteEntries int64 // see rewriteOverheadRows
+	InlineRows      int   // see row.InlineRows
+	SavedHashBytes  int64 // both of repairhash.Limits
 	// EagerReclaiming lowers the budget for garbage to nothing, and samples a table after each flush.
 	EagerReclaiming bool
 }

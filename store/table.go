@@ -129,7 +129,8 @@ type tableMemtable struct {
 	flushErr atomic.Pointer[error]
 	// slowSearches counts the vector searches that have found it large; see noteVectorSearch.
 	slowSearches atomic.Int64
-	// obsoleteEntries counts the obsolete index entries that reads have followed to its partitions; see noteFollowedEntries.
+	// obsoleteEntries counts the obsolete index entries that reads have followed to its partitions; see
+	// noteFollowedEntries.
 	obsoleteEntries atomic.Int64
 }
 
@@ -254,9 +255,9 @@ func (v *version) free() {
 	v.t.store.Caches.unref()
 }
 
-// replaceVersion publishes a new version of the table. The callback derives the new version from the current one, and runs with
-// t.mu held. replaceVersion takes the references that the new version holds on its memtables and SSTables. The table must not
-// be closed.
+// replaceVersion publishes a new version of the table. The callback derives the new version from the current one, and
+// runs with t.mu held. replaceVersion takes the references that the new version holds on its memtables and SSTables.
+// The table must not be closed.
 func (t *table) replaceVersion(make func(old *version) *version) {
 	t.mu.Lock()
 	old := t.version.Load()

@@ -51,8 +51,8 @@ type tableHealth struct {
 	unflushable   atomic.Pointer[error]
 	rewriteFailed bool // see rewriteToLog; only read while holding filesMutex
 
-	// inDoubt is set if the next start may find SSTables in the table that are not in its version; see refuseInDoubt. It
-	// is set without a lock.
+	// inDoubt is set if the next start may find SSTables in the table that are not in its version; see refuseInDoubt.
+	// It is set without a lock.
 	inDoubt atomic.Bool
 	// purgeRefused is set once a step has been refused after which purging is not safe. It is set without a lock.
 	purgeRefused atomic.Bool
@@ -125,8 +125,8 @@ func (h *tableHealth) limitPurging(gcBefore token.Times) token.Times {
 		return token.Times{}
 	}
 
-	// A compaction keeps the tombstones over the other SSTables of its version. An absent SSTable is in no version, and its
-	// rows would come back with it.
+	// A compaction keeps the tombstones over the other SSTables of its version. An absent SSTable is in no version, and
+	// its rows would come back with it.
 	absent := h.currentLoss().Absent
 	if len(absent) == 0 {
 		return gcBefore

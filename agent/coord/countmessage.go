@@ -40,8 +40,8 @@ func (c *CountRequest) Decode(b []byte) error {
 }
 
 // CountResponse reports that the leader has applied the delta. Err is the client's error if replication did not reach
-// the consistency level, or has replica.ReasonOutdated if the table was retired meanwhile. If the leader has not applied
-// the delta, the request fails instead.
+// the consistency level, or has replica.ReasonOutdated if the table was retired meanwhile. If the leader has not
+// applied the delta, the request fails instead.
 type CountResponse struct{ Err *helenus.Error }
 
 // AppendTo implements wire.Message.

@@ -53,7 +53,7 @@ type roundHistory struct {
 	counts map[string]int
 
 	replicas   []int
-	outdated      int             // the replica that has lost its commit log, or -1
+	outdated   int             // the replica that has lost its commit log, or -1
 	staleUntil int64           // a repair time must exceed this to end the loss
 	pending    []func()        // the remaining steps of a repair or movement
 	writes     int             // the last write's number

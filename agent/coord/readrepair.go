@@ -29,15 +29,15 @@ type readRepair struct {
 	lat      *latencies // how long repairs of this table take
 	trace    *tracing.Trace
 
-	mu     checked.Mutex     // guards the fields below
-	x      *replicatedRead   // the read that waits for this repair; nil if none is waiting
-	outdated  bool              // a replica refused because the replicas have changed
-	full   []helenus.Failure // the replicas that refused because their disks are full
-	need   int               // the number of acknowledgements that the read still needs
-	left   int               // the number of calls that are outstanding
-	calls  []*repairCall     // to the replicas that are out of date
-	others []wire.Target     // spare replicas, which are repaired if the others are slow or fail
-	timer  *time.Timer       // sends to the additional replicas; may be nil
+	mu       checked.Mutex     // guards the fields below
+	x        *replicatedRead   // the read that waits for this repair; nil if none is waiting
+	outdated bool              // a replica refused because the replicas have changed
+	full     []helenus.Failure // the replicas that refused because their disks are full
+	need     int               // the number of acknowledgements that the read still needs
+	left     int               // the number of calls that are outstanding
+	calls    []*repairCall     // to the replicas that are out of date
+	others   []wire.Target     // spare replicas, which are repaired if the others are slow or fail
+	timer    *time.Timer       // sends to the additional replicas; may be nil
 }
 
 // repairCall sends one replica its mutations, one after another. There are several only if a row is too large for one.

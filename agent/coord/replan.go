@@ -20,7 +20,10 @@ import (
 // request's table has been truncated; see agent/replica/retired.go.
 
 // errOutdated is the error of a request whose replicas have changed.
-var errOutdated error = replica.Failed(replica.ReasonOutdated, "the replicas have changed since the request was planned")
+var errOutdated error = replica.Failed(
+	replica.ReasonOutdated,
+	"the replicas have changed since the request was planned",
+)
 
 // noteOutdated asks for newer metadata if a replica has refused a request as stale.
 func (c *Coordinator) noteOutdated(reason uint16, from *ring.Node, planned *meta.State) {

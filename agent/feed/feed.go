@@ -83,7 +83,7 @@ type Feeds struct {
 	ctx     context.Context // ends the requests of other nodes
 	cancel  context.CancelFunc
 	serving sync.WaitGroup
-	version    atomic.Pointer[version]
+	version atomic.Pointer[version]
 	// checked is set once some member knows whether the cluster is a copy. Until then this node publishes nothing.
 	checked  atomic.Bool
 	updating lock.Mutex // keeps this node's updates of the record from conflicting with each other

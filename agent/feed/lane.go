@@ -39,7 +39,7 @@ type lane struct {
 
 	// Only run uses the following fields.
 	out       sink.Sink // nil unless it is open
-	planned   *version     // the last result of plan
+	planned   *version  // the last result of plan
 	encoder   encoder
 	published window
 	size      batchSize

@@ -137,8 +137,8 @@ func (r *reporter) read() (err error) {
 	case commitlog.Position{}:
 		c.scans = []scanRequest{{Reason: reasonGap}}
 	default:
-		// The version is loaded after the seal. If it lacks a table that is being added, that table's scan reads this node
-		// later, and finds the writes that are skipped here.
+		// The version is loaded after the seal. If it lacks a table that is being added, that table's scan reads this
+		// node later, and finds the writes that are skipped here.
 		v := r.version.Load()
 		s, d := v.State, v.byID(r.created.ID)
 		if d == nil {

@@ -157,7 +157,8 @@ func (ex *execution) guardPage(p *selectPlan, rowsMax int) error {
 
 // guardKeys checks how many partitions an IN restriction selects.
 func (ex *execution) guardKeys(p *selectPlan, n int) error {
-	if t := ex.engine.protection.Load(); t == nil || !guardrail.IsLimit(t.KeysInSelect, t.InCombinations) || !p.hasKeyIn {
+	if t := ex.engine.protection.Load(); t == nil || !guardrail.IsLimit(t.KeysInSelect, t.InCombinations) ||
+		!p.hasKeyIn {
 		return nil
 	}
 	if err := ex.guardCombinations("partition key", n); err != nil {
@@ -233,7 +234,8 @@ func guardrailsOf(s statement) (g guardrail.Set) {
 // FILTERING if a guardrail forbids filtering.
 func (ex *execution) compileError(err error) error {
 	var coded *helenus.Error
-	if errors.As(err, &coded) && coded.Message == needsFiltering && ex.protection().Flags&guardrail.NoAllowFiltering != 0 {
+	if errors.As(err, &coded) && coded.Message == needsFiltering &&
+		ex.protection().Flags&guardrail.NoAllowFiltering != 0 {
 		return helenus.Invalid("%s", mayNotFilter)
 	}
 	return err

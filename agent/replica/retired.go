@@ -14,8 +14,12 @@ import (
 // checkTable returns an error if a request names a table that has been retired.
 func checkTable(s *meta.State, planned meta.Epoch, id schema.TableID) error {
 	if planned < s.Epoch && s.Retired(id) {
-		return Failed(ReasonOutdated, "table %s was dropped or truncated after epoch %d, in which the request was planned",
-			id, planned)
+		return Failed(
+			ReasonOutdated,
+			"table %s was dropped or truncated after epoch %d, in which the request was planned",
+			id,
+			planned,
+		)
 	}
 	return nil
 }

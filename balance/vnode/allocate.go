@@ -39,12 +39,12 @@ func allocatorFor(r *balance.Ring, j balance.Join, count int, g balance.Goal) (*
 
 // allocator places the tokens of one node.
 type allocator struct {
-	w      *Planner
-	tokens [][]balance.Position // of all nodes, before the allocation
-	node   int
-	objectives  []*objective            // the first is that of the node's circle
-	now    *balance.Layout    // the current layout of the first objective
-	arcs   []balance.Position // the ranges in which a token may be placed, by their end tokens
+	w          *Planner
+	tokens     [][]balance.Position // of all nodes, before the allocation
+	node       int
+	objectives []*objective       // the first is that of the node's circle
+	now        *balance.Layout    // the current layout of the first objective
+	arcs       []balance.Position // the ranges in which a token may be placed, by their end tokens
 }
 
 // objective is one way to count the nodes' shares. An allocator minimizes the sum of the costs of its objectives.

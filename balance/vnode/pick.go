@@ -14,7 +14,7 @@ type picker struct {
 	acts    []balance.Action
 	norm    int
 	circles []*objective // per circle, the current and ideal sizes of its nodes
-	circle  []int   // per action, its circle
+	circle  []int        // per action, its circle
 	taken   map[balance.Position]bool
 	gain    []float64 // per action, by how much it would reduce the weighted deviations
 	// at and changed tell when an entry of gain is out of date. at[i] is the number of moves that had been picked when

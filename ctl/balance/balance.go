@@ -40,7 +40,7 @@ func Module() cli.Module {
 const (
 	exitMovesNeeded = 2 // with --check
 	exitImpossible  = 3 // no plan exists, or the given plan is invalid
-	exitOutdated       = 4 // the ring has changed since the plan was made
+	exitOutdated    = 4 // the ring has changed since the plan was made
 )
 
 // balancing holds the flags of ctl balance. Its methods define and run the subcommands.

@@ -104,8 +104,9 @@ func (d *Dir) link(temp, file string) error {
 	return cmp.Or(d.fs.SyncDir(path.Dir(file)), err)
 }
 
-// removeAbandoned removes the temporary files that crashes have left. It takes the time from fresh, a file that was just
-// created, so that it compares only times of the file server's clock. Errors are ignored: the next Put tries again.
+// removeAbandoned removes the temporary files that crashes have left. It takes the time from fresh, a file that was
+// just created, so that it compares only times of the file server's clock. Errors are ignored: the next Put tries
+// again.
 func (d *Dir) removeAbandoned(fresh string) {
 	clock, ok := d.fs.(interface {
 		ModTime(name string) (time.Time, error)

@@ -195,7 +195,7 @@ func (c *Cache) Close() {
 	for i := range c.shards {
 		s := &c.shards[i]
 		s.mu.Lock()
-		for i := range s.views {
+		for i := range s.links {
 			s.unlinkLocked(i)
 		}
 		for _, sl := range s.slabs {

@@ -25,7 +25,7 @@ type shard struct {
 	hands      [slabClasses]hand
 	nextVictim int // the last slab considered for reassignment
 	use        [slabClasses]classUsage
-	views      map[int32]*link // by slot, for the blocks that have a Shortcut
+	links      map[int32]*link // by slot, for the blocks that have a Shortcut
 	usedBytes  int64           // the size of the blocks in entries
 
 	hits, misses, evictions uint64
@@ -43,7 +43,7 @@ type slot struct {
 	pins   int32
 	cached bool // the block is listed in shard.entries
 	recent bool // the CLOCK reference bit
-	linked bool // the block is listed in shard.views
+	linked bool // the block is listed in shard.links
 }
 
 // classUsage measures how well a size class uses its slabs; see takeSlabLocked.
@@ -69,7 +69,7 @@ type hand struct {
 
 func (s *shard) init(c *Cache) {
 	s.cache = c
-	s.entries, s.views = make(map[Key]int32), make(map[int32]*link)
+	s.entries, s.links = make(map[Key]int32), make(map[int32]*link)
 	s.usedBytes = 0
 	s.slots = nil
 	s.unused = nil
@@ -102,7 +102,7 @@ func (s *shard) allocLocked(class int) int32 {
 		// Try to take a slab from another class after every two slabs' worth of evictions.
 		if h.evictions > 2*(s.cache.slabSize>>class) || !s.evictLocked(class) {
 			h.evictions = 0
-			for i := range s.views {
+			for i := range s.links {
 				s.collectHitsLocked(i)
 			}
 			if !s.takeSlabLocked(class) && !s.evictLocked(class) {

@@ -67,22 +67,22 @@ func (h *Handle) Link(from *Shortcut) {
 	defer s.mu.Unlock()
 	if at := &s.slots[h.slot]; at.cached && !at.linked {
 		v := &link{words: WordsOf(h.data), from: from}
-		at.linked, s.views[h.slot] = true, v
+		at.linked, s.links[h.slot] = true, v
 		from.to.Store(v)
 	}
 }
 
 // unlinkLocked clears the Shortcut of a block that leaves the cache.
 func (s *shard) unlinkLocked(i int32) {
-	v := s.views[i]
+	v := s.links[i]
 	v.from.to.CompareAndSwap(v, nil)
-	delete(s.views, i)
+	delete(s.links, i)
 	s.slots[i].linked = false
 }
 
 // collectHitsLocked credits a block and its size class with the reads through its Shortcut.
 func (s *shard) collectHitsLocked(i int32) {
-	if n := s.views[i].hits.Swap(0); n > 0 {
+	if n := s.links[i].hits.Swap(0); n > 0 {
 		s.slots[i].recent = true
 		s.use[s.slabs[s.slots[i].slab].class-classMin].hits += int(n)
 	}

@@ -8,14 +8,14 @@ import (
 	"helenus/store/sstable"
 )
 
-// Followed counts the entries that one read has followed to their rows. An entry is obsolete if the merged row would not
-// produce it, whatever the read's other predicates say. Entries whose rows the read never reaches do not count.
+// Followed counts the entries that one read has followed to their rows. An entry is obsolete if the merged row would
+// not produce it, whatever the read's other predicates say. Entries whose rows the read never reaches do not count.
 type Followed struct {
 	Current, Obsolete int64
 	// ObsoleteByFile divides the obsolete entries of SSTables by the SSTable of rows that they belong to.
 	ObsoleteByFile map[*sstable.Table]int64
-	// ObsoleteInMemtable counts the obsolete entries whose partition is in the active memtable. Only after a flush can they
-	// be removed, also from an SSTable.
+	// ObsoleteInMemtable counts the obsolete entries whose partition is in the active memtable. Only after a flush can
+	// they be removed, also from an SSTable.
 	ObsoleteInMemtable int64
 
 	row.Partition // the current one; see Watch
@@ -130,7 +130,8 @@ func (f *Followed) isFound(r *row.Row) bool {
 	return !slices.ContainsFunc(f.finders, func(finder *entryFinder) bool { return !finder.matches(r, &f.term) })
 }
 
-// AddWaste records that a read has followed obsolete entries of an open SSTable of rows, and returns their total so far.
+// AddWaste records that a read has followed obsolete entries of an open SSTable of rows, and returns their total so
+// far.
 func (se *Set) AddWaste(file *sstable.Table, entries int64) int64 {
 	se.mu.Lock()
 	defer se.mu.Unlock()

@@ -189,8 +189,8 @@ func ReadLargePartition(r *field.Reader) LargePartition {
 }
 
 // Hash returns one hash per leaf. For large ranges it saves the hash of each partition, and rereads only partitions
-// that may have changed since the last call. Every grid gets a fresh Version, so that a long request does not pin flushed
-// memtables.
+// that may have changed since the last call. Every grid gets a fresh Version, so that a long request does not pin
+// flushed memtables.
 func (ha *Hasher) Hash(ctx context.Context, t Table, q *Request) (*Hashes, error) {
 	h := &hashing{
 		Hasher: ha,

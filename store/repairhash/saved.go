@@ -45,7 +45,7 @@ type savedHash struct {
 }
 
 const (
-	plainHash = 0              // one small partition in which nothing expires or is deleted
+	plainHash    = 0              // one small partition in which nothing expires or is deleted
 	outdatedHash = math.MaxUint32 // the hash is out of date, and the rows must be read again
 
 	inMemtable = 1
@@ -392,7 +392,11 @@ func withSources(entries []savedHash, added []tokenSources, detail uint32) []sav
 // readOutdated recomputes the hashes of all stale entries in one pass over the SSTables that hold their tokens, and
 // reports whether there were any. It ignores partitions that have no entry; those were written after carryOver looked
 // at the memtables.
-func (h *hashing) readOutdated(ctx context.Context, entries []savedHash, files []*sstable.Table) (read bool, err error) {
+func (h *hashing) readOutdated(
+	ctx context.Context,
+	entries []savedHash,
+	files []*sstable.Table,
+) (read bool, err error) {
 	var ranges []token.Range
 	var stale []*savedHash
 	sources := uint64(0)

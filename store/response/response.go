@@ -570,7 +570,12 @@ func (re *Response) emitRow(r *row.Row, hashFrom int) {
 	if f.Reversed {
 		at[len(at)-1] = row.OrderBefore
 	}
-	re.change(row.Clustering{Order: at, Values: r.Clustering.Values}, len(re.c.Table.Clustering), !f.Reversed, row.Live())
+	re.change(
+		row.Clustering{Order: at, Values: r.Clustering.Values},
+		len(re.c.Table.Clustering),
+		!f.Reversed,
+		row.Live(),
+	)
 }
 
 // binaryBlock returns the encoded size of the length-prefixed block at the start of b.

@@ -1,6 +1,6 @@
 // Package row is the data model of the storage engine: cells, rows, tombstones and partitions. It defines which write
-// wins (Merge), when tombstones may be dropped (Purger) and what a read returns (VisibleRows). It also encodes mutations and
-// read commands.
+// wins (Merge), when tombstones may be dropped (Purger) and what a read returns (VisibleRows). It also encodes
+// mutations and read commands.
 //
 // The main types are Cell, Row, Marker (a range tombstone boundary), Partition (an iterator over the rows of one
 // partition), Update (the changes to one partition) and Command (a read).

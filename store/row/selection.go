@@ -14,8 +14,8 @@ type SelectionOptions struct {
 }
 
 // Selection yields the partitions that a replica returns for a Command. It leaves out purgeable data, and the rows that
-// fail the predicates that a replica evaluates. It counts the tombstones in the rows that it leaves out; the caller counts
-// the others with CountRow and CountMarker. A Selection can be reused, and must not be copied after Reset.
+// fail the predicates that a replica evaluates. It counts the tombstones in the rows that it leaves out; the caller
+// counts the others with CountRow and CountMarker. A Selection can be reused, and must not be copied after Reset.
 type Selection struct {
 	purger  Purger
 	purged  purgedPartitions

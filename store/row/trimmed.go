@@ -5,15 +5,15 @@ import (
 	"helenus/internal/field"
 )
 
-// A replica trims range tombstones to the slices of a read, so the markers in its response may lie at slice bounds. This
-// file has the parts of the codec that only responses need. See docs/format/read.md.
+// A replica trims range tombstones to the slices of a read, so the markers in its response may lie at slice bounds.
+// This file has the parts of the codec that only responses need. See docs/format/read.md.
 
-// flagMarkerEdge marks a marker that lies at a slice bound whose clustering values are unknown. Such a marker is encoded
-// by its Clustering.Order.
+// flagMarkerEdge marks a marker that lies at a slice bound whose clustering values are unknown. Such a marker is
+// encoded by its Clustering.Order.
 const flagMarkerEdge = 0x10
 
-// ReplicaEncoding returns the Encoding that decodes a partition of t from a replica's response, with the given bases. It
-// rejects rows that only a later definition of t can represent.
+// ReplicaEncoding returns the Encoding that decodes a partition of t from a replica's response, with the given bases.
+// It rejects rows that only a later definition of t can represent.
 func ReplicaEncoding(t *schema.Table, timestamp, localTime int64) Encoding {
 	return Encoding{Table: t, Timestamp: timestamp, LocalTime: localTime, received: true, pruned: true}
 }

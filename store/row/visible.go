@@ -23,13 +23,13 @@ type Scan struct {
 	Horizon Horizon
 }
 
-// Horizon gives the times before which a table's tombstones may be purged; see Purger.GCBefore. A VisibleRows asks for them
-// only when it meets a tombstone.
+// Horizon gives the times before which a table's tombstones may be purged; see Purger.GCBefore. A VisibleRows asks for
+// them only when it meets a tombstone.
 type Horizon interface{ GCBefore() token.Times }
 
-// VisibleRows filters merged partitions down to what a client may see at the command's time. It yields the live rows that are
-// in the slices, satisfy the predicates and are within the limits, each with only its live cells of the selected
-// columns. It skips partitions without live data. VisibleRows implements Partitions.
+// VisibleRows filters merged partitions down to what a client may see at the command's time. It yields the live rows
+// that are in the slices, satisfy the predicates and are within the limits, each with only its live cells of the
+// selected columns. It skips partitions without live data. VisibleRows implements Partitions.
 type VisibleRows struct {
 	c            *Command
 	staticCounts bool
@@ -60,8 +60,8 @@ type visibleRow struct {
 	cells []Cell
 }
 
-// Visible returns a VisibleRows of merged partitions. If staticCounts is set, a partition with only live static columns counts
-// as one row, as CQL requires when no clustering column is restricted. scan may be nil.
+// Visible returns a VisibleRows of merged partitions. If staticCounts is set, a partition with only live static columns
+// counts as one row, as CQL requires when no clustering column is restricted. scan may be nil.
 func Visible(ps Partitions, c *Command, staticCounts bool, scan *Scan) *VisibleRows {
 	v := new(VisibleRows)
 	v.Reset(ps, c, staticCounts, scan)
@@ -73,8 +73,8 @@ func (v *VisibleRows) Reset(ps Partitions, c *Command, staticCounts bool, scan *
 	if scan == nil {
 		scan = new(Scan)
 	}
-	// Reset only the fields that are used throughout the read; the others are set for each partition or row. A VisibleRows is
-	// large, so clearing all of it would slow down small reads.
+	// Reset only the fields that are used throughout the read; the others are set for each partition or row. A
+	// VisibleRows is large, so clearing all of it would slow down small reads.
 	v.c = c
 	v.staticCounts = staticCounts
 	v.scan = scan
@@ -86,8 +86,8 @@ func (v *VisibleRows) Reset(ps Partitions, c *Command, staticCounts bool, scan *
 	v.test.reset(c, c.Predicates)
 }
 
-// Capacity returns the number of cells and slices that the VisibleRows's buffers can hold, so that a pool can discard large
-// ones.
+// Capacity returns the number of cells and slices that the VisibleRows's buffers can hold, so that a pool can discard
+// large ones.
 func (v *VisibleRows) Capacity() int { return cap(v.row.cells) + cap(v.static.cells) + cap(v.buf) }
 
 // Next implements Partitions. The Partition's own Next yields rows only.

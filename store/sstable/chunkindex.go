@@ -144,7 +144,12 @@ func (t *Table) findInChunk(p *partition, segment int, want pointLookup) (bool, 
 		return false, orUseIndex(err)
 	}
 	if found {
-		return true, p.openAt(want.bound, &indexEntry{key: want.key.Bytes, dataPos: start}, want.key.Prefix, want.filter)
+		return true, p.openAt(
+			want.bound,
+			&indexEntry{key: want.key.Bytes, dataPos: start},
+			want.key.Prefix,
+			want.filter,
+		)
 	}
 
 	// Other keys with this token prefix may be in earlier chunks.

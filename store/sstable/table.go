@@ -55,9 +55,9 @@ type Table struct {
 	fs      tableFS // o.FS points to it
 	layout  layout
 	meta    *Meta
-	bound    atomic.Pointer[boundSchema]
+	bound   atomic.Pointer[boundSchema]
 	other   atomic.Pointer[boundSchema] // caches the mapping for the last ReadOptions.Table that differed from bound
-	filter  *filterFile                // nil: the SSTable has none
+	filter  *filterFile                 // nil: the SSTable has none
 	summary *summary
 	data    *blockFile
 	index   *blockFile
@@ -427,7 +427,7 @@ func (t *Table) newPartition() *partition {
 type pointLookup struct {
 	key    row.Key
 	filter *row.Filter
-	bound   *boundSchema
+	bound  *boundSchema
 }
 
 // Path returns the path of the SSTable's Data.db.

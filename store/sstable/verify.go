@@ -266,8 +266,8 @@ func (t *Table) checkRows() (coverage, error) {
 		return coverageUnknown, t.checkData()
 	}
 
-	view := t.bound.Load()
-	rows, chunks := coverageChecker{stored: view.extent}, chunkIndexChecker{t: t}
+	bound := t.bound.Load()
+	rows, chunks := coverageChecker{stored: bound.extent}, chunkIndexChecker{t: t}
 	err := t.checkPartitions(func(p *partition) error {
 		if err := p.drain(rows.visitItem); err != nil {
 			return err

@@ -206,7 +206,9 @@ func (de *demand) meanOver(d time.Duration) float64 {
 }
 
 // operationsIn returns the most operations that all datacenters get during some time.
-func (de *demand) operationsIn(d time.Duration) float64 { return de.total * de.meanOver(d) * d.Seconds() }
+func (de *demand) operationsIn(d time.Duration) float64 {
+	return de.total * de.meanOver(d) * d.Seconds()
+}
 
 // bytesAt returns the size of one replica's live rows after some time. Under a TTL, the initial rows expire evenly.
 func (de *demand) bytesAt(after time.Duration) float64 {

@@ -35,7 +35,9 @@ func (c statementChoices) Link() string {
 }
 
 // WithTotal returns the view of the same order for another span.
-func (c statementChoices) WithTotal(total bool) statementChoices { return statementChoices{c.Sort, total} }
+func (c statementChoices) WithTotal(total bool) statementChoices {
+	return statementChoices{c.Sort, total}
+}
 
 // statementTable is the data of the "statements" template.
 type statementTable struct {

@@ -25,8 +25,8 @@ type cachedRows struct {
 	epoch meta.Epoch // of the metadata before the rows were collected
 }
 
-// statisticsRecords renders system_views.statements, with the totals of the cluster. It blocks. The query engine skips the
-// rows of other roles.
+// statisticsRecords renders system_views.statements, with the totals of the cluster. It blocks. The query engine skips
+// the rows of other roles.
 func (a *Admin) statisticsRecords() []system.Record {
 	c := &a.statistics
 	c.lock.Lock()

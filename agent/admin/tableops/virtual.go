@@ -11,9 +11,15 @@ import (
 // statisticsTables returns the tables in system_views that have one row per table.
 func (a *Admin) statisticsTables() map[string]func() []system.Record {
 	return map[string]func() []system.Record{
-		"system_views.local_read_latency":  a.latencyRecords(func(c *store.Counters) *metrics.Recent { return &c.Reads }),
-		"system_views.local_scan_latency":  a.latencyRecords(func(c *store.Counters) *metrics.Recent { return &c.Ranges }),
-		"system_views.local_write_latency": a.latencyRecords(func(c *store.Counters) *metrics.Recent { return &c.Writes }),
+		"system_views.local_read_latency": a.latencyRecords(
+			func(c *store.Counters) *metrics.Recent { return &c.Reads },
+		),
+		"system_views.local_scan_latency": a.latencyRecords(
+			func(c *store.Counters) *metrics.Recent { return &c.Ranges },
+		),
+		"system_views.local_write_latency": a.latencyRecords(
+			func(c *store.Counters) *metrics.Recent { return &c.Writes },
+		),
 		"system_views.rows_per_read": a.perReadRecords(func(rows, _ metrics.Snapshot) metrics.Snapshot {
 			return rows
 		}),

@@ -1,7 +1,7 @@
 // Package gossip detects which nodes are alive, and spreads the state that each node announces about itself.
 //
-// Gossip is the service. It publishes immutable Snapshots, with one Endpoint per member. Liveness comes from heartbeats and
-// a phi accrual failure detector, as in Cassandra. Members is a second source of probe results: memberlist in
+// Gossip is the service. It publishes immutable Snapshots, with one Endpoint per member. Liveness comes from heartbeats
+// and a phi accrual failure detector, as in Cassandra. Members is a second source of probe results: memberlist in
 // production, Probes in simulations.
 //
 // agent/coord and agent/hint ask whether a node is alive, and agent/server compares two Snapshots to send events to

@@ -78,8 +78,8 @@ type Gossip struct {
 }
 
 type publication struct {
-	snapshot    *Snapshot
-	changed chan struct{} // closed when a newer one is published
+	snapshot *Snapshot
+	changed  chan struct{} // closed when a newer one is published
 }
 
 // counts holds message counters since the start.

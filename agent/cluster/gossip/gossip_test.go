@@ -47,7 +47,9 @@ func TestThreeNodes(t *testing.T) {
 			return w.sees(0, false, 1) && w.sees(2, false, 1)
 		})
 		t.Logf("down after %v: %s", took, a.fact(1).Reason)
-		if e := a.Snapshot().Endpoint(target(2).ID); e.Liveness != Down || !strings.Contains(e.Reason, "no heartbeat for") {
+		if e := a.Snapshot().
+			Endpoint(target(2).ID); e.Liveness != Down ||
+			!strings.Contains(e.Reason, "no heartbeat for") {
 			t.Errorf("no reason for being down: %+v", e)
 		}
 		if !strings.Contains(a.log.String(), "node is down") ||

@@ -115,7 +115,7 @@ type Entry struct {
 	askedOwn bool              // this node stands in for a second one; final once the owner has been notified
 	late     bool              // half the write timeout has passed
 	expired  bool              // all of it has passed
-	outdated    error             // from a node that refused because the replicas have changed
+	outdated error             // from a node that refused because the replicas have changed
 	full     []helenus.Failure // the nodes that refused because their disks are full
 	timer    *time.Timer
 }

@@ -432,8 +432,8 @@ type ringLoadRow struct {
 
 const viewRowAgeMax = 5 * time.Second
 
-// VirtualTables returns system_views.ring_load, through which ctl balance --contact reads the load. A query must not wait for
-// other nodes, so the first one starts a measurement and gets no row, and a later one takes the result.
+// VirtualTables returns system_views.ring_load, through which ctl balance --contact reads the load. A query must not
+// wait for other nodes, so the first one starts a measurement and gets no row, and a later one takes the result.
 func (re *Rebalancer) VirtualTables() map[string]func() []system.Record {
 	return map[string]func() []system.Record{"system_views.ring_load": func() []system.Record {
 		if row := re.ringLoadRow.Swap(nil); row != nil && time.Since(row.taken) < viewRowAgeMax {

@@ -78,9 +78,9 @@ type Rebalancer struct {
 	rateEpoch meta.Epoch // see restartRate
 
 	// See VirtualTables.
-	ringLoadRow    atomic.Pointer[ringLoadRow]
-	viewWanted atomic.Bool
-	viewWake   chan struct{}
+	ringLoadRow atomic.Pointer[ringLoadRow]
+	viewWanted  atomic.Bool
+	viewWake    chan struct{}
 }
 
 // postponedMove is the last move that had to wait for a node that is down. The leader remembers it, so that it does not

@@ -1,7 +1,8 @@
 // Package guardrail defines the limits that an operator can put on CQL statements: Cassandra's guardrails, the settings
 // of the partition denylist, and the features that can be switched off. The messages are Cassandra's.
 //
-// Package config fills in the settings. Package query applies them to statements, and decides which roles they apply to.
+// Package config fills in the settings. Package query applies them to statements, and decides which roles they apply
+// to.
 package guardrail
 
 import (

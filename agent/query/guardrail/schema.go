@@ -229,8 +229,9 @@ func (c *checker) check(
 	}
 }
 
-// CheckMaximum checks n against an upper limit. It returns a warning if n exceeds threshold[0], or else "", and an error
-// if n exceeds threshold[1]. warning and failure are format strings whose arguments are what, n and that threshold.
+// CheckMaximum checks n against an upper limit. It returns a warning if n exceeds threshold[0], or else "", and an
+// error if n exceeds threshold[1]. warning and failure are format strings whose arguments are what, n and that
+// threshold.
 func CheckMaximum(name string, threshold [2]int, what string, n int, warning, failure string) (string, error) {
 	var c checker
 	c.most(name, threshold, what, n, warning, failure)

@@ -11,8 +11,8 @@ import (
 	"helenus/internal/meta"
 )
 
-// VirtualTables returns the rows of the repair tables in system_views, by qualified table name. They list manual and automatic
-// repairs alike. Each session is a repair of its own, so repairs and repair_sessions have the same IDs.
+// VirtualTables returns the rows of the repair tables in system_views, by qualified table name. They list manual and
+// automatic repairs alike. Each session is a repair of its own, so repairs and repair_sessions have the same IDs.
 func (a *Admin) VirtualTables() map[string]func() []system.Record {
 	return map[string]func() []system.Record{
 		"system_views.repair_sessions": a.coordinated,

@@ -42,8 +42,8 @@ func (s *Scheduler) version() *version {
 	return v
 }
 
-// newVersion returns the version of a State. It reuses the rings of the previous version, which may be nil, because they are
-// large and rarely change.
+// newVersion returns the version of a State. It reuses the rings of the previous version, which may be nil, because
+// they are large and rarely change.
 func newVersion(s *meta.State, previous *version, now time.Time) *version {
 	v := &version{state: s, rings: map[*ring.Placement]*plan.Ring{}, undated: map[schema.TableID]time.Time{}}
 	v.schedule, v.problem = read(s)

@@ -47,7 +47,7 @@ type Guard struct {
 	gate     gate
 	verified passwordCache
 	changes  passwordChanges
-	view     atomic.Pointer[rightsCache]
+	cache    atomic.Pointer[rightsCache]
 }
 
 // New returns a Guard.

@@ -26,10 +26,10 @@ type rightsCache struct {
 
 // Rights returns the permissions of the named role. An unknown role has none.
 func (g *Guard) Rights(roles *meta.Roles, name string) *Rights {
-	v := g.view.Load()
+	v := g.cache.Load()
 	if v == nil || v.roles != roles {
 		v = &rightsCache{roles: roles}
-		g.view.Store(v)
+		g.cache.Store(v)
 	}
 	if r, ok := v.rights.Load(name); ok {
 		return r.(*Rights)

@@ -42,7 +42,7 @@ type Keeper struct {
 	stop context.CancelFunc
 
 	// Only the controller uses these.
-	written   *version                        // the last version in the Store
+	written   *version                     // the last version in the Store
 	departing map[helenus.HostID]time.Time // when this node, as leader, first saw each departing node
 }
 

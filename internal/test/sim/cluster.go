@@ -65,7 +65,7 @@ func RandomThresholds(r *rand.Rand) platform.Thresholds {
 			SavedHashBytes: int64(upTo(8)),
 
 			EagerReclaiming: r.IntN(2) == 0,
-			ObsoleteEntries:    int64(upTo(4)),
+			ObsoleteEntries: int64(upTo(4)),
 		},
 	}
 }
