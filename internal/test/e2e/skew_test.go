@@ -44,7 +44,7 @@ type skewedLab struct {
 }
 
 // TestBalanceSkews balances each kind of skew under a checked load, and compares the plan with the nodes' own table
-// statistics. Without HELENUS_SOAK it runs two of the cases. With -v it prints the figures of docs/tool-measurements.md.
+// statistics. Without HELENUS_SOAK it runs two of the cases. With -v it prints the figures of each case.
 func TestBalanceSkews(t *testing.T) {
 	testenv.NeedLong(t)
 	for _, p := range []token.Partitioner{token.Murmur3Partitioner{}, token.ByteOrderedPartitioner{}} {
