@@ -282,7 +282,7 @@ func (t *Table) checkRows() (coverage, error) {
 	if err := chunks.finish(); err != nil {
 		return coverageUnknown, err
 	}
-	return rows.finish(view.table), t.checkFilter()
+	return rows.finish(bound.table), t.checkFilter()
 }
 
 // checkPartitions compares Index with Data and the summary. It opens each partition, which drain must read to its end.

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"helenus"
 	"helenus/internal/bucket"
 	"helenus/internal/vfs"
 )
@@ -45,5 +46,26 @@ func TestClaimAmidCorruptClaims(t *testing.T) {
 	}
 	if err := w.Claim(t.Context(), true); !errors.Is(err, ErrDiverged) {
 		t.Errorf("a claim below a corrupt one returned %v", err)
+	}
+}
+
+// fullBucket accepts no upload.
+type fullBucket struct{ bucket.Bucket }
+
+func (fullBucket) Put(context.Context, string, io.Reader) error { return bucket.ErrFull }
+
+// Pruning is the way out of a full bucket, so it must go on without a claim, even if the node has uploaded no entry yet.
+func TestPruneOfFullBucketWithoutEntries(t *testing.T) {
+	b := bucket.Checked(bucket.NewDir(vfs.NewReal(), t.TempDir()))
+	random := func(b []byte) { rand.Read(b) }
+	log := NewClaimLog(vfs.NewReal(), filepath.Join(t.TempDir(), "claims"), noWitness{}, random)
+	w := &Writer{bucket: fullBucket{b}, chain: newChain(helenus.HostID{}), claims: claims{log: log, required: true}}
+	if err := b.Put(t.Context(), filesPrefix(w.host)+"abc", strings.NewReader("rows")); err != nil {
+		t.Fatal(err)
+	}
+
+	pruned, err := w.Prune(t.Context(), 1, nil)
+	if err != nil || pruned.Objects != 1 {
+		t.Errorf("pruned %+v, %v; want the SSTable that no manifest names", pruned, err)
 	}
 }

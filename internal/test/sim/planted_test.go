@@ -466,7 +466,7 @@ var plants = []plant{
 			{
 				"agent/hint/receive.go",
 				"if err == nil {",
-				"if err == nil || replica.ReasonOf(err) == replica.ReasonStale {",
+				"if err == nil || replica.ReasonOf(err) == replica.ReasonOutdated {",
 			},
 		},
 	},
@@ -490,7 +490,7 @@ var plants = []plant{
 		`after the TRUNCATE: the table has`,
 		[]edit{{"store/files.go", "isFirst && !stored && unknown == unknownMayBeLost", "isFirst || !stored"}}},
 	{"a truncated hint acknowledges a write", "hints", "agent/coord:^TestWriteFromTruncatingCoordinator$",
-		`nodes "" have the row`, []edit{{"agent/coord/replicatedwrite.go", "stored = errStale", "stored = nil"}}},
+		`nodes "" have the row`, []edit{{"agent/coord/replicatedwrite.go", "stored = errOutdated", "stored = nil"}}},
 	{"a replanned batch is not logged", "hints", "agent/coord:^TestBatchIsLoggedAgainAfterTruncate$",
 		`have the first row, and nodes "" the second`,
 		[]edit{{"agent/coord/replan.go", "w.logged, w.settled = false, nil", ""}}},

@@ -2,6 +2,7 @@ package tidy
 
 import (
 	"fmt"
+	"path"
 	"sort"
 	"strconv"
 	"strings"
@@ -124,17 +125,22 @@ func checkImports(p *Package, l layer, layers map[string]layer, used map[string]
 	}
 	for _, imp := range sortedKeys(ownImports(p, true)) {
 		to, ok := layers[imp]
-		anyLayer := imp == "internal/test/sim" || imp == "internal/test/peer" ||
-			strings.HasSuffix(
-				imp,
-				"/vfstest",
-			) || strings.HasSuffix(imp, "/rowtest") || strings.HasSuffix(imp, "/thrifttest")
-		if ok && to.number >= l.number && !anyLayer && !used[imp] {
+		if ok && to.number >= l.number && !isFreeForTests(imp) && !used[imp] {
 			add("its tests import %s of layer %d from layer %d: tests may import lower layers, "+
-				"vfstest, rowtest, thrifttest, internal/test/sim and internal/test/peer", imp, to.number, l.number)
+				"and the packages that docs/layers.txt names", imp, to.number, l.number)
 		}
 	}
 	return findings
+}
+
+// isFreeForTests reports whether the tests of any layer may import pkg. The model tests of store/row also check
+// store/response.
+func isFreeForTests(pkg string) bool {
+	switch path.Base(pkg) {
+	case "vfstest", "rowtest", "thrifttest":
+		return true
+	}
+	return pkg == "internal/test/sim" || pkg == "internal/test/peer" || pkg == "store/response"
 }
 
 // needed returns the imports that a package at the given layer must list.
