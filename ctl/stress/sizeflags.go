@@ -60,8 +60,8 @@ func newTableFlags() *tableFlags {
 	define(flags, &t.Replicas, byDatacenter(parseReplicas), "replicas", "3", "Replication `factor`, or east=3,west=2")
 	define(flags, &t.Data, parseAmount, "data", "", "Initial `amount` of data, for one replica: rows (2b) or bytes on "+
 		"disk (500GiB)")
-	define(flags, &t.Growth, parseAmount, "growth", "", "Daily `amount` of new data (default: none, or all writes "+
-		"without --data)")
+	define(flags, &t.Growth, func(text string) (*sizing.Amount, error) { a, err := parseAmount(text); return &a, err },
+		"growth", "", "Daily `amount` of new data (default: none, or all writes without --data or with time windows)")
 	define(flags, &t.TTL, func(text string) (*time.Duration, error) { d, err := parseTime(text); return &d, err },
 		"ttl", "", "The `time` after which rows expire, or 0 (default: that of the table)")
 	define(flags, &t.Hot, parsePercent, "hot", "100%", "The part of the partitions that is ever read, in `percent`")

@@ -57,7 +57,8 @@ func Inspect(ctx context.Context, here operation.Node, member func(id string) op
 	// Check that the page cache can be emptied. No keyspace has this name.
 	evict := report.CacheRequest{Name: "page", Keyspace: "-"}
 	if err := tellAll(ctx, c, operation.InvalidateCache.Ask, evict); err != nil {
-		return nil, fmt.Errorf("measuring needs the access level operate: %w", err)
+		return nil, fmt.Errorf("empty the page cache of the nodes, which needs all of them and the access level "+
+			"operate: %w", err)
 	}
 
 	described, err := operation.DescribeCluster.Ask(ctx, here, report.Empty{})

@@ -184,8 +184,8 @@ func (p *Plan) addNotes(c *Catalog, loads []*demand) {
 // graceAdvice returns a sentence if a lower gc_grace_seconds would save much space, and otherwise "".
 func (de *demand) graceAdvice() string {
 	const lower, worthwhile = day, 0.2
-	needed := de.footprint(1).needed()
-	saved := de.tombstoneBytes(de.grace()) - de.tombstoneBytes(lower)
+	needed := de.footprint(1, de.grace()).needed()
+	saved := needed - de.footprint(1, lower).needed()
 	if saved < worthwhile*needed {
 		return ""
 	}
@@ -272,6 +272,9 @@ func (p *part) arithmetic() (all []Figure) {
 	expiry := ""
 	if ttl := p.ttl(); ttl > 0 {
 		expiry = sentence(", each kept for the TTL of %v days", days(ttl))
+		if ttl < day {
+			expiry = sentence(", each kept for the TTL of %v seconds", ttl.Seconds())
+		}
 	}
 	add("Data", "%v: %v + %v per day for %v days%v = at most %v", p.Profile, size(p.Data.bytes(p.Measurement)),
 		size(p.dailyGrowth()), days(p.need.Horizon), expiry, size(p.dataBytes()))

@@ -228,6 +228,13 @@ func (e *experiment) run(ctx context.Context) error {
 		return err
 	}
 
+	// The size of a row is that of the table divided by the sample's rows, so none of them may be missing.
+	if m.Deletes > 0 {
+		if _, err := e.fill(ctx); err != nil {
+			return err
+		}
+	}
+
 	e.progress("Compacting the sample")
 	stored, err := e.cluster.meter(ctx, e.keyspace, func() error { return e.cluster.compact(ctx, e.keyspace) })
 	if err != nil {
@@ -257,11 +264,14 @@ func (e *experiment) run(ctx context.Context) error {
 
 // measureTombstones replaces the sample with rows that expire at once, and measures what they leave.
 func (e *experiment) measureTombstones(ctx context.Context) error {
+	if err := e.disableSnapshots(ctx); err != nil {
+		return err
+	}
+
 	m := &e.result
 	for _, table := range e.Profile.TableNames() {
 		name := e.keyspace + "." + types.QuoteName(table)
-		_, err := e.query(ctx, "ALTER TABLE %s WITH default_time_to_live = 1 AND gc_grace_seconds = 3600 AND "+
-			"allow_auto_snapshot = false", name)
+		_, err := e.query(ctx, "ALTER TABLE %s WITH default_time_to_live = 1 AND gc_grace_seconds = 3600", name)
 		if err != nil {
 			m.TombstoneBytes = m.RowBytes // counters cannot expire, and are about as small as their tombstones
 			return ctx.Err()
@@ -358,12 +368,18 @@ func (e *experiment) alterAll(ctx context.Context, options func(client.Record) s
 	return err
 }
 
-// drop drops the keyspace, without the automatic snapshots that would keep its disk space.
+// disableSnapshots keeps TRUNCATE and DROP from leaving snapshots of the tables and views, which would keep their
+// space.
+func (e *experiment) disableSnapshots(ctx context.Context) error {
+	return e.alterAll(ctx, func(client.Record) string { return "allow_auto_snapshot = false" })
+}
+
+// drop drops the keyspace, and leaves no snapshot.
 func (e *experiment) drop(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
 	// After an error here, dropping is still better than not dropping.
-	_ = e.alterAll(ctx, func(client.Record) string { return "allow_auto_snapshot = false" })
+	_ = e.disableSnapshots(ctx)
 	if _, err := e.query(ctx, "DROP KEYSPACE IF EXISTS %s", e.keyspace); err != nil {
 		return fmt.Errorf("drop the keyspace %s: %w; drop it by hand", e.keyspace, err)
 	}
@@ -491,7 +507,7 @@ func (e *experiment) splitMix(mix []classic.Weight) {
 func (e *experiment) classify(operation string) (isDelete, isTransaction bool) {
 	at := slices.IndexFunc(e.Profile.Queries, func(q profile.Query) bool { return q.Name == operation })
 	if at < 0 {
-		return false, false
+		return false, operation == "insert" && e.Profile.Insert.Condition != ""
 	}
 
 	statement, _ := parse.Parse(e.Profile.Queries[at].CQL) // the nodes have prepared it

@@ -85,10 +85,16 @@ type Step struct {
 
 // ParseMeasurement reads a saved Measurement.
 func ParseMeasurement(data []byte) (*Measurement, error) {
-	// The first measurements of this version lack the defaults below, and the time window.
-	m := &Measurement{GraceSeconds: int(10 * day / time.Second), TombstoneBytes: 60}
+	m := &Measurement{GraceSeconds: int(10 * day / time.Second), TombstoneBytes: math.NaN()}
 	if err := json.Unmarshal(data, m); err != nil {
 		return nil, err
+	}
+
+	// The first measurements of this version lack gc_grace_seconds, the size of a tombstone and the time window.
+	if math.IsNaN(m.TombstoneBytes) {
+		m.TombstoneBytes = 60
+		m.warn("An earlier build measured " + m.Profile + " without its indexes, deletes and lightweight " +
+			"transactions. If it has any, measure it again, or the disks will be too small.")
 	}
 	m.BlockMicros, m.DiskReadMicros = blockLoadMicros, deviceReadMicros
 	if m.Compaction == timeWindowStrategy && m.WindowSeconds == 0 {

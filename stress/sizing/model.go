@@ -157,8 +157,13 @@ func (m *model) predict(machine *Machine, perZone int) *node {
 		if n.nodes > t.replicas {
 			share *= imbalance
 		}
-		n.parts = append(n.parts, part{local: t, share: share, bytes: t.dataBytes() * t.replicas * share,
-			space: t.footprint(t.replicas * share), flushed: t.total * t.RowsWritten * t.RowBytes * t.replicas * share})
+		n.parts = append(n.parts, part{
+			local:   t,
+			share:   share,
+			bytes:   t.dataBytes() * t.replicas * share,
+			space:   t.footprint(t.replicas*share, t.grace()),
+			flushed: t.total * t.RowsWritten * t.RowBytes * t.replicas * share,
+		})
 	}
 	n.predictWrites()
 	n.predictReads()
@@ -175,7 +180,7 @@ func (m *model) predict(machine *Machine, perZone int) *node {
 // withCheapestVolume chooses the size of the volume. A larger one can be cheaper than the rewriting that it saves.
 func (n *node) withCheapestVolume() *node {
 	best := n.withDisk(n.requiredGiB())
-	if sum(best.parts, func(p *part) float64 { return p.reclaims }) == 0 {
+	if sum(best.parts, (*part).garbageMax) == 0 {
 		return best
 	}
 
@@ -286,7 +291,12 @@ func (n *node) predictReads() {
 		// What the block cache holds needs no disk read either.
 		p.misses = p.missesWith(max(inPages, inBlocks))
 		p.misses.BlockLoads = p.missesWith(inBlocks).BlockLoads
+
+		// The measured curve is noisy, and must not make a smaller cache look better.
 		p.risk = p.missesWith(max(inFewerPages, inBlocks))
+		p.risk.DiskReads = max(p.risk.DiskReads, p.misses.DiskReads)
+		p.risk.DiskBytes = max(p.risk.DiskBytes, p.misses.DiskBytes)
+
 		// The cost of a request already includes the blocks that it loaded during the measurement.
 		loads := max(p.misses.BlockLoads-p.readRate()*p.saturated().BlockLoads, 0)
 		p.missCores = (loads*blockLoadMicros + p.misses.DiskReads*deviceReadMicros) / 1e6
@@ -405,7 +415,7 @@ func (n *node) check() error {
 		return errors.New("there are more replicas than nodes")
 	case short >= 0:
 		return shortage(n.resources[short].Name)
-	case n.requiredGiB() > n.disk.GiB:
+	case !n.hasSpace():
 		return shortage(DiskSpace)
 	case n.replaceSeconds() > n.need.ReplaceMax.Seconds():
 		return shortage(ReplaceTime)

@@ -146,7 +146,7 @@ func TestOnlyOverwritingTableIsChargedForVersions(t *testing.T) {
 	}
 	overwriting := tableOf(m, 1e4, 1e9)
 	growing := tableOf(m, 1e4, 1e9)
-	growing.Growth.Rows = 1e4 * m.RowsWritten * day.Seconds()
+	growing.Growth = &Amount{Rows: 1e4 * m.RowsWritten * day.Seconds()}
 	once := predictThree(t, needOf(growing), 32)[0].perOperation().DiskReads
 	checkNear(t, "disk reads of a table that only grows", once, 1.7, 0.05)
 	checkNear(t, "disk reads of an overwritten table",
@@ -199,7 +199,7 @@ func TestSpaceOfTableThatChanges(t *testing.T) {
 	}
 	const dailyRows = 2000 * 86400.0
 
-	growing := predict(func(t *Table) { t.Growth.Rows = dailyRows })
+	growing := predict(func(t *Table) { t.Growth = &Amount{Rows: dailyRows} })
 	checkNear(t, "the disk of a table that grows", growing.requiredGiB()*gib, 5e12/0.8, 0.01)
 	checkNear(t, "its reclaiming", growing.parts[0].reclaims, 0, 0)
 
@@ -208,7 +208,7 @@ func TestSpaceOfTableThatChanges(t *testing.T) {
 	checkNear(t, "its reclaiming on the smallest disk", overwritten.withDisk(0).parts[0].reclaims, 4.8, 0.05)
 
 	sessions := predict(func(t *Table) {
-		t.Data.Rows, t.Growth.Rows = dailyRows, dailyRows
+		t.Data.Rows, t.Growth = dailyRows, &Amount{Rows: dailyRows}
 		t.TTL = new(day)
 		t.Transactions = 0.001
 	})
@@ -250,5 +250,51 @@ func TestTimeWindowsAreCompactedSeparately(t *testing.T) {
 
 	if merges(time.Hour) >= merges(day) || merges(day) >= merges(0) || merges(365*day) != merges(0) {
 		t.Errorf("the rewrites are %v, %v, %v and %v", merges(time.Hour), merges(day), merges(365*day), merges(0))
+	}
+}
+
+// Small tables under heavy overwrites have the least slack, because a flush is large compared with them.
+func TestProposedDiskHoldsThePeak(t *testing.T) {
+	catalog := &Catalog{Volume: Volume{Max: Disk{1e5, 1e6, 1e4}, Price: Disk{GiB: 0.08}}}
+	for _, memoryGiB := range []float64{4, 16, 64} {
+		machine := &Machine{VCPUs: 64, Speed: 1, MemoryGiB: memoryGiB, NetworkGbps: 100, Disk: Disk{0, 1e6, 1e4}}
+		for rows := 1e6; rows < 1e9; rows *= 1.3 {
+			need := needOf(tableOf(savedMeasurement(t), 50_000, rows))
+			loads, err := need.loads()
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			n := newModel(need, catalog, loads, "").predict(machine, 1)
+			disk, settled := n.disk.GiB*gib, n.usedBytes()-n.temporaryBytes()
+			if err := n.check(); err != nil || n.usedBytes() > disk || settled+n.headroomBytes() > disk {
+				t.Errorf("%.0f rows with %v GiB of memory: a peak of %v on %v; %v", rows, memoryGiB,
+					size(n.usedBytes()), size(disk), err)
+			}
+		}
+	}
+}
+
+func TestGrowthThatIsNotGiven(t *testing.T) {
+	for _, c := range []struct {
+		name          string
+		rows          float64
+		windowSeconds int
+		growth        *Amount
+		grows         bool
+	}{
+		{name: "no data", grows: true},
+		{name: "data", rows: 1e6},
+		{name: "time series with data", rows: 1e6, windowSeconds: 3600, grows: true},
+		{name: "time series with a growth of 0", rows: 1e6, windowSeconds: 3600, growth: &Amount{}},
+	} {
+		table := tableOf(savedMeasurement(t), 1000, c.rows)
+		table.WindowSeconds = c.windowSeconds
+		table.Growth = c.growth
+
+		p := predictThree(t, needOf(table), 16)[0].parts[0]
+		if grows := p.dailyGrowth() > 0; grows != c.grows {
+			t.Errorf("%s: grows by %v bytes per day", c.name, p.dailyGrowth())
+		}
 	}
 }

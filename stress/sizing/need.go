@@ -65,10 +65,12 @@ type Table struct {
 	*Measurement
 	Rates    ByDatacenter // clients' operations per second at the peak
 	Replicas ByDatacenter
-	// Data exists at the start, and Growth is added daily. If both are zero, every write adds a row.
-	Data, Growth Amount
-	TTL          *time.Duration // nil for that of the table
-	Hot          float64        // the part of the data over which the profile's reads are distributed
+	Data     Amount // exists at the start
+	// Growth is added daily. If it is nil, a table with Data does not grow, unless it has time windows. In any other
+	// table, every write then adds a row.
+	Growth *Amount
+	TTL    *time.Duration // nil for that of the table
+	Hot    float64        // the part of the data over which the profile's reads are distributed
 }
 
 // Need is what a cluster must do, and the assumptions that the user can replace.
@@ -135,7 +137,7 @@ type demand struct {
 	sites  float64        // datacenters that have replicas
 }
 
-// loads checks the need, and returns a load for each table.
+// loads checks the need, and returns the demand of each table.
 func (n *Need) loads() (all []*demand, err error) {
 	var operations []capacity.Operation
 	for _, t := range n.Tables {
@@ -178,10 +180,13 @@ func (de *demand) dailyWrites() float64 {
 }
 
 func (de *demand) dailyGrowth() float64 {
-	if de.Data.bytes(de.Measurement)+de.Growth.bytes(de.Measurement) == 0 {
+	switch {
+	case de.Growth != nil:
+		return de.Growth.bytes(de.Measurement)
+	case de.Data == Amount{} || de.WindowSeconds > 0:
 		return de.dailyWrites()
 	}
-	return de.Growth.bytes(de.Measurement)
+	return 0
 }
 
 // overwrites reports whether most writes replace rows, instead of adding to the data.

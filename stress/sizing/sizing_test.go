@@ -12,6 +12,8 @@ import (
 	"helenus/internal/adminapi/report"
 	"helenus/stress"
 	"helenus/stress/campaign"
+	"helenus/stress/classic"
+	"helenus/stress/profile"
 )
 
 // Whatever the files hold, the result is an error or finite numbers. A gp3 volume is one that AWS can create.
@@ -137,5 +139,13 @@ func TestAssess(t *testing.T) {
 		if slices.ContainsFunc(want, func(w string) bool { return !strings.Contains(text.String(), w) }) {
 			t.Errorf("want %q in\n%s", want, &text)
 		}
+	}
+}
+
+func TestConditionalInsertIsTransaction(t *testing.T) {
+	e := experiment{Workload: Workload{Profile: &profile.Profile{Insert: profile.Insert{Condition: "IF NOT EXISTS"}}}}
+	e.splitMix([]classic.Weight{{Name: "insert", Share: 1}})
+	if e.result.Transactions != 1 {
+		t.Errorf("got %v transactions per operation, want 1", e.result.Transactions)
 	}
 }

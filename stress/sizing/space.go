@@ -68,13 +68,14 @@ func (de *demand) tombstoneBytes(grace time.Duration) float64 {
 	return rows * de.TombstoneBytes
 }
 
-// footprint returns what a node needs that has some replicas of the table, usually a fraction of one.
-func (de *demand) footprint(replicas float64) footprint {
+// footprint returns what a node needs that has some replicas of the table, usually a fraction of one, with some
+// gc_grace_seconds.
+func (de *demand) footprint(replicas float64, grace time.Duration) footprint {
 	rows := de.dataBytes()
-	f := footprint{rows: rows, indexes: rows * de.IndexBytes / de.RowBytes, tombstones: de.tombstoneBytes(de.grace())}
+	f := footprint{rows: rows, indexes: rows * de.IndexBytes / de.RowBytes, tombstones: de.tombstoneBytes(grace)}
 	f = f.times(replicas)
 
-	rounds := de.operationsIn(report.DefaultRepairInterval(de.grace())) * de.Transactions * replicas
+	rounds := de.operationsIn(report.DefaultRepairInterval(grace)) * de.Transactions * replicas
 	limit := paxosGrowth * max(f.needed(), float64(diskbudget.Shard(int64(f.needed()))))
 	f.rounds = min(rounds*(de.RowBytes+paxosRoundBytes), limit)
 	return f
@@ -205,4 +206,11 @@ func (p *part) storedBytes() float64 {
 func (n *node) usedBytes() float64 {
 	garbage := sum(n.parts, (*part).storedBytes) - n.neededBytes()
 	return n.fixedBytes() + garbage + n.temporaryBytes()
+}
+
+// hasSpace reports whether the disk holds the peak, and whether the node still accepts inserts then. The output of a
+// running compaction does not count against the headroom.
+func (n *node) hasSpace() bool {
+	peak := n.usedBytes() + max(n.headroomBytes()-n.temporaryBytes(), 0)
+	return max(n.requiredGiB(), peak/gib) <= n.disk.GiB
 }

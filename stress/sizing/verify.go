@@ -537,10 +537,15 @@ func (t *compactionTrend) add(start, now []compactionState) {
 }
 
 // hasLeveledOff reports whether the disk use has stayed below its earlier peak for the last trendWindows windows.
+// With few flushes it stays level only because the writes are still in memtables.
 func (t *compactionTrend) hasLeveledOff() bool {
 	if !t.writes {
 		return true
 	}
+	if t.flushes < flushesMin {
+		return false
+	}
+
 	earlier := len(t.bytes) - trendWindows
 	return earlier > 0 && slices.Max(t.bytes[earlier:]) <= slices.Max(t.bytes[:earlier])
 }

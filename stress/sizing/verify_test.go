@@ -336,10 +336,14 @@ func TestGrowingDiskUseHasNotLeveledOff(t *testing.T) {
 		false: {{5, 6, 7, 8, 9}, {9, 8, 7}, nil},
 	} {
 		for _, bytes := range series {
-			if trend := (compactionTrend{writes: true, bytes: bytes}); trend.hasLeveledOff() != want {
+			if trend := (compactionTrend{writes: true, bytes: bytes, flushes: flushesMin}); trend.hasLeveledOff() != want {
 				t.Errorf("%v has leveled off: %v", bytes, !want)
 			}
 		}
+	}
+
+	if unflushed := (compactionTrend{writes: true, bytes: []int64{5, 5, 5, 5, 5}}); unflushed.hasLeveledOff() {
+		t.Error("the disk use has leveled off without a flush")
 	}
 }
 
