@@ -60,7 +60,7 @@ func (a *Agent) previewRestart(ctx context.Context, _ report.Empty) (out report.
 var needNoRestart = []string{"seed_provider", "replace_address_first_boot"}
 
 // pendingSettings names the settings that differ between the configuration at the node's start and the one now. It
-// leaves out those that an operator has set at run time, as one does to apply a change without a restart.
+// leaves out the settings that an operator has set at run time, as one does to apply a change without a restart.
 func pendingSettings(atStart, now []config.Origin, live []report.Setting) (names []string) {
 	for _, was := range atStart {
 		isChanged := slices.ContainsFunc(now, func(o config.Origin) bool {
@@ -116,8 +116,8 @@ func (a *Agent) checkUnchanged(ctx context.Context) error {
 	return errors.Join(append(errs, a.checkNewPorts(ctx, &cfg))...)
 }
 
-// checkNewPorts returns an error unless the ports of next can be bound. Those that this node holds will be free after
-// it has stopped.
+// checkNewPorts returns an error unless the ports of next can be bound. The ports that this node holds will be free
+// after it has stopped.
 func (a *Agent) checkNewPorts(ctx context.Context, next *config.Config) error {
 	for _, l := range next.Listeners() {
 		if slices.ContainsFunc(a.r.Config.Listeners(), l.Collides) {

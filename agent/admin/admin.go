@@ -99,8 +99,8 @@ type Admin struct {
 	diagnose *diagnose.Admin
 }
 
-// New creates the admin operations, and collects those of all subsystems in r.Operations. It also registers the node's
-// metrics and system views.
+// New creates the admin operations, and collects the operations of all subsystems in r.Operations. It also registers
+// the node's metrics and system views.
 func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error) {
 	a, log := &Admin{}, r.Loggers.For(liveconfig.LogRing)
 	a.Ring = ringops.New(ringops.Options{

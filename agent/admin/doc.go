@@ -7,7 +7,7 @@
 //   - console renders the read-only web pages.
 //   - nodestatus reports on the node as a whole: ctl status, info, netstats and tpstats, metrics and system views.
 //   - tableops has the operations on this node's tables, such as flush, compact, cleanup and snapshot.
-//   - ringops has those that change the ring or replication, such as decommission, move and removenode.
+//   - ringops has the operations that change the ring or replication, such as decommission, move and removenode.
 //   - diagnose collects what ctl doctor needs, and profiles.
 //   - history records recent load, events and log records.
 //

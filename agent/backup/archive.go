@@ -277,8 +277,9 @@ func gapWhereDisabled(add func(*commitlog.Archived) error) func(*commitlog.Archi
 	}
 }
 
-// countUpdates adds the sizes of a mutation's updates to those of their tables. It reports whether a restore can need
-// the mutation. s must be at least as new as the mutation; a table that it lacks may have been dropped, and counts.
+// countUpdates adds the size of each update in a mutation to its table's entry in sizes. It reports whether a restore
+// can need the mutation. s must be at least as new as the mutation; a table that it lacks may have been dropped, and
+// counts.
 func countUpdates(s *meta.State, mutation []byte, sizes map[schema.TableID]int64) (needed bool) {
 	for m := row.ReadMutation(mutation); ; {
 		update, ok := m.Next()

@@ -30,7 +30,7 @@ import (
 type pendingBase struct {
 	chain.Base
 	export   *transfer.Export
-	pinned   []*transfer.ExportFile // parallel to Files; nil for those that export has released
+	pinned   []*transfer.ExportFile // parallel to Files; nil for the files that export has released
 	captured time.Time
 	logged   int64 // the table's entry of uploader.logged at that time
 	partial  bool  // limitPins has released SSTables that the bucket lacks
@@ -214,7 +214,7 @@ func (u *uploader) isHealing(id schema.TableID) bool {
 	return len(loss.Stale) == 0 && len(loss.NeedsCommand()) == 0
 }
 
-// uploadBases uploads the captured base backups and those that are due, whenever archiving works.
+// uploadBases uploads the captured base backups and the base backups that are due, whenever archiving works.
 func (u *uploader) uploadBases(ctx context.Context) {
 	_, listed, _ := u.record.Load(u.state())
 	for {
@@ -252,8 +252,8 @@ func (u *uploader) relist(ctx context.Context, w *chain.Writer) bool {
 	return err == nil
 }
 
-// uploadRound uploads base backups one at a time, starting with those from captureChanged. A table that is due is
-// captured just before its upload, so that few SSTables are pinned. Finished base backups share manifests.
+// uploadRound uploads base backups one at a time, starting with the ones that captureChanged has captured. A table that
+// is due is captured just before its upload, so that few SSTables are pinned. Finished base backups share manifests.
 func (u *uploader) uploadRound(ctx context.Context, w *chain.Writer, due []schema.TableID) {
 	var finished []*pendingBase
 	published := time.Now()
@@ -339,8 +339,8 @@ func (u *uploader) backsOff(id schema.TableID) bool {
 	return time.Now().Before(u.failures[id].retry)
 }
 
-// putBack keeps a base backup whose upload has failed for a few more attempts, if the bucket was the cause. Of a
-// partial one it keeps the list of SSTables, so that pruning spares those that are uploaded.
+// putBack keeps a base backup whose upload has failed for a few more attempts, if the bucket was the cause. If the base
+// backup is partial, putBack keeps its list of SSTables, so that pruning spares the SSTables that are already uploaded.
 func (u *uploader) putBack(p *pendingBase, err error) {
 	keep := isBucketFailure(err) && time.Since(p.captured) < pinnedMax && !p.partial
 	if p.partial {
@@ -391,8 +391,8 @@ func (u *uploader) due(w *chain.Writer, s *meta.State) (out []schema.TableID) {
 var errPartial = errors.New("the base backup has released SSTables before their upload")
 
 // uploadFiles uploads the SSTables of a base backup that the bucket lacks. That can take hours, so it releases each
-// SSTable as soon as the bucket has it, and first those that have not changed since an earlier base backup. Pruning
-// spares their objects while the base backup is pending.
+// SSTable as soon as the bucket has it. It first releases the SSTables that have not changed since an earlier base
+// backup. Pruning spares their objects while the base backup is pending.
 //
 // On a tight disk it uploads at least one SSTable, and may then return errPartial.
 func (u *uploader) uploadFiles(ctx context.Context, w *chain.Writer, p *pendingBase) error {

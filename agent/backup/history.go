@@ -170,8 +170,8 @@ func (c lastClaims) addTo(r report.BackupConfirm, host helenus.HostID) report.Ba
 	return r
 }
 
-// confirm asks the members that are backed up whether their chains are still theirs. It returns chain.ErrDiverged if
-// one is not.
+// confirm asks the members that are backed up whether each still owns its chain. It returns chain.ErrDiverged if one
+// does not.
 func (b *Backup) confirm(ctx context.Context, r report.BackupConfirm, last lastClaims, need confirmations) error {
 	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
@@ -253,7 +253,8 @@ func (u *uploader) divergence() error {
 	return u.diverged
 }
 
-// stopIfDiverged stops this uploader if err is chain.ErrDiverged. It then tries to stop those of the whole cluster.
+// stopIfDiverged stops this uploader if err is chain.ErrDiverged. It then tries to stop the uploaders of all other
+// nodes.
 func (u *uploader) stopIfDiverged(ctx context.Context, err error) {
 	if !errors.Is(err, chain.ErrDiverged) {
 		return

@@ -27,8 +27,8 @@ func (u *uploader) pinnableBytes() int64 {
 // pinCheckInterval is how often the free space is checked during the upload of an SSTable.
 const pinCheckInterval = time.Second / 4
 
-// watchPins limits the pins of the waiting SSTables of p until stop is called, which returns those that are still
-// pinned. It has its own goroutine, because the disk goes on filling while an upload is throttled or stalls.
+// watchPins limits the pins of the waiting SSTables of p until stop is called. stop returns the SSTables that are still
+// pinned. watchPins has its own goroutine, because the disk goes on filling while an upload is throttled or stalls.
 func (u *uploader) watchPins(ctx context.Context, p *pendingBase, waiting []int) (stop func() []int) {
 	waiting = p.limitPins(waiting, u.pinnableBytes())
 
@@ -87,7 +87,7 @@ func (u *uploader) estimateRestore(out *report.BackupNode) {
 // restoreBytes estimates the most space that a table takes during a restore to the latest time.
 func (u *uploader) restoreBytes(s *meta.State, t *schema.Table, base *chain.Base) int64 {
 	// A restore merges overwrites, but purges nothing. If the table may have purged what was written since its base
-	// backup, as a queue does, its size says nothing about that of the merged log.
+	// backup, as a queue does, its size says nothing about the size of the merged log.
 	now, _ := u.opts.Clock.Second()
 	mayHavePurged := s.PurgePolicy(t).Horizon(now).Most() > base.Second
 	if !mayHavePurged && u.opts.Store.Compactor.Enabled(t.ID) {

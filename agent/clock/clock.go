@@ -238,7 +238,8 @@ func (c *Clock) keepAhead(first bool) {
 	stamps := c.stamps.headroom(now)
 	stampsLow := (first || c.stamps.inUse(now)) && stamps < 2*interval
 	ballotsLow := c.ballots.inUse(now) && c.ballots.headroom(now) < 2*interval
-	// After a failure, the bounds on disk are behind those in memory, and Promise fails until they have been written.
+	// After a failure, the bounds on disk are behind the bounds in memory, and Promise fails until they have been
+	// written.
 	if stampsLow || ballotsLow || stamps > JumpMin || c.failed.Load() {
 		c.writeBounds()
 	}

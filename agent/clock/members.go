@@ -62,7 +62,7 @@ type sample struct {
 	taken  time.Time
 }
 
-// Run compares this node's clock with those of other members until ctx ends. It keeps a sample of each of a few
+// Run compares this node's clock with the clocks of other members until ctx ends. It keeps a sample of each of a few
 // members' clocks, and normally refreshes only some of them at a time. After a clock jump, and while any clock is
 // wrong, it refreshes all samples at once, which is called a survey. Otherwise a majority of outdated samples would
 // outvote a clock that has just been corrected.
@@ -341,7 +341,7 @@ func (c *Clock) compareLocked() {
 }
 
 // stepBackLocked resets the last timestamp if it is far ahead of the agreed time. Otherwise this node's writes would
-// shadow those of all other nodes and clients until that time.
+// shadow the writes of all other nodes and clients until that time.
 func (c *Clock) stepBackLocked(now int64) {
 	for {
 		last := c.stamps.last.Load()

@@ -39,7 +39,7 @@ func Inspect(r *platform.Resources, setup Setup) (m *Member, unauthenticated, er
 }
 
 // Reopen makes an inspected Member writable, so that the store can be opened. If a Survey is given, the node first
-// replaces its metadata with that of the other members. The caller must call Close, also after an error.
+// replaces its metadata with the other members' copy. The caller must call Close, also after an error.
 func (m *Member) Reopen(ctx context.Context, adopt *metalog.Survey) error {
 	inspected := m.Log
 	if err := m.openLog(); err != nil {

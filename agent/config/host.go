@@ -18,7 +18,7 @@ const imageVariable = "HELENUS_IMAGE"
 // ImageCassandraFile is where the official Cassandra image has its configuration, and where tools put their own.
 const ImageCassandraFile = "/etc/cassandra/cassandra.yaml"
 
-// InImage reports whether an environment, in the format of os.Environ, is that of the container image.
+// InImage reports whether an environment, in the format of os.Environ, belongs to the container image.
 func InImage(env []string) bool { return slices.Contains(env, imageVariable+"=1") }
 
 // cassandraVariables maps the environment variables of the official Cassandra image to settings. CASSANDRA_DC and

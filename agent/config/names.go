@@ -63,7 +63,7 @@ func newNames(c *Config) names {
 // Names returns the sorted names of all implemented settings.
 func Names() []string { return slices.Sorted(maps.Keys(newNames(&Config{}).supported)) }
 
-// Current translates a setting's name and value, which may be those of an older Cassandra release, to the current name
+// Current translates a setting's name and value, which may come from an older Cassandra release, to the current name
 // and syntax. It fails with the reason if the setting does not apply to Helenus. An unknown name is returned unchanged.
 func Current(name, text string) (string, string, error) {
 	n := newNames(&Config{})
@@ -150,8 +150,8 @@ func bytesOrAuto() converter {
 	})
 }
 
-// withoutSystem converts a threshold that also counted Cassandra's system keyspaces or tables, of which there are
-// count, to a guardrail that counts only those of users.
+// withoutSystem converts an old threshold on the number of keyspaces or tables to a guardrail. The threshold included
+// Cassandra's system keyspaces or tables, but the guardrail does not, so the converter subtracts their count.
 func withoutSystem(count int64) converter {
 	return fromInteger(func(n int64) string { return fmt.Sprint(max(1, n-count)) })
 }

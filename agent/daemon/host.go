@@ -56,8 +56,8 @@ func hostAddress(name string, preferIPv6 bool) (netip.Addr, error) {
 	return usable[0], nil
 }
 
-// usableAddresses returns the addresses of the preferred family, or else those of the other one. It omits link-local
-// addresses.
+// usableAddresses returns the addresses of the preferred family, or else the addresses of the other family. It omits
+// link-local addresses.
 func usableAddresses(all []net.Addr, preferIPv6 bool) []netip.Addr {
 	var preferred, others []netip.Addr
 	for _, a := range all {

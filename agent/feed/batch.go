@@ -42,7 +42,7 @@ type batch struct {
 const (
 	readsInFlightMax = 16
 	keysPerReadMax   = 256
-	// suspectExpiry is how long a lane prefers other replicas to those of a read that has failed.
+	// suspectExpiry is how long a lane avoids the replicas of a failed read if it has a choice.
 	suspectExpiry = time.Minute
 )
 
@@ -191,7 +191,7 @@ func (b *batch) comparePartitions(x, y *change) int {
 	return row.CompareKeys(x.key, y.key, b.state.Partitioner.CompareTie)
 }
 
-// compareRows orders the changes of one partition. Those of the static row come first.
+// compareRows orders the changes of one partition. Changes to the static row come first.
 func compareRows(x, y *change) int {
 	return bytes.Compare(x.written.Clustering.Order, y.written.Clustering.Order)
 }
@@ -240,8 +240,8 @@ func (b *batch) chooseReplicas(changes []*change) ([]*ring.Node, error) {
 	return chosen, nil
 }
 
-// bestReplica returns a live replica of set that is not chosen, or nil. It prefers those that have not failed lately,
-// then those that are in the other set too, and then this node.
+// bestReplica returns a live replica of set that is not chosen, or nil. It prefers replicas that have not failed
+// lately, then replicas that are in the other set too, and then this node.
 func (b *batch) bestReplica(set, other, chosen []*ring.Node) (best *ring.Node) {
 	cost := func(n *ring.Node) (c int) {
 		if !has(other, n.HostID) {

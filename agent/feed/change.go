@@ -109,8 +109,9 @@ func (w *window) setProgress(id rangeID, p rangeProgress) {
 	w.ranges[id] = p
 }
 
-// restartRanges forgets the progress of the deletions that cover data in a row that is about to be published. Its read
-// has lacked them, and its version will be above theirs, so their events would leave the row in place.
+// restartRanges forgets the progress of the deletions that cover data in a row that is about to be published. The read
+// of the row did not see these deletions, and the row's version will be above their versions, so their events would
+// leave the row in place.
 func (w *window) restartRanges(m *image) {
 	maps.DeleteFunc(w.ranges, func(id rangeID, p rangeProgress) bool {
 		return id.table == m.layout.table.ID && p.rows.contains(m.position) && p.newest.Covers(m.oldest)

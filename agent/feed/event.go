@@ -27,7 +27,7 @@ type event struct {
 	// An event that is too large first loses its change, and then all but its key.
 	noChange, keyOnly bool
 	control           *control
-	// mark is not sent. It receives a version between those of its neighbors.
+	// mark is not sent. It receives a version between the versions of its neighbors.
 	mark *string
 }
 
@@ -138,7 +138,7 @@ type encoder struct {
 	lane       laneID
 	withSchema bool
 	// uniform replaces absent and null fields by empty values. DuckDB infers its schema from the first files, which
-	// have only a scan. It rejects the fields that those lack, and ignores those that are null there.
+	// have only a scan. It rejects the fields that these files lack, and ignores the fields that are null there.
 	uniform bool
 	slots   slotMap
 

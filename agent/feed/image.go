@@ -146,8 +146,9 @@ func (ib *imageBuilder) image(all *tableLayouts, key []byte, r *row.Row, now int
 	return m
 }
 
-// positionOf returns text that sorts the rows and bounds of a partition in their order, and apart from those of all other
-// partitions. Consumers thus need no comparators to apply a range deletion. They store it, so it must never change.
+// positionOf returns text that sorts the rows and bounds of a partition in their order, and apart from the rows and
+// bounds of all other partitions. Consumers thus need no comparators to apply a range deletion. They store it, so it
+// must never change.
 func positionOf(partitionKey, order []byte) []byte {
 	const hashBytes = 16
 	sum := sha256.Sum256(partitionKey)

@@ -82,7 +82,7 @@ func isAmbiguous(c *schema.Column, v []byte) bool {
 	return c.Kind != schema.Clustering || t.Compare(parsed, v) != 0
 }
 
-// isLossy reports whether the JSON or the CQL literal of a value is also that of a more usual value.
+// isLossy reports whether a value has the same JSON or CQL literal as another, more usual value.
 func isLossy(t *types.Type, v []byte, asLiteral bool) bool {
 	switch {
 	case v == nil:

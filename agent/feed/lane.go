@@ -158,7 +158,8 @@ func (l *lane) attempt(ctx context.Context, retry *retryState, work func() error
 }
 
 // plan returns the metadata for the next batch, and gives the batch's versions its last term (rule 8). That term is
-// below those of the lane's later publishers, and above all with which any lane has published a former table.
+// below the terms of the lane's later publishers, and above every term with which any lane has published a former
+// table.
 func (l *lane) plan(ctx context.Context) (*version, error) {
 	if v := l.version.Load(); v != l.planned && v.lane(l.id) != nil && !v.byID(l.id.Feed).hasRecorded(v.State) {
 		err := l.update(ctx, func(r *record) error {
@@ -209,8 +210,8 @@ func (l *lane) serveReports(ctx context.Context) bool {
 	return true
 }
 
-// take removes the oldest reports from the queue. It leaves those that are far ahead of another reporter, whose copies
-// might otherwise arrive after their IDs have been forgotten.
+// take removes the oldest reports from the queue. It leaves the reports that are far ahead of another reporter, whose
+// copies might otherwise arrive after their IDs have been forgotten.
 func (l *lane) take() []*submission {
 	l.queueMutex.Lock()
 	defer l.queueMutex.Unlock()

@@ -69,7 +69,7 @@ type pollResponse struct {
 type nodeStatus struct {
 	Shown  report.FeedNode
 	Cursor cursor
-	// Publishing means that Shown.Problem is that of a lane. It is then the likely cause of the reporters' problems.
+	// Publishing means that Shown.Problem comes from a lane. It is then the likely cause of the reporters' problems.
 	Publishing bool
 	// Scanned is the sum of how far the node's lanes have come in their scans, each in percent.
 	Scanned int `cbor:",omitzero"`

@@ -107,7 +107,8 @@ func (f *Feeds) probe(ctx context.Context, s *meta.State, d definition) (warning
 	return warnings, nil
 }
 
-// warnOfDeletions names those of some existing tables that lose rows in their ordinary use without a d event.
+// warnOfDeletions returns a warning for each of the tables that can lose rows in ordinary use without a d event. The
+// tables must exist.
 func warnOfDeletions(s *meta.State, tables []string) (warnings []string) {
 	for _, name := range tables {
 		t := findTable(s, name)

@@ -228,7 +228,7 @@ func (d *definition) follows(t *schema.Table) bool {
 	return t != nil && !t.Staged && t.View == nil && slices.Contains(d.Tables, t.QualifiedName())
 }
 
-// tablesIn returns those of the feed's tables that exist.
+// tablesIn returns the feed's tables that exist in s.
 func (d *definition) tablesIn(s *meta.State) map[schema.TableID]*schema.Table {
 	out := map[schema.TableID]*schema.Table{}
 	for _, name := range d.Tables {

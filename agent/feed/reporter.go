@@ -201,7 +201,7 @@ func (c *chunk) add(a *commitlog.Archived, laneOf func(schema.TableID, []byte) i
 	return nil
 }
 
-// send reports a chunk's updates, and removes those that have been published.
+// send reports a chunk's updates, and removes the updates that have been published.
 func (r *reporter) send(ctx context.Context, c *chunk) (err error) {
 	v := r.version.Load()
 	d := v.byID(r.created.ID)

@@ -22,7 +22,7 @@ import (
 // checkpoint is the part of a scan that another publisher can continue from.
 type checkpoint struct {
 	Requests uint64   // laneState.Requests when the scan began
-	Tables   tableSet // those that remain; the lowest is being scanned
+	Tables   tableSet // the tables that remain; the lowest is being scanned
 	Begin    string   `json:",omitzero"` // a version from before that table's first read; empty if it has not begun
 	Token    string   `json:",omitzero"` // the tokens before this one are done
 }
@@ -113,7 +113,7 @@ func (l *lane) fence(ctx context.Context, v *version) error {
 	})
 }
 
-// beginScan starts a scan, or continues that of a former publisher.
+// beginScan starts a scan, or continues a former publisher's scan.
 func (l *lane) beginScan(s *meta.State, state *laneState) {
 	began := cmp.Or(l.scan, &scan{}).began
 	l.scan = &scan{began: began, checkpoint: checkpoint{Requests: state.Requests, Tables: state.Due}, saved: time.Now()}

@@ -30,8 +30,8 @@ type delivery struct {
 	grant  int
 	need   int // the size of the next hint, if it exceeds the grant
 
-	// The current batch has the pending hints from at.from up to the offset of reader. Those that are not in attempts
-	// are dropped.
+	// The current batch has the pending hints from at.from up to the offset of reader. Hints of the batch that are not
+	// in attempts are dropped.
 	at       position
 	state    *meta.State // by which the batch was filtered and routed
 	attempts []attempt
@@ -194,7 +194,7 @@ func (d *delivery) skip(to int64, err error) {
 	h.dirty = true
 }
 
-// next reads the next batch: as many hints as the grant and the window allow. It drops those that must not be
+// next reads the next batch: as many hints as the grant and the window allow. It drops the hints that must not be
 // delivered, so the batch may be empty. It returns false after skipping unreadable hints.
 func (d *delivery) next() bool {
 	h, r := d.h, d.reader
@@ -341,7 +341,7 @@ func (d *delivery) deliverablePart(s *meta.State, rec record, now time.Time) (mu
 	return still, replica.ReasonOf(err) == replica.ReasonRepair
 }
 
-// send passes on the hints of the current batch, and removes those from the queue that are done.
+// send passes on the hints of the current batch, and removes the finished hints from the queue.
 func (d *delivery) send(ctx context.Context) error {
 	began := time.Now()
 	err := cmp.Or(d.handOver(ctx, d.routed(routeHandOver)), d.readdress(ctx, d.routed(routeReaddress)),

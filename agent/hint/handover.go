@@ -73,7 +73,7 @@ func (h *Hints) Drain(ctx context.Context) error {
 	}
 }
 
-// undelivered returns the size of the stored hints. If marks is not nil, it leaves out those that were added after
+// undelivered returns the size of the stored hints. If marks is not nil, it leaves out the hints that were added after
 // queue.added had the given values, unless they have been tried and kept.
 func (h *Hints) undelivered(marks map[*queue]int64) (bytes int64) {
 	h.mu.Lock()

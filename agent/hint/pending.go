@@ -93,7 +93,7 @@ func (s *segment) pendingFrom(offset int64) span {
 	return x
 }
 
-// replace makes kept the only pending hints between two offsets, and returns the size of those that it has removed.
+// replace makes kept the only pending hints between two offsets, and returns the size of the hints that it has removed.
 func (s *segment) replace(from, to int64, kept []span) (removed int64) {
 	// Include both neighbors, so that adjacent spans are merged.
 	first, end := max(s.search(from)-1, 0), min(s.search(to)+1, len(s.pending))
@@ -138,7 +138,7 @@ type position struct {
 	s     *segment
 	from  int64
 	end   int64 // the batch must not go beyond this offset
-	retry bool  // the batch has kept hints, instead of those that have not been tried
+	retry bool  // the batch consists of kept hints, not of untried hints
 }
 
 // spansMax limits the memory for the pending hints of a queue to 24 MiB. It takes that many changes between kept and

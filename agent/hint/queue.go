@@ -31,7 +31,7 @@ type queue struct {
 	keptTables  map[schema.TableID]*keptTable
 	retryKeptAt time.Time // when the next batch of kept hints is due
 
-	// These are the lowest time and epoch of the hints in buffer, unless that is empty, and of those that flush is
+	// These are the lowest time and epoch of the hints in buffer, unless that is empty, and of the hints that flush is
 	// writing, or zero. Each segment has its own. One value for the queue would never advance while hints keep coming.
 	earliestBuffered, earliestFlushing meta.WriteStart
 

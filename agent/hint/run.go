@@ -233,7 +233,7 @@ func (h *Hints) deliverIfDue(ctx context.Context, wg *sync.WaitGroup, q *queue, 
 const retryAfter = 5 * time.Second
 
 // mayDeliver reports whether a delivery of a host's hints may start or continue. The hints for a node that has left
-// need no response from it, and neither do those that this node hands over.
+// need no response from it, and neither do the hints that this node hands over.
 func (h *Hints) mayDeliver(host helenus.HostID) bool {
 	s := h.opts.States.State()
 	if h.opts.Settings().Paused || !s.Founded() {

@@ -31,8 +31,8 @@ func (q *queue) noteAddressLocked(epoch meta.Epoch) {
 	q.searchedIn = min(q.searchedIn, epoch) // a running search may miss this hint
 }
 
-// planSearch returns the queues that need a search, unless one is running. The hints for a node that has left need
-// none, and neither do those of a node that is leaving: their deliveries do not depend on the target.
+// planSearch returns the queues that need a search, unless one is running. The hints for a node that has left need no
+// search, and no hints do while this node is leaving: these deliveries do not depend on the target.
 func (h *Hints) planSearch() (queues []*queue) {
 	s := h.opts.States.State()
 	h.mu.Lock()

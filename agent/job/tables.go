@@ -25,7 +25,8 @@ type Tables struct {
 	KeepGoing bool
 }
 
-// Each calls work for each table that is not retired, and returns the failures of those that still are not.
+// Each calls work for each table that is not retired. It returns the failures, except for tables that have been retired
+// in the meantime.
 func (ta Tables) Each(ctx context.Context, tables []*schema.Table, work func(*schema.Table) error) error {
 	var g errgroup.Group
 	g.SetLimit(max(1, ta.AtOnce))

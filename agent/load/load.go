@@ -271,8 +271,8 @@ func (loader *Loader) route(
 		if isNodeLocal(to.placement) {
 			return to, nil
 		}
-		// The SSTables stay or go together. If those with the rows were sent and one with their tombstones stayed, the
-		// other replicas would show deleted rows.
+		// The SSTables stay or go together. If the SSTables with the rows were sent and one with their tombstones
+		// stayed, the other replicas would show deleted rows.
 		owned, err := staged.Within(movement.Owned(to.placement, loader.opts.Members.Self()))
 		if owned || err != nil {
 			return to, err

@@ -98,7 +98,7 @@ func (m *Mover) Clean(
 }
 
 // removeUnowned deletes the data that this node does not replicate in s, and returns the bytes written and freed. The
-// other arguments are those of Clean.
+// other arguments are the same as for Clean.
 func (m *Mover) removeUnowned(
 	ctx context.Context, s *meta.State, which func(*schema.Table) bool, jobs int,
 	done func(*schema.Table, store.CleanupResult),

@@ -36,7 +36,7 @@ type part struct {
 	piece   int           // its index among the pieces of the attempt
 	ranges  []token.Range // normalized, and not empty
 	sources []*ring.Node  // not empty; after choosePrimary, the primary source is the first
-	donors  []*ring.Node  // those that give up the range
+	donors  []*ring.Node  // the nodes that give up the range
 	// sizes has for each source about how many bytes it has in each range. It is empty if there is only one source.
 	sizes map[helenus.HostID][]int64
 }
@@ -101,7 +101,7 @@ func nearest(sources []*ring.Node, to *ring.Node) []*ring.Node {
 // step is some ranges of a batch that are compared, and then streamed together.
 type step struct {
 	ranges      []token.Range
-	comparisons []comparison // for those of the ranges that have several sources
+	comparisons []comparison // for the ranges that have several sources
 	bytes       int64
 }
 
@@ -256,7 +256,7 @@ func (m *Mover) complete(ctx context.Context, o copyParams, b *batch, steps []*s
 // lookahead compares the steps of a batch in order, each while the previous one is streamed.
 type lookahead struct {
 	compare func(*step) error
-	steps   []*step    // those that next has not returned
+	steps   []*step    // the steps that next has not returned
 	running chan error // gets the result for steps[0]; nil if that is not being compared
 }
 

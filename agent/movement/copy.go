@@ -230,7 +230,7 @@ func (a *attempt) tableOf(p *part) *schema.Table { return a.pieces[p.piece].tabl
 // round makes one attempt to copy all pieces from the sources that are up, and returns the pieces that failed.
 func (m *Mover) round(ctx context.Context, o copyParams, pieces []piece) (left []piece, err error) {
 	// Just after startup, all peers appear to be down. A plan made then would leave out the optional sources, such as
-	// those of system keyspaces, and their ranges would count as copied.
+	// the sources of system keyspaces, and their ranges would count as copied.
 	m.opts.Members.AwaitPeers(ctx)
 
 	s := m.opts.Metadata.State()

@@ -27,7 +27,7 @@ import (
 type damage struct {
 	// missing are the ranges in which it has lost rows or Paxos state. It will discard what is left there.
 	missing []token.Range
-	// stale are those in which it lacks recent writes, cannot open an SSTable, or has I/O errors that may pass.
+	// stale are the ranges in which it lacks recent writes, cannot open an SSTable, or has I/O errors that may pass.
 	// What it has there is still needed.
 	stale []token.Range
 }

@@ -78,7 +78,7 @@ func mustHandOff(s *meta.State, id helenus.HostID) bool {
 	return s.Node(id) != nil && s.HandsOff(id) && s.Movement.NeedsDonor(id)
 }
 
-// handingOff returns the live nodes whose handoff the movement in s is waiting for. Those that are down cause a Gap.
+// handingOff returns the live nodes whose handoff the movement in s is waiting for. Nodes that are down cause a Gap.
 func (m *Mover) handingOff(s *meta.State) []helenus.HostID {
 	return slices.DeleteFunc(slices.Clone(s.Movement.Donors),
 		func(id helenus.HostID) bool { return !mustHandOff(s, id) || !m.opts.Members.Alive(id) })

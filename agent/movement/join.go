@@ -132,7 +132,7 @@ func nextToJoin(s *meta.State) []helenus.HostID {
 	return queued
 }
 
-// Resume lets those of the hosts join again whose joins were aborted.
+// Resume lets each of the hosts join again if its join was aborted.
 func (m *Mover) Resume(ctx context.Context, hosts []helenus.HostID) error {
 	// The nodes that have cleaned up first would otherwise begin a movement without the others.
 	isCleaning := func(s *meta.State, id helenus.HostID) bool {

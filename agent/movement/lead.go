@@ -173,8 +173,8 @@ func (m *Mover) Returned(s *meta.State) (hosts []helenus.HostID) {
 	return hosts
 }
 
-// confirm asks the live nodes to confirm the current phase, skipping those that have already done so. It adds each node
-// that confirms to the given set, and returns the number of nodes that did not.
+// confirm asks the live nodes to confirm the current phase, skipping the nodes that have already done so. It adds each
+// node that confirms to the given set, and returns the number of nodes that did not.
 func (m *Mover) confirm(ctx context.Context, s *meta.State, confirmed map[helenus.HostID]bool) (missing int) {
 	type response struct {
 		id helenus.HostID

@@ -25,10 +25,10 @@ const (
 	sliceLeaves = 256
 )
 
-// Refetch replaces this node's data in one slice of some missing ranges with that of the other replicas, and returns
-// that slice to service; see docs/design/recovery.md. The slice fits the free space, and has enough intact sources.
-// Refetch returns nil if it has made progress, and the caller calls it again for the rest. began reports whether it has
-// come far enough to cost more than a few requests.
+// Refetch replaces this node's data in one slice of some missing ranges with the other replicas' data, and returns that
+// slice to service; see docs/design/recovery.md. The slice fits the free space, and has enough intact sources. Refetch
+// returns nil if it has made progress, and the caller calls it again for the rest. began reports whether it has come
+// far enough to cost more than a few requests.
 //
 // It fails with meta.ErrRefetchWhileMoving during a movement, and when one begins. Views are not updated, because that
 // would need the table's old rows, which must not be read.
@@ -50,7 +50,7 @@ func (m *Mover) Refetch(ctx context.Context, t *schema.Table, ranges []token.Ran
 	return x.began, err
 }
 
-// Replaceable returns those of some ranges of a table in which the other replicas that are up and intact intersect
+// Replaceable returns the parts of a table's given ranges in which the other replicas that are up and intact intersect
 // every quorum. Unlike Refetch, it works during a movement.
 func (m *Mover) Replaceable(ctx context.Context, t *schema.Table, ranges []token.Range) (replaceable []token.Range) {
 	x := &refetch{m: m, s: m.opts.Metadata.State(), table: t}

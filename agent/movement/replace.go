@@ -218,9 +218,9 @@ func onlyReplaces(s *meta.State) bool {
 }
 
 // replacementsToPause returns the replacements that must not start after an abort of the movement in s: the dead ones,
-// and those whose member has come back, because that member must not be replaced when it next reboots. With all, it
-// also returns the others that are part of the movement. A node that waits to replace a dead replacement counts like
-// that replacement, because the abort gives it the same task.
+// and the replacements whose member has come back, because that member must not be replaced when it next reboots. With
+// all, it also returns the others that are part of the movement. A node that waits to replace a dead replacement counts
+// like that replacement, because the abort gives it the same task.
 func replacementsToPause(s *meta.State, alive nodeSet, all bool) (hosts []helenus.HostID) {
 	for _, n := range s.Nodes {
 		replaced := s.Replaced(n)

@@ -177,8 +177,8 @@ func (m *Mover) salvage(ctx context.Context, s *meta.State, list []salvage) erro
 	return nil
 }
 
-// withoutMissing leaves out of some normalized ranges those in which a source misses data. The source refuses to send
-// them, and cannot heal before the movement has ended.
+// withoutMissing returns the normalized ranges without the parts in which a source misses data. The source refuses to
+// send these parts, and cannot heal before the movement has ended.
 func (m *Mover) withoutMissing(ctx context.Context, s *meta.State, from origin, ranges []token.Range) []token.Range {
 	damaged := map[origin]damage{from: {}}
 	m.locateDamage(ctx, s, damaged)

@@ -84,8 +84,9 @@ func (r *Recovery) corruptExpendables() (tables []*schema.Table) {
 	return slices.CompactFunc(tables, func(a, b *schema.Table) bool { return a.ID == b.ID })
 }
 
-// healable returns the ranges of a table that this node fetches again without a command: those with corrupt blocks,
-// in which the other replicas intersect every quorum. Elsewhere, it may have the only copy of a write at LOCAL_QUORUM.
+// healable returns the ranges of a table that this node fetches again without a command: the ranges with corrupt
+// blocks, in which the other replicas intersect every quorum. Elsewhere, it may have the only copy of a write at
+// LOCAL_QUORUM.
 func (r *Recovery) healable(s *meta.State, t *schema.Table) []token.Range {
 	corrupt := r.opts.Store.Loss(t.ID).Corrupt
 	isLive := s.Schema.Table(t.ID) != nil && !t.Staged

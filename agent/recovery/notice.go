@@ -28,7 +28,8 @@ func Notice(s *store.Store) string {
 		"copy of lost data, ctl refresh loads them; otherwise remove them. Tables: " + names(tables)
 }
 
-// mayBeRestored returns the user tables that lack SSTables, as after an operator has replaced those with a snapshot.
+// mayBeRestored returns the user tables that lack SSTables, as after an operator has replaced the SSTables with a
+// snapshot.
 func mayBeRestored(s *store.Store) (tables []*schema.Table) {
 	for _, l := range s.Losses() {
 		lacksFiles := len(l.NeedsCommand()) > 0

@@ -256,8 +256,8 @@ func (r *Recovery) refetch(ctx context.Context, t *schema.Table, p *job.Progress
 	}
 }
 
-// withIntactRounds removes from some ranges those in which this node has lost Paxos state. A refetch needs that state,
-// to apply the decided rounds again.
+// withIntactRounds returns ranges without the parts in which this node has lost Paxos state. A refetch needs that
+// state, to apply the decided rounds again.
 func (r *Recovery) withIntactRounds(ranges []token.Range) []token.Range {
 	if paxos := r.opts.Metadata.State().Schema.Find("system", "paxos"); paxos != nil {
 		return token.Subtract(ranges, r.opts.Store.Loss(paxos.ID).Missing)

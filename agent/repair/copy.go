@@ -92,8 +92,8 @@ func (h holdings) totals() []int64 {
 	return out
 }
 
-// lacking returns those of the ranges in which a replica has almost none of the source's data, and the
-// source's bytes in them. It judges each range separately, so that an interrupted copy continues with the rest.
+// lacking returns the ranges in which a replica has almost none of the source's data, and the source's bytes in them.
+// It judges each range separately, so that an interrupted copy continues with the rest.
 func (h holdings) lacking(replica, source int, ranges []token.Range) (out []token.Range, bytes int64) {
 	for i, s := range h[source].Sizes {
 		if h[replica].Sizes[i].Bytes <= s.Bytes/copySizeRatio {

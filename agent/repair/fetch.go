@@ -13,7 +13,7 @@ import (
 // Replicas in other datacenters are first asked for the digest of a page, and for its rows only if no other replica has
 // returned the same bytes. The digest is computed from the very response that it replaces, so the merge gets exactly
 // what it would get without digests. Earlier hashes must never serve that purpose: a client's read may have repaired
-// one replica since, and those that had the same hashes would then seem to lack nothing.
+// one replica since, and replicas that had the same hashes would then seem to lack nothing.
 
 // page is a replica's response to a rowsRequest. Replicas with equal responses may share one, so it is immutable.
 type page struct {
@@ -33,7 +33,7 @@ func digestOf(done uint64, data []byte) pageDigest {
 	return pageDigest(h.Sum(nil))
 }
 
-// splitByDistance divides some replicas into those of this node's datacenter and the others.
+// splitByDistance divides replicas by whether they are in this node's datacenter.
 func (se *session) splitByDistance(replicas []int) (near, far []int) {
 	state := se.r.opts.Metadata.State()
 	self := state.Node(se.r.opts.Self)

@@ -14,9 +14,9 @@ import (
 
 // Large partitions are compared block by block, so that one changed row does not cause a gigabyte to be transferred.
 //
-// Partitions of medium size have no blocks at first, because saving those would take too much space. But replicas hash
-// a partition at different moments, so most of those that are being appended to differ, and only in their newest rows.
-// The replicas therefore hash such partitions again, in small blocks.
+// Partitions of medium size have no blocks at first, because saving their blocks would take too much space. But
+// replicas hash a partition at different moments, so most of the partitions that are being appended to differ, and only
+// in their newest rows. The replicas therefore hash such partitions again, in small blocks.
 
 const (
 	// smallBlocksPerBlock gives the size of the blocks of a partition of medium size, from Thresholds.BlockBytes.
@@ -153,7 +153,7 @@ func (se *session) contains(ranges []token.Range, key []byte) bool {
 	return slices.ContainsFunc(ranges, func(r token.Range) bool { return r.Contains(at) })
 }
 
-// keysIn returns those of some partition keys that lie in some ranges.
+// keysIn returns the partition keys that lie in the given ranges.
 func (se *session) keysIn(ranges []token.Range, keys [][]byte) [][]byte {
 	return slices.DeleteFunc(slices.Clone(keys), func(key []byte) bool { return !se.contains(ranges, key) })
 }

@@ -194,7 +194,7 @@ func (br *blocksResponse) Decode(b []byte) error {
 	return r.Done("repair: blocks")
 }
 
-// rowsRequest asks for rows: those of ranges, or the rest of one partition.
+// rowsRequest asks for the rows in some ranges, or for the rest of one partition.
 type rowsRequest struct {
 	about
 	Ranges []token.Range

@@ -88,7 +88,7 @@ type Progress struct{ DoneBytes, TotalBytes int64 }
 type Result struct {
 	Partitions  int64 // partitions compared, counted on the fullest replica
 	HashedBytes int64 // summed over replicas, including saved hashes
-	// SentRows counts the rows sent, once per receiving replica. In a preview it counts those that would be sent.
+	// SentRows counts the rows sent, once per receiving replica. In a preview it counts the rows that would be sent.
 	SentRows, SentBytes int64
 	CopiedBytes         int64 // streamed as SSTables to nearly empty replicas
 	ReadBytes           int64 // rows fetched by the coordinator

@@ -293,8 +293,8 @@ func (r *Repairs) hashes(ctx context.Context, q *wire.Request) (_ wire.Message, 
 	return wire.BlockOf(response), nil
 }
 
-// reportViewUpdates keeps a repair of materialized views from making this node's undelivered updates obsolete. Those that
-// began before the repair are all stored by now, because admit has waited for their writes.
+// reportViewUpdates keeps a repair of materialized views from making this node's undelivered updates obsolete. Updates
+// that began before the repair are all stored by now, because admit has waited for their writes.
 func (r *Repairs) reportViewUpdates(ctx context.Context, m *about) error {
 	s := r.opts.Metadata.State()
 	running := s.Repair(m.ID)
@@ -316,7 +316,7 @@ func (r *Repairs) reportViewUpdates(ctx context.Context, m *about) error {
 }
 
 // flushReleased writes to SSTables the tombstones that a repair is about to release. The other replicas may then purge
-// theirs, so a corrupt commit log must not be able to lose this node's, and leave the rows that they delete.
+// their copies. If a corrupt commit log could still lose this node's copies, the rows that they delete would come back.
 //
 // Only tombstones that are older than meta.PurgeMargin are released. So the many sessions that repair a table's ranges
 // cause one flush, and not one each.

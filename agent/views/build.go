@@ -115,7 +115,7 @@ func (b *build) run(ctx context.Context, s *meta.State) error {
 		b.written = position{Writers: b.epochOf(s)}
 	}
 	// With periodic sync, a crash could take a row from the table after the build has sent it to another node. Later
-	// writes need no such step: those that change the view are synced.
+	// writes need no such step: writes that change the view are synced.
 	if err := b.opts.Store.SyncWrites(ctx); err != nil {
 		return err
 	}

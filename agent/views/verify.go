@@ -77,7 +77,8 @@ func (b *Builder) verify(ctx context.Context, r report.VerifyViewRequest, p *job
 func (b *Builder) Verify(
 	ctx context.Context, v *schema.Table, fix bool, progress func(int64),
 ) (summary string, err error) {
-	// Expected rows add their hash and actual rows subtract theirs, so a group that matches sums to zero.
+	// The hash of each expected row is added and the hash of each actual row is subtracted, so a group that matches
+	// sums to zero.
 	var sums [groups]uint64
 	rows := 0
 	add := func(sign uint64) func(*viewRow) error {

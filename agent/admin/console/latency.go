@@ -91,7 +91,7 @@ type matrixRow struct {
 	Cells      []matrixCell // one for each row
 }
 
-// matrixCell sums up the requests from the nodes of one row to those of another.
+// matrixCell sums up the requests from the nodes of one row to the nodes of another row.
 type matrixCell struct {
 	responses, Timeouts        int64
 	totalMicros, networkMicros float64

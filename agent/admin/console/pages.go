@@ -143,7 +143,7 @@ type tablePage struct {
 	Largest largestPartitions
 }
 
-// largestPartitions are those of the node that has the largest.
+// largestPartitions lists the large partitions of one node: the node with the largest partition.
 type largestPartitions struct {
 	Address    string
 	Bytes      float64 // 0 if no node has a large partition
@@ -262,7 +262,8 @@ type logPage struct {
 	Missing []string
 }
 
-// log shows the warnings and errors of the cluster grouped by message, or those of one node one by one.
+// log shows the warnings and errors of the cluster grouped by message, or lists one node's warnings and errors
+// individually.
 func (c *Console) log(ctx context.Context, r *http.Request, out *content) error {
 	name := r.URL.Query().Get("node")
 	cluster, err := c.look(ctx, overview.Request{Log: recordsMax, Only: name})

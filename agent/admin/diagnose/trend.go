@@ -14,7 +14,7 @@ import (
 
 const (
 	samplePeriod = 10 * time.Minute
-	// A trend needs six hours of samples, and keeps those of three days.
+	// A trend needs six hours of samples, and keeps three days of samples.
 	samplesMin = int(6 * time.Hour / samplePeriod)
 	samplesMax = int(72 * time.Hour / samplePeriod)
 	// garbageErrorDivisor says that an estimate of garbage may be wrong by a fifth.

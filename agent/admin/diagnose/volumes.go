@@ -142,7 +142,7 @@ func (a *Admin) describeVolumes() []report.Volume {
 	return volumes
 }
 
-// volumes divides each volume that the node writes to into its parts. The size of snapshots is that of the last
+// volumes divides each volume that the node writes to into its parts. The size of snapshots comes from the last call of
 // measureSnapshots.
 func (a *Admin) volumes() (out []report.Volume) {
 	c := a.opts.Config

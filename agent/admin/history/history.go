@@ -28,7 +28,7 @@ const (
 	sampleOffset = 137 * time.Millisecond
 )
 
-// Subject is the node or a table. Its histograms are in nanoseconds; those of the same kind are merged.
+// Subject is the node or a table. Its histograms are in nanoseconds; histograms of the same kind are merged.
 type Subject struct {
 	Keyspace, Table string // empty for the node
 	System          bool   // a system table, which does not count as replica traffic
@@ -239,8 +239,8 @@ func (r *Recorder) history(q report.HistoryRequest) (report.History, error) {
 // activity returns the mean rates and the highest p99 latencies of the last minute.
 func (t *tracks) activity() report.TableActivity {
 	out := report.TableActivity{Keyspace: t.keyspace, Table: t.table}
-	// The rates are added to those of other nodes, so they must cover the whole minute even if this node was down for
-	// a part of it.
+	// The rates are added to other nodes' rates, so they must cover the whole minute even if this node was down for a
+	// part of it.
 	steps := float32(0)
 	known := false
 	for p := range slices.Chunk(newest(t.short.values, int(time.Minute/shortStep)*tableColumns), tableColumns) {

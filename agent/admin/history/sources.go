@@ -62,7 +62,7 @@ func (e *Events) Healed(self helenus.Endpoint, table string, isRefetched bool) {
 }
 
 // Audited records the audit record of an admin operation or a role change. The text says only what kind of change it
-// was, because everyone who can open the console sees it. operations are those of this node.
+// was, because everyone who can open the console sees it. operations has this node's handlers.
 func (e *Events) Audited(self helenus.Endpoint, r audit.Record, operations operation.Handlers) {
 	event := report.Event{Time: r.Time, Kind: report.OperatorEvent, User: r.User, Detail: r.Operation,
 		Warning: r.Error != ""}

@@ -29,8 +29,8 @@ type pool struct {
 	blocked, blockedAllTime int64
 }
 
-// pools returns those of Cassandra's thread pools that have a counterpart here. There are only a few, because most work
-// runs in completion callbacks and not in a pool.
+// pools returns the Cassandra thread pools that have a counterpart here. There are only a few, because most work runs
+// in completion callbacks and not in a pool.
 func (a *Admin) pools() []pool {
 	reads := a.opts.Replica.Stats()
 	clients := a.opts.Server.Stats()

@@ -75,7 +75,7 @@ func (a *Admin) collectStatisticsLocked() {
 }
 
 // slowQueries renders system_views.slow_queries, with one row per slow statement that this node coordinated. The
-// timestamp is that of its last slow call; the minimum latency is not recorded.
+// timestamp is the time of the statement's last slow call; the minimum latency is not recorded.
 func (a *Admin) slowQueries() (out []system.Record) {
 	for _, s := range a.opts.Statements.WithoutRoles() {
 		if s.Slow == 0 {

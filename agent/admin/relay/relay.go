@@ -36,7 +36,7 @@ const (
 	travelTime = 5 * time.Second
 )
 
-// Relay forwards operations to other nodes, and serves those that it receives.
+// Relay forwards operations to other nodes, and serves the operations that other nodes forward to this one.
 type Relay struct {
 	wire    wire.Caller
 	table   atomic.Pointer[operation.Handlers] // nil until Serve is called

@@ -115,7 +115,8 @@ func inclusiveRange(by token.Partitioner, start, end string) (*token.Range, erro
 	return &token.Range{Left: token.Token{Prefix: max(ends[0].Prefix, 1) - 1}, Right: ends[1]}, nil
 }
 
-// tablesOfFiles returns those of the tables that have one of the files. Each file must be an intact SSTable of one.
+// tablesOfFiles returns the tables that own at least one of the files. Each file must be an intact SSTable of one of
+// the given tables.
 func (a *Admin) tablesOfFiles(tables []*schema.Table, files []string) (out []*schema.Table, err error) {
 	for _, corrupt := range a.opts.Store.CorruptFiles() {
 		if slices.Contains(files, corrupt.Name) {

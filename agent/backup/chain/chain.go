@@ -104,7 +104,7 @@ func (f File) name() string {
 	return f.ID + "-" + f.Key
 }
 
-// isFileName reports whether a name can be that of a File. Names from the bucket are checked before they are used.
+// isFileName reports whether name is a valid name for a File. Names from the bucket are checked before they are used.
 func isFileName(name string) bool {
 	return name != "" && len(name) <= 128 && strings.Trim(name, "0123456789abcdef-") == ""
 }

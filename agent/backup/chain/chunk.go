@@ -15,8 +15,8 @@ import (
 	"helenus/store/commitlog"
 )
 
-// blockBytesMax bounds a block when it is read. It is the limit of the metadata's own snapshots, which is far above
-// that of a mutation.
+// blockBytesMax bounds a block when it is read. It is the limit of the metadata's own snapshots, which is far above the
+// size limit of a mutation.
 const blockBytesMax = 1 << 30
 
 // summaryBytesMax takes its place for manifests, layouts and the smaller objects, which nodes read unasked.

@@ -193,7 +193,7 @@ type LastClaim struct {
 	Count   uint64
 }
 
-// LastClaims returns the last claim of each chain that has one, including those of former members. It fails with
+// LastClaims returns the last claim of each chain that has one, including the chains of former members. It fails with
 // ErrDiverged if a claim has seen a state of this node that its disks lack. It does not need Refresh, and changes
 // nothing in the bucket.
 func (c *Catalog) LastClaims(ctx context.Context, log *ClaimLog) (map[helenus.HostID]LastClaim, error) {

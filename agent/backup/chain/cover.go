@@ -25,8 +25,8 @@ type Query struct {
 	// table also selects that table, even if another one has taken its name.
 	Time            int64
 	Keyspace, Table string // empty selects all
-	// Datacenters limits the datacenters that must have a majority of backed-up replicas. Empty means those that were
-	// backed up at the time.
+	// Datacenters limits the datacenters that must have a majority of backed-up replicas. Empty means the datacenters
+	// that were backed up at the time.
 	Datacenters []string
 }
 

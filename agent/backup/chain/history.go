@@ -45,7 +45,7 @@ func (c *Catalog) In(number int) *Catalog {
 	return other
 }
 
-// Histories lists the histories of the backup, oldest first. It includes those that are empty or have been deleted.
+// Histories lists the histories of the backup, oldest first. It includes histories that are empty or have been deleted.
 func (c *Catalog) Histories(ctx context.Context) ([]History, error) {
 	names, err := c.root.Dirs(ctx, historiesPrefix)
 	if err != nil {
@@ -160,7 +160,7 @@ type HistoryWindows struct {
 	lagMax int64 // see Settings
 }
 
-// ReadHistories reads all histories that are not empty, and the viewer's. Their windows are those of q.
+// ReadHistories reads all histories that are not empty, and the viewer's. It computes their windows for q.
 func (c *Catalog) ReadHistories(ctx context.Context, q Query, v Viewer) (out []HistoryWindows, _ error) {
 	all, err := c.Histories(ctx)
 	if err != nil {
@@ -187,8 +187,8 @@ func (c *Catalog) ReadHistories(ctx context.Context, q Query, v Viewer) (out []H
 	return out, nil
 }
 
-// ChooseHistory returns the refreshed Catalog from which to restore q: that of the given history, or if that is 0, of
-// the only one that q can mean. It fails with an *AmbiguousError if there are several.
+// ChooseHistory returns the refreshed Catalog from which to restore q. It chooses the history with the given number or,
+// if number is 0, the only history that q can mean. It fails with an *AmbiguousError if there are several.
 func (c *Catalog) ChooseHistory(ctx context.Context, number int, q Query, v Viewer) (*Catalog, error) {
 	all, err := c.Histories(ctx)
 	if err != nil {

@@ -36,7 +36,7 @@ type layout struct {
 // Settings are those settings of the backup that a restore must know.
 type Settings struct {
 	Changed     meta.Epoch // when the backup's settings last changed
-	Datacenters []string   // those that are backed up; empty means all
+	Datacenters []string   // the datacenters that are backed up; empty means all
 	// LagMax is how many seconds one node's archive may be behind another's without anything being wrong.
 	LagMax int64
 }

@@ -88,7 +88,7 @@ type Uploaded struct {
 }
 
 // CheckChains returns an error that satisfies IsLost if a chain lacks what its node had uploaded before Refresh began.
-// Plan cannot tell such a chain from that of a node that is down. The SSTables are left to Plan.
+// Plan cannot tell such a chain from the chain of a node that is down. The SSTables are left to Plan.
 func (c *Catalog) CheckChains(ctx context.Context, want []Uploaded) error {
 	return cmp.Or(forChains(len(want), func(i int) error { return c.checkChain(ctx, want[i]) })...)
 }

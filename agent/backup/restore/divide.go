@@ -16,12 +16,12 @@ import (
 // This file decides which node gets which chain's rows. Every node computes the same result from the metadata, the job
 // and the backup's layout, so the job stores nothing about ranges.
 
-// piece is a token range in which neither the replicas in the backup nor those in the cluster change. It does not wrap
-// around the ring.
+// piece is a token range in which neither the replicas in the backup nor the replicas in the cluster change. It does
+// not wrap around the ring.
 type piece struct {
 	token.Range
-	replicas []helenus.HostID // those that take part in the run; not empty
-	chains   []int            // those of its replicas in the backup, as indexes into Point.Chains
+	replicas []helenus.HostID // the replicas that take part in the run; not empty
+	chains   []int            // the chains of its replicas in the backup, as indexes into Point.Chains
 	// takers has for each of chains the replica that downloads its SSTables. Every chain needs one, because it may have
 	// the only copy of a write.
 	takers []helenus.HostID

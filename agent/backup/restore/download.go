@@ -77,7 +77,7 @@ type partCache struct {
 	byChain map[int]*chain.Part
 }
 
-// cacheParts reads those of some chains' parts that are not in the cache.
+// cacheParts reads the parts of the given chains into the cache, unless they are already there.
 func (w *worker) cacheParts(ctx context.Context, chains []int) error {
 	if w.parts.byChain == nil {
 		w.parts = partCache{w.job.Mask, map[int]*chain.Part{}}
@@ -204,7 +204,7 @@ func (w *worker) readerTasks(part *chain.Part) (tasks []task) {
 	return tasks
 }
 
-// downloadAll runs those of some tasks that are not durable yet. They are numbered from first on.
+// downloadAll runs each of the tasks whose result is not durable yet. tasks[0] has the number first.
 func (w *worker) downloadAll(ctx context.Context, tasks []task, first int) error {
 	for i, t := range tasks {
 		if first+i < w.saved.Tasks || slices.Contains(w.saved.Ahead, first+i) {
@@ -460,7 +460,7 @@ func (w *worker) applyBatches(ctx context.Context) error {
 	return w.opts.Store.Truncate(ctx, batches.ID)
 }
 
-// selectRounds moves the Paxos rounds of a chain from paxosTable to roundsTable, but only those of the tables and
+// selectRounds moves the Paxos rounds of a chain from paxosTable to roundsTable, but only the rounds of the tables and
 // ranges whose rows the chain contributes. A round that is marked as applied there is thus in the restored rows, unless
 // it has been deleted since.
 func (w *worker) selectRounds(ctx context.Context, part *chain.Part) error {

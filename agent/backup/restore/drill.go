@@ -33,8 +33,8 @@ type sample struct {
 	Down []helenus.HostID `json:",omitzero"`
 }
 
-// workers returns those of a range's replicas that take part in a run. A drill uses only the first that is up,
-// which then takes all chains.
+// workers returns the replicas of a range that take part in a run. A drill uses only the first that is up, which then
+// takes all chains.
 func (s *sample) workers(replicas []*ring.Node) []*ring.Node {
 	if s == nil {
 		return replicas
@@ -142,7 +142,7 @@ func whereKeyspace(tables []chain.Table, keep func(keyspace string) bool) (out [
 	return out
 }
 
-// restrict returns those of the normalized ranges that are in the sample.
+// restrict returns the parts of the normalized ranges that are in the sample.
 func (s *sample) restrict(in []token.Range) []token.Range {
 	if s == nil {
 		return in

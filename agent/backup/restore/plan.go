@@ -65,7 +65,7 @@ func (r *Restorer) newDraft(ctx context.Context, kind string, q report.RestoreRe
 }
 
 // archiveNow has the nodes bring this cluster's backup up to date. A restore must work even if they cannot, but then
-// nothing may have revealed a rollback yet, and the latest time could be that of the abandoned history.
+// nothing may have revealed a rollback yet, and the latest time could belong to the abandoned history.
 func (r *Restorer) archiveNow(ctx context.Context, d *draft, q report.RestoreRequest) error {
 	caller := operation.CallerOf(ctx)
 	caller.Level = operation.Administer // the other nodes ask for it, but a drill needs only the level operate
@@ -210,7 +210,7 @@ func (r *Restorer) describe(d *draft) error {
 	return d.checkSpace(a.Nodes, e)
 }
 
-// warnOfOtherRing says what it costs if the ring of s is not that of the restore point.
+// warnOfOtherRing says what it costs if the ring of s differs from the ring at the restore point.
 func (d *draft) warnOfOtherRing(s *meta.State, e estimate) {
 	if slices.Equal(shapeOf(s.Topology), shapeOf(d.src.state.Topology)) {
 		return

@@ -78,7 +78,7 @@ type Options struct {
 type Restorer struct {
 	opts Options
 	done atomic.Int64 // bytes processed in the current step
-	// parts are those that this node downloads from. Only work uses them.
+	// parts caches the parts that this node downloads from. Only work uses it.
 	parts partCache
 	// compacting is the attempt whose staged tables are compacted for lack of space, or nil.
 	compacting atomic.Pointer[mask]
@@ -146,7 +146,7 @@ type cursor struct {
 type attempt struct {
 	Mask  mask
 	Began time.Time
-	Nodes []helenus.HostID // those that have work
+	Nodes []helenus.HostID // the nodes that have work
 	// Readers has, for each of Point.Chains, the index in Nodes of the node that reads its commit log archive, Paxos
 	// rounds and logged batches, or -1 if the run needs none of them.
 	Readers []int

@@ -242,8 +242,8 @@ func (w *worker) advanced(bytes int64) {
 	w.progress.Waiting = ""
 }
 
-// runEach runs those of a step's tasks that this node has not finished yet, one after another. Each counts as taskBytes
-// of progress.
+// runEach runs the tasks of a step that this node has not finished yet, one after another. Each counts as taskBytes of
+// progress.
 func (w *worker) runEach(tasks []func() error, taskBytes int64) error {
 	w.done.Add(taskBytes * int64(w.saved.Tasks))
 	for _, run := range tasks[min(w.saved.Tasks, len(tasks)):] {

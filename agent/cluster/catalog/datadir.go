@@ -37,7 +37,7 @@ func CheckDataDir(disk vfs.FS, dir, metadata string) error {
 // ErrNoMetadata marks the error of CheckDataDir.
 var ErrNoMetadata = errors.New("no metadata of a Helenus node")
 
-// IsTableDir reports whether a name is that of a table's directory.
+// IsTableDir reports whether name has the form of a table directory's name.
 func IsTableDir(name string) bool { return tableDir.MatchString(name) }
 
 // HasTables reports whether dir is the directory of a table, or of a keyspace that has one.

@@ -148,7 +148,7 @@ func (n Newcomer) try(ctx context.Context, attempt int) (out Entered, err error)
 		out.Inherited = inherit(n.Self, volumes, e.Hosts)
 	}
 
-	// The tags find members that the entry does not list yet, and the entry finds those of other regions.
+	// The tags find members that the entry does not list yet, and the entry finds members in other regions.
 	addresses := slices.Concat(others, e.Members)
 	slices.Sort(addresses)
 	addresses = slices.Compact(addresses)

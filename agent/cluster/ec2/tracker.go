@@ -58,8 +58,8 @@ func (t *tracker) recordSelf(ctx context.Context, s *meta.State) error {
 	})
 }
 
-// checkOthers records which instances are terminated, and cleans up after those that had not finished joining. It asks
-// EC2 only about nodes that are down, so it makes no requests in a healthy cluster.
+// checkOthers records which instances are terminated, and cleans up after the terminated instances that had not
+// finished joining. It asks EC2 only about nodes that are down, so it makes no requests in a healthy cluster.
 func (t *tracker) checkOthers(ctx context.Context, s *meta.State) error {
 	if s.Security == nil || time.Since(t.checked) < pollInterval {
 		return nil

@@ -70,8 +70,8 @@ func CheckSupported(fsys vfs.FS, dir string) error {
 	return nil
 }
 
-// storedLevel returns the feature level at which a replay of one copy would begin: that of the snapshot, or else that
-// of the founder. It returns 0 if neither can be read.
+// storedLevel returns the feature level at which a replay of one copy would begin: the snapshot's level, or else the
+// founder's level. It returns 0 if neither can be read.
 func storedLevel(fsys vfs.FS, dir string) (level meta.Level) {
 	if b, err := snapshotEnvelope.Read(fsys, vfs.Join(dir, snapshotName)); err == nil && len(b) > hashSize {
 		return meta.LevelOfState(b[hashSize:])
@@ -265,8 +265,8 @@ func (l *Log) readSnapshot() (*meta.State, history, error) {
 	return s, historyAt(base, l.readPositions(base)), nil
 }
 
-// readPositions returns the stored positions before that of the snapshot. Only the detection of forks needs them, so it
-// returns none if the file is unreadable, or if a crash has left the file of another branch.
+// readPositions returns the stored positions before the snapshot's position. Only the detection of forks needs them, so
+// it returns none if the file is unreadable, or if a crash has left the file of another branch.
 func (l *Log) readPositions(snapshot point) (out []point) {
 	b, err := positionsEnvelope.Read(l.fs, l.path(positionsName))
 	if err != nil {

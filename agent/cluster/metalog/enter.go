@@ -545,7 +545,8 @@ func (l *Log) joining(ctx context.Context, s *meta.State) (meta.Change, error) {
 
 // TokenSource gets the tokens of a new node from the cluster, so that nodes that start together do not choose the same.
 type TokenSource interface {
-	// RequestTokens returns as many tokens as joins has, or those of joins if no member responds.
+	// RequestTokens returns as many tokens as joins has. If no member responds, it returns the tokens that joins
+	// already has.
 	RequestTokens(ctx context.Context, s *meta.State, joins meta.Node) []token.Token
 }
 

@@ -282,7 +282,7 @@ func (g *group) save(rd *raft.Ready) error {
 	return nil
 }
 
-// apply appends committed entries to the metadata log, except those that this node has already pulled.
+// apply appends committed entries to the metadata log, except the entries that this node has already pulled.
 func (g *group) apply(committed []*raftpb.Entry) {
 	var entries []entry
 	for _, c := range committed {

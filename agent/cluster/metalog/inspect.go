@@ -141,7 +141,7 @@ func (survey *Survey) CheckRejoin(ctx context.Context, host helenus.HostID) erro
 	return err
 }
 
-// CheckRestore returns why a start would not replace this node's corrupt metadata with that of the other members.
+// CheckRestore returns why a start would not replace this node's corrupt metadata with the other members' copy.
 func (survey *Survey) CheckRestore() error {
 	return survey.l.checkFound(survey.found, max(survey.l.reached(), survey.l.State().Epoch), restoreWait)
 }

@@ -70,8 +70,9 @@ type Config struct {
 	// OnState is called with each State before it is published, and with each State that this node fetches before it is
 	// a member. It must not block, and may be nil.
 	OnState func(*meta.State)
-	// OnChange is called for each committed change that this node applies, but not for those that it skips by fetching
-	// a snapshot or replays at startup. It may be called again for the same change. It must not block, and may be nil.
+	// OnChange is called for each committed change that this node applies, but not for changes that it skips by
+	// fetching a snapshot or replays at startup. It may be called again for the same change. It must not block, and may
+	// be nil.
 	OnChange func(before, after *meta.State)
 	// Seeds are the addresses that a new node contacts to find its cluster. If the only seed is the node itself, the
 	// node founds a cluster immediately.
@@ -272,7 +273,7 @@ func (l *Log) publish(s *meta.State, h history) {
 // Commit has the voters commit a change, and returns a State that includes it. If the change has no effect, that is the
 // current State.
 //
-// If the change is invalid, the error is that of meta.CheckProposal or meta.Apply. If no quorum responds within
+// If the change is invalid, the error comes from meta.CheckProposal or meta.Apply. If no quorum responds within
 // Config.CommitTimeout, or gossip shows that none will, it is a *helenus.Error whose text says whether the change may
 // still take effect. After any other error the outcome is unknown.
 func (l *Log) Commit(ctx context.Context, c meta.Change) (*meta.State, error) {
@@ -375,8 +376,8 @@ func (l *Log) evaluate(p *proposal) (*meta.State, entry, error) {
 	return next, e, nil
 }
 
-// extend appends entries that were committed elsewhere, and skips those that the log already has. If it fails, the log
-// is unchanged, unless the error is l.broken. The caller holds writeMu.
+// extend appends entries that were committed elsewhere, and skips the entries that the log already has. If it fails,
+// the log is unchanged, unless the error is l.broken. The caller holds writeMu.
 func (l *Log) extend(entries []entry) error {
 	// A log that cannot be written still evaluates the entries, so that Unstored shows what this node is missing.
 	unwritable := l.writable()
@@ -576,9 +577,9 @@ func (c census) silentExcept(hosts []helenus.HostID) (addresses []string) {
 // canVote reports whether another member has responded that it can vote.
 func (c census) canVote(id helenus.HostID) bool { return slices.Contains(c.voting, id) }
 
-// takeCensus asks all other members of s. It returns an error if one responds with a later epoch than that of s, and
-// starts to pull from it. It also asks the members that are considered down, because a node that has just started has
-// not heard from any.
+// takeCensus asks all other members of s. It returns an error if one responds with an epoch later than s.Epoch, and
+// starts to pull from that member. It also asks the members that are considered down, because a node that has just
+// started has not heard from any.
 func (l *Log) takeCensus(ctx context.Context, s *meta.State) (out census, err error) {
 	// A member sends no entries to a node that claims to be ahead of it.
 	request := pullRequest{Have: point{Epoch: math.MaxUint64}}

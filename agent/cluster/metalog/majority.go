@@ -19,7 +19,7 @@ const majorityTimeout = 500*time.Millisecond - offTick
 type poll struct {
 	leader    helenus.HostID // the node that has decided the change; zero if none has
 	responded []helenus.HostID
-	// leaderless are those of responded that have had no leader for longer than an election takes.
+	// leaderless are the voters in responded that have had no leader for longer than an election takes.
 	leaderless []helenus.HostID
 }
 
@@ -67,8 +67,8 @@ func (l *Log) pollVoters(ctx context.Context, s *meta.State) (out poll) {
 }
 
 // CheckMajority contacts the voters directly, and returns a *meta.NoMajorityError if neither the leader nor a majority
-// responds within half a second. Voters that are only electing a leader pass the check. Those that keep failing to do
-// so do not count, whether the cause is a full disk, an abstention or a broken link between them.
+// responds within half a second. Voters that are only electing a leader pass the check. Voters that keep failing to
+// elect one do not count, whether the cause is a full disk, an abstention or a broken link between them.
 func (l *Log) CheckMajority(ctx context.Context) error {
 	return l.checkMajority(ctx, l.State(), new(attempt), poll.expectsLeader)
 }

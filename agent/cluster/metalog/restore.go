@@ -52,7 +52,7 @@ func (l *Log) handleReplayError(s *meta.State, h history, cause error) error {
 	return nil
 }
 
-// Restore replaces this node's corrupt metadata by that of the other members. ctx limits how long it waits for them. It
+// Restore replaces this node's corrupt metadata with the other members' copy. ctx limits how long it waits for them. It
 // must be called before Run.
 func (l *Log) Restore(ctx context.Context, w wire.Caller) error {
 	log := l.cfg.Log
@@ -80,8 +80,8 @@ func (l *Log) Restore(ctx context.Context, w wire.Caller) error {
 	return l.begin()
 }
 
-// replaceWith discards this node's metadata for that of another member. The node abstains, because its votes belong to
-// what it discards.
+// replaceWith discards this node's metadata and installs another member's copy. The node abstains, because its votes
+// belong to what it discards.
 func (l *Log) replaceWith(ctx context.Context, s *meta.State, h history) error {
 	// The marker comes first. After a crash in between, the node would otherwise have valid metadata, and vote.
 	if err := l.Abstain(); err != nil {

@@ -20,8 +20,8 @@ func (l *Log) StorageError() error {
 	return nil
 }
 
-// FollowError returns why this node cannot store the changes that the cluster commits, or cannot use those that it has
-// last pulled. It returns nil otherwise. A halted voter still follows the log.
+// FollowError returns why this node cannot store the changes that the cluster commits, or cannot use the changes that
+// it has last pulled. It returns nil otherwise. A halted voter still follows the log.
 func (l *Log) FollowError() error {
 	if err := l.unwritable.Load(); err != nil {
 		return *err

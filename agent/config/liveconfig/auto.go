@@ -113,8 +113,9 @@ func IdleMax(openFilesMax int, memoryLimitBytes int64) int {
 	return min(openFilesMax/16, int(max(memoryLimitBytes/(4<<20), 32)), 4096)
 }
 
-// Workers returns the number of goroutines that apply synced writes, and of those that help busy client connections.
-// With up to two cores there are none, because the connections and the commit log already keep both cores busy.
+// Workers returns the number of goroutines that apply synced writes, which is also the number of goroutines that help
+// busy client connections. With up to two cores there are none, because the connections and the commit log already keep
+// both cores busy.
 func Workers(cores int) int {
 	if cores <= 2 {
 		return 0
@@ -170,7 +171,7 @@ func Describe(loaded *config.Loaded, m Machine) []config.Origin {
 }
 
 // resolvedValues formats the settings whose effective value can differ from the text in the file: automatic values, and
-// those that may be written as a YAML mapping.
+// values that may be written as a YAML mapping.
 func resolvedValues(cfg *config.Config) map[string]string {
 	return map[string]string{
 		"memory_limit":                                       bytesize.Exact(cfg.MemoryLimitBytes),

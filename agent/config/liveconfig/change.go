@@ -46,8 +46,8 @@ func (l *live) origin(name, loaded string) string {
 
 // Applied puts the settings that are persisted in the cluster metadata into effect. A newly persisted value replaces a
 // change that was made on this node. Applied cannot fail: it logs and skips the values that this node cannot use, such
-// as those of another release. Since only settings that can change at run time are persisted, none of them is needed to
-// open the node's data or ports.
+// as values from another release. Since only settings that can change at run time are persisted, none of them is needed
+// to open the node's data or ports.
 func (s *Settings) Applied(state *meta.State) {
 	s.changing.Lock()
 	defer s.changing.Unlock()

@@ -11,7 +11,7 @@ import (
 	"helenus/internal/adminapi/report"
 )
 
-// The components whose log level can be set separately. The names are those of nodetool setlogginglevel.
+// The components whose log level can be set separately. The names are the same as in nodetool setlogginglevel.
 const (
 	LogRoot       = "ROOT"       // the default for the other components
 	LogCompaction = "compaction" // the store: flushes, compactions, the commit log

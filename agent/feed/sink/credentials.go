@@ -17,8 +17,8 @@ type credentials map[string]string
 
 var credentialsName = regexp.MustCompile(`^[\w-]{1,48}$`)
 
-// readCredentials reads feeds/NAME.properties, which may have the given properties, and those of TLS if secure is set.
-// An empty name stands for an empty file. The TLS configuration is nil unless secure is set.
+// readCredentials reads feeds/NAME.properties, which may have the given properties, and the TLS properties if secure is
+// set. An empty name stands for an empty file. The TLS configuration is nil unless secure is set.
 func (e Env) readCredentials(name string, secure bool, known ...string) (c credentials, _ *tls.Config, err error) {
 	if secure {
 		known = append(known, "ca_file", "cert_file", "key_file")

@@ -108,8 +108,8 @@ func (k *kafka) endOffsets(ctx context.Context, names []string) (map[string][]in
 	return ends, nil
 }
 
-// checkAbsent returns an error if any of the topics that the brokers cannot describe may have rows. With ACLs for single
-// topics, the brokers deny access to those that the feed has never needed, whether they exist or not.
+// checkAbsent returns an error if any of the topics that the brokers cannot describe may have rows. With ACLs for
+// single topics, the brokers deny access to the topics that the feed has never needed, whether they exist or not.
 func (k *kafka) checkAbsent(causes map[string]error) error {
 	claimed := k.opts.Claims.Claimed()
 	for _, name := range slices.Sorted(maps.Keys(causes)) {

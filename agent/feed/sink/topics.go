@@ -61,7 +61,7 @@ type Claims interface {
 // claimedTopic is a topic as it was when this Sink claimed it.
 type claimedTopic struct {
 	Topic
-	partitions int // those in use
+	partitions int // the number of partitions in use
 }
 
 // A new topic takes a moment to appear, and an open transaction to be aborted.

@@ -50,9 +50,9 @@ func (m *Monitor) WatchReadiness(ctx context.Context) error {
 	return nil
 }
 
-// findBlocked returns the members that are evidently running, and those of them to which this node has failed to
-// connect. It tries those again, so that a failure counts only for as long as it persists. Requests avoid
-// such a member, so they might never notice that the cause has passed.
+// findBlocked returns the members that are evidently running, and the subset to which this node has failed to connect.
+// It redials the blocked members, so that a failure counts only for as long as it persists. Requests avoid such a
+// member, so they might never notice that the cause has passed.
 func (m *Monitor) findBlocked() (running, blocked []helenus.HostID) {
 	running = m.opts.Gossip.HeardWithin(heardWithin)
 	unreachable := m.opts.Wire.Unreachable()

@@ -281,8 +281,8 @@ func (d *decision) rangesOf(hosts []helenus.HostID) (out []keyspaceRange) {
 	return out
 }
 
-// checkRange checks the consistency level in a range. A level that counts by datacenter must hold in those of the
-// checked nodes; the others lose nothing.
+// checkRange checks the consistency level in a range. A level that counts by datacenter must hold in the datacenters of
+// the checked nodes; other datacenters lose nothing.
 func (d *decision) checkRange(
 	r keyspaceRange, checked []helenus.HostID, absent absences,
 ) (obstacles []report.MaintenanceVerdict) {

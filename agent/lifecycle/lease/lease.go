@@ -1,4 +1,5 @@
-// Package lease decides whether nodes may stop, and keeps the maintenance leases of those that were allowed to.
+// Package lease decides whether nodes may stop, and keeps the maintenance leases of the nodes that were allowed to
+// stop.
 //
 // It is the only place that makes this decision: ctl rolling, ctl maintenance, disruptive commands on several nodes and
 // the automation for EC2 all ask here. The leases are a record in the metadata, and its compare-and-set makes the check
@@ -56,7 +57,7 @@ type lease struct {
 	Owner   string         `json:"owner"`
 	Creator report.Creator `json:"creator"`
 	Since   int64          `json:"since"` // Unix seconds
-	// Generation is that of the node before a plain restart. It is 0 if only the owner ends the lease.
+	// Generation is the node's generation before a plain restart. It is 0 if only the owner ends the lease.
 	Generation int64 `json:"generation,omitempty"`
 }
 
@@ -140,8 +141,8 @@ func (a *Arbiter) condition() report.Condition {
 // isHalted reports whether a node in some mode serves nothing until it is restarted.
 func isHalted(mode report.Mode) bool { return mode != report.Starting && mode != report.Serving }
 
-// survey asks all members for their condition, and leaves out those that do not respond. Gossip would not do: it takes
-// seconds to notice a crash or a return, and says nothing of hints or of what other coordinators see.
+// survey asks all members for their condition, and leaves out the members that do not respond. Gossip would not do: it
+// takes seconds to notice a crash or a return, and says nothing of hints or of what other coordinators see.
 func (a *Arbiter) survey(ctx context.Context, s *meta.State) map[helenus.HostID]*report.Condition {
 	responses := make([]*report.Condition, len(s.Nodes))
 	var wg sync.WaitGroup

@@ -25,7 +25,7 @@ const (
 	segmentsMin = 50
 )
 
-// HostCounters are cumulative counters of the operating system. Those that are unknown stay 0.
+// HostCounters are cumulative counters of the operating system. Unknown counters stay 0.
 type HostCounters struct {
 	Used                    time.Duration // CPU time of the process
 	Lost                    time.Duration // throttled by a CPU quota, or stolen from the mean CPU

@@ -95,7 +95,8 @@ func checkFounded(s *meta.State) error {
 	return nil
 }
 
-// checkCaller protects partition keys, which ByteOrdered tokens reveal. blur hides those of the other partitioners.
+// checkCaller protects partition keys, which ByteOrdered tokens reveal. blur hides the keys under the other
+// partitioners.
 func checkCaller(ctx context.Context, s *meta.State) error {
 	if _, ordered := s.Partitioner.(token.ByteOrderedPartitioner); ordered &&
 		operation.CallerOf(ctx).Level < operation.Administer {
@@ -181,7 +182,8 @@ func (g *group) addFile(self helenus.HostID, keyspace string, samples []token.Sa
 	return leftover
 }
 
-// restartRate makes the node's actual traffic that of the current ring.
+// restartRate restarts the measurement of the node's traffic when the ring has changed, so that the rate describes the
+// current ring.
 func (re *Rebalancer) restartRate(_ context.Context, s *meta.State) error {
 	if re.rateEpoch != s.WritersEpoch {
 		re.rateEpoch = s.WritersEpoch
@@ -233,7 +235,7 @@ func encodeFiles(s *meta.State, files []extent) (out []report.Extent) {
 	return out
 }
 
-// blur formats a token for a report. It keeps only 32 bits of a hash, because that of a short key can be inverted.
+// blur formats a token for a report. It keeps only 32 bits of a hash, because the hash of a short key can be inverted.
 func blur(s *meta.State, at token.Token) string {
 	if _, ordered := s.Partitioner.(token.ByteOrderedPartitioner); !ordered {
 		at.Prefix |= math.MaxUint32
@@ -342,8 +344,8 @@ func (g *group) merge(s *meta.State, reports []report.Density, down map[helenus.
 	return nil
 }
 
-// medianPart returns the median size of some replicas as a part of their sum. Those that are not listed have nothing.
-// If most have nothing, they have probably not flushed yet, and the average counts instead.
+// medianPart returns the median size of some replicas as a part of their sum. Replicas that are not in sizes have
+// nothing. If most have nothing, they have probably not flushed yet, and the average counts instead.
 func medianPart(sizes []float64, replicas int) float64 {
 	all := append(make([]float64, max(0, replicas-len(sizes))), sizes...)
 	slices.Sort(all)
@@ -388,7 +390,7 @@ func (re *Rebalancer) measure(ctx context.Context, q report.RingLoadRequest) (ou
 	return out, err
 }
 
-// collect asks the nodes that are not down for their loads. It adds those that it cannot reach to down.
+// collect asks the nodes that are not down for their loads. It adds the nodes that it cannot reach to down.
 func (re *Rebalancer) collect(
 	ctx context.Context, s *meta.State, down map[helenus.HostID]bool, traffic bool,
 ) ([]report.RingLoad, error) {

@@ -110,7 +110,8 @@ func (re *Rebalancer) situationFor(ctx context.Context, run *report.Balancing) (
 	return v, err
 }
 
-// remaining returns the steps that a run has left: those of its plan while they still help, or else a new plan's.
+// remaining returns the steps that a run has left: the steps of its plan while they still help, or else the steps of a
+// new plan. It returns no steps if the run has reached its limit of moves or bytes, or if no acceptable plan is left.
 func (si *situation) remaining(run *report.Balancing) ([]balance.Step, error) {
 	goal := si.goal
 	if goal.MovesMax > 0 {

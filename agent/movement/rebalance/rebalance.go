@@ -214,7 +214,8 @@ func (re *Rebalancer) abandonMove(ctx context.Context, s *meta.State) error {
 	})
 }
 
-// isMakingMove reports whether the movement in s is that of step, which may be nil, and not an operator's.
+// isMakingMove reports whether the movement in s carries out step, as opposed to a move that an operator has started.
+// step may be nil.
 func isMakingMove(s *meta.State, step *report.BalanceMove) bool {
 	if step == nil || len(s.Movement.Nodes) != 1 {
 		return false

@@ -28,8 +28,8 @@ type Copy struct {
 	Table     *schema.Table
 	Ranges    []token.Range
 	Operation Operation
-	// Session, if not zero, is a session that the source has created with Offer. The copy then fetches its files
-	// instead of those of the source's table, as one unit, and cannot start again.
+	// Session, if not zero, is a session that the source has created with Offer. The copy then fetches the session's
+	// files instead of the files of the source's table, as one unit, and cannot start again.
 	Session uint64
 	// Ingest, if set, replaces Store.Ingest, so that it can check the SSTables first.
 	Ingest func(in *store.Incoming) error
@@ -69,7 +69,7 @@ type fetch struct {
 	total, bytes, files atomic.Int64
 	begin, progress     func(bytes int64)
 	left                []token.Range         // the ranges that have not been ingested
-	ready               []token.Range         // those of them that may be streamed
+	ready               []token.Range         // the ranges in left that may be streamed
 	kept                int64                 // the bytes of the units that have been ingested
 	flushed             bool                  // the source has flushed the table for the ready ranges
 	expected            int64                 // the bytes that this copy has reserved in Stream.expected

@@ -59,7 +59,8 @@ type Options struct {
 	Panics *assert.Panics
 }
 
-// Stream serves SSTables to other nodes and fetches theirs. Lock order: mu or session.reads, then session.mu.
+// Stream serves SSTables to other nodes and fetches SSTables from them. Lock order: mu or session.reads, then
+// session.mu.
 type Stream struct {
 	opts Options
 	ctx  context.Context // for serving requests; cancelled by Close

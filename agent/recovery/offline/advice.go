@@ -135,7 +135,7 @@ func (r *recovery) printAdvice(f *findings) {
 	}
 }
 
-// choices returns the steps for the node's worst problem. Those that lose least come first.
+// choices returns the steps for the node's worst problem. The steps that lose the least come first.
 func (r *recovery) choices(f *findings) (choices []choice) {
 	switch {
 	case f.rejoin != nil && f.rejoin.IsEmptied:

@@ -108,8 +108,8 @@ func (r *recovery) measure() (bytes int64, err error) {
 	return bytes, err
 }
 
-// discard durably sets the node's files aside. If it must make space, it first deletes those that hold its data. Any
-// other file may be the operator's, and is never deleted.
+// discard durably sets the node's files aside. If it must make space, it first deletes the files that hold the node's
+// data. Any other file may be the operator's, and is never deleted.
 func (r *recovery) discard(state *rejoinState) error {
 	w := walk{fs: r.fs, kept: r.keptPaths(state.KeepsKey), dir: r.removeIfEmpty}
 	if state.DeletesData {

@@ -125,7 +125,7 @@ func (r *recovery) storeDirs() store.Options {
 		MoreDataDirs: r.cfg.DataDirectories[1:], LogDir: r.cfg.CommitLogDirectory}
 }
 
-// isNew reports whether the first data directory has never been that of a member.
+// isNew reports whether the first data directory has never belonged to a member.
 func (f *findings) isNew() bool {
 	return f.member.Log.Corruption() == nil && len(f.member.Log.State().Nodes) == 0
 }
@@ -192,7 +192,7 @@ func (f *findings) askPeers(ctx context.Context, w wire.Caller, firstDir string)
 	f.admission = f.survey.CheckRejoin(ctx, f.host)
 }
 
-// identifyByAddress is called if the directories are not those of a member. They may be empty mount points, or a
+// identifyByAddress is called if the directories do not belong to a member. They may be empty mount points, or a
 // snapshot of a node that has since been replaced. If the cluster has a member at this address, its own directories are
 // missing, and no other node could join in its place.
 func (f *findings) identifyByAddress(firstDir string) {

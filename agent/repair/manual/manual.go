@@ -173,7 +173,7 @@ func (a *Admin) repairRanges(ctx context.Context, r report.RepairRequest, p *job
 	return report.AsConflict(err)
 }
 
-// reportProgress makes the sessions add their progress to that of the job. A session learns its size only when it
+// reportProgress makes the sessions add their progress to the job's progress. A session learns its size only when it
 // begins, and sessions differ widely in size, so until then each counts with the data that this node has for it.
 func (a *Admin) reportProgress(sessions []repair.Session, p *job.Progress) {
 	var total int64

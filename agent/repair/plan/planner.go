@@ -19,7 +19,8 @@ type Planner struct {
 	failures map[tableReplicas]*failureHistory
 	rests    map[helenus.HostID]rest
 	runs     map[helenus.HostID]int
-	// compared has the repair times that the views would have if the sessions of the current outage recorded theirs.
+	// compared has the repair times that the views would have if the sessions of the current outage recorded their
+	// repair times.
 	compared map[[16]byte]token.Times
 
 	seedBuffer []Piece // reused, because it takes megabytes in a large cluster

@@ -19,7 +19,8 @@ const (
 	commitTimeout = 20 * time.Second
 )
 
-// commitBegins records sessions in the metadata. It returns those that were accepted, and the epoch of the commit.
+// commitBegins records sessions in the metadata. It returns the sessions that were accepted, and the epoch of the
+// commit.
 func (s *Scheduler) commitBegins(ctx context.Context, runs []*run) ([]*run, meta.Epoch) {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()

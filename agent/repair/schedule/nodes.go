@@ -208,8 +208,8 @@ func (s *Scheduler) clearMissed() {
 	}
 }
 
-// oldestRepairs returns the oldest repair time of a node's ranges of each table, and under the zero ID that of all
-// tables. The time is zero if some range was never repaired.
+// oldestRepairs returns, for each table, the oldest repair time of a node's ranges. The zero ID maps to the oldest time
+// across all tables. The time is zero if some range was never repaired.
 func (v *version) oldestRepairs(host helenus.HostID) map[schema.TableID]time.Time {
 	out := map[schema.TableID]time.Time{}
 	for table, at := range v.base.OldestRepairs(host) {
@@ -221,8 +221,8 @@ func (v *version) oldestRepairs(host helenus.HostID) map[schema.TableID]time.Tim
 	return out
 }
 
-// progress fills in the progress of the running repairs. It asks their participants, and ignores those that do not
-// respond within progressTimeout.
+// progress fills in the progress of the running repairs. It asks their participants, and ignores the participants that
+// do not respond within progressTimeout.
 func (s *Scheduler) progress(ctx context.Context, of []report.RepairSession) {
 	ctx, cancel := context.WithTimeout(ctx, progressTimeout)
 	defer cancel()

@@ -110,7 +110,7 @@ type Options struct {
 	Log  *slog.Logger
 }
 
-// Scheduler starts repairs while this node is the leader, and coordinates those that the leader assigns to it.
+// Scheduler starts repairs while this node is the leader, and coordinates the repairs that the leader assigns to it.
 type Scheduler struct {
 	opts   Options
 	latest atomic.Pointer[version]

@@ -50,7 +50,7 @@ func (l *Log) enable(_ context.Context, r report.AuditLogRequest) (report.AuditL
 	return l.show(), nil
 }
 
-// show returns the settings in effect, or those of the configuration file while the optional log is disabled.
+// show returns the settings in effect, or the settings from the configuration file while the optional log is disabled.
 func (l *Log) show() report.AuditLog {
 	s, f := l.opts.Settings, l.optional.Load()
 	if f != nil {

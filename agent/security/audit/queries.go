@@ -165,7 +165,8 @@ func (l *Log) deleteQueries(dir string) error {
 	return errors.Join(err, claim.Close())
 }
 
-// showQueries returns the settings in effect, or those of the configuration file while the full query log is disabled.
+// showQueries returns the settings in effect, or the settings from the configuration file while the full query log is
+// disabled.
 func (l *Log) showQueries() report.QueryLog {
 	s, q := l.opts.Queries, l.queries.Load()
 	if q != nil {

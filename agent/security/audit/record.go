@@ -118,7 +118,7 @@ func appendEnd(b []byte, truncated bool) []byte {
 
 // appendTime appends a time in UTC with exactly six decimals, so that lines sort by time as text.
 func appendTime(b []byte, t time.Time) []byte {
-	b = t.UTC().AppendFormat(b, time.RFC3339) // this layout has a fast path, unlike those with fixed decimals
+	b = t.UTC().AppendFormat(b, time.RFC3339) // this layout has a fast path, unlike layouts with fixed decimals
 	dot := len(b) - 1                         // the position of the Z
 	b = strconv.AppendInt(b[:dot], int64(1e6+t.Nanosecond()/1e3), 10)
 	b[dot] = '.' // replaces the leading 1, which was added to keep the zeros

@@ -115,7 +115,7 @@ func (t Type) info() *typeInfo { return &types[t] }
 // String returns the name of the type as it appears in the log.
 func (t Type) String() string { return t.info().name }
 
-// IsDrop reports whether the type is that of a TRUNCATE, or of the DROP of a schema object.
+// IsDrop reports whether the type stands for a TRUNCATE, or for the DROP of a schema object.
 func (t Type) IsDrop() bool { return t.info().stream == dropsStream }
 
 // Interface is the way by which a request reached the node.

@@ -96,8 +96,8 @@ type Applicant struct {
 	Used    bool           // an agent has run in its data directory, so the cluster must already know Host
 	Address netip.AddrPort // its storage address
 	Replace string         // see Enrollment
-	// Datacenter and Rack are the location that the operator has asked for, if any. A replacement is refused unless it
-	// is that of the dead node.
+	// Datacenter and Rack are the location that the operator has asked for, if any. A replacement is refused unless
+	// this is the dead node's location.
 	Datacenter, Rack string
 	// Instance has the region and ID of the node's EC2 instance. The standing token needs it.
 	Instance meta.Instance
@@ -111,7 +111,7 @@ type Applicant struct {
 type Joined struct {
 	Settings map[string]string // the settings that all nodes of the cluster share, as YAML by name
 	Seeds    []string
-	// Datacenter and Rack are those of the node to replace, or else of the member that has responded.
+	// Datacenter and Rack are the location of the node to replace, or else of the member that has responded.
 	Datacenter, Rack string
 }
 
@@ -159,7 +159,7 @@ func Join(ctx context.Context, a Applicant, address string, token Token) (Joined
 	return response.Joined, a.Store.write(content)
 }
 
-// servesAs reports whether s lets the node do all that fresh would. It must have the node's current key, and that of
+// servesAs reports whether s lets the node do all that fresh would. It must have the node's current key, and the key of
 // another node from which to fetch the rest. Until the node has started, it must also name the same node to replace.
 func (s *saved) servesAs(fresh saved) bool {
 	known := func(k meta.NodeKey) bool { old := s.Security.Node(k.Host); return old != nil && old.TLS == k.TLS }

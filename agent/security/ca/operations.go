@@ -178,8 +178,8 @@ func (keeper *Keeper) issue(ctx context.Context, r report.IssueRequest) (out rep
 		return out, report.Errorf(report.Invalid, "the lifetime must be between 1s and %d years", authorityYears)
 	}
 
-	// Each certificate has its own identity. With one per role, a new certificate would revive all those that were
-	// locked out by dropping the identity, or by dropping and recreating the role.
+	// Each certificate has its own identity. With one per role, a new certificate would revive all the certificates
+	// that were locked out by dropping the identity, or by dropping and recreating the role.
 	identity := &url.URL{Scheme: "spiffe", Host: "helenus", Path: fmt.Sprintf("/role/%s/%x", r.Role, randomBytes(8))}
 	if _, err := keeper.opts.Metadata.Commit(
 		ctx,

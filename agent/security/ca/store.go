@@ -39,7 +39,8 @@ type saved struct {
 	Security *meta.Security
 	Epoch    meta.Epoch // of the metadata that Security is from; 0 until the founder has created the cluster
 	Enrollment
-	// Settings are those of Joined. They let a new host write the configuration for a data volume that was moved to it.
+	// Settings is a copy of Joined.Settings. They let a new host write the configuration for a data volume that was
+	// moved to it.
 	Settings map[string]string
 }
 
