@@ -49,7 +49,7 @@ func newCloud(bucket, region string) (*awsapi.Client, error) {
 		MetadataURL: os.Getenv("AWS_EC2_METADATA_SERVICE_ENDPOINT"), Endpoint: os.Getenv("AWS_ENDPOINT_URL")})
 }
 
-// cloudOf returns agent.Env.Cloud for a configuration.
+// cloudOf returns agent.Env.Cloud for a configuration, or nil if it names no EC2 bucket.
 func cloudOf(c *config.Config) (ec2.Cloud, error) {
 	if c.EC2Bucket == "" {
 		return nil, nil

@@ -40,7 +40,8 @@ func (m *Mover) BlockedByNodes(s *meta.State, keyspace string) error {
 	return err
 }
 
-// checkPending is BlockedByNodes. If the keyspace's movement can begin now, it also returns the resulting State.
+// checkPending is BlockedByNodes. If the keyspace's movement can begin now, it also returns the resulting State. Both
+// results are nil if no change is pending, or if the obstacle is transient.
 func (m *Mover) checkPending(s *meta.State, keyspace string) (begun *meta.State, err error) {
 	switch {
 	case !s.ReplicationPending(keyspace):

@@ -40,7 +40,7 @@ func (se *session) repairByBlocks(
 	ctx context.Context, t *schema.Table, s *segment, d *difference, responses []hashResponse,
 ) (repaired [][]byte, _ error) {
 	if len(t.Clustering) == 0 {
-		return nil, nil
+		return nil, nil // each partition is a single row
 	}
 
 	large, err := se.compareBlocks(ctx, hashRequest{about: se.of(t.ID), Grids: s.grids}, d.ranges)

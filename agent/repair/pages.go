@@ -196,7 +196,7 @@ func (c *remoteCells) Next() (cells []row.Cell, _ error) {
 	return cells, nil
 }
 
-// fetch returns the next page.
+// fetch returns the next page, or nil if the replica no longer has the version of the row that is being read.
 func (c *remoteCells) fetch() ([]row.Cell, error) {
 	s := c.of.s
 	key := c.of.Key()

@@ -562,7 +562,7 @@ func ascending(ranges []token.Range) []token.Range {
 	return ranges
 }
 
-// write serves a writeRequest.
+// write serves a writeRequest. The response is empty.
 func (r *Repairs) write(ctx context.Context, q *wire.Request) (wire.Message, error) {
 	m := q.Message.(*writeRequest)
 	w := &written{done: make(chan struct{})}

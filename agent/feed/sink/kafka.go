@@ -80,6 +80,7 @@ func (e Env) prepareKafka(o Options) (opener, error) {
 		kgo.ValidateOpts(options...)
 }
 
+// mechanisms returns the SASL mechanisms to authenticate with, or nil if the credentials do not configure SASL.
 func (c credentials) mechanisms() ([]sasl.Mechanism, error) {
 	name, password := c["username"], c["password"]
 	switch mechanism := strings.ToUpper(c["mechanism"]); {

@@ -46,7 +46,7 @@ func (w *webhook) probe(ctx context.Context) ([]string, error) {
 	return nil, errOfStatus(status)
 }
 
-// probe writes an object without events.
+// probe writes an object without events. It never returns warnings.
 func (o *objects) probe(ctx context.Context) ([]string, error) {
 	name := o.opts.Feed + "/probe" + objectSuffix
 	if err := o.put(ctx, name, nil); err != nil && !errors.Is(err, bucket.ErrExists) {

@@ -107,7 +107,7 @@ func mostSkewed(r *balance.Ring, deviations map[string]float64, tolerance float6
 // if the node of the previous skew, or a node in watchState.skewed, still deviates too far in the same direction.
 func (re *Rebalancer) findSkew(s *meta.State, v *situation, previous *report.Skew) (*report.Skew, error) {
 	if !v.ring.Sampled() {
-		return nil, nil
+		return nil, nil // a skew cannot be judged without samples
 	}
 	deviations, err := live.Deviations(v.ring, v.goal)
 	if err != nil {

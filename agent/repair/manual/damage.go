@@ -54,7 +54,7 @@ func (a *Admin) isRefetchedSince(tables []schema.TableID, e meta.Epoch) bool {
 }
 
 // withoutDamage returns sessions for the parts of a session in which no replica is missing data. damage is nil if those
-// parts make up the whole session.
+// parts make up the whole session. Both results are nil if a replica cannot be asked.
 func (a *Admin) withoutDamage(ctx context.Context, s repair.Session) (intact []repair.Session, damage error) {
 	state := a.opts.Metadata.State()
 	damaged := map[schema.TableID][]token.Range{}
