@@ -122,12 +122,16 @@ func (b *Backup) Applied(s *meta.State) {
 	b.applied = s
 	b.mu.Unlock()
 
-	if limit == 0 || before == nil || (before.Schema == s.Schema && filled == nil) {
+	if limit == 0 || before == nil {
+		return
+	}
+	if before.Schema == s.Schema && filled == nil {
 		return
 	}
 	for _, t := range chain.Tables(s) {
-		if old := before.Schema.Table(t.ID); (t.Published && (old == nil || old.Staged)) ||
-			slices.Contains(filled, t.ID) {
+		old := before.Schema.Table(t.ID)
+		newlyPublished := t.Published && (old == nil || old.Staged)
+		if newlyPublished || slices.Contains(filled, t.ID) {
 			b.Ingested(t)
 		}
 	}

@@ -377,10 +377,14 @@ func (u *uploader) due(w *chain.Writer, s *meta.State) (out []schema.TableID) {
 		}
 		base := w.Base(t.ID)
 		_, isUnfinished := u.unfinished[t.ID]
-		if base == nil || isUnfinished || now-base.Second >= settings.BaseSeconds ||
-			(base.Second < cursor.Requested && cursor.Requested <= now) ||
-			!base.EncryptedWith(key) ||
-			u.logged[t.ID] > LogBytesMax(base.Bytes()) {
+		if base == nil || isUnfinished {
+			out = append(out, t.ID)
+			continue
+		}
+
+		isOld := now-base.Second >= settings.BaseSeconds
+		isRequested := base.Second < cursor.Requested && cursor.Requested <= now
+		if isOld || isRequested || !base.EncryptedWith(key) || u.logged[t.ID] > LogBytesMax(base.Bytes()) {
 			out = append(out, t.ID)
 		}
 	}

@@ -489,7 +489,9 @@ func (b *Backup) Metrics() []metrics.Metric {
 			metrics.None, func() (float64, bool) {
 				h := b.Health()
 				u := b.current()
-				return flag((h != nil && h.Diverged) || (u != nil && u.divergence() != nil)), h != nil
+				reported := h != nil && h.Diverged
+				diverged := reported || (u != nil && u.divergence() != nil)
+				return flag(diverged), h != nil
 			}),
 		gauge("backup_drill_failing", "1 if the last drill has failed, or the scheduled drills are not running.",
 			metrics.None, func() (float64, bool) {

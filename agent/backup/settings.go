@@ -107,10 +107,11 @@ func validate(s *meta.State, next *report.BackupSettings) error {
 		}
 	}
 
+	drillsTooOften := next.DrillSeconds != 0 && next.DrillSeconds < 60
 	switch {
 	case next.ArchiveSeconds < 1 || next.ArchiveSeconds > 3600:
 		return errors.New("the archive interval must be between 1s and 1h")
-	case next.BaseSeconds < 60 || next.RetentionSeconds < 60 || (next.DrillSeconds != 0 && next.DrillSeconds < 60):
+	case next.BaseSeconds < 60 || next.RetentionSeconds < 60 || drillsTooOften:
 		return errors.New("the base backup interval, the retention and the drill interval must be at least 1m")
 	case max(next.BaseSeconds, next.RetentionSeconds, next.DrillSeconds) > secondsMax:
 		return errors.New("the base backup interval, the retention and the drill interval must be at most 100 years")

@@ -40,7 +40,8 @@ func (l Listener) String() string { return net.JoinHostPort(l.Host, strconv.Itoa
 // Collides reports whether l and other cannot both be bound. It resolves no host name except localhost.
 func (l Listener) Collides(other Listener) bool {
 	a, b := canonicalHost(l.Host), canonicalHost(other.Host)
-	return l.Port != 0 && l.Port == other.Port && (a == b || a == "" || b == "")
+	hostsOverlap := a == b || a == "" || b == ""
+	return l.Port != 0 && l.Port == other.Port && hostsOverlap
 }
 
 // canonicalHost returns the same text for all spellings of an address, and "" for a wildcard address.

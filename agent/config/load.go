@@ -237,8 +237,10 @@ func (l *loader) check() {
 		l.fail(from("admin_address"), "admin_address %s is not a loopback address; other hosts may connect only if "+
 			"authenticator is set, for example to PasswordAuthenticator", c.AdminAddress)
 	}
-	if s := c.AdminSocket; s != AdminSocketAuto && s != AdminSocketNone &&
-		(!strings.HasPrefix(s, "/") || len(s) > socketPathBytesMax) {
+
+	socketIsKeyword := c.AdminSocket == AdminSocketAuto || c.AdminSocket == AdminSocketNone
+	socketIsPath := strings.HasPrefix(c.AdminSocket, "/") && len(c.AdminSocket) <= socketPathBytesMax
+	if !socketIsKeyword && !socketIsPath {
 		l.fail(from("admin_socket"), "admin_socket must be auto, none, or an absolute path of at most %d bytes",
 			socketPathBytesMax)
 	}
@@ -323,7 +325,9 @@ func nearest(name string, known []string) string {
 	best := len(name)/3 + 1
 	found := ""
 	for _, k := range known {
-		if d := distance(name, k); d < best || (d == best && found != "" && k < found) {
+		d := distance(name, k)
+		winsTie := d == best && found != "" && k < found
+		if d < best || winsTie {
 			best, found = d, k
 		}
 	}

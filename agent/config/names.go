@@ -123,7 +123,8 @@ func (r renamed) value(v value) (value, error) {
 // fromInteger returns a converter for an old name that takes an integer.
 func fromInteger(format func(n int64) string) converter {
 	return func(text string) (string, error) {
-		n, err := strconv.ParseInt(ungrouped(text), 10, 46) // small enough for every conversion
+		const bitSize = 46 // small enough that no conversion overflows
+		n, err := strconv.ParseInt(ungrouped(text), 10, bitSize)
 		if err != nil {
 			return "", fmt.Errorf("%q is not an integer", text)
 		}
@@ -137,7 +138,8 @@ func inUnit(unit string) converter {
 
 // megabits converts decimal megabits per second.
 func megabits() converter {
-	return fromInteger(func(n int64) string { return fmt.Sprint(n*125_000, "B/s") })
+	const bytesPerMegabit = 1_000_000 / 8
+	return fromInteger(func(n int64) string { return fmt.Sprint(n*bytesPerMegabit, "B/s") })
 }
 
 // bytesOrAuto converts a number of bytes, where -1 lets the node choose.

@@ -85,7 +85,8 @@ type Program struct {
 // Run executes a command line of helenus-agent. A node runs until ctx ends. The error is flag.ErrHelp if only the usage
 // was printed.
 func (p Program) Run(ctx context.Context, args []string) error {
-	if len(args) > 0 && (args[0] == "init" || args[0] == "join") && hasEC2Flag(args) {
+	isSetup := len(args) > 0 && (args[0] == "init" || args[0] == "join")
+	if isSetup && hasEC2Flag(args) {
 		return newSetup(os.Stdout, p.Now).onEC2(ctx, args[0], args[1:])
 	}
 	if len(args) > 0 && args[0] == "init" {

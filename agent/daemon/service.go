@@ -153,5 +153,8 @@ func asUser(uid int, groups []int, work func() error) (err error) {
 // isUnused reports whether a directory is empty, or is the root of a new file system.
 func isUnused(dir string) bool {
 	entries, err := os.ReadDir(dir)
-	return err == nil && (len(entries) == 0 || (len(entries) == 1 && entries[0].Name() == "lost+found"))
+	if err != nil {
+		return false
+	}
+	return len(entries) == 0 || (len(entries) == 1 && entries[0].Name() == "lost+found")
 }

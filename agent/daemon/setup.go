@@ -251,6 +251,8 @@ func (s *setup) inspect() (*config.Config, error) {
 
 	location, _ := os.ReadFile(s.locationFile()) // a missing file differs from any flag
 	lacks := func(line string) bool { return !slices.Contains(strings.Fields(string(location)), line) }
+	otherDatacenter := s.given["dc"] && lacks("dc="+s.datacenter)
+	otherRack := s.given["rack"] && lacks("rack="+s.rack)
 	for _, c := range []struct {
 		differs bool
 		what    string
@@ -261,8 +263,7 @@ func (s *setup) inspect() (*config.Config, error) {
 		{s.given["data"] && !slices.Equal(have.DataDirectories, wanted.DataDirectories),
 			"its data in " + strings.Join(have.DataDirectories, ", ")},
 		{s.given["snitch"] && have.Snitch != wanted.Snitch, "endpoint_snitch: " + have.Snitch},
-		{have.Snitch == gossipingSnitch && ((s.given["dc"] && lacks("dc="+s.datacenter)) ||
-			(s.given["rack"] && lacks("rack="+s.rack))), "another location in " + s.locationFile()},
+		{have.Snitch == gossipingSnitch && (otherDatacenter || otherRack), "another location in " + s.locationFile()},
 		{!reflect.DeepEqual(withSet.Config, *have), "other values than those of --set"},
 	} {
 		if c.differs {

@@ -140,7 +140,9 @@ func (r *read) purger(key row.Key) row.Purger {
 func (r *read) includesDeletion(d row.Deletion) bool {
 	found := r.page.coverage
 	purgeable := d.LocalTime < purgedBefore(r.batch.state, r.command.Table, r.deletion.key, r.command.Now)
-	return (found.complete && !found.missed) || (purgeable && !found.undeleted)
+	isCovered := found.complete && !found.missed
+	mayBePurged := purgeable && !found.undeleted
+	return isCovered || mayBePurged
 }
 
 // nextPage moves the command past its page.
@@ -379,8 +381,11 @@ func (r *pageReader) readPartition(p row.Partition) error {
 	covering := row.Live() // the range tombstone at the next row
 	if r.deletion != nil {
 		r.page.coverage.complete = p.Deletion().Covers(r.progress.newest.Timestamp)
-	} else if hasStatic := p.StaticRow() != nil || (deleted && len(t.Statics) > 0); hasStatic && !r.command.Continues(p.Key()) {
-		err = r.add(p, cmp.Or(p.StaticRow(), deletedRow(p.Deletion(), true)))
+	} else {
+		hasStatic := p.StaticRow() != nil || (deleted && len(t.Statics) > 0)
+		if hasStatic && !r.command.Continues(p.Key()) {
+			err = r.add(p, cmp.Or(p.StaticRow(), deletedRow(p.Deletion(), true /* static */)))
+		}
 	}
 
 	for empty := true; err == nil && !r.page.more; empty = false {

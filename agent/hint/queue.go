@@ -83,7 +83,9 @@ func (q *queue) windowExpired(mutation []byte, now time.Time, window time.Durati
 			}
 		}
 	}
-	return (q.downSince != 0 && q.downSince < from) || (q.bytes > q.keptBytes && q.waitingSince < from)
+	downTooLong := q.downSince != 0 && q.downSince < from
+	untriedTooLong := q.bytes > q.keptBytes && q.waitingSince < from
+	return downTooLong || untriedTooLong
 }
 
 // lastMissedOf returns the time after which a repair clears the entry of q.missed with the given id.

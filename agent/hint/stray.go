@@ -124,7 +124,8 @@ func (d *delivery) searchSegment(ctx context.Context, s *segment) error {
 		}
 
 		strays = append(strays, a)
-		if bytes += len(a.mutation); bytes >= h.opts.BatchBytes {
+		bytes += len(a.mutation)
+		if bytes >= h.opts.BatchBytes {
 			if err := d.moveStrays(ctx, s, strays); err != nil {
 				return err
 			}

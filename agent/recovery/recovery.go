@@ -171,7 +171,8 @@ func (r *Recovery) recover(ctx context.Context, q report.RecoverRequest, acceptL
 		}
 
 		// Without a keyspace, the flag does not give up data that another replica may still have.
-		accepts := acceptLoss && (d.alone || (q.Keyspace != "" && !q.LoseWrites))
+		acceptsForKeyspace := q.Keyspace != "" && !q.LoseWrites
+		accepts := acceptLoss && (d.alone || acceptsForKeyspace)
 		switch {
 		case accepts:
 			accepted = append(accepted, d.table)

@@ -126,7 +126,8 @@ func (h *hashRequest) read(r *field.Reader) {
 	for n := r.Count(19); n > 0; n-- {
 		g := repairhash.Grid{Range: r.Range()}
 		one := r.Uvint()
-		if leaves += one; one == 0 || one > leavesMax || leaves > leavesMax {
+		leaves += one
+		if one == 0 || one > leavesMax || leaves > leavesMax {
 			r.Fail(fmt.Errorf("%d leaves requested; each range needs at least one, and the limit is %d", leaves,
 				leavesMax))
 			return

@@ -87,7 +87,8 @@ func (b *Builder) scan(
 			return err
 		}
 		for _, update := range p.updates {
-			if size += len(update); b.scanBytesMax > 0 && size > b.scanBytesMax {
+			size += len(update)
+			if b.scanBytesMax > 0 && size > b.scanBytesMax {
 				return errLarge
 			}
 			if err := each(update, p); err != nil {

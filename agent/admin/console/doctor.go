@@ -54,9 +54,12 @@ func (c *Console) diagnose(ctx context.Context, retry bool) *diagnosis {
 	}
 	defer c.diagnosisLock.Release(1)
 	level := operation.CallerOf(ctx).Level
-	if d := c.diagnoses[level]; d != nil && c.opt.Now().Sub(d.At).Abs() < diagnosisTTL && (d.Err == nil || !retry) {
-		return d
+	cached := c.diagnoses[level]
+	isFresh := cached != nil && c.opt.Now().Sub(cached.At).Abs() < diagnosisTTL
+	if isFresh && (cached.Err == nil || !retry) {
+		return cached
 	}
+
 	d := &diagnosis{}
 	d.Diagnosis, d.Err = operation.Doctor.Ask(ctx, c.opt.Node, report.Empty{})
 	if ctx.Err() != nil { // the nodes that were cut off would be reported as not responding

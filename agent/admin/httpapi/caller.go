@@ -23,8 +23,8 @@ func errNoCredentials() error {
 
 // hasCredentials reports whether a request has anything that identify could accept.
 func hasCredentials(r *http.Request) bool {
-	return connectionOf(r).user != nil || r.Header.Get("Authorization") != "" ||
-		(r.TLS != nil && len(r.TLS.PeerCertificates) > 0)
+	hasCertificate := r.TLS != nil && len(r.TLS.PeerCertificates) > 0
+	return connectionOf(r).user != nil || r.Header.Get("Authorization") != "" || hasCertificate
 }
 
 // identify returns the caller of a request, and records the outcome of a login. It does not look at cookies: a console
@@ -201,5 +201,8 @@ func (s *Server) ownName(r *http.Request) bool {
 		return true
 	}
 	addr, err := netip.ParseAddr(strings.Trim(host, "[]"))
-	return err == nil && (addr.IsLoopback() || addr == localAddr(r) || slices.Contains(s.opt.Addresses, addr))
+	if err != nil {
+		return false
+	}
+	return addr.IsLoopback() || addr == localAddr(r) || slices.Contains(s.opt.Addresses, addr)
 }

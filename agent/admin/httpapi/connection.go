@@ -143,5 +143,8 @@ func localAddr(r *http.Request) netip.Addr {
 // confidential reports whether a request is safe from eavesdroppers: it uses TLS, or never left this machine.
 func confidential(r *http.Request) bool {
 	from := remoteAddr(r)
-	return r.TLS != nil || connectionOf(r).user != nil || from.IsLoopback() || (from.IsValid() && from == localAddr(r))
+	if r.TLS != nil || connectionOf(r).user != nil {
+		return true
+	}
+	return from.IsLoopback() || (from.IsValid() && from == localAddr(r))
 }

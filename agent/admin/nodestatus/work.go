@@ -106,8 +106,9 @@ func (a *Admin) network(context.Context, report.Empty) (report.Network, error) {
 		RepairsBlocked:    stats.BlockingRepairs.Load(),
 		RepairsBackground: stats.BackgroundRepairs.Load(),
 	}
-	if me := a.opts.Members.State().Node(a.opts.Members.Self()); me != nil && me.State != ring.Normal &&
-		(out.Mode == report.Starting || out.Mode == report.Serving) {
+	me := a.opts.Members.State().Node(a.opts.Members.Self())
+	isStartingOrServing := out.Mode == report.Starting || out.Mode == report.Serving
+	if me != nil && me.State != ring.Normal && isStartingOrServing {
 		out.Mode = report.Mode(strings.ToUpper(me.State.String()))
 	}
 

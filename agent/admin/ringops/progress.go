@@ -119,8 +119,11 @@ func (a *Admin) copiedFor(host helenus.HostID) func(context.Context) (done, tota
 	copied := map[string]int64{} // the last report of each receiver, by host ID
 	return func(ctx context.Context) (done, total int64) {
 		s := a.opts.Members.State()
-		if s.Movement == nil ||
-			(!s.Movement.Changes(host) && (host != helenus.HostID{} || len(s.Movement.Before) == 0)) {
+		if s.Movement == nil {
+			return 0, 0
+		}
+		followsReplication := host == helenus.HostID{} && len(s.Movement.Before) > 0
+		if !s.Movement.Changes(host) && !followsReplication {
 			return 0, 0
 		}
 		if receivers == nil {

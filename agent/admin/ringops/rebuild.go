@@ -84,8 +84,13 @@ func (a *Admin) rebuildOf(r report.RebuildRequest) (what movement.Rebuild, err e
 	}
 
 	what = movement.Rebuild{Keyspace: r.Keyspace, From: func(n *ring.Node) bool {
-		return (from == "" || n.Datacenter == from) && !(r.ExcludeLocal && n.Datacenter == me.Datacenter) &&
-			(len(sources) == 0 || sources[n.Endpoint.Addr()])
+		if from != "" && n.Datacenter != from {
+			return false
+		}
+		if r.ExcludeLocal && n.Datacenter == me.Datacenter {
+			return false
+		}
+		return len(sources) == 0 || sources[n.Endpoint.Addr()]
 	}}
 	if r.Tokens != "" {
 		what.Ranges, err = parseRanges(state.Partitioner, r.Tokens)

@@ -79,7 +79,8 @@ func (a *Admin) compactSelected(ctx context.Context, r report.CompactRequest, pu
 func selectionOf(r report.CompactRequest, t *schema.Table, by token.Partitioner) (sel store.Selection, err error) {
 	ranged := r.StartToken+r.EndToken != ""
 	keyed := len(r.Keys) > 0
-	ambiguous := (ranged && keyed) || (len(r.Files) > 0 && (ranged || keyed))
+	mixesFiles := len(r.Files) > 0 && (ranged || keyed)
+	ambiguous := (ranged && keyed) || mixesFiles
 	if ambiguous {
 		return sel, errors.New("choose the SSTables by a token range, by partition keys or by files, not by several")
 	}

@@ -21,27 +21,29 @@ func (a *Admin) cleanup(ctx context.Context, r report.CleanupRequest, p *job.Pro
 	if a.opts.Members.State().Node(a.opts.Members.Self()) == nil {
 		return a.opts.Members.ErrNotMember()
 	}
-	if m := a.opts.Members.State().Movement; m != nil && slices.Contains(m.Waits, a.opts.Members.Self()) {
+	movement := a.opts.Members.State().Movement
+	isReceiving := movement != nil && slices.Contains(movement.Waits, a.opts.Members.Self())
+	if isReceiving {
 		return report.Errorf(report.Conflict,
 			"cannot run cleanup while this node is receiving data; see ctl movement for the progress")
 	}
 
 	sizes := a.beginFiles(tables, p)
-	var which func(*schema.Table) bool
+	var isSelected func(*schema.Table) bool // nil selects all tables
 	if r.Keyspace != "" {
-		which = func(t *schema.Table) bool {
+		isSelected = func(t *schema.Table) bool {
 			return slices.ContainsFunc(tables, func(o *schema.Table) bool { return o.ID == t.ID })
 		}
 	}
 
 	jobs := a.tablesAtOnce(r.Jobs)
 	var freed atomic.Int64
-	err = a.opts.Mover.Clean(ctx, which, jobs, func(t *schema.Table, kept store.CleanupResult) {
+	err = a.opts.Mover.Clean(ctx, isSelected, jobs, func(t *schema.Table, result store.CleanupResult) {
 		p.Add(sizes[t.ID])
-		freed.Add(kept.Freed)
-		if kept != (store.CleanupResult{}) {
-			a.opts.Log.Info("cleaned up", "table", t.QualifiedName(), "files_dropped", kept.Dropped,
-				"files_rewritten", kept.Rewritten, "bytes_freed", kept.Freed)
+		freed.Add(result.Freed)
+		if result != (store.CleanupResult{}) {
+			a.opts.Log.Info("cleaned up", "table", t.QualifiedName(), "files_dropped", result.Dropped,
+				"files_rewritten", result.Rewritten, "bytes_freed", result.Freed)
 		}
 	})
 	if err == nil {

@@ -138,9 +138,10 @@ func known(t time.Time) *time.Time {
 // clearSnapshots does not check keyspace names, because the snapshots of a dropped keyspace outlive it.
 func (a *Admin) clearSnapshots(_ context.Context, r report.ClearSnapshotsRequest) (report.Empty, error) {
 	return report.Empty{}, a.opts.Store.Snapshots.Clear(func(x *snapshot.Info) bool {
-		return !x.Ephemeral && (r.Name == "" || r.Name == x.Tag) &&
-			(len(r.Keyspaces) == 0 || slices.Contains(r.Keyspaces, x.Keyspace)) &&
-			(r.Before == nil || (!x.Created.IsZero() && x.Created.Before(*r.Before)))
+		nameMatches := r.Name == "" || r.Name == x.Tag
+		keyspaceMatches := len(r.Keyspaces) == 0 || slices.Contains(r.Keyspaces, x.Keyspace)
+		isOldEnough := r.Before == nil || (!x.Created.IsZero() && x.Created.Before(*r.Before))
+		return !x.Ephemeral && nameMatches && keyspaceMatches && isOldEnough
 	})
 }
 

@@ -126,7 +126,9 @@ func (a *Admin) Tables(r report.TablesRequest) ([]*schema.Table, error) {
 	}
 	for _, info := range a.opts.Store.Tables() {
 		t := info.Table
-		if (r.Keyspace == "" || t.Keyspace == r.Keyspace) && (len(r.Tables) == 0 || slices.Contains(r.Tables, t.Name)) {
+		keyspaceMatches := r.Keyspace == "" || t.Keyspace == r.Keyspace
+		nameMatches := len(r.Tables) == 0 || slices.Contains(r.Tables, t.Name)
+		if keyspaceMatches && nameMatches {
 			out = append(out, t)
 		}
 	}

@@ -35,7 +35,8 @@ func spreadOf(buckets []store.SizeBucket) report.Histogram {
 	at := func(p float64) float64 {
 		rank, seen := int64(math.Ceil(p*float64(h.Count))), int64(0)
 		for _, b := range buckets {
-			if seen += b.Count; seen >= rank {
+			seen += b.Count
+			if seen >= rank {
 				return float64(b.End)
 			}
 		}

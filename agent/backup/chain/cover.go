@@ -31,7 +31,9 @@ type Query struct {
 }
 
 func (q Query) selects(t layoutTable) bool {
-	return (q.Keyspace == "" || q.Keyspace == t.Keyspace) && (q.Table == "" || q.Table == t.Name)
+	keyspaceMatches := q.Keyspace == "" || q.Keyspace == t.Keyspace
+	nameMatches := q.Table == "" || q.Table == t.Name
+	return keyspaceMatches && nameMatches
 }
 
 // foundIn reports whether the table or keyspace that q names exists in l.
@@ -341,7 +343,10 @@ func (c *Catalog) newest(ctx context.Context, q Query) (n newestCut, _ error) {
 			return n, nil
 		}
 		n.laterCause = gap.Error()
-		if x != nil && (newestWhy == "" || (!found && q.foundIn(x.layout))) {
+		if x == nil {
+			continue
+		}
+		if newestWhy == "" || (!found && q.foundIn(x.layout)) {
 			newestWhy, found = n.laterCause, q.foundIn(x.layout)
 		}
 	}

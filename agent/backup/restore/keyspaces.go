@@ -20,8 +20,8 @@ import (
 // with their new names, IDs and replication.
 func (r *request) keyspaces(backup, live *meta.State, m mask) (out []*schema.Keyspace, warnings []string, err error) {
 	for _, from := range backup.Schema.Sorted() {
-		if meta.IsSystemKeyspace(from.Name) || slices.Contains(r.Skipped, from.Name) ||
-			(r.Asked.Keyspace != "" && r.Asked.Keyspace != from.Name) {
+		isAsked := r.Asked.Keyspace == "" || r.Asked.Keyspace == from.Name
+		if meta.IsSystemKeyspace(from.Name) || slices.Contains(r.Skipped, from.Name) || !isAsked {
 			continue
 		}
 
@@ -81,8 +81,9 @@ func (r *request) selected(all *schema.Schema, from *schema.Keyspace) *schema.Ke
 		if t.View != nil {
 			t = all.Table(t.View.Base)
 		}
-		return (r.Asked.Table != "" && t.Name != r.Asked.Table) ||
-			(r.Sample != nil && !slices.Contains(r.Sample.Tables, t.ID))
+		isAsked := r.Asked.Table == "" || t.Name == r.Asked.Table
+		isSampled := r.Sample == nil || slices.Contains(r.Sample.Tables, t.ID)
+		return !isAsked || !isSampled
 	})
 
 	t := ks.Tables[r.Asked.Table]

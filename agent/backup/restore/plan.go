@@ -143,9 +143,10 @@ func (r *Restorer) findPoint(ctx context.Context, s *meta.State, d *draft) (err 
 		planned[t.Keyspace] = true
 	}
 	for _, t := range stagedTables(src.state.Schema.Keyspaces) {
-		if !planned[t.Keyspace] && !meta.IsSystemKeyspace(t.Keyspace) &&
-			(q.Keyspace == "" || q.Keyspace == t.Keyspace) {
-			planned[t.Keyspace], d.Skipped = true, append(d.Skipped, t.Keyspace)
+		isAsked := q.Keyspace == "" || q.Keyspace == t.Keyspace
+		if !planned[t.Keyspace] && !meta.IsSystemKeyspace(t.Keyspace) && isAsked {
+			planned[t.Keyspace] = true
+			d.Skipped = append(d.Skipped, t.Keyspace)
 		}
 	}
 	return nil

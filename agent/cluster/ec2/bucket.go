@@ -53,7 +53,8 @@ func readEntry(ctx context.Context, aws Cloud, cluster string) (e entry, o cloud
 		return e, o, err
 	}
 	// The parser's error is left out, because it may quote the token.
-	if json.Unmarshal(o.Data, &e) != nil || e.Version != entryVersion || (!e.isOpen() && e.Instance == "") {
+	parsed := json.Unmarshal(o.Data, &e) == nil && e.Version == entryVersion
+	if !parsed || (!e.isOpen() && e.Instance == "") {
 		return e, o, fmt.Errorf("cannot parse %s in the bucket; it is corrupt, or from a newer release",
 			entryKey(cluster))
 	}

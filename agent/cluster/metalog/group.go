@@ -62,7 +62,8 @@ const (
 func (lo *loop) followGroup() {
 	s := lo.l.State()
 	want := len(s.Voters) > 1 && s.IsVoter(lo.l.self)
-	mustLeave := lo.group != nil && (!want || lo.group.id != s.Group || lo.abstains)
+	mayVote := want && !lo.abstains
+	mustLeave := lo.group != nil && (!mayVote || lo.group.id != s.Group)
 	if mustLeave {
 		lo.group.close()
 		lo.group = nil

@@ -74,7 +74,7 @@ func raftName(group meta.GroupID) string { return raftPrefix + hex.EncodeToStrin
 // every voter, so the group needs no bootstrap step.
 func (l *Log) openRaft(group meta.GroupID) (*raftFile, *raft.MemoryStorage, error) {
 	f := &raftFile{l: l, name: raftName(group), group: group}
-	all := raftRecord{Base: newRaftSnapshot(1, 1, point{})}
+	all := raftRecord{Base: newRaftSnapshot(1 /* index */, 1 /* term */, point{})}
 	b, err := vfs.ReadFile(l.fs, l.path(f.name), logSizeMax)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -119,7 +119,7 @@ func (f *raftFile) reopen() error {
 // replay merges the records of a file.
 func (f *raftFile) replay(b []byte, all *raftRecord) (torn bool, err error) {
 	if !bytes.Equal(b[:min(len(b), raftHeaderSize)], raftHeader(f.group)) {
-		return false, f.l.corrupt(f.name, 0, "not a raft log of version %d for this set of voters", raftVersion)
+		return false, f.l.corrupt(f.name, 0 /* offset */, "not a raft log of version %d for this set of voters", raftVersion)
 	}
 
 	f.bytes = len(b)
@@ -208,7 +208,7 @@ func (f *raftFile) save(r *raftRecord) error {
 
 // rewrite atomically replaces the file by one that holds only r.
 func (f *raftFile) rewrite(r *raftRecord) error {
-	b := appendFrame(raftHeader(f.group), 1, r.append(nil))
+	b := appendFrame(raftHeader(f.group), 1 /* number */, r.append(nil))
 	if err := vfs.WriteFile(f.l.fs, f.l.path(f.name), b); err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}

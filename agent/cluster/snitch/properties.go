@@ -74,9 +74,7 @@ func (p *properties) parse(data []byte) error {
 			i++
 			text = text[:len(text)-1] + strings.TrimLeft(lines[i], blanks)
 		}
-		if n := strings.IndexFunc(text, func(r rune) bool {
-			return r >= 0x7f || (r < ' ' && r != '\t' && r != '\f')
-		}); n >= 0 {
+		if strings.ContainsFunc(text, needsEscape) {
 			return p.errorAt(at, "%q contains non-ASCII or control characters; escape them as \\uXXXX", text)
 		}
 
@@ -106,7 +104,16 @@ func (p *properties) parse(data []byte) error {
 	return nil
 }
 
-const blanks = " \t\f"
+const (
+	blanks      = " \t\f"
+	asciiDelete = 0x7f // the first character after the printable ones
+)
+
+// needsEscape reports whether r is a non-ASCII character, or a control character other than a blank.
+func needsEscape(r rune) bool {
+	isControl := r < ' ' && r != '\t' && r != '\f'
+	return isControl || r >= asciiDelete
+}
 
 // continued reports whether a line ends with a backslash that is not escaped.
 func continued(line string) bool {
@@ -141,7 +148,8 @@ func unescape(s string) (string, error) {
 			out.WriteByte(s[i])
 			continue
 		}
-		if i++; i == len(s) {
+		i++
+		if i == len(s) {
 			break // Java drops a trailing backslash
 		}
 		switch s[i] {
@@ -154,7 +162,7 @@ func unescape(s string) (string, error) {
 		case 'f':
 			out.WriteByte('\f')
 		case 'u':
-			n, err := strconv.ParseUint(s[i+1:min(i+5, len(s))], 16, 16)
+			n, err := strconv.ParseUint(s[i+1:min(i+5, len(s))], 16 /* base */, 16 /* bitSize */)
 			if err != nil || i+5 > len(s) {
 				return "", fmt.Errorf(`%q: \u must be followed by four hexadecimal digits`, s)
 			}

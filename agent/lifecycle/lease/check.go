@@ -399,7 +399,8 @@ func (d *decision) checkHints(
 		for _, host := range c.HintsFor {
 			target, serves := serving[host]
 			isCutOff := slices.Contains(c.SeesDown, host) || slices.Contains(c.CannotReach, host)
-			if serves && !isCutOff && (isFellow[target] || losesHints) {
+			isDeliverable := serves && !isCutOff
+			if isDeliverable && (isFellow[target] || losesHints) {
 				return obstacle(report.OutlookWait, "%s has hints for %s (see ctl listpendinghints)",
 					d.address(holder.HostID), d.address(target))
 			}

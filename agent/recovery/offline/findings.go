@@ -103,10 +103,11 @@ func (r *recovery) inspectDirectories(f *findings) error {
 		f.lostFirstDir = opts.DataDir
 	}
 	for _, p := range problems {
+		ownerFits := f.lostFirstDir == "" || f.host == helenus.HostID{} || f.host == p.Owner
 		switch {
 		case p.Owner == helenus.HostID{}:
 			f.missing = append(f.missing, p)
-		case f.isNew() && (f.lostFirstDir == "" || f.host == helenus.HostID{} || f.host == p.Owner):
+		case f.isNew() && ownerFits:
 			f.lostFirstDir = opts.DataDir
 			f.host = p.Owner
 		default:

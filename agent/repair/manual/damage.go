@@ -29,7 +29,8 @@ func (a *Admin) runAroundDamage(
 			continue
 		}
 
-		if tries++; tries < sessionTriesMax && ctx.Err() == nil {
+		tries++
+		if tries < sessionTriesMax && ctx.Err() == nil {
 			if intact, why := a.withoutDamage(ctx, s); why != nil {
 				left = append(left, intact...)
 				damage = why

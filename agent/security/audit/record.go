@@ -44,7 +44,8 @@ const (
 
 // unauthenticated reports whether the record was caused by a party that has not proved who it is.
 func (r *Record) unauthenticated() bool {
-	return r.Type == LoginError || r.Type == PeerRefused || (r.Type == AdminRefused && r.User == "")
+	isAnonymousAdmin := r.Type == AdminRefused && r.User == ""
+	return r.Type == LoginError || r.Type == PeerRefused || isAnonymousAdmin
 }
 
 // role returns whose allowance pays for the record. All unauthenticated parties share one.

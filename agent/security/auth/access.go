@@ -35,7 +35,8 @@ func (g *Guard) Access(r *Rights, from netip.Addr) error {
 		!slices.Contains(r.datacenters, string(a.Datacenter)) {
 		return helenus.Errorf(helenus.CodeUnauthorized, "You do not have access to this datacenter (%s)", a.Datacenter)
 	}
-	if a.Groups == IgnoreGroups || len(r.groups) == 0 || (r.superuser && !a.Superusers) {
+	isExempt := r.superuser && !a.Superusers
+	if a.Groups == IgnoreGroups || len(r.groups) == 0 || isExempt {
 		return nil
 	}
 	if slices.ContainsFunc(r.roles.GroupsOf(from),

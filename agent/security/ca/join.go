@@ -163,7 +163,8 @@ func Join(ctx context.Context, a Applicant, address string, token Token) (Joined
 // another node from which to fetch the rest. Until the node has started, it must also name the same node to replace.
 func (s *saved) servesAs(fresh saved) bool {
 	known := func(k meta.NodeKey) bool { old := s.Security.Node(k.Host); return old != nil && old.TLS == k.TLS }
-	return known(*fresh.Security.Node(fresh.Host)) && (len(s.Seeds) == 0 || s.Replace == fresh.Replace) &&
+	replacesSame := len(s.Seeds) == 0 || s.Replace == fresh.Replace
+	return known(*fresh.Security.Node(fresh.Host)) && replacesSame &&
 		slices.ContainsFunc(fresh.Security.Nodes, func(k meta.NodeKey) bool { return k.Host != fresh.Host && known(k) })
 }
 

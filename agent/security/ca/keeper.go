@@ -213,7 +213,8 @@ func (keeper *Keeper) distributor(state *meta.State, s *meta.Security) helenus.H
 	holds := func(k meta.NodeKey) bool { return len(k.DataKey) > 0 && state.Node(k.Host) != nil }
 	lost := !slices.ContainsFunc(s.Nodes, holds)
 	for _, k := range s.Nodes {
-		if (holds(k) || (lost && state.Node(k.Host) != nil)) && keeper.opts.Members.Alive(k.Host) {
+		isCandidate := holds(k) || (lost && state.Node(k.Host) != nil)
+		if isCandidate && keeper.opts.Members.Alive(k.Host) {
 			return k.Host
 		}
 	}
