@@ -216,14 +216,19 @@ func (en *encoder) appendEnvelope(b []byte, e event, version string, now time.Ti
 	}
 	switch {
 	case m.after == nil:
-		b = append(append(append(b, `{"op":"d","before":`...), m.key...), `,"after":null`...)
+		b = append(b, `{"op":"d","before":`...)
+		b = append(b, m.key...)
+		b = append(b, `,"after":null`...)
 	case e.change == nil:
-		b = append(append(b, `{"op":"r","before":null,"after":`...), after...)
+		b = append(b, `{"op":"r","before":null,"after":`...)
+		b = append(b, after...)
 	default:
-		b = append(append(b, `{"op":"u","before":null,"after":`...), after...)
+		b = append(b, `{"op":"u","before":null,"after":`...)
+		b = append(b, after...)
 	}
 	if !en.withSchema {
-		b = append(append(b, `,"key":`...), m.key...)
+		b = append(b, `,"key":`...)
+		b = append(b, m.key...)
 	}
 	b = append(b, `,"change":`...)
 	switch {
@@ -251,7 +256,9 @@ func (en *encoder) appendSource(b []byte, e event, version string) []byte {
 	b = strconv.AppendInt(append(b, `,"lane":`...), int64(en.lane.Lane), 10)
 	b = strconv.AppendInt(append(b, `,"slot":`...), int64(e.image.slot), 10)
 	if at := e.image.position; at != nil {
-		b = append(append(append(b, `,"position":"`...), at...), '"')
+		b = append(b, `,"position":"`...)
+		b = append(b, at...)
+		b = append(b, '"')
 	}
 	b = types.AppendJSONString(append(b, `,"version":`...), version)
 
@@ -279,11 +286,13 @@ func appendQuoted(b, text []byte) []byte {
 	from := 0
 	for i, c := range text {
 		if c == '"' || c == '\\' {
-			b = append(append(b, text[from:i]...), '\\')
+			b = append(b, text[from:i]...)
+			b = append(b, '\\')
 			from = i
 		}
 	}
-	return append(append(b, text[from:]...), '"')
+	b = append(b, text[from:]...)
+	return append(b, '"')
 }
 
 // withSchema returns a copy of a payload, together with its schema unless that is nil.

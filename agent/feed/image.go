@@ -286,7 +286,8 @@ func expiryOf(columns []*schema.Column, live []row.Cell, marker row.Liveness, no
 
 	b = append(b, '}')
 	if len(fields) > len(noFields) {
-		b = append(append(b, fields...), '}')
+		b = append(b, fields...)
+		b = append(b, '}')
 	}
 	return append(b, '}')
 }

@@ -28,7 +28,8 @@ type about struct {
 
 func (a *about) appendTo(dst []byte) []byte {
 	dst = types.AppendUnsignedVInt(types.AppendUnsignedVInt(dst, uint64(a.Epoch)), uint64(a.Now))
-	return append(append(dst, a.ID[:]...), a.Table[:]...)
+	dst = append(dst, a.ID[:]...)
+	return append(dst, a.Table[:]...)
 }
 
 func (a *about) read(r *field.Reader) {

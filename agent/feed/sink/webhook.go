@@ -81,7 +81,8 @@ func (w *webhook) post(ctx context.Context, events []Event) (status int, _ error
 	}
 	body := append(make([]byte, 0, size), '[')
 	for _, e := range events {
-		body = append(append(body, e.Value...), ',')
+		body = append(body, e.Value...)
+		body = append(body, ',')
 	}
 	body = append(bytes.TrimSuffix(body, []byte{','}), ']')
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, w.address, bytes.NewReader(body))

@@ -61,10 +61,13 @@ func (r *Record) role() string {
 func (r *Record) appendJSON(b []byte, host string) []byte {
 	info := r.Type.info()
 	b = appendHead(b, r.Time, host)
-	b = append(append(b, `","type":"`...), info.name...)
-	b = append(append(b, `","category":"`...), info.category...)
+	b = append(b, `","type":"`...)
+	b = append(b, info.name...)
+	b = append(b, `","category":"`...)
+	b = append(b, info.category...)
 	if r.Type != recordsDropped {
-		b = append(append(b, `","interface":"`...), r.Interface.String()...)
+		b = append(b, `","interface":"`...)
+		b = append(b, r.Interface.String()...)
 	}
 	b = append(b, '"')
 
@@ -97,7 +100,8 @@ func (r *Record) appendJSON(b []byte, host string) []byte {
 // appendHead starts a line. It leaves the quotes of the host open.
 func appendHead(b []byte, t time.Time, host string) []byte {
 	b = appendTime(append(b, `{"timestamp":"`...), t)
-	return append(append(b, `","v":`+formatVersion+`,"host":"`...), host...)
+	b = append(b, `","v":`+formatVersion+`,"host":"`...)
+	return append(b, host...)
 }
 
 func appendSource(b []byte, source netip.AddrPort) []byte {

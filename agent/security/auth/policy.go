@@ -112,7 +112,8 @@ func (p *Policy) violations(password string, place int) (out []string) {
 		}
 	}
 	if matches := len(kinds) - len(lacking); matches <= p.Characteristics[place] {
-		out = append(append(out, lacking...),
+		out = append(out, lacking...)
+		out = append(out,
 			fmt.Sprintf("Password matches %d of %d character rules, but %d are required.", matches, len(kinds),
 				p.Characteristics[place]+1))
 	}

@@ -86,10 +86,12 @@ func (r *Rights) MayTable(p meta.Permissions, keyspace, table string) bool {
 		return true
 	}
 	var room [512]byte
-	name := append(append(room[:0], meta.AllKeyspaces...), '/')
+	name := append(room[:0], meta.AllKeyspaces...)
+	name = append(name, '/')
 	name = append(name, keyspace...)
 	upToKeyspace := len(name)
-	name = append(append(name, '/'), table...)
+	name = append(name, '/')
+	name = append(name, table...)
 	if r.granted[string(name)]&p != 0 || r.granted[string(name[:upToKeyspace])]&p != 0 {
 		return true
 	}
