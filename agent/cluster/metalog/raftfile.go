@@ -90,11 +90,10 @@ func (l *Log) openRaft(group meta.GroupID) (*raftFile, *raft.MemoryStorage, erro
 		return nil, nil, err
 	}
 	if torn {
-		err = f.rewrite(&all)
-	} else {
-		err = f.reopen()
-	}
-	if err != nil {
+		if err := f.rewrite(&all); err != nil {
+			return nil, nil, err
+		}
+	} else if err := f.reopen(); err != nil {
 		return nil, nil, fmt.Errorf("cluster: %w", err)
 	}
 	return f, memoryOf(&all, len(l.State().Voters)), nil
