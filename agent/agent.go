@@ -45,7 +45,7 @@ import (
 
 // Agent is a node.
 type Agent struct {
-	r           *platform.Resources
+	resources   *platform.Resources
 	cluster     *cluster.Cluster
 	data        *dataPath
 	clients     *clientPath
@@ -63,7 +63,7 @@ func New(cfg config.Config, env platform.Env) (*Agent, error) {
 	if err != nil {
 		return nil, fmt.Errorf("agent: %w", err)
 	}
-	a := &Agent{r: r}
+	a := &Agent{resources: r}
 	if err := a.assemble(); err != nil {
 		return nil, errors.Join(fmt.Errorf("agent: %w", withRemedyIfNeeded(err)), a.Close())
 	}
@@ -80,7 +80,7 @@ func Check(cfg config.Config, env platform.Env) error {
 }
 
 // Close releases what New opened. Run must have returned.
-func (a *Agent) Close() error { return a.opened.close(a.r) }
+func (a *Agent) Close() error { return a.opened.close(a.resources) }
 
 // Run joins the cluster and serves peers and operators, and clients once this node is a member. It returns after ctx
 // is done, an operator has stopped the node, or a subsystem has failed.
@@ -92,7 +92,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	a.r.Events.Started(a.cluster.Node.Broadcast, a.r.Build)
+	a.resources.Events.Started(a.cluster.Node.Broadcast, a.resources.Build)
 	// The background tasks outlive ctx, because draining clients depend on them.
 	back, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
@@ -124,7 +124,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	a.data.coord.Close()
 	stopHints() // must come last, because the calls that were just cancelled have stored hints
 	err = errors.Join(append(errs, <-hinted)...)
-	a.r.Events.Stopped(a.cluster.Node.Broadcast, err)
+	a.resources.Events.Stopped(a.cluster.Node.Broadcast, err)
 	a.admin.SaveHistory()
 	return withRemedyIfNeeded(err)
 }
@@ -154,7 +154,7 @@ func (a *Agent) serve(ctx context.Context) error {
 	case <-ctx.Done():
 		return nil
 	}
-	if err := offline.NoteJoined(a.r); err != nil {
+	if err := offline.NoteJoined(a.resources); err != nil {
 		return fmt.Errorf("agent: end the rejoin: %w", err)
 	}
 
@@ -172,7 +172,7 @@ func (a *Agent) serve(ctx context.Context) error {
 		return nil
 	}
 	member, stop := a.clients.service.WhileMember(ctx)
-	made := security.MakeFirstRole(member, a.r, a.clients.auth, a.data.catalog)
+	made := security.MakeFirstRole(member, a.resources, a.clients.auth, a.data.catalog)
 	a.data.jobs.Resume()
 	defer func() { stop(); <-made }()
 	err := a.clients.service.Serve(member, a.maintenance.health)
@@ -191,7 +191,7 @@ func (a *Agent) tick(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case err := <-a.r.ExitRequested():
+		case err := <-a.resources.ExitRequested():
 			return err
 		case <-ticker.C:
 		}
@@ -200,7 +200,7 @@ func (a *Agent) tick(ctx context.Context) error {
 		a.clients.statements.Tick()
 		a.admin.Tick()
 		if err := a.data.compactions.Save(); err != nil {
-			a.r.Log.Warn("cannot save the compaction history", "error", err)
+			a.resources.Log.Warn("cannot save the compaction history", "error", err)
 		}
 	}
 }
@@ -213,7 +213,7 @@ func (a *Agent) ThriftAddress() string { return a.clients.service.ThriftAddress(
 
 // Ready reports whether the node serves clients or, with start_native_transport: false, could serve them.
 func (a *Agent) Ready() bool {
-	return a.Address() != "" || (!a.r.Config.StartNative && a.clients.service.Mode() == report.Serving)
+	return a.Address() != "" || (!a.resources.Config.StartNative && a.clients.service.Mode() == report.Serving)
 }
 
 // HostID returns this node's host ID, which it has even before it is a member.
@@ -234,7 +234,7 @@ func (a *Agent) Commit(ctx context.Context, c meta.Change) (*meta.State, error) 
 func (a *Agent) Mover() *movement.Mover { return a.maintenance.mover }
 
 // Events returns this node's list of cluster events, which the console shows.
-func (a *Agent) Events() *history.Events { return a.r.Events }
+func (a *Agent) Events() *history.Events { return a.resources.Events }
 
 // IsRemoved reports whether a node has exited because it is no longer a member of its cluster.
 func IsRemoved(err error) bool { return errors.Is(err, metalog.ErrRemoved) }

@@ -191,7 +191,7 @@ func (r *running) ask(path, body string) (int, string) {
 	}
 	if r.clients.auth != nil {
 		req.RemoteAddr = "127.0.0.1:1"
-		req.SetBasicAuth(auth.InitialSuperuser, firstPassword(r.t, r.r.Env.FS))
+		req.SetBasicAuth(auth.InitialSuperuser, firstPassword(r.t, r.resources.Env.FS))
 	}
 	w := httptest.NewRecorder()
 	r.admin.API.ServeHTTP(w, req)
@@ -228,7 +228,7 @@ func TestConfirmedRestoreForgetsFeedCursors(t *testing.T) {
 	disk := vfstest.NewMem()
 	r := start(t, disk)
 	r.stop()
-	file := feedCursorFile(r.r)
+	file := feedCursorFile(r.resources)
 	if err := vfs.WriteFile(disk, file, []byte("cursors")); err != nil {
 		t.Fatal(err)
 	}
@@ -237,11 +237,11 @@ func TestConfirmedRestoreForgetsFeedCursors(t *testing.T) {
 		t.Fatalf("an ordinary start has removed the cursors: %v", err)
 	}
 
-	env := r.r.Env
+	env := r.resources.Env
 	env.FS = disk
 	if err := Recover(
 		t.Context(),
-		r.r.Config,
+		r.resources.Config,
 		env,
 		offline.Request{Action: offline.Restored, Out: io.Discard},
 	); err != nil {
@@ -256,14 +256,14 @@ func TestConfirmedRestoreForgetsFeedCursors(t *testing.T) {
 func TestOneAgentPerDisk(t *testing.T) {
 	disk := vfstest.NewMem()
 	r := start(t, disk)
-	if _, err := New(r.r.Config, r.r.Env); err == nil || !strings.Contains(err.Error(), "locked") {
+	if _, err := New(r.resources.Config, r.resources.Env); err == nil || !strings.Contains(err.Error(), "locked") {
 		t.Fatalf("a second agent: %v", err)
 	}
 	r.cql(keyspaceKS)
 	r.stop()
-	cfg := r.r.Config
+	cfg := r.resources.Config
 	cfg.Partitioner = "RandomPartitioner"
-	if _, err := New(cfg, r.r.Env); err == nil || !strings.Contains(err.Error(), "artitioner") {
+	if _, err := New(cfg, r.resources.Env); err == nil || !strings.Contains(err.Error(), "artitioner") {
 		t.Fatalf("another partitioner: %v", err)
 	}
 	start(t, disk).wants("SELECT durable_writes FROM system_schema.keyspaces WHERE keyspace_name = 'ks'", "true\n")

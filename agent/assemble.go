@@ -25,7 +25,7 @@ import (
 // subsystems need each other, the earlier one names what it needs in an interface, and gets it through a method such as
 // Connect before the node runs.
 func (a *Agent) assemble() error {
-	r := a.r
+	r := a.resources
 	if err := offline.Configure(r); err != nil {
 		return err
 	}

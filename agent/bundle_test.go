@@ -58,8 +58,8 @@ func TestBundleHasNoSecrets(t *testing.T) {
 		t.Fatal(err)
 	}
 	<-failed
-	r.r.Panics.Report(assert.Caught("planted10"))
-	r.r.Env.Log.Error("a careless line", "error", fmt.Errorf("%s %s: %w", token, hash, invalid), "pem", pem)
+	r.resources.Panics.Report(assert.Caught("planted10"))
+	r.resources.Env.Log.Error("a careless line", "error", fmt.Errorf("%s %s: %w", token, hash, invalid), "pem", pem)
 	testagent.Eventually(t, "the log of the planted data", func() string {
 		for _, want := range []string{"key=planted5", "planted7", hex.EncodeToString([]byte("planted9")), "planted10"} {
 			if !strings.Contains(log.String(), want) {

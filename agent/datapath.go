@@ -29,8 +29,8 @@ import (
 // dataPath has the subsystems below the query engine that serve reads and writes.
 type dataPath struct {
 	storage
-	r *platform.Resources
-	c *cluster.Cluster
+	resources *platform.Resources
+	cluster   *cluster.Cluster
 
 	tables  *system.Tables
 	replica *replica.Replica
@@ -50,7 +50,7 @@ const readQueueMax = 4096
 const hintSegmentBytesMax = 32 << 20
 
 func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *closers) (*dataPath, error) {
-	d, p := &dataPath{storage: s, r: r, c: c}, r.Partitioner
+	d, p := &dataPath{storage: s, resources: r, cluster: c}, r.Partitioner
 	self := c.ID()
 	log := r.Loggers.For(liveconfig.LogRing)
 	d.tables = system.NewTables(system.Env{States: c.Applied, Self: self, Generation: int32(c.Generation),
@@ -179,10 +179,10 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 
 // truncate executes a client's TRUNCATE.
 func (d *dataPath) truncate(t query.TruncateTable) error {
-	ctx, cancel := context.WithTimeout(context.Background(), d.r.Settings.Config().Timeouts.Truncate)
+	ctx, cancel := context.WithTimeout(context.Background(), d.resources.Settings.Config().Timeouts.Truncate)
 	defer cancel()
-	return d.coord.Truncate(ctx, d.c.Applied.State(), t.Table, func(ctx context.Context) (*meta.State, error) {
-		return d.catalog.Commit(ctx, meta.Truncate{Table: t.Table.FirstID(), Millis: d.c.Clock.Now().UnixMilli()})
+	return d.coord.Truncate(ctx, d.cluster.Applied.State(), t.Table, func(ctx context.Context) (*meta.State, error) {
+		return d.catalog.Commit(ctx, meta.Truncate{Table: t.Table.FirstID(), Millis: d.cluster.Clock.Now().UnixMilli()})
 	})
 }
 
@@ -204,7 +204,7 @@ func (d *dataPath) describe(
 func (d *dataPath) readCluster(level helenus.Consistency, command *row.Command, c replica.ReadOwner) {
 	d.coord.Read(&coord.Read{
 		Command:     command,
-		State:       d.c.Applied.State(),
+		State:       d.cluster.Applied.State(),
 		Consistency: level,
 		Done:        clusterRead{c},
 	})
@@ -217,7 +217,7 @@ type clusterRead struct{ replica.ReadOwner }
 func (c clusterRead) ReadDone(r *coord.Read) { c.ReadOwner.ReadDone(r.Err) }
 
 func (d *dataPath) viewOptions() views.Options {
-	r, c := d.r, d.c
+	r, c := d.resources, d.cluster
 	return views.Options{
 		Self:       c.ID(),
 		Replica:    d.replica,

@@ -65,8 +65,8 @@ func newFleet(
 // ec2Node implements ec2.Node.
 type ec2Node struct {
 	*platform.Resources
-	c *cluster.Cluster
-	d *dataPath
+	cluster *cluster.Cluster
+	data    *dataPath
 }
 
 // Drain implements ec2.Node.
@@ -80,11 +80,11 @@ const leaseOwner = "ec2"
 
 // Lease implements ec2.Node.
 func (n ec2Node) Lease(ctx context.Context, r report.MaintenanceRequest) error {
-	self := n.c.ID().String()
+	self := n.cluster.ID().String()
 	r.Members = []string{self}
 	r.Owner = leaseOwner
 	_, err := operation.BeginMaintenance.Ask(ctx, n.Operations,
-		report.LeaseRequest{Maintenance: r, Restarts: map[string]int64{self: n.c.Generation}})
+		report.LeaseRequest{Maintenance: r, Restarts: map[string]int64{self: n.cluster.Generation}})
 	return err
 }
 
@@ -101,9 +101,9 @@ func (n ec2Node) Decommission(ctx context.Context) error {
 		if !pause.For(ctx, time.Second) {
 			return ctx.Err()
 		}
-		j, err = n.d.jobs.Get(j.ID)
+		j, err = n.data.jobs.Get(j.ID)
 	}
-	if err == nil && n.c.Log.State().Node(n.c.ID()) != nil {
+	if err == nil && n.cluster.Log.State().Node(n.cluster.ID()) != nil {
 		return errors.New("decommission " + string(j.State) + ": " + j.Error)
 	}
 	return err

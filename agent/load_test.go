@@ -28,13 +28,13 @@ func TestLoad(t *testing.T) {
 		}
 		table := strings.Fields(string(definition))[2]
 		dir := fmt.Sprintf("%s/ks/%s-%032d/snapshots/s", s.dir, table, 1)
-		if err := cmp.Or(os.CopyFS(dir, os.DirFS(from)), s.r.Env.FS.MkdirAll("/"+name)); err != nil {
+		if err := cmp.Or(os.CopyFS(dir, os.DirFS(from)), s.resources.Env.FS.MkdirAll("/"+name)); err != nil {
 			t.Fatal(err)
 		}
 		files, _ := filepath.Glob(dir + "/*")
 		for _, file := range files {
 			data, err := os.ReadFile(file)
-			if err = cmp.Or(err, vfs.WriteFile(s.r.Env.FS, "/"+name+"/"+filepath.Base(file), data)); err != nil {
+			if err = cmp.Or(err, vfs.WriteFile(s.resources.Env.FS, "/"+name+"/"+filepath.Base(file), data)); err != nil {
 				t.Fatal(err)
 			}
 		}

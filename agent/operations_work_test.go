@@ -151,7 +151,7 @@ func TestSettingsWhileRunning(t *testing.T) {
 			t.Errorf("%s: %s", tt[0], got)
 		}
 	}
-	if got := r.data.r.Settings.Timeouts().Read; got != 7*time.Second {
+	if got := r.data.resources.Settings.Timeouts().Read; got != 7*time.Second {
 		t.Errorf("reads take %v", got)
 	}
 	old := client.Config{Version: proto.V4, Dial: portZero(nil).Dial}
@@ -241,9 +241,9 @@ func TestDisableAndEnableGossip(t *testing.T) {
 func TestSwitchIsRejectedDuringStartup(t *testing.T) {
 	r := start(t, vfstest.NewMem())
 	r.stop()
-	env := r.r.Env
+	env := r.resources.Env
 	env.Metrics = metrics.New()
-	a, err := New(r.r.Config, env)
+	a, err := New(r.resources.Config, env)
 	if err != nil {
 		t.Fatal(err)
 	}

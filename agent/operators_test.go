@@ -145,13 +145,13 @@ func (r *running) send(role, method, target, body string, headers ...string) *ht
 func (r *running) audited(wanted ...[]string) string {
 	r.t.Helper()
 	r.stop()
-	names, err := r.r.Env.FS.List("/data/audit.logs")
+	names, err := r.resources.Env.FS.List("/data/audit.logs")
 	if err != nil {
 		r.t.Fatal(err)
 	}
 	var all string
 	for _, name := range names {
-		text, err := vfs.ReadFile(r.r.Env.FS, "/data/audit.logs/"+name, 1<<24)
+		text, err := vfs.ReadFile(r.resources.Env.FS, "/data/audit.logs/"+name, 1<<24)
 		if err != nil {
 			r.t.Fatal(err)
 		}

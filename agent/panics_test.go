@@ -38,7 +38,7 @@ func TestPanicFailsOnlyItsRequest(t *testing.T) {
 		if !errors.As(err, &told) || !strings.Contains(told.Message, "internal error: a fault in") {
 			t.Errorf("%s: %v", text, err)
 		}
-		if n := r.r.Panics.Count(); n != uint64(i+1) {
+		if n := r.resources.Panics.Count(); n != uint64(i+1) {
 			t.Errorf("%s: %d panics were counted, want %d", text, n, i+1)
 		}
 	}

@@ -20,10 +20,10 @@ import (
 
 // checkRestart returns an error if this node would not start again. ctl rolling calls it before it stops the node.
 func (a *Agent) checkRestart(ctx context.Context, _ report.Empty) (report.RestartCheck, error) {
-	if a.r.CheckRestart == nil {
-		return report.RestartCheck{Build: a.r.Build}, nil
+	if a.resources.CheckRestart == nil {
+		return report.RestartCheck{Build: a.resources.Build}, nil
 	}
-	out, err := a.r.CheckRestart(ctx, a.State().Level)
+	out, err := a.resources.CheckRestart(ctx, a.State().Level)
 	if err == nil {
 		err = a.checkUnchanged(ctx)
 	}
@@ -43,14 +43,14 @@ func (a *Agent) previewRestart(ctx context.Context, _ report.Empty) (out report.
 		out.Error = "the details need the access level operate" // they can quote the configuration file
 	case err != nil:
 		out.Error = err.Error()
-	case next.Build != a.r.Build:
+	case next.Build != a.resources.Build:
 		out.Build = next.Build
 	}
-	if a.r.Reload == nil {
+	if a.resources.Reload == nil {
 		return out, nil
 	}
-	if loaded, err := a.r.Reload(); err == nil { // otherwise it is invalid, or meant for the installed build
-		out.Settings = pendingSettings(a.r.Origins, loaded.Origins, a.r.Settings.List())
+	if loaded, err := a.resources.Reload(); err == nil { // otherwise it is invalid, or meant for the installed build
+		out.Settings = pendingSettings(a.resources.Origins, loaded.Origins, a.resources.Settings.List())
 	}
 	return out, nil
 }
@@ -79,13 +79,13 @@ func pendingSettings(atStart, now []config.Origin, live []report.Setting) (names
 // checkUnchanged returns an error if the configuration file is valid by itself, but contradicts this node's data or
 // names a port that another process holds.
 func (a *Agent) checkUnchanged(ctx context.Context) error {
-	loaded, err := a.r.Reload()
+	loaded, err := a.resources.Reload()
 	if err != nil {
 		return nil //nolint:nilerr // the installed build has accepted the file, so it has settings that are new
 	}
 
 	cfg := loaded.Config
-	next, err := cluster.NewSnitch(&platform.Resources{Env: a.r.Env, Config: cfg})
+	next, err := cluster.NewSnitch(&platform.Resources{Env: a.resources.Env, Config: cfg})
 	if err != nil {
 		return err
 	}
@@ -96,9 +96,9 @@ func (a *Agent) checkUnchanged(ctx context.Context) error {
 		name      string
 		old, next any
 	}{
-		{"cluster_name", a.r.Config.ClusterName, cfg.ClusterName},
-		{"partitioner", a.r.Config.Partitioner, cfg.Partitioner},
-		{"num_tokens", a.r.Config.NumTokens, cfg.NumTokens},
+		{"cluster_name", a.resources.Config.ClusterName, cfg.ClusterName},
+		{"partitioner", a.resources.Config.Partitioner, cfg.Partitioner},
+		{"num_tokens", a.resources.Config.NumTokens, cfg.NumTokens},
 		{"the datacenter", a.cluster.Node.Datacenter, datacenter},
 		{"the rack", a.cluster.Node.Rack, rack},
 	} {
@@ -107,10 +107,10 @@ func (a *Agent) checkUnchanged(ctx context.Context) error {
 		}
 	}
 
-	if dir := cfg.DataDirectories[0]; dir != a.r.DataDir() &&
-		metalog.StoredHostID(a.r.FS, platform.MetadataDir(dir)) != a.cluster.ID() {
+	if dir := cfg.DataDirectories[0]; dir != a.resources.DataDir() &&
+		metalog.StoredHostID(a.resources.FS, platform.MetadataDir(dir)) != a.cluster.ID() {
 		errs = append(errs, fmt.Errorf("the first of data_file_directories cannot change from %s to %s, which does "+
-			"not have this node's metadata", a.r.DataDir(), dir))
+			"not have this node's metadata", a.resources.DataDir(), dir))
 	}
 
 	return errors.Join(append(errs, a.checkNewPorts(ctx, &cfg))...)
@@ -120,10 +120,10 @@ func (a *Agent) checkUnchanged(ctx context.Context) error {
 // after it has stopped.
 func (a *Agent) checkNewPorts(ctx context.Context, next *config.Config) error {
 	for _, l := range next.Listeners() {
-		if slices.ContainsFunc(a.r.Config.Listeners(), l.Collides) {
+		if slices.ContainsFunc(a.resources.Config.Listeners(), l.Collides) {
 			continue
 		}
-		ln, err := a.r.Net.Listen(ctx, l.String())
+		ln, err := a.resources.Net.Listen(ctx, l.String())
 		if err != nil {
 			return fmt.Errorf("cannot use %s %d: %w", l.PortSetting, l.Port, err)
 		}

@@ -24,11 +24,11 @@ func TestCheckNewPorts(t *testing.T) {
 	defer func() { _ = held.Close() }()
 	port := held.Addr().(*net.TCPAddr).Port
 	next := config.Config{RPCAddress: "127.0.0.1", NativePort: port}
-	a := &Agent{r: &platform.Resources{Env: platform.Env{Net: platform.RealNet()}}}
+	a := &Agent{resources: &platform.Resources{Env: platform.Env{Net: platform.RealNet()}}}
 	if a.checkNewPorts(t.Context(), &next) == nil {
 		t.Error("the port of another process was accepted")
 	}
-	a.r.Config = config.Config{AdminAddress: "localhost", AdminPort: port}
+	a.resources.Config = config.Config{AdminAddress: "localhost", AdminPort: port}
 	if err := a.checkNewPorts(t.Context(), &next); err != nil {
 		t.Errorf("the node's own port: %v", err)
 	}
@@ -37,7 +37,7 @@ func TestCheckNewPorts(t *testing.T) {
 // The doctor learns that a node could not restart, but only operators see the error, which can quote the configuration.
 func TestPreviewRestart(t *testing.T) {
 	a := start(t, vfstest.NewMem())
-	a.r.CheckRestart = func(context.Context, meta.Level) (report.RestartCheck, error) {
+	a.resources.CheckRestart = func(context.Context, meta.Level) (report.RestartCheck, error) {
 		return report.RestartCheck{}, errors.New("line 3: password: hunter2")
 	}
 	for level, wantsDetails := range map[operation.Level]bool{operation.View: false, operation.Operate: true} {

@@ -111,7 +111,7 @@ func TestDefaultCompactionPassesGuardrails(t *testing.T) {
 // The store's TestTablesShareFlushThreads checks what the limit does.
 func TestFlushWriters(t *testing.T) {
 	r := start(t, vfstest.NewMem(), "memtable_flush_writers=3")
-	if n := storeOptions(r.Agent.r, r.cluster.Member).FlushThreads; n != 3 {
+	if n := storeOptions(r.Agent.resources, r.cluster.Member).FlushThreads; n != 3 {
 		t.Errorf("the store has %d flush threads", n)
 	}
 }

@@ -21,10 +21,10 @@ func TestAttackerFloodsLogOfRoleChanges(t *testing.T) {
 	n.cql("GRANT ALL ON KEYSPACE ks TO ann", "CREATE ROLE bob", "GRANT SELECT ON ks.t TO bob")
 	wantText(t, errorOf(t, ann, "GRANT "+strings.Repeat("SELECT, ", 2050)+"SELECT ON ks.t TO bob"), noError)
 	wantText(t, errorOf(t, ann, "TRUNCATE /* secret */ ks.t"), noError)
-	if log := auditFiles(t, n.r.Env.FS, "roles"); len(log) > 2<<10 {
+	if log := auditFiles(t, n.resources.Env.FS, "roles"); len(log) > 2<<10 {
 		t.Errorf("repeated permissions were recorded: %d bytes", len(log))
 	}
-	if log := auditFiles(t, n.r.Env.FS, "drops"); !bytes.Contains(log, []byte(`"user":"ann"`)) ||
+	if log := auditFiles(t, n.resources.Env.FS, "drops"); !bytes.Contains(log, []byte(`"user":"ann"`)) ||
 		bytes.Contains(log, []byte("secret")) {
 		t.Errorf("the log of drops is %s", log)
 	}
@@ -44,7 +44,7 @@ func TestAttackerFloodsLogOfRoleChanges(t *testing.T) {
 		wantText(t, errorOf(t, ann, c[0]), c[1])
 	}
 	n.cql("GRANT MODIFY ON ks.t TO bob", "DROP TABLE ks.t")
-	if log := auditFiles(t, n.r.Env.FS, "drops"); !bytes.Contains(log, []byte("DROP TABLE ks.t")) {
+	if log := auditFiles(t, n.resources.Env.FS, "drops"); !bytes.Contains(log, []byte("DROP TABLE ks.t")) {
 		t.Error("DROP TABLE was not recorded")
 	}
 }
@@ -60,7 +60,7 @@ func TestAttackerFloodsLogConcurrently(t *testing.T) {
 		all.Go(func() { _ = errorOf(t, ann, text) }) // most are refused
 	}
 	all.Wait()
-	if size := len(auditFiles(t, n.r.Env.FS, "drops")); size == 0 || size > logBytes*6/10 {
+	if size := len(auditFiles(t, n.resources.Env.FS, "drops")); size == 0 || size > logBytes*6/10 {
 		t.Errorf("one role has written %d bytes to a log of %d", size, logBytes)
 	}
 }

@@ -64,7 +64,7 @@ func openStorage(r *platform.Resources, c *cluster.Member, opts store.Options, o
 
 	s.compactions = tableops.OpenHistory(r.PlainFS, r.DataDir()+"/compactions.history",
 		r.Loggers.For(liveconfig.LogCompaction))
-	s.events = &storeEvents{r: r, self: c.Node.Broadcast, jobs: s.jobs, compactions: s.compactions,
+	s.events = &storeEvents{resources: r, self: c.Node.Broadcast, jobs: s.jobs, compactions: s.compactions,
 		damage: recovery.NewSignal()}
 
 	state := c.Log.State()
@@ -166,7 +166,7 @@ func columnIndexBytes(cfg *config.Config) int { return max(1, int(cfg.ColumnInde
 
 // storeEvents implements store.Listener.
 type storeEvents struct {
-	r           *platform.Resources
+	resources   *platform.Resources
 	self        helenus.Endpoint
 	damage      *recovery.Signal
 	jobs        *job.Runner
@@ -191,29 +191,29 @@ func (e *storeEvents) Unlogged(t *schema.Table, ranges []token.Range) {
 
 // HealthChanged implements store.Listener.
 func (e *storeEvents) HealthChanged() {
-	e.r.Trouble.Raise()
+	e.resources.Trouble.Raise()
 	e.damage.Raise()
 }
 
 // Healed implements store.Listener.
 func (e *storeEvents) Healed(t *schema.Table, how store.Remedy) {
-	e.r.Events.Healed(e.self, t.QualifiedName(), how == store.Refetched)
+	e.resources.Events.Healed(e.self, t.QualifiedName(), how == store.Refetched)
 }
 
 // Compacted implements store.Listener.
 func (e *storeEvents) Compacted(c store.Compacted) { e.compactions.Add(c) }
 
 // CompactionBacklog implements store.Listener.
-func (e *storeEvents) CompactionBacklog(waiting int) { e.r.Settings.PaceCompaction(waiting) }
+func (e *storeEvents) CompactionBacklog(waiting int) { e.resources.Settings.PaceCompaction(waiting) }
 
 // PartitionWritten implements store.Listener.
 func (e *storeEvents) PartitionWritten(p sstable.WrittenPartition) {
-	health.CheckPartition(p, e.r.Settings.Config(), e.r.Log)
+	health.CheckPartition(p, e.resources.Settings.Config(), e.resources.Log)
 }
 
 // HeavyRead implements store.Listener.
 func (e *storeEvents) HeavyRead(c *row.Command, read store.HeavyRead, suppressed int) {
-	health.LogHeavyRead(c, read, suppressed, e.r.Log)
+	health.LogHeavyRead(c, read, suppressed, e.resources.Log)
 }
 
 // Indexing implements store.Listener.

@@ -87,7 +87,7 @@ func TestThriftRecordedCalls(t *testing.T) {
 			n.ask("/flush", "{}")
 		case 2000:
 			n.stop()
-			n = start(t, n.r.Env.FS, withThrift)
+			n = start(t, n.resources.Env.FS, withThrift)
 			c = n.thriftClient()
 		}
 	}
@@ -309,7 +309,7 @@ func TestAttackerWithThriftRole(t *testing.T) {
 	wantText(t, c.Call(nil, "login", nil, make([]bool, 15_000)), "at most 16 credentials")
 
 	// A second login must not keep the rights of the first.
-	wantText(t, c.Login("cassandra", firstPassword(t, n.r.Env.FS)), noError)
+	wantText(t, c.Login("cassandra", firstPassword(t, n.resources.Env.FS)), noError)
 	wantText(t, insertColumn(c, "f", "k", "v", "secret", 1), noError)
 	wantText(t, c.Login("ann", "wrong secret"), "exception 1", "incorrect")
 	wantText(t, readRow(c, "f", false), "You have not logged in")
@@ -329,7 +329,7 @@ func TestAttackerWithThriftRole(t *testing.T) {
 	n.set("column_value_size_fail_threshold", "4B")
 	wantText(t, insertColumn(c, "f", "k", "v", "secret", 1), "Guardrail column_value_size")
 
-	r := &auditReader{running: n, disk: n.r.Env.FS, seen: map[string]int{}}
+	r := &auditReader{running: n, disk: n.resources.Env.FS, seen: map[string]int{}}
 	log := r.show(t, "audit") + r.show(t, "refusals") + r.show(t, "unauthenticated")
 	wantText(t, log, "UPDATE | cassandra | ks/f | Thrift insert", "SELECT | ann | ks/f | Thrift get_slice",
 		"UNAUTHORIZED_ATTEMPT | ann | ks/f | Thrift cas", "LOGIN_ERROR")
@@ -383,7 +383,7 @@ func TestAttackerWithThriftFrames(t *testing.T) {
 		wantText(t, c.Receive(nil), want)
 		wantText(t, insertColumn(good, "Dynamic", "k", want, strings.Repeat("x", 300<<10), 1), noError)
 	}
-	for size := n.r.Config.MutationBytesMax; size > -2<<20; size -= 100 << 10 {
+	for size := n.resources.Config.MutationBytesMax; size > -2<<20; size -= 100 << 10 {
 		wantText(t, insertColumn(good, "Dynamic", "k", fmt.Sprint(size), strings.Repeat("x", 200<<10), 1), noError)
 	}
 	wantText(t, readRow(good, "Dynamic", false), "The result is larger than the limit")

@@ -43,7 +43,7 @@ func TestSystemViews(t *testing.T) {
 
 // metric returns the value of a metric, formatted as cql formats it.
 func (r *running) metric(name, label string) (text string) {
-	for _, f := range r.r.Env.Metrics.Metrics() {
+	for _, f := range r.resources.Env.Metrics.Metrics() {
 		if f.Name == name {
 			f.Read(func(v metrics.Value) {
 				if v.Labels[0] == label {
@@ -74,7 +74,7 @@ func TestMetricsMatchSystemViews(t *testing.T) {
 		"request_errors": 1,
 		"connections":    1, "flushes": 1, "load": 100, "commit_log_syncs": 1, "cache_requests": 1,
 		"pool_completed": 1} {
-		if got, err := r.r.Env.Metrics.Number(name); err != nil || got < least {
+		if got, err := r.resources.Env.Metrics.Number(name); err != nil || got < least {
 			t.Errorf("%s: %v, %v; want at least %v", name, got, err, least)
 		}
 	}

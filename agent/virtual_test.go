@@ -56,7 +56,7 @@ func TestBatchMetricsAndLogs(t *testing.T) {
 	n.wants(sizes+"'partitions_per_unlogged_batch'", "2 2.0\n")
 	n.wants(sizes+"'partitions_per_logged_batch'", "null null\n")
 
-	n.r.Env.Log.Error("planted", "table", "ks.t", "error", "a secret")
+	n.resources.Env.Log.Error("planted", "table", "ks.t", "error", "a secret")
 	n.wants("SELECT message FROM system_views.system_logs WHERE level = 'ERROR' ALLOW FILTERING",
 		"'planted table=ks.t'\n")
 }

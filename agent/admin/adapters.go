@@ -24,15 +24,15 @@ import (
 
 // repairHost implements schedule.Host.
 type repairHost struct {
-	s        Subsystems
-	settings *liveconfig.Settings
-	tables   *tableops.Admin
-	manual   *manual.Admin
+	subsystems Subsystems
+	settings   *liveconfig.Settings
+	tables     *tableops.Admin
+	manual     *manual.Admin
 }
 
 // Repair implements schedule.Host.
 func (h *repairHost) Repair(ctx context.Context, w schedule.Work) error {
-	_, err := h.s.Repairs.Run(ctx, repair.Session{Tables: w.Tables, Ranges: w.Ranges, Replicas: w.Replicas,
+	_, err := h.subsystems.Repairs.Run(ctx, repair.Session{Tables: w.Tables, Ranges: w.Ranges, Replicas: w.Replicas,
 		Announced: repair.Announced{ID: w.Repair, Epoch: w.Epoch}, Limit: w.Limit})
 	if wire.KindOf(err) == wire.Unreachable {
 		return fmt.Errorf("%w: %w", schedule.ErrUnreachable, err)
@@ -44,13 +44,13 @@ func (h *repairHost) Repair(ctx context.Context, w schedule.Work) error {
 func (h *repairHost) Runs() []report.RepairRun { return h.manual.Runs() }
 
 // Note implements schedule.Host.
-func (h *repairHost) Note(id meta.RepairID, runs bool) { h.s.Repairs.Note(id, runs) }
+func (h *repairHost) Note(id meta.RepairID, runs bool) { h.subsystems.Repairs.Note(id, runs) }
 
 // LongestRequest implements schedule.Host.
 func (h *repairHost) LongestRequest() time.Duration { return h.settings.LongestRequest() }
 
 // CheckLoad implements schedule.Host.
-func (h *repairHost) CheckLoad() error { return h.s.Health.CheckLoad() }
+func (h *repairHost) CheckLoad() error { return h.subsystems.Health.CheckLoad() }
 
 // TombstonePressure implements schedule.Host.
 func (h *repairHost) TombstonePressure(ctx context.Context) []*schema.Table {
@@ -60,7 +60,7 @@ func (h *repairHost) TombstonePressure(ctx context.Context) []*schema.Table {
 // Missing implements schedule.Host.
 func (h *repairHost) Missing() map[*schema.Table][]token.Range {
 	missing := map[*schema.Table][]token.Range{}
-	for _, l := range h.s.Store.Losses() {
+	for _, l := range h.subsystems.Store.Losses() {
 		if len(l.Missing) > 0 {
 			missing[l.Table] = l.Missing
 		}
@@ -70,7 +70,7 @@ func (h *repairHost) Missing() map[*schema.Table][]token.Range {
 
 // StaleUntil implements schedule.Host.
 func (h *repairHost) StaleUntil() (until time.Time) {
-	for _, l := range h.s.Store.Losses() {
+	for _, l := range h.subsystems.Store.Losses() {
 		if at := time.Unix(l.StaleAt+1, 0); len(l.Stale) > 0 && at.After(until) {
 			until = at
 		}
@@ -83,12 +83,12 @@ func (h *repairHost) HintWindow() time.Duration { return h.settings.Hints().Wind
 
 // Repaired implements schedule.Host.
 func (h *repairHost) Repaired(host helenus.HostID, table schema.TableID, before time.Time) {
-	h.s.Hints.Repaired(host, table, before)
+	h.subsystems.Hints.Repaired(host, table, before)
 }
 
 // Missed implements schedule.Host.
 func (h *repairHost) Missed() (out []schedule.Missed) {
-	for _, f := range h.s.Hints.Hosts() {
+	for _, f := range h.subsystems.Hints.Hosts() {
 		for _, m := range f.Missed {
 			out = append(out, schedule.Missed{Host: f.Host, Table: m.Table, Last: m.Last})
 		}
@@ -98,39 +98,39 @@ func (h *repairHost) Missed() (out []schedule.Missed) {
 
 // diagnosed implements diagnose.Subsystems.
 type diagnosed struct {
-	s Subsystems
-	c *cluster.Cluster
+	subsystems Subsystems
+	cluster    *cluster.Cluster
 }
 
 // ServesCQL implements diagnose.Subsystems.
-func (d *diagnosed) ServesCQL() bool { return d.s.Service.ServesClients() }
+func (d *diagnosed) ServesCQL() bool { return d.subsystems.Service.ServesClients() }
 
 // ServesThrift implements diagnose.Subsystems.
-func (d *diagnosed) ServesThrift() bool { return d.s.Service.ThriftAddress() != "" }
+func (d *diagnosed) ServesThrift() bool { return d.subsystems.Service.ThriftAddress() != "" }
 
 // Mode implements diagnose.Subsystems.
-func (d *diagnosed) Mode() report.Mode { return d.s.Service.Mode() }
+func (d *diagnosed) Mode() report.Mode { return d.subsystems.Service.Mode() }
 
 // DiskFaults implements diagnose.Subsystems.
-func (d *diagnosed) DiskFaults() map[string]int { return d.s.Store.DiskFaults() }
+func (d *diagnosed) DiskFaults() map[string]int { return d.subsystems.Store.DiskFaults() }
 
 // FilterBytes implements diagnose.Subsystems.
 func (d *diagnosed) FilterBytes() (bytes int64) {
-	for _, t := range d.s.Store.Tables() {
+	for _, t := range d.subsystems.Store.Tables() {
 		bytes += t.FilterBytes
 	}
 	return bytes
 }
 
 // UnflushableTables implements diagnose.Subsystems.
-func (d *diagnosed) UnflushableTables() []error { return d.s.Store.UnflushableTables() }
+func (d *diagnosed) UnflushableTables() []error { return d.subsystems.Store.UnflushableTables() }
 
 // FlushErrors implements diagnose.Subsystems.
-func (d *diagnosed) FlushErrors() []error { return d.s.Store.FlushErrors() }
+func (d *diagnosed) FlushErrors() []error { return d.subsystems.Store.FlushErrors() }
 
 // LargestSSTable implements diagnose.Subsystems.
 func (d *diagnosed) LargestSSTable() (table string, bytes int64) {
-	for _, t := range d.s.Store.TableStats() {
+	for _, t := range d.subsystems.Store.TableStats() {
 		if t.LargestFile > bytes {
 			table = t.Table.QualifiedName()
 			bytes = t.LargestFile
@@ -140,19 +140,19 @@ func (d *diagnosed) LargestSSTable() (table string, bytes int64) {
 }
 
 // Certificates implements diagnose.Subsystems.
-func (d *diagnosed) Certificates() []report.HostCertificate { return d.c.Credentials.TLS.InUse() }
+func (d *diagnosed) Certificates() []report.HostCertificate { return d.cluster.Credentials.TLS.InUse() }
 
 // Blocked implements diagnose.Subsystems.
 func (d *diagnosed) Blocked(ctx context.Context) ([]helenus.HostID, error) {
-	return d.c.Members.Blocked(ctx)
+	return d.cluster.Members.Blocked(ctx)
 }
 
 // AWS implements diagnose.Subsystems.
 func (d *diagnosed) AWS() *report.AWS {
-	if d.s.Fleet == nil {
+	if d.subsystems.Fleet == nil {
 		return nil
 	}
-	return d.s.Fleet.Status()
+	return d.subsystems.Fleet.Status()
 }
 
 // storage implements diagnose.Storage.

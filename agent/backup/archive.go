@@ -50,7 +50,7 @@ type uploader struct {
 	// archived is the metadata at the start of the last complete pass, so the bucket has the notes for it.
 	archived     *meta.State
 	archiveErr   error
-	diverged     error                    // see divergence
+	divergedErr  error                    // see divergence
 	failingSince time.Time                // of archiveErr
 	logged       map[schema.TableID]int64 // bytes archived since each table's last base backup
 	pending      []*pendingBase           // pinned and not yet in a manifest, oldest first
@@ -161,7 +161,7 @@ func (u *uploader) archive(ctx context.Context) error {
 		signal(u.scan)
 	case errors.Is(err, errUnconfirmed) && time.Since(u.began) < seconds(lagMax(SettingsOf(s))):
 		return err // that is normal while other nodes start or one is down
-	case u.archiveErr == nil && u.diverged == nil:
+	case u.archiveErr == nil && u.divergedErr == nil:
 		u.opts.Log.Error("cannot archive the commit log; retrying", "url", u.url, "error", err)
 		u.failingSince = time.Now()
 	}

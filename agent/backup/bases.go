@@ -484,7 +484,7 @@ func (u *uploader) uploadFile(
 		ctx:      ctx,
 		r:        io.NewSectionReader(local, 0, f.Size),
 		progress: progress,
-		u:        u,
+		uploader: u,
 	}
 	return w.PutFile(ctx, f, bufio.NewReaderSize(r, uploadReadBytes), to)
 }
@@ -493,7 +493,7 @@ func (u *uploader) uploadFile(
 type throttledReader struct {
 	ctx      context.Context
 	r        io.Reader
-	u        *uploader
+	uploader *uploader
 	done     int64
 	progress func(done int64)
 }
@@ -502,11 +502,11 @@ func (t *throttledReader) Read(b []byte) (int, error) {
 	n, err := t.r.Read(b[:min(len(b), uploadReadBytes)])
 	t.done += int64(n)
 	t.progress(t.done)
-	if limit := SettingsOf(t.u.state()).BytesPerSecond; limit > 0 {
-		t.u.limiter.SetLimit(rate.Limit(limit))
-		err = cmp.Or(t.u.limiter.WaitN(t.ctx, n), err)
+	if limit := SettingsOf(t.uploader.state()).BytesPerSecond; limit > 0 {
+		t.uploader.limiter.SetLimit(rate.Limit(limit))
+		err = cmp.Or(t.uploader.limiter.WaitN(t.ctx, n), err)
 	}
-	return n, cmp.Or(t.u.opts.Scheduler.PaceDisk(t.ctx, elastic.Backup, int64(n)), err)
+	return n, cmp.Or(t.uploader.opts.Scheduler.PaceDisk(t.ctx, elastic.Backup, int64(n)), err)
 }
 
 // publish uploads the manifest of base backups whose files are in the bucket.

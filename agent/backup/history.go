@@ -250,7 +250,7 @@ func (b *Backup) confirmOwn(ctx context.Context, r report.BackupConfirm) (report
 func (u *uploader) divergence() error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.diverged
+	return u.divergedErr
 }
 
 // stopIfDiverged stops this uploader if err is chain.ErrDiverged. It then tries to stop the uploaders of all other
@@ -272,8 +272,8 @@ func (u *uploader) stopIfDiverged(ctx context.Context, err error) {
 	found.Node = at.address
 
 	u.mu.Lock()
-	first := u.diverged == nil
-	u.diverged = cmp.Or(u.diverged, err)
+	first := u.divergedErr == nil
+	u.divergedErr = cmp.Or(u.divergedErr, err)
 	u.mu.Unlock()
 	if first {
 		u.opts.Log.Error("the backup has stopped after a rollback or a clone; see ctl backup status",

@@ -38,7 +38,7 @@ type Cluster struct {
 // Connect makes this process the node's current generation, and creates gossip, the wire and the member directory. They
 // send nothing before their tasks run. The caller must close Relay.
 func (m *Member) Connect(data *store.Store) (_ *Cluster, err error) {
-	c, r := &Cluster{Member: m, store: data}, m.r
+	c, r := &Cluster{Member: m, store: data}, m.resources
 	if err := c.Lineage.Begin(); err != nil {
 		return nil, err
 	}
@@ -93,10 +93,10 @@ func (m *Member) Connect(data *store.Store) (_ *Cluster, err error) {
 // internode TLS but no gossip key probes over its TLS connections, because memberlist's UDP packets would be the
 // cluster's only unencrypted traffic.
 func (c *Cluster) prober() gossip.Members {
-	if c.r.Members == nil && c.Credentials.GossipKey() == nil && c.r.Config.NodeTLS.Internode != config.EncryptNone {
+	if c.resources.Members == nil && c.Credentials.GossipKey() == nil && c.resources.Config.NodeTLS.Internode != config.EncryptNone {
 		return gossip.NewProbes(uint64(c.Generation))
 	}
-	return c.r.Members
+	return c.resources.Members
 }
 
 // SeedsChanged implements internode.SeedFollower.
@@ -107,10 +107,10 @@ func (c *Cluster) SeedsChanged(addresses []helenus.Endpoint, unresolved []string
 
 // ReloadSeeds reads the seed list from the configuration file again.
 func (c *Cluster) ReloadSeeds() error {
-	if c.r.Reload == nil {
+	if c.resources.Reload == nil {
 		return errors.New("this node was started without a configuration file")
 	}
-	loaded, err := c.r.Reload()
+	loaded, err := c.resources.Reload()
 	if err != nil {
 		return err
 	}
@@ -136,7 +136,7 @@ func (c *Cluster) Tasks(ports network.Ports) []func(context.Context) error {
 		func(ctx context.Context) error { return c.Log.Run(ctx, c.Wire, c.Gossip) },
 		func(ctx context.Context) error { return c.Gossip.Run(ctx, c.Wire, ports.Packets) },
 		func(ctx context.Context) error { return c.Clock.Run(ctx, c.Wire, c.Peers) },
-		func(ctx context.Context) error { return c.Snitch.Watch(ctx, c.r.Log) },
+		func(ctx context.Context) error { return c.Snitch.Watch(ctx, c.resources.Log) },
 		c.Seeds.Run,
 		c.allocator.run,
 	}
@@ -173,21 +173,21 @@ func (c *Cluster) Leave() {
 // checkpointed implements lineage.Node.
 type checkpointed struct {
 	wire.Caller
-	c *Cluster
+	cluster *Cluster
 }
 
 // Live implements lineage.Node.
 func (c checkpointed) Live() []wire.Target {
-	return slices.DeleteFunc(c.c.Peers(), func(t wire.Target) bool { return !c.c.Gossip.Alive(t.ID) })
+	return slices.DeleteFunc(c.cluster.Peers(), func(t wire.Target) bool { return !c.cluster.Gossip.Alive(t.ID) })
 }
 
 // Changes implements lineage.Node.
 func (c checkpointed) Changes() uint64 {
-	return c.c.store.LogStats().Appends + uint64(c.c.Log.State().Epoch)
+	return c.cluster.store.LogStats().Appends + uint64(c.cluster.Log.State().Epoch)
 }
 
 // WitnessLog implements lineage.Node.
-func (c checkpointed) WitnessLog() error { return c.c.store.WitnessLog() }
+func (c checkpointed) WitnessLog() error { return c.cluster.store.WitnessLog() }
 
 // Depart is the last step of a decommission: the node erases its key and gives up its access to the cluster. It stops
 // its periodic requests first, each of which the members would refuse with a warning.
@@ -205,9 +205,9 @@ func (c *Cluster) ThrottleStream(ctx context.Context, to helenus.HostID, bytes i
 	isRemote := n != nil && n.Datacenter != c.Node.Datacenter
 	isUrgent := n != nil && s.Replaced(n) != nil
 	return c.streams.pass(ctx, isUrgent, func() error {
-		if err := c.r.Settings.ThrottleStream(ctx, isRemote, bytes); err != nil {
+		if err := c.resources.Settings.ThrottleStream(ctx, isRemote, bytes); err != nil {
 			return err
 		}
-		return c.r.Scheduler.PaceDisk(ctx, elastic.Streaming, bytes)
+		return c.resources.Scheduler.PaceDisk(ctx, elastic.Streaming, bytes)
 	})
 }

@@ -126,7 +126,7 @@ type Member struct {
 	Lineage *lineage.Lineage
 	Clock   *clock.Clock
 
-	r *platform.Resources
+	resources *platform.Resources
 
 	departed atomic.Bool
 }
@@ -134,7 +134,7 @@ type Member struct {
 // Open opens the metadata, and asks other members whether this node's data is current. It accepts no connections. On
 // success the caller must call Close.
 func Open(r *platform.Resources, setup Setup) (_ *Member, err error) {
-	m := &Member{Setup: setup, Applied: &catalog.Published{}, r: r}
+	m := &Member{Setup: setup, Applied: &catalog.Published{}, resources: r}
 	if err := m.openLog(); err != nil {
 		return nil, err
 	}
@@ -170,13 +170,13 @@ func (m *Member) networkOptions() network.Options {
 }
 
 func (m *Member) openClock() (err error) {
-	r := m.r
+	r := m.resources
 	m.Clock, err = clock.Open(r.PlainFS, r.MetadataDir()+"/clock", r.Now, r.Loggers.For(liveconfig.LogRing))
 	return err
 }
 
 func (m *Member) openLog() error {
-	if err := catalog.CheckDataDir(m.r.FS, m.r.DataDir(), m.r.MetadataDir()); err != nil {
+	if err := catalog.CheckDataDir(m.resources.FS, m.resources.DataDir(), m.resources.MetadataDir()); err != nil {
 		return helenus.Misconfigured(err)
 	}
 
@@ -187,13 +187,13 @@ func (m *Member) openLog() error {
 	if err := m.Credentials.ApplyTo(&options); err != nil {
 		return err
 	}
-	m.Log, err = metalog.Open(m.r.FS, options)
+	m.Log, err = metalog.Open(m.resources.FS, options)
 	return err
 }
 
 // logOptions sets m.Node, and returns the configuration of the metadata log without the credentials.
 func (m *Member) logOptions() (none metalog.Config, err error) {
-	r, p := m.r, m.r.Partitioner
+	r, p := m.resources, m.resources.Partitioner
 	m.Node, err = DescribeNode(r, m.Snitch)
 	if err != nil {
 		return none, err
@@ -247,25 +247,25 @@ func (r reader) Read(b []byte) (int, error) {
 
 // TokenAllocator returns the function that chooses the tokens of a joining node, or nil for random tokens.
 func (m *Member) TokenAllocator() func(*meta.State, meta.Node, int) []token.Token {
-	if m.r.Config.AllocateKeyspace == "" && m.r.Config.AllocateRF == 0 {
+	if m.resources.Config.AllocateKeyspace == "" && m.resources.Config.AllocateRF == 0 {
 		return nil
 	}
 	return func(s *meta.State, joins meta.Node, count int) []token.Token {
-		return ringops.TokenAllocator(m.allocationFactor(s, joins.Datacenter), m.r.Rand, m.r.Log)(s, joins, count)
+		return ringops.TokenAllocator(m.allocationFactor(s, joins.Datacenter), m.resources.Rand, m.resources.Log)(s, joins, count)
 	}
 }
 
 // allocationFactor returns the replication factor for which the tokens of a new node should be even.
 func (m *Member) allocationFactor(s *meta.State, dc helenus.Datacenter) int {
-	keyspace := m.r.Config.AllocateKeyspace
-	factor := max(1, m.r.Config.AllocateRF)
+	keyspace := m.resources.Config.AllocateKeyspace
+	factor := max(1, m.resources.Config.AllocateRF)
 	if keyspace == "" {
 		return factor
 	}
 	if p := s.Placement(keyspace); p != nil && p.Strategy.FactorIn(dc) > 0 {
 		return p.Strategy.FactorIn(dc)
 	}
-	m.r.Log.Warn("allocate_tokens_for_keyspace names no keyspace with replicas in this datacenter",
+	m.resources.Log.Warn("allocate_tokens_for_keyspace names no keyspace with replicas in this datacenter",
 		"keyspace", keyspace, "assumed_factor", factor)
 	return factor
 }
@@ -274,16 +274,16 @@ func (m *Member) allocationFactor(s *meta.State, dc helenus.Datacenter) int {
 func (m *Member) openLineage(isStopped bool) (err error) {
 	var started time.Time
 	if len(m.Log.State().Nodes) > 1 {
-		started = m.r.Now()
+		started = m.resources.Now()
 	}
 	m.Lineage, err = lineage.Open(lineage.Options{
-		FS:      m.r.FS,
-		File:    m.r.MetadataDir() + "/lineage",
+		FS:      m.resources.FS,
+		File:    m.resources.MetadataDir() + "/lineage",
 		Self:    m.Log.Self(),
 		Stopped: isStopped,
 		Started: started,
-		Rand:    m.r.Rand,
-		Log:     m.r.Loggers.For(liveconfig.LogRing),
+		Rand:    m.resources.Rand,
+		Log:     m.resources.Loggers.For(liveconfig.LogRing),
 		Member: func(id helenus.HostID) bool {
 			s := m.Log.State()
 			// A joining node trusts its seeds. A node that is alone may have been rolled back to before the others joined.
@@ -316,7 +316,7 @@ func (m *Member) consultPeers() error {
 		return m.Log.Probe(ctx, w)
 	})
 	select {
-	case revoked := <-m.r.ExitRequested():
+	case revoked := <-m.resources.ExitRequested():
 		return revoked
 	default:
 		return cmp.Or(m.Lineage.Err(), err)
@@ -341,7 +341,7 @@ func (m *Member) Peers() []wire.Target {
 func (m *Member) Close() error {
 	var errs []error
 	if m.Clock != nil {
-		errs = append(errs, m.r.UnlessDiskFull(m.Clock.Close()))
+		errs = append(errs, m.resources.UnlessDiskFull(m.Clock.Close()))
 	}
 	if m.Lineage != nil {
 		errs = append(errs, m.Lineage.Close())

@@ -14,7 +14,7 @@ import (
 // stale or corrupt. The result has no Clock, and its Log is from metalog.Inspect. Network is nil if the node cannot
 // authenticate; the second result then says why.
 func Inspect(r *platform.Resources, setup Setup) (m *Member, unauthenticated, err error) {
-	m = &Member{Setup: setup, Applied: &catalog.Published{}, r: r}
+	m = &Member{Setup: setup, Applied: &catalog.Published{}, resources: r}
 	options, err := m.logOptions()
 	if err != nil {
 		return nil, nil, err

@@ -74,7 +74,7 @@ func (r *tokenResponse) Decode(b []byte) error { return codec.Decode(b, r) }
 // RequestTokens implements metalog.TokenSource. It asks the voters in their order, which is the same for all new nodes.
 func (c *Cluster) RequestTokens(ctx context.Context, s *meta.State, joins meta.Node) []token.Token {
 	request := tokenRequest{Datacenter: joins.Datacenter, Rack: joins.Rack, Count: len(joins.Tokens),
-		Factor: c.allocationFactor(s, joins.Datacenter), Cores: c.r.Cores}
+		Factor: c.allocationFactor(s, joins.Datacenter), Cores: c.resources.Cores}
 	if request.Count > ringops.AllocatedTokensMax {
 		return joins.Tokens // they are random
 	}
@@ -96,13 +96,13 @@ func (c *Cluster) RequestTokens(ctx context.Context, s *meta.State, joins meta.N
 			return response.Tokens
 		}
 	}
-	c.r.Log.Info("no voter has allocated tokens, choosing them by token shares", "error", err)
+	c.resources.Log.Info("no voter has allocated tokens, choosing them by token shares", "error", err)
 	return joins.Tokens
 }
 
 // allocator allocates tokens for new nodes.
 type allocator struct {
-	c        *Cluster
+	cluster  *Cluster
 	requests chan *wire.Request
 
 	mu      checked.Mutex // guards stopped, and sending to requests
@@ -122,7 +122,7 @@ type reservation struct {
 }
 
 func newAllocator(c *Cluster) *allocator {
-	return &allocator{c: c, requests: make(chan *wire.Request, allocationsMax)}
+	return &allocator{cluster: c, requests: make(chan *wire.Request, allocationsMax)}
 }
 
 func (a *allocator) verb() wire.Verb {
@@ -182,7 +182,7 @@ func (a *allocator) stop() {
 // metadata log refuses a node whose tokens are taken, and that node asks again.
 func (a *allocator) allocate(ctx context.Context, host helenus.HostID, r *tokenRequest) (_ []token.Token, err error) {
 	defer assert.Recover(&err) // the request of a node that is no member yet must not stop a voter
-	c := a.c
+	c := a.cluster
 	a.reserved = slices.DeleteFunc(a.reserved,
 		func(old reservation) bool { return old.node.HostID == host || time.Since(old.at) > reservationTime })
 	if !c.Log.State().Founded() || len(a.reserved) == allocationsMax {
@@ -208,12 +208,12 @@ func (a *allocator) allocate(ctx context.Context, host helenus.HostID, r *tokenR
 	joins := meta.Node{HostID: host, Datacenter: r.Datacenter, Rack: r.Rack}
 	machine := report.MachineLoad{HostID: host.String(), Cores: r.Cores, CapacityBytes: r.CapacityBytes,
 		FreeBytes: r.CapacityBytes}
-	joins.Tokens = ringops.TokenAllocator(r.Factor, c.r.Rand, c.r.Log)(&s, joins, r.Count)
+	joins.Tokens = ringops.TokenAllocator(r.Factor, c.resources.Rand, c.resources.Log)(&s, joins, r.Count)
 	if hasData && len(a.load.Nodes) > 0 && r.CapacityBytes > 0 {
 		if fitted, err := ringops.FitTokens(&s, joins, load, machine); err == nil {
 			joins.Tokens = fitted
 		} else {
-			c.r.Log.Info("choosing tokens by token shares instead of load", "node", host, "reason", err)
+			c.resources.Log.Info("choosing tokens by token shares instead of load", "node", host, "reason", err)
 		}
 	}
 	a.reserved = append(a.reserved, reservation{&joins, machine, time.Now()})

@@ -29,8 +29,8 @@ func (d *delivery) checkDropped(s *meta.State, rec record, kept []byte, now time
 		}
 		id, key, _ := row.PeekUpdate(update)
 		if t := s.Schema.Table(id); t != nil && !mayDrop(s, t, key, rec, now) {
-			violation := fmt.Errorf("a write from %s is still needed", time.UnixMilli(rec.created).UTC())
-			return d.h.opts.Refusals.Check(assert.DiscardHint, violation, "node", d.q.host.String(),
+			violationErr := fmt.Errorf("a write from %s is still needed", time.UnixMilli(rec.created).UTC())
+			return d.hints.opts.Refusals.Check(assert.DiscardHint, violationErr, "node", d.queue.host.String(),
 				"table", t.QualifiedName())
 		}
 	}

@@ -23,7 +23,7 @@ func withHint(t *testing.T, f func(s *story, d *delivery)) {
 		h.Store(hostID(1), s.State(), s.mutation(1, "t", "u"), startAt(time.Now()))
 		h.each(h.flush)
 		defer h.each(h.closeFile)
-		d := &delivery{h: h, q: h.findLocked(hostID(1)), grant: 1 << 20}
+		d := &delivery{hints: h, queue: h.findLocked(hostID(1)), grant: 1 << 20}
 		defer d.close()
 		if err := d.open(); err != nil || d.reader == nil {
 			t.Fatalf("cannot read the hint: %v", err)
@@ -47,7 +47,7 @@ func TestDroppingNeededHintIsRefused(t *testing.T) {
 		if err := d.checkDropped(s.State(), rec, s.mutation(1, "t"), time.Now()); err != nil {
 			s.t.Errorf("the update of a truncated table: %v", err)
 		}
-		if count := d.h.opts.Refusals.Count(assert.DiscardHint); count != 3 {
+		if count := d.hints.opts.Refusals.Count(assert.DiscardHint); count != 3 {
 			s.t.Errorf("counted %d refusals, want 3", count)
 		}
 	})
@@ -58,8 +58,8 @@ func TestUnacknowledgedHintIsKept(t *testing.T) {
 	withHint(t, func(s *story, d *delivery) {
 		d.next()
 		d.attempts[0].route = routeKeep
-		if err := d.send(s.t.Context()); err != nil || d.q.bytes == 0 || d.q.keptBytes != d.q.bytes {
-			s.t.Errorf("error %v, and %d of %d bytes kept; want the hint", err, d.q.keptBytes, d.q.bytes)
+		if err := d.send(s.t.Context()); err != nil || d.queue.bytes == 0 || d.queue.keptBytes != d.queue.bytes {
+			s.t.Errorf("error %v, and %d of %d bytes kept; want the hint", err, d.queue.keptBytes, d.queue.bytes)
 		}
 	})
 }

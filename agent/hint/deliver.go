@@ -24,8 +24,8 @@ import (
 // delivery sends the hints in one queue to their node. The receiver controls the flow: each response grants the sender
 // a number of bytes for its next batch. The first batch is empty and only asks for a grant.
 type delivery struct {
-	h      *Hints
-	q      *queue
+	hints  *Hints
+	queue  *queue
 	reader *segmentReader
 	grant  int
 	need   int // the size of the next hint, if it exceeds the grant
@@ -41,12 +41,12 @@ type delivery struct {
 	sent int
 
 	// created is the start time of the write in the most recently read hint, in Unix milliseconds.
-	created int64
-	expired int   // updates that were dropped because they were too old
-	refused error // set if the last hint must stay, although deliverablePart would drop it; see checkDropped
-	ended   chan struct{}
-	call    wire.Call
-	err     error
+	created    int64
+	expired    int   // updates that were dropped because they were too old
+	refusalErr error // set if the last hint must stay, although deliverablePart would drop it; see checkDropped
+	ended      chan struct{}
+	call       wire.Call
+	err        error
 }
 
 // attempt is a hint of the current batch. It stays in its queue unless done is set, because it may be the only copy of
@@ -75,7 +75,7 @@ var errStopped = errors.New("stopped")
 
 // deliver sends the hints of a queue until none is due, the delivery is stopped, or it fails.
 func (h *Hints) deliver(ctx context.Context, q *queue) error {
-	d := &delivery{h: h, q: q, ended: make(chan struct{}, 1)}
+	d := &delivery{hints: h, queue: q, ended: make(chan struct{}, 1)}
 
 	h.mu.Lock()
 	q.yieldedAt = time.Time{}
@@ -115,10 +115,10 @@ func (h *Hints) deliver(ctx context.Context, q *queue) error {
 
 // sendNext reads and sends one batch, and reports whether it did. It returns errStopped if no hint is due.
 func (d *delivery) sendNext(ctx context.Context) (isSent bool, err error) {
-	if d.q.reading.LockContext(ctx) != nil {
+	if d.queue.reading.LockContext(ctx) != nil {
 		return false, errStopped
 	}
-	defer d.q.reading.Unlock()
+	defer d.queue.reading.Unlock()
 	if err := d.open(); err != nil {
 		return false, err
 	}
@@ -134,7 +134,7 @@ func (d *delivery) sendNext(ctx context.Context) (isSent bool, err error) {
 
 func (d *delivery) logExpired() {
 	if d.expired > 0 {
-		d.h.opts.Log.Warn("dropped hints that were too old; the node needs repair", "node", d.q.host.String(),
+		d.hints.opts.Log.Warn("dropped hints that were too old; the node needs repair", "node", d.queue.host.String(),
 			"updates", d.expired)
 	}
 }
@@ -148,23 +148,23 @@ func (d *delivery) close() {
 
 // open positions d.reader at the next hint that is due. It sets d.reader to nil if there is none.
 func (d *delivery) open() error {
-	h := d.h
+	h := d.hints
 	for {
-		previous := d.at.s
+		previous := d.at.segment
 		h.mu.Lock()
-		d.at = d.q.nextLocked(h.opts.Now())
+		d.at = d.queue.nextLocked(h.opts.Now())
 		h.mu.Unlock()
-		if d.reader != nil && d.at.s == previous {
+		if d.reader != nil && d.at.segment == previous {
 			d.reader.seek(d.at.from)
 			d.reader.end = d.at.end
 			return nil
 		}
 		d.close()
-		if d.at.s == nil {
+		if d.at.segment == nil {
 			return nil
 		}
 		var err error
-		d.reader, err = h.openReader(d.q.host, d.at.s, d.at.from, d.at.end)
+		d.reader, err = h.openReader(d.queue.host, d.at.segment, d.at.from, d.at.end)
 		if err == nil || mayOpenLater(err) {
 			return err
 		}
@@ -180,24 +180,24 @@ func mayOpenLater(err error) bool {
 
 // skip abandons the hints from d.at up to an offset, which are unreadable, and marks the node as needing a repair.
 func (d *delivery) skip(to int64, err error) {
-	h := d.h
+	h := d.hints
 	level := slog.LevelError
 	if errors.Is(err, errShort) { // expected after a crash
 		level = slog.LevelWarn
 	}
-	h.opts.Log.Log(context.Background(), level, "cannot read hints; the node needs repair", "node", d.q.host.String(),
-		"file", segmentName(d.q.host, d.at.s.number), "error", err)
+	h.opts.Log.Log(context.Background(), level, "cannot read hints; the node needs repair", "node", d.queue.host.String(),
+		"file", segmentName(d.queue.host, d.at.segment.number), "error", err)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.markLocked(d.q, schema.TableID{}, h.opts.Now())
-	d.q.settleLocked(d.at, to, nil, d.created, h.opts.Now())
+	h.markLocked(d.queue, schema.TableID{}, h.opts.Now())
+	d.queue.settleLocked(d.at, to, nil, d.created, h.opts.Now())
 	h.dirty = true
 }
 
 // next reads the next batch: as many hints as the grant and the window allow. It drops the hints that must not be
 // delivered, so the batch may be empty. It returns false after skipping unreadable hints.
 func (d *delivery) next() bool {
-	h, r := d.h, d.reader
+	h, r := d.hints, d.reader
 	now := h.opts.Now()
 	d.state = h.opts.States.State()
 	d.attempts = nil
@@ -207,10 +207,10 @@ func (d *delivery) next() bool {
 
 	granted := d.grant
 	var pending span
-	for d.sent < d.q.window.Size() && d.bytes < h.opts.BatchBytes && d.refused == nil {
+	for d.sent < d.queue.window.Size() && d.bytes < h.opts.BatchBytes && d.refusalErr == nil {
 		if r.offset >= pending.to {
 			h.mu.Lock()
-			pending = d.at.s.pendingFrom(r.offset)
+			pending = d.at.segment.pendingFrom(r.offset)
 			h.mu.Unlock()
 			r.seek(min(pending.from, r.end))
 		}
@@ -261,9 +261,9 @@ func (d *delivery) next() bool {
 func (d *delivery) prepare(a *attempt, now time.Time) (needed bool) {
 	m, waits := d.deliverablePart(d.state, a.record, now)
 	if !waits {
-		d.refused = d.checkDropped(d.state, a.record, m, now)
+		d.refusalErr = d.checkDropped(d.state, a.record, m, now)
 	}
-	if waits || d.refused != nil {
+	if waits || d.refusalErr != nil {
 		a.mutation = bytes.Clone(a.mutation)
 		return true
 	}
@@ -271,9 +271,9 @@ func (d *delivery) prepare(a *attempt, now time.Time) (needed bool) {
 	switch {
 	case m == nil:
 		return false
-	case d.h.batches != nil && d.state.HandsOff(d.h.opts.Self):
+	case d.hints.batches != nil && d.state.HandsOff(d.hints.opts.Self):
 		a.route = routeHandOver
-	case needsReaddressing(d.state, d.q.host, m, a.place.addressedIn):
+	case needsReaddressing(d.state, d.queue.host, m, a.place.addressedIn):
 		a.route = routeReaddress
 	default:
 		a.route = routeTarget
@@ -290,11 +290,11 @@ func (d *delivery) prepare(a *attempt, now time.Time) (needed bool) {
 //
 // waits is true if the hint must be held back until a running repair has ended.
 func (d *delivery) deliverablePart(s *meta.State, rec record, now time.Time) (mutation []byte, waits bool) {
-	h := d.h
+	h := d.hints
 	if row.CheckMutation(rec.mutation) != nil {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.markLocked(d.q, schema.TableID{}, now)
+		h.markLocked(d.queue, schema.TableID{}, now)
 		return nil, false
 	}
 
@@ -322,7 +322,7 @@ func (d *delivery) deliverablePart(s *meta.State, rec record, now time.Time) (mu
 		expired := !policy.WaitsForRepair() && rec.created+int64(rec.grace)*1000 < now.UnixMilli()
 		if expired || policy.Expired(rec.began(), now.UnixMilli()) {
 			h.mu.Lock()
-			h.markLocked(d.q, id, now)
+			h.markLocked(d.queue, id, now)
 			h.mu.Unlock()
 			d.expired++
 			continue
@@ -345,10 +345,10 @@ func (d *delivery) deliverablePart(s *meta.State, rec record, now time.Time) (mu
 func (d *delivery) send(ctx context.Context) error {
 	began := time.Now()
 	err := cmp.Or(d.handOver(ctx, d.routed(routeHandOver)), d.readdress(ctx, d.routed(routeReaddress)),
-		d.sendToTarget(d.routed(routeTarget)), d.refused)
-	d.q.window.Adjust(d.sent, time.Since(began), batchTimeTarget, batchHintsMax)
+		d.sendToTarget(d.routed(routeTarget)), d.refusalErr)
+	d.queue.window.Adjust(d.sent, time.Since(began), batchTimeTarget, batchHintsMax)
 	if err != nil {
-		d.q.window = replica.Window{}
+		d.queue.window = replica.Window{}
 	}
 	d.splitRejected(ctx)
 	d.settle()
@@ -373,7 +373,7 @@ func (d *delivery) sendToTarget(hints []*attempt) error {
 	if len(hints) == 0 && d.need == 0 {
 		return nil
 	}
-	b := &batch{Epoch: d.state.Epoch, Need: uint32(d.need), Want: uint32(max(d.need, d.h.opts.BatchBytes))}
+	b := &batch{Epoch: d.state.Epoch, Need: uint32(d.need), Want: uint32(max(d.need, d.hints.opts.BatchBytes))}
 	for _, a := range hints {
 		b.Hints = append(b.Hints, a.mutation)
 		b.Began = append(b.Began, a.began())
@@ -381,7 +381,7 @@ func (d *delivery) sendToTarget(hints []*attempt) error {
 	response, err := d.ask(b)
 	d.grant = int(min(response.Bytes, b.Want))
 	if err != nil {
-		return fmt.Errorf("hint: deliver to %s: %w", d.q.host, err)
+		return fmt.Errorf("hint: deliver to %s: %w", d.queue.host, err)
 	}
 	slices.Sort(response.Rejected)
 	for i, a := range hints {
@@ -389,7 +389,7 @@ func (d *delivery) sendToTarget(hints []*attempt) error {
 			a.rejection = cmp.Or(response.Reason, "no reason given")
 		} else {
 			a.done = true
-			d.h.stats.Delivered.Add(1)
+			d.hints.stats.Delivered.Add(1)
 		}
 	}
 	return nil
@@ -398,7 +398,7 @@ func (d *delivery) sendToTarget(hints []*attempt) error {
 // throttle sleeps for the time that the rate limit requires for the current batch. That also paces the hints which are
 // only read or copied. The receiver limits the total of all senders; see pacer.
 func (d *delivery) throttle(ctx context.Context) error {
-	h := d.h
+	h := d.hints
 	least := time.Duration(0)
 	if d.grant < d.need {
 		least = grantPause
@@ -417,7 +417,7 @@ const grantPause = 500 * time.Millisecond
 
 // settle removes the hints of the current batch from the queue, except for the attempts that are not done.
 func (d *delivery) settle() {
-	h := d.h
+	h := d.hints
 	now := h.opts.Now()
 	var kept []span
 	newlyRejected := map[string]string{} // the errors, by table name
@@ -425,7 +425,7 @@ func (d *delivery) settle() {
 	h.mu.Lock()
 	// The hints may have been deleted in the meantime. If their tables were then counted as kept, no pass would ever
 	// clear that.
-	if !slices.Contains(d.q.segments, d.at.s) {
+	if !slices.Contains(d.queue.segments, d.at.segment) {
 		h.mu.Unlock()
 		return
 	}
@@ -440,26 +440,26 @@ func (d *delivery) settle() {
 		}
 		for id := range updates(a.mutation) {
 			t := d.state.Schema.Table(id)
-			if t != nil && !isPaxosTable(t) && d.q.keepLocked(id, a.began(), a.rejection, now) {
+			if t != nil && !isPaxosTable(t) && d.queue.keepLocked(id, a.began(), a.rejection, now) {
 				newlyRejected[t.QualifiedName()] = a.rejection
 			}
 		}
 	}
 
-	if d.q.settleLocked(d.at, d.reader.offset, kept, d.created, now) {
+	if d.queue.settleLocked(d.at, d.reader.offset, kept, d.created, now) {
 		h.dirty = true
 	}
 	h.mu.Unlock()
 
 	for _, table := range slices.Sorted(maps.Keys(newlyRejected)) {
-		h.opts.Log.Warn("a node rejects hints; they are kept and sent again", "node", d.q.host.String(),
+		h.opts.Log.Warn("a node rejects hints; they are kept and sent again", "node", d.queue.host.String(),
 			"table", table, "error", newlyRejected[table])
 	}
 }
 
 func (d *delivery) ask(b *batch) (answer grant, err error) {
-	h := d.h
-	n := d.state.Node(d.q.host) // it is a member, or its hints would be readdressed
+	h := d.hints
+	n := d.state.Node(d.queue.host) // it is a member, or its hints would be readdressed
 	d.call = wire.Call{Verb: VerbHints, Request: b, Timeout: h.opts.CallTimeout, Owner: &grantReceiver{d, &answer}}
 	h.wire.Call(wire.Target{ID: n.HostID, Addr: n.Broadcast}, &d.call)
 	<-d.ended // bounded by the call's timeout; wire also ends it on shutdown
@@ -468,15 +468,15 @@ func (d *delivery) ask(b *batch) (answer grant, err error) {
 
 // grantReceiver copies the response while it is valid.
 type grantReceiver struct {
-	d      *delivery
-	answer *grant
+	delivery *delivery
+	answer   *grant
 }
 
 // CallDone implements wire.CallOwner.
 func (r *grantReceiver) CallDone(c *wire.Call) {
-	r.d.err = c.Err
+	r.delivery.err = c.Err
 	if c.Err == nil {
 		*r.answer = *c.Response.(*grant)
 	}
-	r.d.ended <- struct{}{}
+	r.delivery.ended <- struct{}{}
 }

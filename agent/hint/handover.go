@@ -16,17 +16,17 @@ func (d *delivery) handOver(ctx context.Context, hints []*attempt) (failed error
 	ends := make([]chan error, len(hints))
 	for i, a := range hints {
 		ends[i] = make(chan error, 1)
-		d.h.batches.HandOver(a.mutation, a.began(), func(err error) { ends[i] <- err })
+		d.hints.batches.HandOver(a.mutation, a.began(), func(err error) { ends[i] <- err })
 	}
 	for i, a := range hints {
 		select {
 		case err := <-ends[i]:
 			if err != nil {
-				failed = fmt.Errorf("hint: hand over the hints for %s: %w", d.q.host, err)
+				failed = fmt.Errorf("hint: hand over the hints for %s: %w", d.queue.host, err)
 				continue
 			}
 			a.done = true
-			d.h.stats.Delivered.Add(1)
+			d.hints.stats.Delivered.Add(1)
 		case <-ctx.Done():
 			return errStopped
 		}

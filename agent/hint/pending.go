@@ -135,10 +135,10 @@ func (q *queue) resetPendingLocked() {
 
 // position is where a batch starts. The zero value means that no hint is due.
 type position struct {
-	s     *segment
-	from  int64
-	end   int64 // the batch must not go beyond this offset
-	retry bool  // the batch consists of kept hints, not of untried hints
+	segment *segment
+	from    int64
+	end     int64 // the batch must not go beyond this offset
+	retry   bool  // the batch consists of kept hints, not of untried hints
 }
 
 // spansMax limits the memory for the pending hints of a queue to 24 MiB. It takes that many changes between kept and
@@ -155,7 +155,7 @@ const keptWaitMax = time.Minute
 func (q *queue) nextLocked(now time.Time) position {
 	untried := q.firstUntriedLocked()
 	due := q.retryKeptAt
-	if untried.s != nil {
+	if untried.segment != nil {
 		due = due.Add(keptWaitMax)
 	}
 	if q.keptBytes == 0 || now.Before(due) {
@@ -163,7 +163,7 @@ func (q *queue) nextLocked(now time.Time) position {
 	}
 	for _, s := range q.segments {
 		if from := s.pendingFrom(s.retried).from; from < s.tried {
-			return position{s: s, from: from, end: s.tried, retry: true}
+			return position{segment: s, from: from, end: s.tried, retry: true}
 		}
 	}
 	q.schedulePassLocked(now)
@@ -183,7 +183,7 @@ func (q *queue) firstUntriedLocked() position {
 		if s.tried >= s.size {
 			spans += len(s.pending)
 		} else if spans < spansMax {
-			return position{s: s, from: s.tried, end: s.size}
+			return position{segment: s, from: s.tried, end: s.size}
 		}
 	}
 	return position{}
@@ -200,13 +200,13 @@ func (q *queue) schedulePassLocked(now time.Time) {
 // settleLocked records the outcome of a batch that ends at the offset to: its hints leave the queue, except for kept.
 // created is the time of the last hint. It reports whether any hint has left.
 func (q *queue) settleLocked(at position, to int64, kept []span, created int64, now time.Time) bool {
-	if !slices.Contains(q.segments, at.s) {
+	if !slices.Contains(q.segments, at.segment) {
 		return false // the segment has been discarded meanwhile
 	}
 
-	removed := at.s.replace(at.from, to, kept)
+	removed := at.segment.replace(at.from, to, kept)
 	if at.retry {
-		at.s.retried = to
+		at.segment.retried = to
 		q.keptBytes -= removed
 		if removed == 0 {
 			q.retryKeptAt = now // the rest of the pass waits for the untried hints again
@@ -215,7 +215,7 @@ func (q *queue) settleLocked(at position, to int64, kept []span, created int64, 
 		if q.keptBytes == 0 && len(kept) > 0 {
 			q.schedulePassLocked(now)
 		}
-		at.s.tried = to
+		at.segment.tried = to
 		q.keptBytes += sizeOf(kept)
 		// Use the time of the last hint as an estimate for the next one, which has not been read yet.
 		q.waitingSince = max(q.waitingSince, created)

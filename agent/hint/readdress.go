@@ -119,7 +119,7 @@ func (d *delivery) splitRejected(ctx context.Context) {
 		}
 		hints = append(hints, a)
 		for _, part := range parts {
-			copies = append(copies, hintCopy{d.q.host, a.with(part)})
+			copies = append(copies, hintCopy{d.queue.host, a.with(part)})
 		}
 	}
 	// After an error the hints are kept whole. It must not stop the delivery, which frees space on a full volume.
@@ -150,15 +150,15 @@ func (d *delivery) replace(ctx context.Context, hints []*attempt, copies []hintC
 	if len(hints) == 0 {
 		return nil
 	}
-	synced, err := d.h.storeCopies(copies, d.state)
+	synced, err := d.hints.storeCopies(copies, d.state)
 	if err != nil {
-		return fmt.Errorf("hint: readdress the hints for %s: %w", d.q.host, err)
+		return fmt.Errorf("hint: readdress the hints for %s: %w", d.queue.host, err)
 	}
 	for range cap(synced) {
 		select {
 		case durable := <-synced:
 			if !durable {
-				return fmt.Errorf("hint: readdress the hints for %s: the copies were not written", d.q.host)
+				return fmt.Errorf("hint: readdress the hints for %s: the copies were not written", d.queue.host)
 			}
 		case <-ctx.Done():
 			return errStopped

@@ -121,15 +121,15 @@ func (h *Hints) receive(q *wire.Request) {
 
 // receivedBatch is a batch that is being applied.
 type receivedBatch struct {
-	h      *Hints
-	q      *wire.Request
-	size   int
-	left   atomic.Int64
-	writes []replica.LocalWrite
+	hints   *Hints
+	request *wire.Request
+	size    int
+	left    atomic.Int64
+	writes  []replica.LocalWrite
 }
 
 func (h *Hints) apply(q *wire.Request, m *batch, size int) {
-	a := &receivedBatch{h: h, q: q, size: size, writes: make([]replica.LocalWrite, len(m.Hints))}
+	a := &receivedBatch{hints: h, request: q, size: size, writes: make([]replica.LocalWrite, len(m.Hints))}
 	a.left.Store(int64(len(m.Hints)))
 	h.stats.Received.Add(uint64(len(m.Hints)))
 	// Hints that still wait for a hot partition fail early enough for the results of the others to reach the sender.
@@ -158,8 +158,8 @@ func (b *receivedBatch) WriteDone(*replica.LocalWrite) {
 			continue
 		}
 		if replica.ReasonOf(err) == replica.ReasonOutdated {
-			b.h.release(b.size)
-			b.q.Fail(fmt.Errorf("apply hints: %w", err))
+			b.hints.release(b.size)
+			b.request.Fail(fmt.Errorf("apply hints: %w", err))
 			return
 		}
 		if len(response.Rejected) == 0 {
@@ -167,7 +167,7 @@ func (b *receivedBatch) WriteDone(*replica.LocalWrite) {
 		}
 		response.Rejected = append(response.Rejected, uint16(i))
 	}
-	b.h.replyGrant(b.q, &response, b.size)
+	b.hints.replyGrant(b.request, &response, b.size)
 }
 
 func (h *Hints) release(bytes int) {

@@ -210,7 +210,7 @@ func (h *Hints) deliverIfDue(ctx context.Context, wg *sync.WaitGroup, q *queue, 
 	if q.delivering || h.delivering >= h.opts.DeliveriesMax || now.Before(q.retryAt) {
 		return
 	}
-	if !mayDeliver || q.nextLocked(now).s == nil {
+	if !mayDeliver || q.nextLocked(now).segment == nil {
 		return
 	}
 	q.delivering = true

@@ -77,7 +77,7 @@ func (h *Hints) searchQueue(ctx context.Context, q *queue) error {
 	segments := slices.Clone(q.segments)
 	h.mu.Unlock()
 	for _, s := range segments {
-		d := &delivery{h: h, q: q, state: h.opts.States.State()}
+		d := &delivery{hints: h, queue: q, state: h.opts.States.State()}
 		if err := d.searchSegment(ctx, s); err != nil {
 			return err
 		}
@@ -90,13 +90,13 @@ func (h *Hints) searchQueue(ctx context.Context, q *queue) error {
 
 // searchSegment readdresses the stray hints of a segment. It leaves unreadable hints for a delivery to report.
 func (d *delivery) searchSegment(ctx context.Context, s *segment) error {
-	h := d.h
+	h := d.hints
 	h.mu.Lock()
 	pending := slices.Clone(s.pending)
 	size := s.size
 	h.mu.Unlock()
 
-	r, err := h.openReader(d.q.host, s, segmentHeader, size)
+	r, err := h.openReader(d.queue.host, s, segmentHeader, size)
 	if mayOpenLater(err) {
 		return err
 	} else if err != nil {
@@ -110,7 +110,7 @@ func (d *delivery) searchSegment(ctx context.Context, s *segment) error {
 		if ctx.Err() != nil {
 			return errStopped
 		}
-		if !isStray(d.state, d.q.host, rec.mutation) {
+		if !isStray(d.state, d.queue.host, rec.mutation) {
 			continue
 		}
 
@@ -120,7 +120,7 @@ func (d *delivery) searchSegment(ctx context.Context, s *segment) error {
 		}
 		if a.route != routeReaddress {
 			return fmt.Errorf("hint: a hint for %s cannot be readdressed yet, because it waits for a repair or for "+
-				"newer metadata", d.q.host)
+				"newer metadata", d.queue.host)
 		}
 
 		strays = append(strays, a)
@@ -140,7 +140,7 @@ func (d *delivery) moveStrays(ctx context.Context, s *segment, strays []*attempt
 	if len(strays) == 0 {
 		return nil
 	}
-	h, q := d.h, d.q
+	h, q := d.hints, d.queue
 	if h.handsOff() {
 		return errStopped // Drain would not wait for the copies
 	}

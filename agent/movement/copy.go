@@ -421,15 +421,15 @@ func (m *Mover) prepareSource(ctx context.Context, o copyParams, a *attempt, s *
 type roundStatus struct {
 	report func(error)
 
-	mu      checked.Mutex // guards failure; held while report runs
-	failure error
+	mu       checked.Mutex // guards firstErr; held while report runs
+	firstErr error
 }
 
 func (s *roundStatus) failed(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err != nil && s.failure == nil {
-		s.failure = err
+	if err != nil && s.firstErr == nil {
+		s.firstErr = err
 		s.report(err)
 	}
 }
@@ -437,7 +437,7 @@ func (s *roundStatus) failed(err error) {
 func (s *roundStatus) received() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.failure == nil {
+	if s.firstErr == nil {
 		s.report(nil)
 	}
 }
@@ -607,7 +607,7 @@ func sourcesAmong(c *ring.RangeFetch, lost, gives nodeSet) (out []*ring.Node, er
 	}
 
 	var missing []*ring.Node
-	var shortage error // of the first group that has too few live replicas
+	var shortageErr error // of the first group that has too few live replicas
 	for _, g := range c.From {
 		need := g.Count
 		others := slices.DeleteFunc(slices.Clone(g.Nodes), chosen)
@@ -621,17 +621,17 @@ func sourcesAmong(c *ring.RangeFetch, lost, gives nodeSet) (out []*ring.Node, er
 				need--
 			}
 		}
-		if need > 0 && shortage == nil {
-			shortage = fmt.Errorf("too few replicas are up to copy every acknowledged write: need %d, have %d "+
+		if need > 0 && shortageErr == nil {
+			shortageErr = fmt.Errorf("too few replicas are up to copy every acknowledged write: need %d, have %d "+
 				"(replicas: %s)", g.Count, g.Count-need, strings.Join(addresses(g.Nodes), ", "))
 		}
 	}
 
-	if shortage == nil {
+	if shortageErr == nil {
 		return out, nil
 	}
 	if c.Handover == nil {
-		return nil, shortage
+		return nil, shortageErr
 	}
 
 	// The preferred groups have too few live replicas. If nothing moves in a datacenter, replicas in other datacenters
@@ -643,7 +643,7 @@ func sourcesAmong(c *ring.RangeFetch, lost, gives nodeSet) (out []*ring.Node, er
 	}
 	lossIsAccepted := lost != nil && len(lost.missing(missing)) == 0
 	if !c.Handover.CoveredBy(chosen) && !lossIsAccepted {
-		return nil, shortage
+		return nil, shortageErr
 	}
 	return out, nil
 }

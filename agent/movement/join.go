@@ -52,20 +52,20 @@ func (m *Mover) admit(ctx context.Context, s *meta.State) {
 	}
 	replacements := replacementsAmong(s, joining)
 	others := slices.DeleteFunc(slices.Clone(joining), among(replacements))
-	var blocked error
+	var blockedErr error
 	for _, group := range [][]helenus.HostID{replacements, others} {
 		if len(group) == 0 {
 			continue
 		}
 		begin, err := admissible(group, func(ids ...helenus.HostID) error { return m.mayJoin(ctx, s, ids...) })
 		if len(begin) > 0 {
-			_, blocked = m.commitBegin(ctx, meta.BeginMovement{Joining: begin})
+			_, blockedErr = m.commitBegin(ctx, meta.BeginMovement{Joining: begin})
 			break
 		}
-		blocked = cmp.Or(blocked, err)
+		blockedErr = cmp.Or(blockedErr, err)
 	}
-	if blocked != nil && ctx.Err() == nil {
-		m.logBlockedJoin(joining, blocked)
+	if blockedErr != nil && ctx.Err() == nil {
+		m.logBlockedJoin(joining, blockedErr)
 		pause.For(ctx, retryAfter)
 	}
 }
@@ -167,22 +167,22 @@ const resumePatience = time.Minute
 // Joined waits until a node owns its tokens, and fails if it is not a member. With failFast it also fails if the join
 // is aborted, or is blocked before it has begun.
 func (m *Mover) Joined(ctx context.Context, host helenus.HostID, failFast bool) error {
-	var reason error
+	var blockedErr error
 	_, err := meta.Await(ctx, m.opts.Metadata, func(s *meta.State) bool {
 		switch n := s.Node(host); {
 		case n == nil:
-			reason = helenus.Invalid("node %s is not a member: it has not found a cluster yet, or was removed", host)
+			blockedErr = helenus.Invalid("node %s is not a member: it has not found a cluster yet, or was removed", host)
 		case n.State != ring.Joining:
 			return true
 		case failFast && s.Movement == nil:
-			reason = m.JoinBlocked(ctx, s, host)
-			if _, isCleaning := errors.AsType[*meta.CleanupPendingError](reason); isCleaning && s.NeedsCleanup(host) {
-				reason = nil
+			blockedErr = m.JoinBlocked(ctx, s, host)
+			if _, isCleaning := errors.AsType[*meta.CleanupPendingError](blockedErr); isCleaning && s.NeedsCleanup(host) {
+				blockedErr = nil
 			}
 		}
-		return reason != nil
+		return blockedErr != nil
 	})
-	return cmp.Or(reason, err)
+	return cmp.Or(blockedErr, err)
 }
 
 // dropDeadJoiners gives up on the joining nodes that have been dead for deadJoinTime. It aborts the movement that waits

@@ -42,7 +42,7 @@ func (m *Mover) Refetch(ctx context.Context, t *schema.Table, ranges []token.Ran
 	}
 	stable, cancel := m.contextWhile(ctx, func(now *meta.State) bool { return now.WritersEpoch == s.WritersEpoch })
 	defer cancel()
-	x := &refetch{m: m, s: s, table: t}
+	x := &refetch{mover: m, state: s, table: t}
 	err = x.run(ctx, stable, ranges)
 	if err != nil && ctx.Err() == nil && m.opts.Metadata.State().WritersEpoch != s.WritersEpoch {
 		err = meta.ErrRefetchWhileMoving
@@ -53,8 +53,8 @@ func (m *Mover) Refetch(ctx context.Context, t *schema.Table, ranges []token.Ran
 // Replaceable returns the parts of a table's given ranges in which the other replicas that are up and intact intersect
 // every quorum. Unlike Refetch, it works during a movement.
 func (m *Mover) Replaceable(ctx context.Context, t *schema.Table, ranges []token.Range) (replaceable []token.Range) {
-	x := &refetch{m: m, s: m.opts.Metadata.State(), table: t}
-	if len(ranges) == 0 || x.s.Schema.Table(t.ID) == nil {
+	x := &refetch{mover: m, state: m.opts.Metadata.State(), table: t}
+	if len(ranges) == 0 || x.state.Schema.Table(t.ID) == nil {
 		return nil
 	}
 
@@ -64,14 +64,14 @@ func (m *Mover) Replaceable(ctx context.Context, t *schema.Table, ranges []token
 	}
 
 	// A node can give up what it does not replicate.
-	unowned := token.Subtract(ranges, Owned(x.s.Placement(t.Keyspace), m.opts.Self))
+	unowned := token.Subtract(ranges, Owned(x.state.Placement(t.Keyspace), m.opts.Self))
 	return token.Normalize(append(replaceable, unowned...))
 }
 
 // refetch is a call of Refetch.
 type refetch struct {
-	m     *Mover
-	s     *meta.State
+	mover *Mover
+	state *meta.State
 	table *schema.Table
 
 	fetches []ring.RangeFetch // of all ranges that this node replicates
@@ -81,7 +81,7 @@ type refetch struct {
 
 // run does the work. stable is canceled when the replicas change.
 func (re *refetch) run(ctx, stable context.Context, ranges []token.Range) error {
-	m := re.m
+	m := re.mover
 	// A rebuild of this node must not be running. It could add a row after the old data has been set apart, whose
 	// tombstone is among the old data and has been purged on the sources.
 	if err := m.copying.LockContext(stable); err != nil {
@@ -94,7 +94,7 @@ func (re *refetch) run(ctx, stable context.Context, ranges []token.Range) error 
 		return nil // another refetch has had the lock
 	}
 	re.prepare(stable)
-	unowned := token.Subtract(ranges, Owned(re.s.Placement(re.table.Keyspace), m.opts.Self))
+	unowned := token.Subtract(ranges, Owned(re.state.Placement(re.table.Keyspace), m.opts.Self))
 	slice, bytes, err := re.chooseSlice(stable, ranges, unowned)
 	if err != nil {
 		return err
@@ -130,9 +130,9 @@ func (re *refetch) run(ctx, stable context.Context, ranges []token.Range) error 
 
 // prepare sets fetches and params. ctx ends the ingestions.
 func (re *refetch) prepare(ctx context.Context) {
-	m := re.m
-	re.fetches, _ = ring.FetchesToRefetch(re.s.Placement(re.table.Keyspace), m.opts.Self)
-	re.params = copyParams{epoch: re.s.Epoch, operation: stream.Rebuild, damaged: map[origin]damage{},
+	m := re.mover
+	re.fetches, _ = ring.FetchesToRefetch(re.state.Placement(re.table.Keyspace), m.opts.Self)
+	re.params = copyParams{epoch: re.state.Epoch, operation: stream.Rebuild, damaged: map[origin]damage{},
 		unflushed: map[origin]bool{}, cursor: &cursor{copied: tableRanges{}}, report: func(error) {},
 		skipViews: true, failIfFull: true, creditBytes: m.opts.Store.RefetchCredit(),
 		ingest: func(in *store.Incoming) error { return m.opts.Store.Ingest(ctx, in) }}
@@ -146,8 +146,8 @@ func (re *refetch) plan(ctx context.Context, ranges []token.Range) *attempt {
 			re.params.damaged[origin{re.table.ID, n.HostID}] = damage{}
 		}
 	}
-	re.m.locateDamage(ctx, re.s, re.params.damaged)
-	return re.m.plan(re.params, pieces)
+	re.mover.locateDamage(ctx, re.state, re.params.damaged)
+	return re.mover.plan(re.params, pieces)
 }
 
 func (re *refetch) pieces(ranges []token.Range) (pieces []piece) {
@@ -161,7 +161,7 @@ func (re *refetch) pieces(ranges []token.Range) (pieces []piece) {
 // announce commits the refetch. That must follow BeginRefetch. A write that is among the old data could otherwise reach
 // the other replica of its quorum after that has streamed, and be left on that replica alone.
 func (re *refetch) announce(ctx context.Context, slice []token.Range) error {
-	c := meta.Refetch{Host: re.m.opts.Self, Table: re.table.ID}
+	c := meta.Refetch{Host: re.mover.opts.Self, Table: re.table.ID}
 	for _, f := range re.fetches { // a slice can have thousands of small ranges
 		if slices.ContainsFunc(slice, f.Range.Intersects) {
 			c.Ranges = append(c.Ranges, f.Range)
@@ -170,13 +170,13 @@ func (re *refetch) announce(ctx context.Context, slice []token.Range) error {
 	if len(c.Ranges) == 0 {
 		// This node is no replica, so it only removes data. That must not include writes to a range that it has just
 		// gained.
-		if re.m.opts.Metadata.State().WritersEpoch != re.s.WritersEpoch {
+		if re.mover.opts.Metadata.State().WritersEpoch != re.state.WritersEpoch {
 			return meta.ErrRefetchWhileMoving
 		}
 		return nil
 	}
 	c.Ranges = token.Normalize(c.Ranges)
-	announced, err := re.m.opts.Metadata.Commit(ctx, re.s.Planned(c))
+	announced, err := re.mover.opts.Metadata.Commit(ctx, re.state.Planned(c))
 	if err != nil {
 		return err
 	}
@@ -200,7 +200,7 @@ var errNoOtherReplica = errors.New("some of the ranges have no other replica")
 func (re *refetch) chooseSlice(
 	ctx context.Context, ranges, unowned []token.Range,
 ) (slice []token.Range, bytes int64, err error) {
-	m := re.m
+	m := re.mover
 	a := re.plan(ctx, ranges)
 	available, err := re.measure(ctx, a.parts)
 	switch {
@@ -261,7 +261,7 @@ func (re *refetch) measure(ctx context.Context, parts []*part) (all []sizedRange
 }
 
 func (re *refetch) sizesOn(ctx context.Context, source *ring.Node, ranges []token.Range) ([]sizedRange, error) {
-	sizes, err := re.m.copier.SourceSizes(ctx, targetOf(source), re.s.Epoch, re.table.ID, ranges)
+	sizes, err := re.mover.copier.SourceSizes(ctx, targetOf(source), re.state.Epoch, re.table.ID, ranges)
 	if err != nil {
 		return nil, err
 	}

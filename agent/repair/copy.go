@@ -113,7 +113,7 @@ func (se *session) streamToEmptyReplicas(
 ) (done bool, err error) {
 	// Streaming would change the replicas, which a preview or a comparison of sources must not do. An unregistered
 	// session may not stream either, because a stream does not end with the session's epoch.
-	if se.s.Preview || se.about.comparesSources() || se.s.Unregistered {
+	if se.spec.Preview || se.about.comparesSources() || se.spec.Unregistered {
 		return false, nil
 	}
 
@@ -141,7 +141,7 @@ func (se *session) streamToEmptyReplicas(
 		if responses[i].Bytes >= responses[fullest].Bytes/copySizeRatio || !se.receives(i) {
 			continue
 		}
-		if ranges, bytes := held.lacking(i, fullest, ahead); bytes >= int64(se.r.opts.CopyBytes) {
+		if ranges, bytes := held.lacking(i, fullest, ahead); bytes >= int64(se.repairs.opts.CopyBytes) {
 			empty, lacking = append(empty, i), append(lacking, token.Normalize(ranges))
 		}
 	}
@@ -157,7 +157,7 @@ func (se *session) streamToEmptyReplicas(
 		// A failed copy can be ignored only because the caller compares the segment again, and sends whatever is still
 		// missing as rows.
 		if err != nil && ctx.Err() == nil {
-			se.r.opts.Log.Warn("SSTable streaming failed, falling back to row-level repair", "node", to,
+			se.repairs.opts.Log.Warn("SSTable streaming failed, falling back to row-level repair", "node", to,
 				"from", se.to[fullest], "error", err)
 			return nil
 		}
@@ -167,7 +167,7 @@ func (se *session) streamToEmptyReplicas(
 }
 
 func (se *session) copy(ctx context.Context, to wire.Target, q *copyRequest) error {
-	return se.r.askToCopy(ctx, to, q, func(doneBytes, totalBytes int64) {
+	return se.repairs.askToCopy(ctx, to, q, func(doneBytes, totalBytes int64) {
 		se.mu.Lock()
 		se.result.CopiedBytes += doneBytes
 		se.mu.Unlock()

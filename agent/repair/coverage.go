@@ -61,7 +61,7 @@ func (s *segment) appendRanges(dst []token.Range) []token.Range {
 // checkCoverage verifies that the session has done all that its success would record. The repair time would otherwise
 // let the replicas purge tombstones that one of them lacks. See docs/design/safety.md.
 func (se *session) checkCoverage() error {
-	state := se.r.opts.Metadata.State()
+	state := se.repairs.opts.Metadata.State()
 	// A repair that is still in the State has had the same replicas since it began. One that is not records nothing.
 	recorded := state.Repair(se.about.ID)
 	if recorded == nil || !recorded.AllReplicas {
@@ -72,7 +72,7 @@ func (se *session) checkCoverage() error {
 	for _, id := range recorded.Tables {
 		t := state.Schema.Table(id)
 		if violation := se.checkTableLocked(state, t, recorded.Claimed()); violation != nil {
-			return se.r.opts.Refusals.Check(assert.RecordRepair, violation, "table", t.QualifiedName(),
+			return se.repairs.opts.Refusals.Check(assert.RecordRepair, violation, "table", t.QualifiedName(),
 				"repair", recorded.ID)
 		}
 	}

@@ -33,8 +33,8 @@ func (r *Repairs) noteEnd(x *session, complete bool, err error) {
 	one := Ended{meta.Repair{
 		ID:          x.about.ID,
 		Host:        r.opts.Self,
-		Tables:      x.s.Tables,
-		Ranges:      x.s.Ranges,
+		Tables:      x.spec.Tables,
+		Ranges:      x.spec.Ranges,
 		AllReplicas: complete,
 	}, r.opts.Now(), err}
 	r.mu.Lock()

@@ -35,8 +35,8 @@ func digestOf(done uint64, data []byte) pageDigest {
 
 // splitByDistance divides replicas by whether they are in this node's datacenter.
 func (se *session) splitByDistance(replicas []int) (near, far []int) {
-	state := se.r.opts.Metadata.State()
-	self := state.Node(se.r.opts.Self)
+	state := se.repairs.opts.Metadata.State()
+	self := state.Node(se.repairs.opts.Self)
 	for _, i := range replicas {
 		if n := state.Node(se.to[i].ID); n != nil && self != nil && n.Datacenter == self.Datacenter {
 			near = append(near, i)
@@ -100,7 +100,7 @@ func (se *session) readPages(ctx context.Context, q *rowsRequest, replicas []int
 func (se *session) fetchDigest(ctx context.Context, at int, q rowsRequest) (pageDigest, error) {
 	q.DigestOnly = true
 	var a rowsResponse
-	if err := ask(ctx, se.r, se.to[at], verbRows, &q, &a); err != nil {
+	if err := ask(ctx, se.repairs, se.to[at], verbRows, &q, &a); err != nil {
 		return pageDigest{}, err
 	}
 	if len(a.Data) != sha256.Size {
@@ -115,14 +115,14 @@ const responseBytesMax = 1 << 30
 // fetchPage requests rows, and joins the pieces of the response.
 func (se *session) fetchPage(ctx context.Context, at int, q *rowsRequest) (*page, error) {
 	var a rowsResponse
-	if err := ask(ctx, se.r, se.to[at], verbRows, q, &a); err != nil {
+	if err := ask(ctx, se.repairs, se.to[at], verbRows, q, &a); err != nil {
 		return nil, err
 	}
 	for next := *q; len(a.ResponseID) > 0; {
 		var piece rowsResponse
 		next.ResponseID = a.ResponseID
 		next.Offset = uint64(len(a.Data))
-		switch err := ask(ctx, se.r, se.to[at], verbRows, &next, &piece); {
+		switch err := ask(ctx, se.repairs, se.to[at], verbRows, &next, &piece); {
 		case err != nil:
 			return nil, err
 		case len(piece.Data) == 0:
@@ -138,7 +138,7 @@ func (se *session) fetchPage(ctx context.Context, at int, q *rowsRequest) (*page
 		return nil, err
 	}
 	p := &page{done: a.Done, rows: rows, partial: partial, digest: digestOf(a.Done, a.Data)}
-	se.r.stats.FetchedBytes.Add(int64(len(rows)))
+	se.repairs.stats.FetchedBytes.Add(int64(len(rows)))
 
 	se.mu.Lock()
 	defer se.mu.Unlock()

@@ -55,7 +55,7 @@ func (se *session) repairByBlocks(
 	}
 
 	// Smaller partitions are cheaper to read together than to compare one by one. A new replica needs all rows anyway.
-	isMedium := func(a hashResponse) bool { return a.Bytes > a.Partitions*int64(se.r.opts.BlockBytes) }
+	isMedium := func(a hashResponse) bool { return a.Bytes > a.Partitions*int64(se.repairs.opts.BlockBytes) }
 	if !slices.ContainsFunc(responses, isMedium) || se.about.comparesSources() {
 		return repaired, nil
 	}
@@ -104,7 +104,7 @@ func (se *session) repairMediumPartitions(
 func (se *session) compareBlocks(ctx context.Context, q hashRequest, ranges []token.Range) ([]blockDifference, error) {
 	responses := make([]blocksResponse, len(se.to))
 	err := inParallel(len(se.to), func(i int) error {
-		return se.failed(i, ask(ctx, se.r, se.to[i], verbBlocks, &blocksRequest{q}, &responses[i]))
+		return se.failed(i, ask(ctx, se.repairs, se.to[i], verbBlocks, &blocksRequest{q}, &responses[i]))
 	})
 	if err != nil {
 		return nil, err
@@ -149,7 +149,7 @@ func (se *session) repairSpans(ctx context.Context, t *schema.Table, key []byte,
 }
 
 func (se *session) contains(ranges []token.Range, key []byte) bool {
-	at := se.r.opts.Partitioner.Token(key)
+	at := se.repairs.opts.Partitioner.Token(key)
 	return slices.ContainsFunc(ranges, func(r token.Range) bool { return r.Contains(at) })
 }
 

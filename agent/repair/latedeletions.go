@@ -19,7 +19,7 @@ func (p *part) forwardDeletion(d row.Deletion) error {
 	p.deletion = d
 	b := p.beginUpdate()
 	b.DeletePartition(d)
-	return p.s.forward(b.Finish(nil))
+	return p.source.forward(b.Finish(nil))
 }
 
 // forwardDeletions forwards the deletions of a later page of cells that the first page did not have. later is that
@@ -40,7 +40,7 @@ func (c *remoteCells) forwardDeletions(later *row.Row, inRange row.Deletion) err
 		return nil
 	}
 
-	t, b := c.of.s.command.Table, c.of.beginUpdate()
+	t, b := c.of.source.command.Table, c.of.beginUpdate()
 	if c.first.Static {
 		b.BeginStatic()
 	} else {
@@ -59,23 +59,23 @@ func (c *remoteCells) forwardDeletions(later *row.Row, inRange row.Deletion) err
 		b.DeleteComplex(row.ColumnsOf(t, c.first.Static)[d.Column], d.Deletion)
 	}
 	b.EndRow()
-	return c.of.s.forward(b.Finish(nil))
+	return c.of.source.forward(b.Finish(nil))
 }
 
 func (p *part) beginUpdate() *row.Builder {
 	b := new(row.Builder)
 	b.Reset()
-	b.Begin(p.s.command.Table, p.Key().Bytes)
+	b.Begin(p.source.command.Table, p.Key().Bytes)
 	return b
 }
 
 // forward writes a mutation of this source's replica to the other replicas that receive data.
 func (s *source) forward(mutation []byte) error {
-	for to := range s.x.to {
-		if to == s.at || !s.x.receives(to) || s.x.s.Preview {
+	for to := range s.session.to {
+		if to == s.at || !s.session.receives(to) || s.session.spec.Preview {
 			continue
 		}
-		if err := s.x.write(s.ctx, s.command.Table, to, mutation); err != nil {
+		if err := s.session.write(s.ctx, s.command.Table, to, mutation); err != nil {
 			return err
 		}
 	}

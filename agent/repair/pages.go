@@ -110,9 +110,9 @@ type pager struct {
 
 type pagedPartition struct {
 	row.Partition
-	pager  *pager
-	static *row.Row
-	u      row.Unfiltered
+	pager   *pager
+	static  *row.Row
+	current row.Unfiltered
 }
 
 // Next implements row.Partitions.
@@ -137,8 +137,8 @@ func (p *pagedPartition) Next() (*row.Unfiltered, error) {
 	if u == nil || err != nil || u.Row == nil {
 		return u, err
 	}
-	p.u.Row, err = p.pager.page(p.Key(), u.Row)
-	return &p.u, err
+	p.current.Row, err = p.pager.page(p.Key(), u.Row)
+	return &p.current, err
 }
 
 // page returns r with only the cells of the requested page.
@@ -198,7 +198,7 @@ func (c *remoteCells) Next() (cells []row.Cell, _ error) {
 
 // fetch returns the next page, or nil if the replica no longer has the version of the row that is being read.
 func (c *remoteCells) fetch() ([]row.Cell, error) {
-	s := c.of.s
+	s := c.of.source
 	key := c.of.Key()
 	at := c.first.Clustering
 	q := rowsRequest{about: s.request.about, Key: key.Bytes, Until: at.Order, UntilValues: at.Values,
@@ -210,7 +210,7 @@ func (c *remoteCells) fetch() ([]row.Cell, error) {
 
 	c.after = nil
 	var reader response.Reader
-	reader.Reset(a.rows, &row.Command{Table: s.command.Table, Keys: []row.Key{key}}, s.x.r.opts.Partitioner)
+	reader.Reset(a.rows, &row.Command{Table: s.command.Table, Keys: []row.Key{key}}, s.session.repairs.opts.Partitioner)
 	p, err := reader.Next()
 	if p == nil || err != nil {
 		return nil, err

@@ -63,7 +63,7 @@ func (se *session) repairBatches(ctx context.Context, t *schema.Table, batches [
 // reconcile merges the rows of sources, which has one source for each replica, and sends each replica the data that it
 // lacks.
 func (se *session) reconcile(ctx context.Context, t *schema.Table, sources []row.Partitions) error {
-	return se.r.opts.Scheduler.Do(elastic.Repair, func() error {
+	return se.repairs.opts.Scheduler.Do(elastic.Repair, func() error {
 		if se.unmerged {
 			return se.keepEachVersion(ctx, t, sources)
 		}
@@ -72,7 +72,7 @@ func (se *session) reconcile(ctx context.Context, t *schema.Table, sources []row
 }
 
 func (se *session) sendDifferences(ctx context.Context, t *schema.Table, sources []row.Partitions) (err error) {
-	out := &sending{x: se, ctx: ctx, table: t, slots: semaphore.NewWeighted(sendingMax)}
+	out := &sending{session: se, ctx: ctx, table: t, slots: semaphore.NewWeighted(sendingMax)}
 	// The differences are repaired only once every write has been acknowledged. Without this wait, the session could
 	// succeed although a write is still in flight or has failed.
 	defer func() {
@@ -85,13 +85,13 @@ func (se *session) sendDifferences(ctx context.Context, t *schema.Table, sources
 	filter := row.Filter{Slices: row.AllRows()}
 	// Keep mutations well below the store's size limit. A mutation can exceed our limit by one cell, and
 	// max_mutation_size allows a single cell to take up 4/5 of the store's limit.
-	limit := min(sendBytes, se.r.opts.PageBytes, se.r.opts.Store.MutationBytesMax()/16)
+	limit := min(sendBytes, se.repairs.opts.PageBytes, se.repairs.opts.Store.MutationBytesMax()/16)
 	lacks := &out.lacks
 	lacks.SplitBytes, lacks.Sink = limit, out
-	lacks.Refusals = se.r.opts.Refusals
+	lacks.Refusals = se.repairs.opts.Refusals
 	lacks.Reset(t, &filter, len(sources))
 
-	ps := row.Resolve(se.r.opts.Partitioner.CompareTie, false, lacks, sources...)
+	ps := row.Resolve(se.repairs.opts.Partitioner.CompareTie, false, lacks, sources...)
 	for {
 		p, err := ps.Next()
 		if err != nil {
@@ -124,13 +124,13 @@ func (se *session) sendDifferences(ctx context.Context, t *schema.Table, sources
 
 // sending tracks the mutations in flight to replicas.
 type sending struct {
-	x      *session
-	ctx    context.Context
-	table  *schema.Table
-	lacks  row.RepairDiff // has one source for each replica
-	writes errgroup.Group
-	slots  *semaphore.Weighted
-	failed atomic.Bool // a write has failed, so send must stop
+	session *session
+	ctx     context.Context
+	table   *schema.Table
+	lacks   row.RepairDiff // has one source for each replica
+	writes  errgroup.Group
+	slots   *semaphore.Weighted
+	failed  atomic.Bool // a write has failed, so send must stop
 }
 
 // TakeDiff implements row.DiffSink. It sends each replica the data that it has been found to lack so far.
@@ -139,7 +139,7 @@ func (s *sending) TakeDiff() error {
 	if err := s.lacks.Refused(); err != nil {
 		return err
 	}
-	for i := range s.x.to {
+	for i := range s.session.to {
 		rows := s.lacks.Rows(i)
 		for _, mutation := range s.lacks.TakeAll(i) {
 			if err := s.send(i, mutation, rows); err != nil {
@@ -154,7 +154,7 @@ func (s *sending) TakeDiff() error {
 
 // send sends a mutation to one replica. It blocks while sendingMax are in flight.
 func (s *sending) send(to int, mutation []byte, rows int) error {
-	x, r := s.x, s.x.r
+	x, r := s.session, s.session.repairs
 	lost, err := x.countLostRows(s.table, mutation)
 	if err != nil {
 		return err
@@ -171,7 +171,7 @@ func (s *sending) send(to int, mutation []byte, rows int) error {
 	x.result.SentRows += int64(rows)
 	x.result.SentBytes += int64(len(mutation))
 	x.mu.Unlock()
-	if x.s.Preview {
+	if x.spec.Preview {
 		return nil
 	}
 
@@ -211,17 +211,17 @@ func (se *session) write(ctx context.Context, t *schema.Table, to int, mutation 
 		return se.keep(mutation)
 	}
 
-	_, err := se.r.call(ctx, se.to[to], verbWrite, &writeRequest{about: se.of(t.ID), Mutation: mutation})
+	_, err := se.repairs.call(ctx, se.to[to], verbWrite, &writeRequest{about: se.of(t.ID), Mutation: mutation})
 	if replica.ReasonOf(err) != replica.ReasonDiskFull {
 		return se.failed(to, err)
 	}
 	se.refused.Store(new(se.failed(to, err)))
 
-	deletes, err := deletesOf(mutation, t, se.r.opts.Partitioner)
+	deletes, err := deletesOf(mutation, t, se.repairs.opts.Partitioner)
 	if deletes == nil || err != nil {
 		return err
 	}
-	_, err = se.r.call(ctx, se.to[to], verbWrite, &writeRequest{about: se.of(t.ID), Mutation: deletes})
+	_, err = se.repairs.call(ctx, se.to[to], verbWrite, &writeRequest{about: se.of(t.ID), Mutation: deletes})
 	return se.failed(to, err)
 }
 
@@ -252,13 +252,13 @@ func deletesOf(mutation []byte, t *schema.Table, p token.Partitioner) ([]byte, e
 
 // receives reports whether a replica may receive data in this session.
 func (se *session) receives(to int) bool {
-	return se.s.To == nil || slices.Contains(se.s.To, se.to[to].ID)
+	return se.spec.To == nil || slices.Contains(se.spec.To, se.to[to].ID)
 }
 
 // source iterates over one replica's partitions in a batch. It fetches the next page when the merge reaches the end of
 // a response.
 type source struct {
-	x         *session
+	session   *session
 	ctx       context.Context
 	at        int         // index of the replica
 	request   rowsRequest // what all its requests have in common
@@ -285,7 +285,7 @@ func (se *session) openSources(ctx context.Context, t *schema.Table, first *rows
 			out[i] = row.NoPartitions()
 			continue
 		}
-		s := &source{x: se, ctx: ctx, at: i, request: *first, left: first.Ranges}
+		s := &source{session: se, ctx: ctx, at: i, request: *first, left: first.Ranges}
 		s.request.Ranges = nil
 		out[i] = s
 		all = append(all, s)
@@ -301,7 +301,7 @@ func (se *session) openSources(ctx context.Context, t *schema.Table, first *rows
 
 // open reads the first page, of some ranges or of a span of one partition.
 func (s *source) open(t *schema.Table) error {
-	q, partitioner := &s.request, s.x.r.opts.Partitioner
+	q, partitioner := &s.request, s.session.repairs.opts.Partitioner
 	s.command = row.Command{Table: t, Now: q.Now, Filter: row.Filter{Slices: row.AllRows()}}
 	if len(q.Key) == 0 {
 		s.command.Start, s.command.End = row.Bound{Open: true}, row.Bound{Open: true}
@@ -328,7 +328,7 @@ func (s *source) Next() (row.Partition, error) {
 		if p != nil {
 			k := p.Key()
 			s.last = row.Key{Prefix: k.Prefix, Bytes: append(s.last.Bytes[:0], k.Bytes...)}
-			s.part = part{Partition: p, s: s, from: &s.responses, at: p, partial: s.partial,
+			s.part = part{Partition: p, source: s, from: &s.responses, at: p, partial: s.partial,
 				deletion: p.Deletion(), open: row.Live()}
 			s.part.static = s.part.withAllPages(p.StaticRow())
 			return &s.part, nil
@@ -344,7 +344,7 @@ func (s *source) Next() (row.Partition, error) {
 
 // more fetches the partitions after s.last.
 func (s *source) more() error {
-	q, p := s.request, s.x.r.opts.Partitioner
+	q, p := s.request, s.session.repairs.opts.Partitioner
 	q.Ranges = s.left
 	if len(s.last.Bytes) > 0 && s.left[0].Contains(p.Token(s.last.Bytes)) {
 		q.Behind = slices.Clone(s.last.Bytes)
@@ -354,7 +354,7 @@ func (s *source) more() error {
 		return err
 	}
 	if a.done > uint64(len(q.Ranges)) || (a.done == 0 && len(a.rows) == 0) {
-		return s.x.failed(s.at, field.ErrShort)
+		return s.session.failed(s.at, field.ErrShort)
 	}
 	s.left, s.partial = s.left[a.done:], a.partial
 	s.responses.Reset(a.rows, &s.command, p)
@@ -375,7 +375,7 @@ func (s *source) ask(q *rowsRequest) (*page, error) {
 				replicas = append(replicas, other.at)
 			}
 		}
-		pages, err := s.x.readPages(s.ctx, q, replicas)
+		pages, err := s.session.readPages(s.ctx, q, replicas)
 		if err != nil {
 			return nil, err
 		}
@@ -397,14 +397,14 @@ func (s *source) Close() error { return nil }
 // part is a partition of a source. It may span several responses.
 type part struct {
 	row.Partition // from the first response
-	s             *source
+	source        *source
 	from          *response.Reader
 	at            row.Partition // the current source of rows
 	command       row.Command   // the command for rest
 	rest          response.Reader
 	partial       partialRows // of the current response
 	static        *row.Row
-	u             row.Unfiltered
+	current       row.Unfiltered
 
 	deletion row.Deletion // the newest deletion of the partition that any response has had
 	open     row.Deletion // the range deletion at the current position
@@ -421,8 +421,8 @@ func (p *part) Next() (*row.Unfiltered, error) {
 	for p.at != nil {
 		u, err := p.at.Next()
 		if u != nil && u.Row != nil {
-			p.u.Row = p.withAllPages(u.Row)
-			return &p.u, nil
+			p.current.Row = p.withAllPages(u.Row)
+			return &p.current, nil
 		}
 		if u != nil {
 			p.open = u.Marker.After
@@ -445,7 +445,7 @@ func (p *part) Next() (*row.Unfiltered, error) {
 
 // fetchAfter fetches the rows that follow the given clustering.
 func (p *part) fetchAfter(after, values []byte) error {
-	s, k := p.s, p.Key()
+	s, k := p.source, p.Key()
 	q := s.request
 	q.Key = slices.Clone(k.Bytes)
 	q.After = slices.Clone(after)
@@ -459,7 +459,7 @@ func (p *part) fetchAfter(after, values []byte) error {
 	p.command.Keys = []row.Key{{Prefix: k.Prefix, Bytes: q.Key}}
 	p.command.After = q.After
 	p.command.AfterValues = q.AfterValues
-	p.rest.Reset(a.rows, &p.command, s.x.r.opts.Partitioner)
+	p.rest.Reset(a.rows, &p.command, s.session.repairs.opts.Partitioner)
 	p.from = &p.rest
 	p.at, err = p.rest.Next()
 	if p.at == nil || err != nil {

@@ -440,7 +440,7 @@ func TestValidate(t *testing.T) {
 		if err := rowtest.ParseInto(&b, &view, "partition 8\nrow 2 live=1 v=x@1"); err != nil {
 			t.Fatal(err)
 		}
-		if n, err := (&session{r: c.all[0].repairs}).countLostRows(&view, b.Finish(nil)); n != 0 || err != nil {
+		if n, err := (&session{repairs: c.all[0].repairs}).countLostRows(&view, b.Finish(nil)); n != 0 || err != nil {
 			t.Errorf("an old row of a view: %d, %v", n, err)
 		}
 	})

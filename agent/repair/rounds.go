@@ -36,7 +36,7 @@ func (se *session) finishPaxosRounds(ctx context.Context, ranges []token.Range) 
 
 	// The cutoff must follow the repair time, even if the clock has been set back since. Otherwise a round between
 	// the two would stay open, although the repair time declares it finished.
-	r := se.r
+	r := se.repairs
 	before := r.opts.Now().Add(-r.opts.LongestRequest()).UnixMicro()
 	if running := r.opts.Metadata.State().Repair(se.about.ID); running != nil {
 		before = max(before, running.Before*1e6+1)
@@ -66,8 +66,8 @@ func (se *session) scanPages(ctx context.Context, before int64, unscanned [][]to
 		if len(unscanned[i]) == 0 {
 			return nil
 		}
-		q := &roundsRequest{about: se.about, Before: before, Tables: se.s.Tables, Ranges: unscanned[i]}
-		return se.failed(i, ask(ctx, se.r, se.to[i], verbRounds, q, &pages[i]))
+		q := &roundsRequest{about: se.about, Before: before, Tables: se.spec.Tables, Ranges: unscanned[i]}
+		return se.failed(i, ask(ctx, se.repairs, se.to[i], verbRounds, q, &pages[i]))
 	})
 	if err != nil {
 		return nil, err
@@ -100,12 +100,12 @@ func (se *session) finishAll(ctx context.Context, keys []tableKey) error {
 }
 
 func (se *session) finish(ctx context.Context, k tableKey) error {
-	t := se.r.opts.Metadata.State().Schema.Table(k.Table)
+	t := se.repairs.opts.Metadata.State().Schema.Table(k.Table)
 	if t == nil {
 		return errNoTable
 	}
 	for try := 1; ; try++ {
-		err := se.r.opts.Proposer.Finish(t, []byte(k.Key))
+		err := se.repairs.opts.Proposer.Finish(t, []byte(k.Key))
 		if err == nil {
 			se.mu.Lock()
 			se.result.Finished++

@@ -24,11 +24,11 @@ import (
 
 // session is a running Session.
 type session struct {
-	r     *Repairs
-	s     Session
-	about about
-	to    []wire.Target
-	waves [][]int // groups of replicas that hash at the same time
+	repairs *Repairs
+	spec    Session
+	about   about
+	to      []wire.Target
+	waves   [][]int // groups of replicas that hash at the same time
 
 	finishesRounds bool // see finishPaxosRounds
 
@@ -50,7 +50,7 @@ type session struct {
 // The ranges may be marked as repaired only after a pause; see settle. That happens in the background, and Ended then
 // reports the outcome. If the session is Announced, Run waits for the pause itself, because its caller marks them.
 func (r *Repairs) Run(ctx context.Context, s Session) (Result, error) {
-	x := &session{r: r, s: s}
+	x := &session{repairs: r, spec: s}
 	r.stats.Running.Add(1)
 	defer r.stats.Running.Add(-1)
 	leave, complete, err := x.start(ctx)
@@ -67,7 +67,7 @@ func (r *Repairs) Run(ctx context.Context, s Session) (Result, error) {
 	switch {
 	case err != nil:
 	case s.OnlyRounds, len(x.to) == 1:
-		err = x.finishPaxosRounds(ctx, x.s.Ranges)
+		err = x.finishPaxosRounds(ctx, x.spec.Ranges)
 	default:
 		err = x.tables(ctx)
 	}
@@ -105,24 +105,24 @@ func (r *Repairs) Run(ctx context.Context, s Session) (Result, error) {
 // It then has the replicas flush the tombstones that the repair releases. Doing so after the pause lets one flush cover
 // what all sessions have delivered meanwhile.
 func (se *session) settle(ctx context.Context) error {
-	if !pause.For(ctx, se.r.opts.LongestRequest()) {
+	if !pause.For(ctx, se.repairs.opts.LongestRequest()) {
 		return ctx.Err()
 	}
 	// A replica serves only servedMax requests at once, so the settling sessions must not all wait for its flush.
-	if err := se.r.finishing.Acquire(ctx, 1); err != nil {
+	if err := se.repairs.finishing.Acquire(ctx, 1); err != nil {
 		return err
 	}
-	defer se.r.finishing.Release(1)
+	defer se.repairs.finishing.Release(1)
 	// The request covers all tables of the repair. It names one because every request has that field.
-	q := &hashRequest{about: se.of(se.s.Tables[0])}
-	state := se.r.opts.Metadata.State()
-	if senders := state.ViewSenders(se.s.Tables); senders != nil {
+	q := &hashRequest{about: se.of(se.spec.Tables[0])}
+	state := se.repairs.opts.Metadata.State()
+	if senders := state.ViewSenders(se.spec.Tables); senders != nil {
 		// The senders check that the ring has not changed since they were chosen.
 		q.Epoch = state.Epoch
 		return se.askViewSenders(ctx, senders, q) // they include the replicas
 	}
 	return inParallel(len(se.to), func(i int) error {
-		return se.failed(i, ask(ctx, se.r, se.to[i], verbHash, q, new(hashResponse)))
+		return se.failed(i, ask(ctx, se.repairs, se.to[i], verbHash, q, new(hashResponse)))
 	})
 }
 
@@ -137,12 +137,12 @@ func (se *session) askViewSenders(ctx context.Context, senders []*meta.Node, q *
 			staying = append(staying, to)
 		}
 	}
-	ctx, cancel := WhileAlive(ctx, se.r.opts.Members, slices.Concat(leaving, staying)...)
+	ctx, cancel := WhileAlive(ctx, se.repairs.opts.Members, slices.Concat(leaving, staying)...)
 	defer cancel()
 	// Leaving nodes come first, because they could otherwise hand an update over to a node that has already responded.
 	for _, group := range [][]wire.Target{leaving, staying} {
 		if err := inParallel(len(group), func(i int) error {
-			if err := ask(ctx, se.r, group[i], verbHash, q, new(hashResponse)); err != nil {
+			if err := ask(ctx, se.repairs, group[i], verbHash, q, new(hashResponse)); err != nil {
 				return fmt.Errorf("node %s has not confirmed the end of a repair of materialized views, which needs "+
 					"all nodes: repair again when they are up (%w)", group[i].Addr.Addr(), err)
 			}
@@ -157,7 +157,7 @@ func (se *session) askViewSenders(ctx context.Context, senders []*meta.Node, q *
 // settleInBackground starts a goroutine that settles and concludes the session. Until then the repair stays in the
 // metadata, so replicas keep deferring old hints, and a change of the replicas still aborts it.
 func (se *session) settleInBackground(ctx context.Context) error {
-	r := se.r
+	r := se.repairs
 	if s := r.opts.Metadata.State(); s.Epoch >= se.about.Epoch && s.Repair(se.about.ID) == nil {
 		return meta.ErrRepairAborted(se.about.ID)
 	}
@@ -187,19 +187,19 @@ func (se *session) settleInBackground(ctx context.Context) error {
 func (se *session) conclude(complete bool, err error) error {
 	err = se.end(err)
 	// A repair leaves the metadata with the last of its tables, which fails whatever step it is in.
-	if err != nil && se.loop().AreRetired(se.r.member, se.s.Tables...) {
+	if err != nil && se.loop().AreRetired(se.repairs.member, se.spec.Tables...) {
 		err = nil
 	}
-	se.r.noteEnd(se, complete, err)
+	se.repairs.noteEnd(se, complete, err)
 	if err != nil {
-		se.r.stats.Failed.Inc()
+		se.repairs.stats.Failed.Inc()
 	} else {
-		se.r.stats.Succeeded.Inc()
+		se.repairs.stats.Succeeded.Inc()
 	}
 	return err
 }
 
-func (se *session) loop() job.Tables { return job.Tables{Metadata: se.r.opts.Metadata} }
+func (se *session) loop() job.Tables { return job.Tables{Metadata: se.repairs.opts.Metadata} }
 
 // errOverlap reports that another repair covers a part of the session's tables and ranges, or that the cluster already
 // runs meta.RepairsMax repairs.
@@ -220,7 +220,7 @@ var errTableRetired = errors.New("a table was dropped or truncated")
 // the session's success will mark the ranges as repaired.
 func (se *session) start(ctx context.Context) (leave func(), complete bool, err error) {
 	for {
-		if leave, err = se.r.enterComparing(ctx, se.s.Slots); err != nil {
+		if leave, err = se.repairs.enterComparing(ctx, se.spec.Slots); err != nil {
 			return nil, false, err
 		}
 		complete, err = se.begin(ctx)
@@ -228,7 +228,7 @@ func (se *session) start(ctx context.Context) (leave func(), complete bool, err 
 			return leave, complete, err
 		}
 		leave()
-		se.r.Note(se.about.ID, false)
+		se.repairs.Note(se.about.ID, false)
 		se.to, se.about = nil, about{}
 		if err = se.awaitOverlapping(ctx); err != nil {
 			return nil, false, err
@@ -239,15 +239,15 @@ func (se *session) start(ctx context.Context) (leave func(), complete bool, err 
 // awaitOverlapping waits until no other repair keeps the session from beginning. It fails if the majority of the voters
 // is lost, because no repair can end without it.
 func (se *session) awaitOverlapping(ctx context.Context) error {
-	if se.s.Waiting != nil {
-		defer se.s.Waiting()()
+	if se.spec.Waiting != nil {
+		defer se.spec.Waiting()()
 	}
 	var logged meta.RepairID
 	mayBegin := func(s *meta.State) bool {
-		other := s.OverlappingRepair(se.s.Tables, se.s.Ranges)
+		other := s.OverlappingRepair(se.spec.Tables, se.spec.Ranges)
 		if other != nil && other.ID != logged {
 			logged = other.ID
-			se.r.opts.Log.Info("repair is waiting for another repair of the same ranges", "other", other.ID,
+			se.repairs.opts.Log.Info("repair is waiting for another repair of the same ranges", "other", other.ID,
 				"node", other.Host)
 			se.trace("Waiting for repair %s, which covers some of the same ranges", other.ID)
 		}
@@ -255,12 +255,12 @@ func (se *session) awaitOverlapping(ctx context.Context) error {
 	}
 	for {
 		period, cancel := context.WithTimeout(ctx, watchPeriod)
-		_, err := meta.Await(period, se.r.opts.Metadata, mayBegin)
+		_, err := meta.Await(period, se.repairs.opts.Metadata, mayBegin)
 		cancel()
 		if err == nil || ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if _, err := meta.CatchUp(ctx, se.r.opts.Metadata); err != nil {
+		if _, err := meta.CatchUp(ctx, se.repairs.opts.Metadata); err != nil {
 			return fmt.Errorf("wait for another repair of the same ranges: %w", err)
 		}
 	}
@@ -321,28 +321,28 @@ func (r *Repairs) list(x *session) (end func()) {
 // begin validates the participants and records the repair in the metadata. It reports whether the repair's success will
 // mark the ranges as repaired.
 func (se *session) begin(ctx context.Context) (complete bool, err error) {
-	r := se.r
-	state, err := meta.Await(ctx, r.opts.Metadata, meta.AtLeast(se.s.Announced.Epoch))
+	r := se.repairs
+	state, err := meta.Await(ctx, r.opts.Metadata, meta.AtLeast(se.spec.Announced.Epoch))
 	if err != nil {
 		return false, err
 	}
-	se.s.Tables = slices.DeleteFunc(slices.Clone(se.s.Tables), state.Retired)
-	if len(se.s.Tables) == 0 {
+	se.spec.Tables = slices.DeleteFunc(slices.Clone(se.spec.Tables), state.Retired)
+	if len(se.spec.Tables) == 0 {
 		return true, errNoTable // see conclude
 	}
 
-	for _, id := range se.s.Replicas {
+	for _, id := range se.spec.Replicas {
 		to, ok := target(state, id)
 		if !ok {
 			return false, helenus.Invalid("node %s is not a member of the cluster", id)
 		}
 		se.to = append(se.to, to)
 	}
-	if err := r.CheckAvailable(state, se.s); err != nil {
+	if err := r.CheckAvailable(state, se.spec); err != nil {
 		return false, err
 	}
 
-	se.waves = waves(state, se.s.Replicas, se.s.Parallel)
+	se.waves = waves(state, se.spec.Replicas, se.spec.Parallel)
 	all, err := se.checkParticipants(state)
 	if err != nil {
 		return false, err
@@ -354,8 +354,8 @@ func (se *session) begin(ctx context.Context) (complete bool, err error) {
 
 	// Only a session that brings every replica up to date may record a repair time. A replica that is left out or
 	// receives nothing, or an open Paxos round, could keep a row whose tombstone the others then purge.
-	complete = all && !se.s.Preview && !se.s.SkipRounds && !se.s.OnlyRounds && se.s.To == nil
-	if down := state.DownViewSender(se.s.Tables, r.opts.Members.Alive); complete && down != nil {
+	complete = all && !se.spec.Preview && !se.spec.SkipRounds && !se.spec.OnlyRounds && se.spec.To == nil
+	if down := state.DownViewSender(se.spec.Tables, r.opts.Members.Alive); complete && down != nil {
 		complete = false
 		se.result.DownViewSender = down.Broadcast.Addr().String()
 	}
@@ -363,16 +363,16 @@ func (se *session) begin(ctx context.Context) (complete bool, err error) {
 	// All replicas use this one time to decide what has expired and what is purgeable. With their own clocks, they
 	// would hash equal data differently, and send each other tombstones that are being purged.
 	se.about.Epoch, se.about.Now = state.Epoch, r.opts.Now().Unix()
-	if se.s.Preview || se.s.OnlyRounds {
+	if se.spec.Preview || se.spec.OnlyRounds {
 		return false, nil
 	}
-	if se.s.Unregistered {
+	if se.spec.Unregistered {
 		se.about.ID = meta.UnregisteredRepair
 		return false, nil
 	}
 
-	if se.s.Announced.ID != (meta.RepairID{}) {
-		se.about.ID = se.s.Announced.ID
+	if se.spec.Announced.ID != (meta.RepairID{}) {
+		se.about.ID = se.spec.Announced.ID
 		// The caller records the success of an announced repair as it was announced. If that claims all replicas and
 		// this session covers less, tombstones would be purged that some replica never got.
 		if one := state.Repair(se.about.ID); one == nil || (one.AllReplicas && !complete) {
@@ -400,8 +400,8 @@ func (se *session) begin(ctx context.Context) (complete bool, err error) {
 	one := meta.Repair{
 		ID:          se.about.ID,
 		Host:        r.opts.Self,
-		Tables:      se.s.Tables,
-		Ranges:      se.s.Ranges,
+		Tables:      se.spec.Tables,
+		Ranges:      se.spec.Ranges,
 		Before:      before,
 		AllReplicas: complete,
 	}
@@ -466,7 +466,7 @@ func (se *session) isRegistered() bool {
 
 // tablesIn returns the session's tables that are not retired in a State.
 func (se *session) tablesIn(state *meta.State) (tables []*schema.Table) {
-	for _, id := range se.s.Tables {
+	for _, id := range se.spec.Tables {
 		if t := state.Schema.Table(id); t != nil {
 			tables = append(tables, t)
 		}
@@ -485,13 +485,13 @@ func (se *session) checkParticipants(state *meta.State) (all bool, err error) {
 			continue
 		}
 		seen[placement] = true
-		for _, arc := range Group(placement, se.s.Ranges, nil) {
+		for _, arc := range Group(placement, se.spec.Ranges, nil) {
 			for _, n := range arc.Replicas {
-				all = all && slices.Contains(se.s.Replicas, n.HostID)
+				all = all && slices.Contains(se.spec.Replicas, n.HostID)
 			}
 			// A node that no longer replicates a range may still have old rows of it. If it took part, the repair would
 			// copy them to the replicas, which may have purged their tombstones.
-			for i, id := range se.s.Replicas {
+			for i, id := range se.spec.Replicas {
 				if !slices.ContainsFunc(arc.Replicas, func(n *ring.Node) bool { return n.HostID == id }) {
 					return false, helenus.Invalid("node %s does not replicate all ranges of the repair",
 						se.to[i].Addr.Addr())
@@ -508,14 +508,14 @@ const endTimeout = 20 * time.Second
 // end records the result in the metadata, and returns the session's final error.
 func (se *session) end(err error) error {
 	// There is nothing to commit if the caller records the result, or if the repair was never recorded.
-	if se.about.ID == se.s.Announced.ID || !se.isRegistered() {
+	if se.about.ID == se.spec.Announced.ID || !se.isRegistered() {
 		return err
 	}
 	// Do not use the session's context: the result must be recorded even if the session was canceled.
-	deciding, cancel := context.WithTimeout(se.r.member, endTimeout)
+	deciding, cancel := context.WithTimeout(se.repairs.member, endTimeout)
 	defer cancel()
-	_, ended := se.r.opts.Metadata.Commit(deciding, meta.EndRepair{ID: se.about.ID, Success: err == nil})
-	se.r.Note(se.about.ID, false)
+	_, ended := se.repairs.opts.Metadata.Commit(deciding, meta.EndRepair{ID: se.about.ID, Success: err == nil})
+	se.repairs.Note(se.about.ID, false)
 	// The commit fails if the repair was aborted meanwhile, for example because its replicas changed. The session must
 	// then fail too, or it would report ranges as repaired for which no time was recorded.
 	if err == nil {
@@ -543,7 +543,7 @@ func (se *session) hashSegments(ctx context.Context, table schema.TableID, parts
 		responses[i] = make([]hashResponse, len(se.to))
 	}
 	mode := sumOnly
-	if se.s.Full {
+	if se.spec.Full {
 		mode = rereadLeaves
 	}
 	for _, wave := range se.waves {
@@ -569,8 +569,8 @@ func (se *session) progress(done, total int64) {
 	se.done.TotalBytes += total
 	now := se.done
 	se.mu.Unlock()
-	if se.s.Progress != nil {
-		se.s.Progress(now)
+	if se.spec.Progress != nil {
+		se.spec.Progress(now)
 	}
 }
 
@@ -586,7 +586,7 @@ func (se *session) sizes(
 ) (out []size, responses holdings, err error) {
 	out, responses = make([]size, len(ranges)), make(holdings, len(se.to))
 	err = inParallel(len(se.to), func(i int) error {
-		err := ask(ctx, se.r, se.to[i], verbSize, &sizeRequest{about: se.of(table), Ranges: ranges}, &responses[i])
+		err := ask(ctx, se.repairs, se.to[i], verbSize, &sizeRequest{about: se.of(table), Ranges: ranges}, &responses[i])
 		if err == nil && len(responses[i].Sizes) != len(out) {
 			err = errors.New("response has the wrong number of sizes")
 		}
@@ -610,7 +610,7 @@ func (se *session) failed(i int, err error) error {
 		return err
 	case se.about.comparesSources():
 		return fmt.Errorf("compare with source %s: %w", se.to[i].Addr.Addr(), err)
-	case replica.ReasonOf(err) == replica.ReasonOutdated && se.s.Unregistered:
+	case replica.ReasonOf(err) == replica.ReasonOutdated && se.spec.Unregistered:
 		return fmt.Errorf("%w, on replica %s: repair again", ErrEpochChanged, se.to[i].Addr.Addr())
 	case replica.ReasonOf(err) == replica.ReasonOutdated:
 		return helenus.Invalid("the replicas changed during the repair, or it was cancelled: repair again (%s)",
@@ -624,7 +624,7 @@ func (se *session) failed(i int, err error) error {
 // segment compares one segment, given the responses of hashSegments, and repairs its differences. It compares the
 // leaves only if the sums differ. Leaves that hold too many partitions are subdivided.
 func (se *session) segment(ctx context.Context, table schema.TableID, s *segment, responses []hashResponse) error {
-	t := se.r.opts.Metadata.State().Schema.Table(table)
+	t := se.repairs.opts.Metadata.State().Schema.Table(table)
 	if t == nil {
 		return errNoTable
 	}
@@ -668,7 +668,7 @@ func (se *session) askHashes(
 	q := &hashRequest{about: se.of(table), Grids: s.grids, Mode: mode}
 	return inParallel(len(replicas), func(k int) error {
 		i := replicas[k]
-		err := ask(ctx, se.r, se.to[i], verbHash, q, &responses[i])
+		err := ask(ctx, se.repairs, se.to[i], verbHash, q, &responses[i])
 		if err == nil && mode.hasLeaves() && len(responses[i].List) != 8*s.leaves {
 			err = errors.New("response has the wrong number of leaf hashes")
 		}
@@ -726,7 +726,7 @@ func (se *session) repairDifference(
 	}
 
 	var batches []rowsRequest
-	for _, ranges := range d.batches(leavesPerPage(s, responses, se.r.opts.PageBytes)) {
+	for _, ranges := range d.batches(leavesPerPage(s, responses, se.repairs.opts.PageBytes)) {
 		batches = append(batches, rowsRequest{about: se.of(t.ID), Ranges: ranges, Skip: se.keysIn(ranges, repaired)})
 	}
 	return se.repairBatches(ctx, t, batches)

@@ -70,11 +70,11 @@ func (r *Repairs) sessionOfSources(
 	// After a recovery of the metadata, nodes reject the epochs from before it.
 	epoch = max(epoch, state.Epoch.IncarnationStart())
 	return &session{
-		r:     r,
-		s:     s,
-		about: about{Epoch: epoch, Now: r.opts.Now().Unix(), ID: sourcesID},
-		to:    sources,
-		waves: waves(state, s.Replicas, AllAtOnce),
+		repairs: r,
+		spec:    s,
+		about:   about{Epoch: epoch, Now: r.opts.Now().Unix(), ID: sourcesID},
+		to:      sources,
+		waves:   waves(state, s.Replicas, AllAtOnce),
 	}
 }
 

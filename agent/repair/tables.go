@@ -75,8 +75,8 @@ func (r *remainder) addSize(sum size, i int) size {
 // tables repairs the session's tables.
 func (se *session) tables(ctx context.Context) error {
 	began := time.Now() // Use the monotonic clock, because the cluster's time may jump.
-	rest := &remainder{ranges: slices.Clone(se.s.Ranges)}
-	err := se.loop().Each(ctx, se.tablesIn(se.r.opts.Metadata.State()), func(t *schema.Table) error {
+	rest := &remainder{ranges: slices.Clone(se.spec.Ranges)}
+	err := se.loop().Each(ctx, se.tablesIn(se.repairs.opts.Metadata.State()), func(t *schema.Table) error {
 		sizes, held, err := se.sizes(ctx, t.ID, rest.ranges)
 		if err == nil {
 			rest.tables = append(rest.tables, &tableWork{table: t, sizes: sizes, held: held.totals()})
@@ -87,7 +87,7 @@ func (se *session) tables(ctx context.Context) error {
 		return err
 	}
 
-	if ledger := paxosTable(se.r.opts.Metadata.State()); ledger != nil && se.finishesRounds && se.s.Limit > 0 {
+	if ledger := paxosTable(se.repairs.opts.Metadata.State()); ledger != nil && se.finishesRounds && se.spec.Limit > 0 {
 		sizes, _, err := se.sizes(ctx, ledger.ID, rest.ranges)
 		if err != nil {
 			return err
@@ -104,7 +104,7 @@ func (se *session) tables(ctx context.Context) error {
 		if err := se.step(ctx, rest, count); err != nil || len(rest.ranges) == 0 {
 			return err
 		}
-		if time.Since(began) >= se.s.Limit {
+		if time.Since(began) >= se.spec.Limit {
 			return se.stop(ctx, rest.ranges)
 		}
 	}
@@ -112,17 +112,17 @@ func (se *session) tables(ctx context.Context) error {
 
 // nextStep returns how many of the remaining ranges belong to the next step. It first splits a range that is too large.
 func (se *session) nextStep(ctx context.Context, rest *remainder) (count int, err error) {
-	if se.s.Limit == 0 || len(rest.tables) == 0 || len(rest.ranges) == 0 {
+	if se.spec.Limit == 0 || len(rest.tables) == 0 || len(rest.ranges) == 0 {
 		return len(rest.ranges), nil
 	}
 	segmentsMax := int64(stepSegments * min(len(rest.tables), stepTablesMax))
 	wholeSteps := func(s size) int64 {
-		return max(s.Partitions/int64(se.r.opts.SegmentPartitions), s.Bytes/segmentBytes) / segmentsMax
+		return max(s.Partitions/int64(se.repairs.opts.SegmentPartitions), s.Bytes/segmentBytes) / segmentsMax
 	}
 	for {
 		// The bounds of a repairhash.Grid would not do. With some partitioners they are not valid tokens, and the
 		// bounds of a step reach the metadata, and from there the next session, as text.
-		parts := plan.Halve(se.r.opts.Partitioner, rest.ranges[0], min(wholeSteps(rest.size(1))+1, 1<<halvingsMax))
+		parts := plan.Halve(se.repairs.opts.Partitioner, rest.ranges[0], min(wholeSteps(rest.size(1))+1, 1<<halvingsMax))
 		if len(parts) == 1 {
 			break
 		}
@@ -167,7 +167,7 @@ func (se *session) step(ctx context.Context, rest *remainder, count int) error {
 
 	var bytesLeft int64
 	for _, w := range rest.tables {
-		w.left = segments(rest.ranges[:count], w.sizes[:count], int64(se.r.opts.SegmentPartitions))
+		w.left = segments(rest.ranges[:count], w.sizes[:count], int64(se.repairs.opts.SegmentPartitions))
 		w.streamed = false
 		for i := range w.left {
 			bytesLeft += w.left[i].bytes
@@ -182,7 +182,7 @@ func (se *session) step(ctx context.Context, rest *remainder, count int) error {
 	// The estimates change when a range is split. No lock is needed: nothing else changes them between steps.
 	se.progress(0, se.done.DoneBytes+bytesLeft-se.done.TotalBytes)
 	for _, w := range rest.tables {
-		for len(w.left) > 0 && !se.r.opts.Metadata.State().Retired(w.table.ID) {
+		for len(w.left) > 0 && !se.repairs.opts.Metadata.State().Retired(w.table.ID) {
 			if err := se.loop().One(ctx, w.table.ID, func() error { return se.advance(ctx, w) }); err != nil {
 				return named(w.table, err)
 			}
@@ -194,13 +194,13 @@ func (se *session) step(ctx context.Context, rest *remainder, count int) error {
 // stop gives up the unfinished ranges. The session may succeed only once the metadata says so, because its success
 // would otherwise release the tombstones in those ranges too. checkCoverage verifies that.
 func (se *session) stop(ctx context.Context, unfinished []token.Range) error {
-	if _, err := se.r.opts.Metadata.Commit(
+	if _, err := se.repairs.opts.Metadata.Commit(
 		ctx,
 		meta.ShortenRepair{ID: se.about.ID, Unfinished: unfinished},
 	); err != nil {
 		return fmt.Errorf("stop at the time limit: %w", err)
 	}
-	se.s.Ranges = token.Subtract(se.s.Ranges, unfinished)
+	se.spec.Ranges = token.Subtract(se.spec.Ranges, unfinished)
 	return nil
 }
 
@@ -208,7 +208,7 @@ func (se *session) stop(ctx context.Context, unfinished []token.Range) error {
 // them one after another. It returns early if SSTables were streamed, because the hashes are then out of date.
 func (se *session) advance(ctx context.Context, w *tableWork) error {
 	id := w.table.ID
-	responses, err := se.hashSegments(ctx, id, w.left[:min(len(w.left), se.r.opts.window())])
+	responses, err := se.hashSegments(ctx, id, w.left[:min(len(w.left), se.repairs.opts.window())])
 	if err != nil {
 		return err
 	}

@@ -8,19 +8,19 @@ import (
 
 // trace adds an event to the session's trace, if it has one.
 func (se *session) trace(format string, args ...any) {
-	if se.s.Trace != nil {
-		se.s.Trace(fmt.Sprintf(format, args...))
+	if se.spec.Trace != nil {
+		se.spec.Trace(fmt.Sprintf(format, args...))
 	}
 }
 
 func (se *session) traceTable(id schema.TableID, held []int64, segments int) {
-	if t := se.r.opts.Metadata.State().Schema.Table(id); t != nil && se.s.Trace != nil {
+	if t := se.repairs.opts.Metadata.State().Schema.Table(id); t != nil && se.spec.Trace != nil {
 		text := fmt.Sprintf("Comparing %s in %d ranges, split into %d segments; about", t.QualifiedName(),
-			len(se.s.Ranges), segments)
+			len(se.spec.Ranges), segments)
 		for i, bytes := range held {
 			text += fmt.Sprintf(" %d bytes at %s", bytes, se.to[i].Addr.Addr())
 		}
-		se.s.Trace(text)
+		se.spec.Trace(text)
 	}
 }
 
@@ -31,7 +31,7 @@ func (se *session) traceSent(before Result) {
 	se.mu.Unlock()
 	if rows > 0 {
 		se.trace("%d rows (%d bytes) %s", rows, bytes,
-			map[bool]string{true: "differ", false: "sent to replicas that lacked them"}[se.s.Preview])
+			map[bool]string{true: "differ", false: "sent to replicas that lacked them"}[se.spec.Preview])
 	}
 }
 

@@ -11,9 +11,9 @@ import (
 // repair of their range. No replica should lack such data. If one does, either a disk has lost data or old SSTables
 // were imported. Views are skipped, because each change rewrites a view row with its old timestamps.
 func (se *session) countLostRows(t *schema.Table, mutation []byte) (n int64, err error) {
-	state := se.r.opts.Metadata.State()
-	p := se.r.opts.Partitioner
-	if !se.s.Preview || t.View != nil || len(state.RepairedTimes(t.ID).Steps) == 0 {
+	state := se.repairs.opts.Metadata.State()
+	p := se.repairs.opts.Partitioner
+	if !se.spec.Preview || t.View != nil || len(state.RepairedTimes(t.ID).Steps) == 0 {
 		return 0, nil
 	}
 
@@ -27,7 +27,7 @@ func (se *session) countLostRows(t *schema.Table, mutation []byte) (n int64, err
 
 		at := p.Token(update.Key().Bytes)
 		// One replica may have purged a tombstone that the others must now keep for longer. That is not a loss.
-		purger.GCBefore.Plus = state.PurgePolicy(t).MissingBefore(at, max(se.about.Now, se.r.opts.Now().Unix()))
+		purger.GCBefore.Plus = state.PurgePolicy(t).MissingBefore(at, max(se.about.Now, se.repairs.opts.Now().Unix()))
 		u := purger.Reset(&update)
 
 		repairedMicros := state.RepairedAt(t.ID, at) * 1e6

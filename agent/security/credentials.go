@@ -25,14 +25,14 @@ type Credentials struct {
 	Identity *ca.Identity // nil unless certificates are managed
 	TLS      *tlsconfig.Set
 
-	r         *platform.Resources
+	resources *platform.Resources
 	gossipKey []byte // from gossip_key_file, or nil
 }
 
 // LoadCredentials reads the node's key, the gossip key and the certificates, and writes nothing. public is an address
 // that the cloud has given the node, or zero. The seeds that helenus-agent join has recorded are added to r.Config.
 func LoadCredentials(r *platform.Resources, public netip.Addr) (_ *Credentials, err error) {
-	c := &Credentials{r: r}
+	c := &Credentials{resources: r}
 	var managed tlsconfig.Managed
 	if r.Config.Certificates == config.CertificatesManaged {
 		c.Identity, err = ca.Open(ca.Options{Store: ca.Store{FS: r.FS, DataDir: r.DataDir()},
@@ -52,15 +52,15 @@ func LoadCredentials(r *platform.Resources, public netip.Addr) (_ *Credentials, 
 // certificateHosts returns the addresses and names at which clients may reach this node.
 func (c *Credentials) certificateHosts(public netip.Addr) []string {
 	hosts := []string{"localhost", "127.0.0.1", "::1"}
-	for host, at := range c.r.OwnAddresses() {
+	for host, at := range c.resources.OwnAddresses() {
 		// Drivers connect to the addresses in system.peers, so a name is not enough.
 		hosts = append(hosts, host, at.String())
 	}
 	if public.IsValid() {
 		hosts = append(hosts, public.String())
 	}
-	hosts = append(hosts, c.r.Config.CertificateNames...)
-	if name := c.r.Config.EC2ContactName; name != "" {
+	hosts = append(hosts, c.resources.Config.CertificateNames...)
+	if name := c.resources.Config.EC2ContactName; name != "" {
 		hosts = append(hosts, name)
 	}
 	slices.Sort(hosts)
@@ -69,11 +69,11 @@ func (c *Credentials) certificateHosts(public netip.Addr) []string {
 
 // loadGossipKey reads gossip_key_file, if it is set.
 func (c *Credentials) loadGossipKey() error {
-	name := c.r.Config.GossipKeyFile
+	name := c.resources.Config.GossipKeyFile
 	if name == "" {
 		return nil
 	}
-	text, err := c.r.ReadFile(name)
+	text, err := c.resources.ReadFile(name)
 	if err == nil {
 		c.gossipKey, err = gossip.ParseKey(text)
 	}
@@ -99,7 +99,7 @@ func (c *Credentials) GossipKeyFile() []byte { return c.gossipKey }
 
 // securing reports whether the cluster is being migrated from unauthenticated to authenticated internode connections.
 // During that migration an existing member registers its key without a join token.
-func (c *Credentials) securing() bool { return c.r.Config.NodeTLS.Optional }
+func (c *Credentials) securing() bool { return c.resources.Config.NodeTLS.Optional }
 
 // ApplyTo adds what managed certificates require to the configuration of the metadata log.
 func (c *Credentials) ApplyTo(log *metalog.Config) error {
@@ -109,16 +109,16 @@ func (c *Credentials) ApplyTo(log *metalog.Config) error {
 	log.NeverFound, log.OnState = true, c.Identity.Follow
 	switch {
 	case c.Identity.Prepared():
-		host, err := log.HostID(c.r.FS)
+		host, err := log.HostID(c.resources.FS)
 		log.Founding = c.Identity.Founding(
 			host,
 		)
 		if err != nil || log.Founding == nil ||
-			metalog.IsUsed(c.r.FS, log.Dir) {
+			metalog.IsUsed(c.resources.FS, log.Dir) {
 			return err
 		}
 		return c.checkNoCluster(log.Node, log.Seeds)
-	case c.securing() || metalog.IsUsed(c.r.FS, log.Dir):
+	case c.securing() || metalog.IsUsed(c.resources.FS, log.Dir):
 		return nil // Start decides
 	}
 	// No file has been created yet, so init or join can still be run.
@@ -134,7 +134,7 @@ func (c *Credentials) checkNoCluster(self meta.Node, seeds []helenus.Endpoint) e
 			continue
 		}
 		asked.Go(func() error {
-			if member, _ := ca.InCluster(context.Background(), c.r.Net.Dial, seed.String()); member {
+			if member, _ := ca.InCluster(context.Background(), c.resources.Net.Dial, seed.String()); member {
 				return fmt.Errorf("seed %s already belongs to a cluster, so this node does not create a second "+
 					"one; run `helenus-agent recover --rejoin`, and add it with `helenus-agent join`", seed)
 			}
@@ -146,9 +146,9 @@ func (c *Credentials) checkNoCluster(self meta.Node, seeds []helenus.Endpoint) e
 
 // Start checks the node's key against the metadata that has just been loaded.
 func (c *Credentials) Start(log *metalog.Log) error {
-	if !c.r.Config.Secured() {
-		c.r.Log.Warn("this node is not secured: hosts that reach its storage port can join the cluster and read all "+
-			"data; see docs/operations/encryption.md", "storage_port", c.r.Config.StoragePort)
+	if !c.resources.Config.Secured() {
+		c.resources.Log.Warn("this node is not secured: hosts that reach its storage port can join the cluster and read all "+
+			"data; see docs/operations/encryption.md", "storage_port", c.resources.Config.StoragePort)
 	}
 	if c.Identity == nil {
 		return nil

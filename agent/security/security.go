@@ -95,16 +95,16 @@ func (c *Credentials) NewKeeper(
 		Self:     log.Self(),
 		Metadata: newest{applied, log},
 		Members:  members,
-		Settings: config.Shared(&c.r.Config, c.r.Origins),
-		Binding:  config.Binding(&c.r.Config),
+		Settings: config.Shared(&c.resources.Config, c.resources.Origins),
+		Binding:  config.Binding(&c.resources.Config),
 		Enrolled: func(from netip.AddrPort, host helenus.HostID, token string) {
-			c.r.Log.Info("registered the key of a joining node", "host_id", host, "address", from.Addr(),
+			c.resources.Log.Info("registered the key of a joining node", "host_id", host, "address", from.Addr(),
 				"token", token)
 			records.Record(audit.Record{Type: audit.AdminOperation, Interface: audit.Internode, Source: from,
 				User: "token " + token, Operation: "join " + host.String()})
 		},
-		Now: c.r.Now,
-		Log: c.r.Loggers.For(liveconfig.LogRing),
+		Now: c.resources.Now,
+		Log: c.resources.Loggers.For(liveconfig.LogRing),
 	})
 }
 

@@ -101,9 +101,9 @@ func (c *Catalog) IsEmpty(ctx context.Context) (bool, error) {
 }
 
 func (c *Catalog) isEmpty(ctx context.Context, prefix string) (bool, error) {
-	found := errors.New("found")
-	err := c.bucket.List(ctx, prefix, "", func(bucket.Object) error { return found })
-	if errors.Is(err, found) {
+	errFound := errors.New("found")
+	err := c.bucket.List(ctx, prefix, "", func(bucket.Object) error { return errFound })
+	if errors.Is(err, errFound) {
 		return false, nil
 	}
 	return true, err

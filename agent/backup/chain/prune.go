@@ -161,7 +161,7 @@ func (w *Writer) reload(ctx context.Context) (named map[string]bool, err error) 
 
 	fresh := newChain(w.host)
 	named = map[string]bool{}
-	var failed error
+	var firstErr error
 	fresh.accept = func(b *Base) bool {
 		complete := true
 		for _, f := range b.Files {
@@ -169,7 +169,7 @@ func (w *Writer) reload(ctx context.Context) (named map[string]bool, err error) 
 			named[f.name()] = true
 			complete = complete && problem == nil
 			if !IsLost(problem) {
-				failed = cmp.Or(failed, problem)
+				firstErr = cmp.Or(firstErr, problem)
 			}
 		}
 		return complete
@@ -193,7 +193,7 @@ func (w *Writer) reload(ctx context.Context) (named map[string]bool, err error) 
 		}
 	}
 	err = fresh.refresh(ctx, w.bucket, math.MaxUint64) // only what was appended meanwhile
-	if err = cmp.Or(err, failed); err != nil {
+	if err = cmp.Or(err, firstErr); err != nil {
 		return nil, err
 	}
 

@@ -44,7 +44,7 @@ func (c *Catalog) Summarize(ctx context.Context, host helenus.HostID, visit func
 	}
 
 	s, one := &Summary{Host: host}, newChain(host)
-	var failed error
+	var firstErr error
 	one.accept = func(b *Base) bool {
 		s.NewestBase = max(s.NewestBase, b.Second)
 		for _, f := range b.Files {
@@ -54,13 +54,13 @@ func (c *Catalog) Summarize(ctx context.Context, host helenus.HostID, visit func
 			case IsLost(problem):
 				s.Problems = append(s.Problems, fmt.Sprintf("object %s%s has the wrong size", stored.prefix, f.name()))
 			default:
-				failed = cmp.Or(failed, problem)
+				firstErr = cmp.Or(firstErr, problem)
 			}
 		}
 		return false
 	}
-	if err := one.refresh(ctx, c.bucket, c.chain(host).last); err != nil || failed != nil {
-		return nil, cmp.Or(err, failed)
+	if err := one.refresh(ctx, c.bucket, c.chain(host).last); err != nil || firstErr != nil {
+		return nil, cmp.Or(err, firstErr)
 	}
 	if r := one.lastRun(); r != nil {
 		s.Archived = r.seal

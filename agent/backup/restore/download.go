@@ -119,20 +119,20 @@ func (w *worker) tableTasks(ctx context.Context) (tasks []task, _ error) {
 	}
 
 	for _, t := range w.tables {
-		var failure error
+		var partErr error
 		tablePart := func(c int) *chain.TablePart {
 			var part *chain.Part
-			if failure == nil {
-				part, failure = w.part(ctx, c)
+			if partErr == nil {
+				part, partErr = w.part(ctx, c)
 			}
-			if failure != nil {
+			if partErr != nil {
 				return nil
 			}
 			return tableOf(part, w.job.Mask.apply(t.ID))
 		}
 		portions := portionsOf(w.pieces(t), w.opts.Self, tablePart)
-		if failure != nil {
-			return nil, failure
+		if partErr != nil {
+			return nil, partErr
 		}
 		for _, x := range portions {
 			tasks = append(tasks, w.fileTasks(w.job.Point.Chains[x.chain].Host, x)...)

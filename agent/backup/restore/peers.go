@@ -170,21 +170,21 @@ func (r *Restorer) keys(j *run) (bucket.Keys, error) {
 		return r.parseKeys("")
 	}
 	s := r.opts.Metadata.State()
-	var unasked error
+	var askErr error
 	for _, hosts := range [][]helenus.HostID{{r.opts.Self}, members(s)} {
 		for _, x := range r.poll(s, hosts, pollRequest{KeyOf: j.ID}) {
 			if x.Key != "" {
 				r.holdKey(j.ID, x.Key)
 				return r.parseKeys(x.Key)
 			}
-			unasked = cmp.Or(unasked, x.err)
+			askErr = cmp.Or(askErr, x.err)
 		}
 	}
 
 	// A node that has just started sees its peers as down, although they have the key.
-	if unasked != nil {
+	if askErr != nil {
 		return bucket.Keys{}, fmt.Errorf("waiting for the private key from another node: %w; if that lasts, run "+
-			"ctl restore watch --key FILE", unasked)
+			"ctl restore watch --key FILE", askErr)
 	}
 	return bucket.Keys{}, errKeyLost
 }

@@ -59,14 +59,14 @@ func (n Newcomer) Enter(ctx context.Context) (Entered, error) {
 		return dial(ctx, address)
 	}
 	var entered Entered
-	var uncertain error
+	var uncertainErr error
 	if err := n.retry(ctx, func(attempt int) (err error) {
 		if entered, err = n.try(ctx, attempt); errors.Is(err, ca.ErrUncertain) {
-			uncertain = ca.ErrUncertain
+			uncertainErr = ca.ErrUncertain
 		}
 		return err
 	}); err != nil {
-		return Entered{}, errors.Join(err, uncertain)
+		return Entered{}, errors.Join(err, uncertainErr)
 	}
 	return entered, nil
 }

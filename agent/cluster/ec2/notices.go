@@ -196,14 +196,14 @@ func (r *retiree) hasVolume(ctx context.Context, region string) bool {
 func (r *retiree) prepare(ctx context.Context, region string, group cloud.Group, retained bool) (err error) {
 	var s *meta.State
 	var how exit
-	var wait error
+	var waitErr error
 	// If several nodes decide at the same time, the compare-and-set lets only one of them go ahead. Otherwise each
 	// would conclude that it is the group's surplus node.
 	if err := r.record.Update(ctx, func(_ *struct{}, p *progress) error {
 		s = r.opts.Metadata.State()
-		how, wait = retire(s, r.opts.Self, p.Retiring, region, group)
+		how, waitErr = retire(s, r.opts.Self, p.Retiring, region, group)
 		if how == byDrain && retained {
-			how, wait = 0, errors.New("its group has retained it, so the node keeps serving; see ctl doctor")
+			how, waitErr = 0, errors.New("its group has retained it, so the node keeps serving; see ctl doctor")
 			if p.Retiring == r.opts.Self {
 				p.Retiring = helenus.HostID{} // it was restarted after its drain, so another node may go
 				return nil
@@ -211,15 +211,15 @@ func (r *retiree) prepare(ctx context.Context, region string, group cloud.Group,
 		}
 		if how == byDrain && !r.draining {
 			request := report.MaintenanceRequest{Permanent: true, KeepsData: r.hasVolume(ctx, region)}
-			wait = r.opts.Node.Lease(ctx, request)
+			waitErr = r.opts.Node.Lease(ctx, request)
 		}
 		if how == byDecommission {
-			wait = r.opts.Node.CheckDecommission(ctx)
+			waitErr = r.opts.Node.CheckDecommission(ctx)
 		}
-		if wait != nil {
+		if waitErr != nil {
 			how = 0
 		}
-		if wait != nil || how == atOnce || how == byAbort || p.Retiring == r.opts.Self {
+		if waitErr != nil || how == atOnce || how == byAbort || p.Retiring == r.opts.Self {
 			return job.ErrUnchanged
 		}
 		p.Retiring = r.opts.Self
@@ -242,7 +242,7 @@ func (r *retiree) prepare(ctx context.Context, region string, group cloud.Group,
 			"desired", group.Desired)
 		err = r.opts.Node.Decommission(ctx)
 	default:
-		if reason := wait.Error(); reason != r.waitsFor {
+		if reason := waitErr.Error(); reason != r.waitsFor {
 			r.waitsFor = reason
 			r.announce("delaying the termination of this instance", "reason", reason)
 		}

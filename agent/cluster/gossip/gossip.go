@@ -280,7 +280,7 @@ func (g *Gossip) round(w wire.Caller) {
 	targets := g.core.choose(g.rng, g.seeds)
 	exchanges := make([]*exchange, len(targets))
 	for i, to := range targets {
-		x := &exchange{g: g, w: w, to: to}
+		x := &exchange{gossip: g, caller: w, to: to}
 		g.core.syn(&x.syn, to.ID, g.rng.IntN(max(1, len(g.core.members))))
 		exchanges[i] = x
 	}
@@ -328,17 +328,17 @@ func (g *Gossip) logEvents(events []event) {
 
 // exchange is one gossip exchange: SYN, ACK and, if the ACK requests anything, ACK2.
 type exchange struct {
-	g        *Gossip
-	w        wire.Caller
+	gossip   *Gossip
+	caller   wire.Caller
 	to       wire.Target
 	call     wire.Call
 	syn, ack packet
 }
 
 func (e *exchange) send(v wire.VerbID, p *packet) {
-	e.g.counts.out(p.size())
+	e.gossip.counts.out(p.size())
 	e.call = wire.Call{Verb: v, Request: p, Owner: e}
-	e.w.Call(e.to, &e.call)
+	e.caller.Call(e.to, &e.call)
 }
 
 func (c *counts) out(n int) {
@@ -353,16 +353,16 @@ func (c *counts) out(n int) {
 // CallDone implements wire.CallOwner.
 func (e *exchange) CallDone(c *wire.Call) {
 	if c.Err != nil {
-		e.g.counts.failed.Add(1)
-		e.g.opts.Log.Debug("gossip failed", "address", e.to.Addr.String(), "error", c.Err)
+		e.gossip.counts.failed.Add(1)
+		e.gossip.opts.Log.Debug("gossip failed", "address", e.to.Addr.String(), "error", c.Err)
 		return
 	}
 	answer, ok := c.Response.(*packet)
 	if !ok || c.Verb != verbSyn {
 		return
 	}
-	e.g.counts.bytesIn.Add(uint64(answer.size()))
-	e.g.mergePacket(answer, e.to.ID, &e.ack)
+	e.gossip.counts.bytesIn.Add(uint64(answer.size()))
+	e.gossip.mergePacket(answer, e.to.ID, &e.ack)
 	if len(e.ack.deltas) > 0 {
 		e.send(verbAck2, &e.ack)
 	}

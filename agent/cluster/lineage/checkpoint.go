@@ -122,19 +122,19 @@ type callsDone chan struct{}
 
 // notification is a checkpoint on its way to a peer.
 type notification struct {
-	l    *Lineage
-	to   helenus.HostID
-	mark mark
-	done callsDone
+	lineage *Lineage
+	to      helenus.HostID
+	mark    mark
+	done    callsDone
 }
 
 // CallDone implements wire.CallOwner.
 func (n *notification) CallDone(c *wire.Call) {
-	n.l.mu.Lock()
-	if p := n.l.peers[n.to]; p != nil && c.Err == nil {
+	n.lineage.mu.Lock()
+	if p := n.lineage.peers[n.to]; p != nil && c.Err == nil {
 		p.notified = max(p.notified, n.mark.checkpoint)
 	}
-	n.l.mu.Unlock()
+	n.lineage.mu.Unlock()
 	n.done <- struct{}{}
 }
 

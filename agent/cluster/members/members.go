@@ -139,14 +139,14 @@ func (d *Directory) Node(name string) (operation.Node, error) {
 // Direct is like d, but reaches this node's host ID without the wire, so that works when the network is down.
 func (d *Directory) Direct() operation.Members { return direct{d} }
 
-type direct struct{ d *Directory }
+type direct struct{ directory *Directory }
 
 // Node implements operation.Members.
 func (d direct) Node(name string) (operation.Node, error) {
-	if name == d.d.Self().String() {
-		return d.d.opts.Own, nil
+	if name == d.directory.Self().String() {
+		return d.directory.opts.Own, nil
 	}
-	return d.d.Node(name)
+	return d.directory.Node(name)
 }
 
 // Unresponsive contacts the given members directly, and returns those that do not respond within two seconds.

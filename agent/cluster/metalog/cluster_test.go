@@ -575,9 +575,9 @@ func TestRaftStateIsDurableBeforeSending(t *testing.T) {
 					fs = n.fs.CrashNone()
 				}
 			}
-			f := &raftFile{l: &Log{fs: fs, cfg: from.log.cfg}, name: raftName(said.Group), group: said.Group}
+			f := &raftFile{log: &Log{fs: fs, cfg: from.log.cfg}, name: raftName(said.Group), group: said.Group}
 			r := raftRecord{Base: newRaftSnapshot(1, 1, point{})}
-			raw, err := vfs.ReadFile(fs, f.l.path(f.name), logSizeMax)
+			raw, err := vfs.ReadFile(fs, f.log.path(f.name), logSizeMax)
 			if err == nil {
 				_, err = f.replay(raw, &r)
 			}

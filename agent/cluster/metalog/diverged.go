@@ -66,10 +66,10 @@ func checkHistory(have, recovered *meta.State, f *fork) error {
 // leaveBranch prepares this node for a snapshot from the other branch of a fork. Its votes and raft entries belong to
 // its own branch, so it abstains, and its entry in the other branch may be out of date.
 func (lo *loop) leaveBranch() error {
-	if err := lo.l.Abstain(); err != nil {
+	if err := lo.log.Abstain(); err != nil {
 		return err
 	}
-	lo.l.cfg.Log.Warn("following another branch of the metadata; not voting until the voters form a new raft group")
+	lo.log.cfg.Log.Warn("following another branch of the metadata; not voting until the voters form a new raft group")
 	lo.abstains = true
 	if cancel := lo.cancelRejoin.Load(); cancel != nil {
 		(*cancel)()

@@ -140,10 +140,10 @@ func TestVoterFarBehind(t *testing.T) {
 				Properties: []ddl.Property{{Name: "durable_writes", Text: durable}}})
 		}
 		lead = b.leader()
-		f := &raftFile{l: b.nodes[lead].log, name: raftName(b.nodes[lead].log.State().Group),
+		f := &raftFile{log: b.nodes[lead].log, name: raftName(b.nodes[lead].log.State().Group),
 			group: b.nodes[lead].log.State().Group}
 		r := raftRecord{Base: newRaftSnapshot(1, 1, point{})}
-		raw, err := vfs.ReadFile(b.nodes[lead].fs, f.l.path(f.name), logSizeMax)
+		raw, err := vfs.ReadFile(b.nodes[lead].fs, f.log.path(f.name), logSizeMax)
 		if err == nil {
 			_, err = f.replay(raw, &r)
 		}

@@ -21,7 +21,7 @@ import (
 // voters change, they start a new group. A voter's raft id is its position in the sorted list of voters, starting at 1.
 // A group is used only on the loop's goroutine.
 type group struct {
-	p      *loop
+	loop   *loop
 	id     meta.GroupID
 	voters []helenus.HostID
 	self   uint64
@@ -60,30 +60,30 @@ const (
 
 // followGroup starts or stops this node's raft group to match the voters in the latest State.
 func (lo *loop) followGroup() {
-	s := lo.l.State()
-	want := len(s.Voters) > 1 && s.IsVoter(lo.l.self)
+	s := lo.log.State()
+	want := len(s.Voters) > 1 && s.IsVoter(lo.log.self)
 	mayVote := want && !lo.abstains
 	mustLeave := lo.group != nil && (!mayVote || lo.group.id != s.Group)
 	if mustLeave {
 		lo.group.close()
 		lo.group = nil
-		if err := lo.l.dropRaft(s.Group); err != nil {
-			lo.l.cfg.Log.Warn("cannot remove the files of a former raft group", "error", err)
+		if err := lo.log.dropRaft(s.Group); err != nil {
+			lo.log.cfg.Log.Warn("cannot remove the files of a former raft group", "error", err)
 		}
 	}
 
 	if want && lo.abstains {
 		lo.lostVotesIn = s.Group
 	}
-	if lo.group != nil || !want || lo.halted != nil || lo.lostVotesIn == s.Group {
+	if lo.group != nil || !want || lo.haltErr != nil || lo.lostVotesIn == s.Group {
 		return
 	}
 
 	g, err := newGroup(lo, s)
 	if errors.Is(err, ErrCorrupt) {
 		lo.lostVotesIn = s.Group
-		lo.l.cfg.Log.Error("both copies of a raft file are corrupt; not voting until the voters form a new raft group",
-			"file", lo.l.path(raftName(s.Group)))
+		lo.log.cfg.Log.Error("both copies of a raft file are corrupt; not voting until the voters form a new raft group",
+			"file", lo.log.path(raftName(s.Group)))
 		return
 	}
 	if err != nil {
@@ -93,7 +93,7 @@ func (lo *loop) followGroup() {
 
 	if lo.lostVotesIn != (meta.GroupID{}) {
 		lo.lostVotesIn = meta.GroupID{}
-		lo.l.cfg.Log.Info("resumed voting on metadata")
+		lo.log.cfg.Log.Info("resumed voting on metadata")
 	}
 	lo.group = g
 	early := lo.early
@@ -109,33 +109,33 @@ func (lo *loop) followGroup() {
 // The node still follows the log by pulling entries from other nodes. If the cause was a full disk, retryWrites resumes
 // voting once there is space. Any other cause needs a restart.
 func (lo *loop) halt(err error) {
-	if lo.halted != nil {
+	if lo.haltErr != nil {
 		return
 	}
-	lo.halted = err
+	lo.haltErr = err
 	if !vfs.ResourceExhausted(err) {
-		lo.l.reportHalt(fmt.Errorf("does not vote on the metadata until a restart: %w", err))
-		lo.l.cfg.Log.Error("stopped voting on metadata until restart", "error", err)
+		lo.log.reportHalt(fmt.Errorf("does not vote on the metadata until a restart: %w", err))
+		lo.log.cfg.Log.Error("stopped voting on metadata until restart", "error", err)
 		return
 	}
-	lo.l.reportHalt(fmt.Errorf("does not vote on the metadata until there is free space: %w", err))
-	lo.l.cfg.Log.Error("stopped voting on metadata until there is free space", "error", err)
+	lo.log.reportHalt(fmt.Errorf("does not vote on the metadata until there is free space: %w", err))
+	lo.log.cfg.Log.Error("stopped voting on metadata until there is free space", "error", err)
 }
 
 func newGroup(p *loop, s *meta.State) (*group, error) {
-	assert.That(len(s.Voters) > 1 && s.IsVoter(p.l.self), "cluster: this node is not one of several voters")
+	assert.That(len(s.Voters) > 1 && s.IsVoter(p.log.self), "cluster: this node is not one of several voters")
 	assert.That(!p.abstains && p.lostVotesIn != s.Group, "cluster: a node that has lost its votes starts to vote")
 
-	file, mem, err := p.l.openRaft(s.Group)
+	file, mem, err := p.log.openRaft(s.Group)
 	if err != nil {
 		return nil, err
 	}
 
 	g := &group{
-		p:      p,
+		loop:   p,
 		id:     s.Group,
 		voters: s.Voters,
-		self:   uint64(slices.Index(s.Voters, p.l.self)) + 1,
+		self:   uint64(slices.Index(s.Voters, p.log.self)) + 1,
 		mem:    mem,
 		file:   file,
 	}
@@ -150,7 +150,7 @@ func newGroup(p *loop, s *meta.State) (*group, error) {
 		CheckQuorum:               true,
 		PreVote:                   true,
 		DisableProposalForwarding: true,
-		Logger:                    raftLogger{p.l.cfg.Log},
+		Logger:                    raftLogger{p.log.cfg.Log},
 	})
 	if err != nil {
 		file.close()
@@ -182,7 +182,7 @@ func (g *group) guard(f func()) {
 			if _, bug := r.(runtime.Error); bug {
 				panic(r)
 			}
-			g.p.halt(fmt.Errorf("cluster: raft panicked: %v", r))
+			g.loop.halt(fmt.Errorf("cluster: raft panicked: %v", r))
 		}
 	}()
 	f()
@@ -216,7 +216,7 @@ func (g *group) step(m *raftMessage) {
 	}
 	g.guard(func() {
 		if err := g.node.Step(m.Body); err != nil {
-			g.p.l.cfg.Log.Debug("raft rejected a message", "error", err)
+			g.loop.log.cfg.Log.Debug("raft rejected a message", "error", err)
 		}
 	})
 }
@@ -225,18 +225,18 @@ func (g *group) step(m *raftMessage) {
 func (g *group) process() {
 	g.guard(func() {
 		g.pump()
-		for g.p.halted == nil && g.node.HasReady() {
+		for g.loop.haltErr == nil && g.node.HasReady() {
 			rd := g.node.Ready()
 			// The messages acknowledge votes and entries, which a restart must not take back.
 			if err := g.save(&rd); err != nil {
-				g.p.halt(err)
+				g.loop.halt(err)
 				return
 			}
 			for _, m := range rd.Messages {
 				g.send(m)
 			}
 			g.apply(rd.CommittedEntries)
-			if g.p.l.State().Group != g.id {
+			if g.loop.log.State().Group != g.id {
 				return // the voters have changed; followGroup closes the group
 			}
 			for _, rs := range rd.ReadStates {
@@ -292,14 +292,14 @@ func (g *group) apply(committed []*raftpb.Entry) {
 		}
 		e, err := decodeRaftEntry(c.GetData())
 		if err != nil {
-			g.p.halt(err)
+			g.loop.halt(err)
 			return
 		}
 		entries = append(entries, e)
 	}
 	if len(entries) > 0 {
 		if err := g.store(entries); err != nil {
-			g.p.halt(err)
+			g.loop.halt(err)
 			return
 		}
 	}
@@ -311,7 +311,7 @@ func (g *group) apply(committed []*raftpb.Entry) {
 
 // store appends committed entries to the log. The unlock is deferred, because guard recovers from a failed assertion.
 func (g *group) store(entries []entry) error {
-	l := g.p.l
+	l := g.loop.log
 	l.writeMu.Lock()
 	defer l.unlockWrites()
 	return l.extend(entries)
@@ -334,7 +334,7 @@ func (g *group) compactLog() {
 	first, _ := g.mem.FirstIndex() // never fails
 	to := g.applied
 	switch {
-	case g.p.halted != nil || g.applied < first:
+	case g.loop.haltErr != nil || g.applied < first:
 		return
 	case g.file.bytes >= raftBytesMax:
 	case g.applied-first >= raftEntriesMax:
@@ -344,13 +344,13 @@ func (g *group) compactLog() {
 	}
 
 	if err := g.compactTo(to); err != nil {
-		g.p.halt(fmt.Errorf("cluster: raft: %w", err))
+		g.loop.halt(fmt.Errorf("cluster: raft: %w", err))
 	}
 }
 
 // compactTo replaces the raft entries up to an index by a snapshot, in memory and in the file.
 func (g *group) compactTo(index uint64) error {
-	base, err := g.mem.CreateSnapshot(index, nil, g.p.l.published.Load().history.end().appendTo(nil))
+	base, err := g.mem.CreateSnapshot(index, nil, g.loop.log.published.Load().history.end().appendTo(nil))
 	if err != nil {
 		return err
 	}
@@ -373,33 +373,33 @@ func (g *group) compactTo(index uint64) error {
 // raftCall is a raft message in flight.
 type raftCall struct {
 	wire.Call
-	g    *group
-	to   uint64
-	snap bool
+	group *group
+	to    uint64
+	snap  bool
 }
 
 func (g *group) send(m *raftpb.Message) {
-	l := g.p.l
-	c := &raftCall{g: g, to: m.GetTo(), snap: m.Snapshot != nil}
+	l := g.loop.log
+	c := &raftCall{group: g, to: m.GetTo(), snap: m.Snapshot != nil}
 	c.Verb = verbRaft
 	c.Owner = c
 	c.Request = &raftMessage{Group: g.id, Epoch: l.State().Epoch, Body: m}
-	g.p.transport.Load().wire.Call(l.target(g.host(c.to)), &c.Call)
+	g.loop.transport.Load().wire.Call(l.target(g.host(c.to)), &c.Call)
 }
 
 // CallDone implements wire.CallOwner.
 func (c *raftCall) CallDone(*wire.Call) {
-	g := c.g
+	g := c.group
 	failed := c.Err != nil
 	var response raftResponse
 	if a, ok := c.Response.(*raftResponse); ok && !failed {
 		response = *a
 	}
-	g.p.post(func() {
+	g.loop.post(func() {
 		if response.Epoch > 0 {
-			g.p.pull.noteEpoch(g.p, g.p.l.target(g.host(c.to)), response.Epoch)
+			g.loop.pull.noteEpoch(g.loop, g.loop.log.target(g.host(c.to)), response.Epoch)
 		}
-		if g.p.group != g {
+		if g.loop.group != g {
 			return
 		}
 		g.guard(func() {
@@ -418,23 +418,23 @@ func (c *raftCall) CallDone(*wire.Call) {
 // answerRaft handles a message from another voter. It runs on the loop.
 func (lo *loop) answerRaft(from helenus.HostID, m *raftMessage) *raftResponse {
 	lo.followGroup()
-	s := lo.l.State()
+	s := lo.log.State()
 	out := &raftResponse{Epoch: s.Epoch}
 	g := lo.group
 	if g == nil || m.Group != g.id {
 		if m.Epoch > s.Epoch && len(lo.early) < earlyMax && len(m.Body.GetEntries()) == 0 {
 			lo.early = append(lo.early, m) // keep it until this node has learned of that group
 		}
-		lo.pull.noteEpoch(lo, lo.l.target(from), m.Epoch)
+		lo.pull.noteEpoch(lo, lo.log.target(from), m.Epoch)
 		return out
 	}
-	if g.host(m.Body.GetFrom()) != from || m.Body.GetTo() != g.self || from == lo.l.self {
-		lo.l.cfg.Log.Warn("ignoring raft message from an unexpected sender", "from", from)
+	if g.host(m.Body.GetFrom()) != from || m.Body.GetTo() != g.self || from == lo.log.self {
+		lo.log.cfg.Log.Warn("ignoring raft message from an unexpected sender", "from", from)
 		return out
 	}
 	if m.Body.Snapshot != nil {
 		if at := pointOf(m.Body.Snapshot); at.Epoch > s.Epoch {
-			lo.pull.noteEpoch(lo, lo.l.target(from), m.Epoch)
+			lo.pull.noteEpoch(lo, lo.log.target(from), m.Epoch)
 			// A raft snapshot carries only a position, so this node must pull the State first. Raft will resend the
 			// message.
 			return out

@@ -39,7 +39,7 @@ func Inspect(fsys vfs.FS, cfg Config) (*Log, error) {
 	if err != nil && !errors.Is(err, ErrCorrupt) {
 		return nil, err
 	}
-	l.corruption = err
+	l.corruptionErr = err
 	l.publish(r.state, r.history)
 	return l, nil
 }
@@ -81,7 +81,7 @@ type Survey struct {
 	// Diverged is set if this node cannot follow State without losing changes.
 	Diverged *DivergedError
 
-	l     *Log
+	log   *Log
 	found *searchResult // has this node's metadata if that is the newest
 }
 
@@ -93,7 +93,7 @@ func (l *Log) Survey(ctx context.Context, w wire.Caller) *Survey {
 	// The search begins without this node's metadata, which may be a branch that the operator is about to abandon.
 	addresses := slices.Concat(l.seeds.Load().addresses, l.otherAddresses(own.state))
 	found := l.search(ctx, &publication{state: meta.New(l.cfg.Local)}, addresses)
-	v := &Survey{l: l, found: found}
+	v := &Survey{log: l, found: found}
 	if found.hasMemberResponded() {
 		v.State = found.state
 	}
@@ -112,14 +112,14 @@ func (survey *Survey) Failures() string { return survey.found.explain() }
 
 // Responds reports whether a process serves as a member at the address that State has for it.
 func (survey *Survey) Responds(ctx context.Context, host helenus.HostID) bool {
-	n := cmp.Or(survey.State, survey.l.State()).Node(host)
-	return n != nil && survey.l.answersAt(ctx, n)
+	n := cmp.Or(survey.State, survey.log.State()).Node(host)
+	return n != nil && survey.log.answersAt(ctx, n)
 }
 
 // CheckRejoin returns why the cluster would not admit a new node with this one's configuration in the place of host.
 // If host is no member, the node would replace none. State must not be nil.
 func (survey *Survey) CheckRejoin(ctx context.Context, host helenus.HostID) error {
-	l := survey.l
+	l := survey.log
 	s := survey.State
 	c, err := l.takeCensus(ctx, s)
 	if err != nil {
@@ -143,15 +143,15 @@ func (survey *Survey) CheckRejoin(ctx context.Context, host helenus.HostID) erro
 
 // CheckRestore returns why a start would not replace this node's corrupt metadata with the other members' copy.
 func (survey *Survey) CheckRestore() error {
-	return survey.l.checkFound(survey.found, max(survey.l.reached(), survey.l.State().Epoch), restoreWait)
+	return survey.log.checkFound(survey.found, max(survey.log.reached(), survey.log.State().Epoch), restoreWait)
 }
 
 // CheckForgetReached returns why the node would not start after ForgetReached, given that its metadata is corrupt.
 func (survey *Survey) CheckForgetReached() error {
-	if errors.Is(survey.l.corruption, errOlder) {
+	if errors.Is(survey.log.corruptionErr, errOlder) {
 		return nil
 	}
-	return survey.l.checkFound(survey.found, survey.l.State().Epoch, restoreWait)
+	return survey.log.checkFound(survey.found, survey.log.State().Epoch, restoreWait)
 }
 
 // ForgetReached lets an inspected node start with metadata that is older than it once had. The next start discards the
@@ -166,7 +166,7 @@ func (l *Log) ForgetReached() error {
 // Adopt replaces this node's metadata, which may be corrupt or have diverged, with the newest that a Survey has found.
 // The Log must be from Open, and must not run.
 func (l *Log) Adopt(ctx context.Context, v *Survey) error {
-	if l.corruption == nil && v.found.state.Epoch <= l.State().Epoch {
+	if l.corruptionErr == nil && v.found.state.Epoch <= l.State().Epoch {
 		return nil
 	}
 	return l.replaceWith(ctx, v.found.state, v.found.history)

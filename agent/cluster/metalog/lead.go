@@ -22,21 +22,21 @@ func (g *group) submit(prop *proposal, answer func(*outcome)) {
 	queued := slices.IndexFunc(g.queue, func(s submission) bool { return s.prop.ID == prop.ID })
 	switch {
 	case g.node.BasicStatus().RaftState != raft.StateLeader:
-		answer(g.p.redirect())
+		answer(g.loop.redirect())
 	case g.isCommitted(prop):
-		answer(g.p.outcomeOf(nil))
+		answer(g.loop.outcomeOf(nil))
 	case queued >= 0:
-		g.queue[queued].answer(g.p.redirect()) // ends the request that has timed out
+		g.queue[queued].answer(g.loop.redirect()) // ends the request that has timed out
 		g.queue[queued].answer = answer
 	case len(g.queue) >= submissionsMax:
-		answer(g.p.outcomeOf(errTooManyProposals))
+		answer(g.loop.outcomeOf(errTooManyProposals))
 	default:
 		g.queue = append(g.queue, submission{prop: prop, answer: answer, firstRead: g.asked + 1})
 	}
 }
 
 func (g *group) isCommitted(prop *proposal) bool {
-	_, found, _ := g.p.l.published.Load().history.find(prop.ID, prop.Base)
+	_, found, _ := g.loop.log.published.Load().history.find(prop.ID, prop.Base)
 	return found
 }
 
@@ -51,7 +51,7 @@ func (g *group) pump() {
 	}
 	for len(g.queue) > 0 && g.proposed == 0 && g.leads() {
 		head := &g.queue[0]
-		_, e, err := g.p.l.evaluate(head.prop)
+		_, e, err := g.loop.log.evaluate(head.prop)
 		if addsEntry := err == nil && e.Epoch != 0; addsEntry {
 			if err := g.node.Propose(encodeRaftEntry(e)); err != nil {
 				g.dropQueue()
@@ -66,7 +66,7 @@ func (g *group) pump() {
 		if !g.confirm(head) {
 			return
 		}
-		g.answerFirst(g.p.outcomeOf(err))
+		g.answerFirst(g.loop.outcomeOf(err))
 	}
 }
 
@@ -89,18 +89,18 @@ func readContext(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n)
 func (g *group) answerFirst(out *outcome) {
 	head := g.queue[0]
 	g.queue = g.queue[1:]
-	out.Leader = g.p.l.self
+	out.Leader = g.loop.log.self
 	head.answer(out)
 }
 
 // settleProposed responds to the proposal in flight once its entry has been applied.
 func (g *group) settleProposed() {
-	if g.proposed == 0 || len(g.queue) == 0 || g.p.l.State().Epoch < g.proposed {
+	if g.proposed == 0 || len(g.queue) == 0 || g.loop.log.State().Epoch < g.proposed {
 		return
 	}
 	g.proposed = 0
 	if g.isCommitted(g.queue[0].prop) {
-		g.answerFirst(g.p.outcomeOf(nil))
+		g.answerFirst(g.loop.outcomeOf(nil))
 	}
 	// Otherwise another leader has taken that epoch, and this node will soon step down.
 }
@@ -112,6 +112,6 @@ func (g *group) dropQueue() {
 	g.queue = nil
 	g.proposed = 0
 	for _, s := range queue {
-		s.answer(g.p.redirect())
+		s.answer(g.loop.redirect())
 	}
 }

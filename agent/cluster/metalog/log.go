@@ -155,18 +155,18 @@ type Log struct {
 	join      sync.Once     // closes joined
 	loop      loop
 
-	// writeMu serializes changes to the log, and guards file, entries and broken. It is held during disk I/O, but never
-	// while waiting for the loop or for another node.
+	// writeMu serializes changes to the log, and guards file, entries and brokenErr. It is held during disk I/O, but
+	// never while waiting for the loop or for another node.
 	writeMu lock.Mutex
 	file    vfs.File
 	entries int // number of entries in file
 	// snapshotBytes and logBytes are the sizes of the snapshot file and the log file.
 	snapshotBytes, logBytes atomic.Int64
-	broken                  error // set by a failed write; writable clears it if it can rewrite the files
+	brokenErr               error // set by a failed write; writable clears it if it can rewrite the files
 
-	corruption error // see Corruption
+	corruptionErr error // see Corruption
 
-	unwritable, halted atomic.Pointer[error] // see StorageError
+	unwritableErr, haltErr atomic.Pointer[error] // see StorageError
 }
 
 // seeds is the seed list. Nodes can agree on a founder only after every seed's address has been resolved.
@@ -223,7 +223,7 @@ func Open(fs vfs.FS, cfg Config) (_ *Log, err error) {
 	if err = l.recover(); err != nil {
 		return nil, err
 	}
-	if l.corruption != nil {
+	if l.corruptionErr != nil {
 		return l, nil
 	}
 
@@ -377,7 +377,7 @@ func (l *Log) evaluate(p *proposal) (*meta.State, entry, error) {
 }
 
 // extend appends entries that were committed elsewhere, and skips the entries that the log already has. If it fails,
-// the log is unchanged, unless the error is l.broken. The caller holds writeMu.
+// the log is unchanged, unless the error is l.brokenErr. The caller holds writeMu.
 func (l *Log) extend(entries []entry) error {
 	// A log that cannot be written still evaluates the entries, so that Unstored shows what this node is missing.
 	unwritable := l.writable()
@@ -417,14 +417,14 @@ func (l *Log) extend(entries []entry) error {
 
 // appendAndPublish makes entries durable and then publishes s, the State after them. The caller holds writeMu.
 func (l *Log) appendAndPublish(s *meta.State, h history, entries []entry) error {
-	assert.That(l.broken == nil, "cluster: entries are appended after a failed write: %v", l.broken)
+	assert.That(l.brokenErr == nil, "cluster: entries are appended after a failed write: %v", l.brokenErr)
 	last := entries[len(entries)-1]
 	assert.That(h.end() == point{last.Epoch, last.Hash} && last.Epoch == s.Epoch,
 		"cluster: entries up to epoch %d are stored for the State of epoch %d", last.Epoch, s.Epoch)
 
 	if err := l.append(entries); err != nil {
 		l.fail("the log may be partially written", err)
-		return l.broken
+		return l.brokenErr
 	}
 	// The epoch is recorded after the entries are durable. Otherwise a crash in between would look like a corrupt log.
 	l.noteReached(s.Epoch)
@@ -448,7 +448,7 @@ func (l *Log) adopt(s *meta.State, h history) error {
 	if err := l.compact(s, h); err != nil {
 		l.unstored.Store(s)
 		l.fail("a snapshot failed", err)
-		return l.broken
+		return l.brokenErr
 	}
 	l.noteReached(s.Epoch)
 	l.publish(s, h.withoutEntries())
@@ -468,7 +468,7 @@ func (l *Log) Close() error {
 	}
 	l.file = nil
 	l.lock = nil
-	l.broken = ErrClosed
+	l.brokenErr = ErrClosed
 	return err
 }
 

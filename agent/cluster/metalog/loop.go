@@ -19,7 +19,7 @@ import (
 //
 // The loop takes Log.writeMu only to append to the log, and never holds mu or statusMu while it does.
 type loop struct {
-	l    *Log
+	log  *Log
 	wake chan struct{} // capacity 1
 
 	transport    atomic.Pointer[transport]
@@ -30,9 +30,9 @@ type loop struct {
 	running bool
 
 	// Only the loop's goroutine uses the following fields.
-	ended    bool  // Run is ending, and queued requests are refused
-	diverged error // why this node must stop; see checkHistory
-	halted   error // why this node has stopped voting; see halt
+	ended       bool  // Run is ending, and queued requests are refused
+	divergedErr error // why this node must stop; see checkHistory
+	haltErr     error // why this node has stopped voting; see halt
 	// the raft group whose votes this node has lost and in which it must not vote; zero if none
 	lostVotesIn        meta.GroupID
 	abstains           bool // this node must not vote in any existing group; see abstainName
@@ -71,7 +71,7 @@ const (
 )
 
 func (lo *loop) init(l *Log) {
-	lo.l = l
+	lo.log = l
 	lo.wake = make(chan struct{}, 1)
 }
 
@@ -136,11 +136,11 @@ func (lo *loop) begin() (err error) {
 	// Start from the clock, so that round numbers keep increasing across restarts.
 	lo.entry.round = uint64(time.Now().UnixNano())
 
-	lo.entry.promise, err = lo.l.readPromise()
+	lo.entry.promise, err = lo.log.readPromise()
 	if err != nil {
 		return err
 	}
-	lo.abstains, err = lo.l.abstains()
+	lo.abstains, err = lo.log.abstains()
 	if err != nil {
 		return err
 	}
@@ -155,10 +155,10 @@ func (lo *loop) begin() (err error) {
 // run processes events until ctx ends or the metadata diverges.
 func (lo *loop) run(ctx context.Context) error {
 	var random [8]byte
-	if err := lo.l.random(random[:]); err != nil {
+	if err := lo.log.random(random[:]); err != nil {
 		return err
 	}
-	if err := lo.l.dropRaft(lo.l.State().Group); err != nil {
+	if err := lo.log.dropRaft(lo.log.State().Group); err != nil {
 		return err
 	}
 
@@ -170,7 +170,7 @@ func (lo *loop) run(ctx context.Context) error {
 	lo.timer = time.AfterFunc(phase, func() { lo.post(lo.tick) })
 	defer lo.timer.Stop()
 
-	for ctx.Err() == nil && lo.diverged == nil {
+	for ctx.Err() == nil && lo.divergedErr == nil {
 		<-lo.wake
 		for _, f := range lo.take(true) {
 			f()
@@ -186,7 +186,7 @@ func (lo *loop) run(ctx context.Context) error {
 		lo.group.close()
 		lo.group = nil
 	}
-	return lo.diverged
+	return lo.divergedErr
 }
 
 // take removes and returns the queued functions. If goOn is false, it also makes post reject further ones.
@@ -204,10 +204,10 @@ func (lo *loop) settle() {
 	for lo.followGroup(); lo.group != nil; lo.followGroup() {
 		g := lo.group
 		g.process()
-		if lo.halted != nil {
+		if lo.haltErr != nil {
 			g.close()
 			lo.group = nil
-		} else if g.id == lo.l.State().Group {
+		} else if g.id == lo.log.State().Group {
 			break
 		}
 	}
@@ -238,8 +238,8 @@ func (lo *loop) lacksLeader() bool {
 	if lo.group != nil {
 		return lo.group.leader() == (helenus.HostID{})
 	}
-	s := lo.l.State()
-	return len(s.Voters) > 1 && s.IsVoter(lo.l.self)
+	s := lo.log.State()
+	return len(s.Voters) > 1 && s.IsVoter(lo.log.self)
 }
 
 // target returns the address of a member.
@@ -255,12 +255,12 @@ func targetIn(s *meta.State, id helenus.HostID) wire.Target {
 
 func (lo *loop) alive(id helenus.HostID) bool {
 	o := lo.transport.Load()
-	return id == lo.l.self || o == nil || o.live == nil || o.live.Alive(id)
+	return id == lo.log.self || o == nil || o.live == nil || o.live.Alive(id)
 }
 
 // chooseVoters replaces voters that are dead, leaving or badly spread. Only the leader or sole voter acts.
 func (lo *loop) chooseVoters() {
-	l := lo.l
+	l := lo.log
 	s := l.State()
 	alone := l.isSoleVoter()
 	if lo.choosing {
@@ -289,7 +289,7 @@ func (lo *loop) chooseVoters() {
 // handOver plans the voters as if the nodes in unfit were down, and proposes them if they can take over.
 func (lo *loop) handOver(lost func(helenus.HostID) bool, unfit []helenus.HostID) {
 	usable := func(id helenus.HostID) bool { return lo.alive(id) && !slices.Contains(unfit, id) }
-	want := planVotersAroundLeases(lo.l.State(), usable, lost)
+	want := planVotersAroundLeases(lo.log.State(), usable, lost)
 	if want == nil {
 		return
 	}
@@ -300,7 +300,7 @@ func (lo *loop) handOver(lost func(helenus.HostID) bool, unfit []helenus.HostID)
 	answers := probeAnswers{}
 	lo.probe(want, answers, func() {
 		lo.choosing = false
-		s := lo.l.State()
+		s := lo.log.State()
 		if lo.ended || !slices.Equal(want, planVotersAroundLeases(s, usable, lost)) {
 			return
 		}
@@ -329,13 +329,13 @@ func (lo *loop) probe(nodes []helenus.HostID, answers probeAnswers, end func()) 
 	switch {
 	case len(nodes) == 0 || lo.ended:
 		end()
-	case nodes[0] == lo.l.self:
-		answers[nodes[0]] = lo.standing(lo.l.State())
+	case nodes[0] == lo.log.self:
+		answers[nodes[0]] = lo.standing(lo.log.State())
 		lo.probe(nodes[1:], answers, end)
 	case !lo.alive(nodes[0]):
 		lo.probe(nodes[1:], answers, end)
 	default:
-		ask(lo.l, lo.l.target(nodes[0]), verbPull, &pullRequest{Have: lo.l.published.Load().history.end()},
+		ask(lo.log, lo.log.target(nodes[0]), verbPull, &pullRequest{Have: lo.log.published.Load().history.end()},
 			func(a response[pullResponse]) {
 				// A new node that has not stored the metadata yet counts as down. It needs a leader to finish its
 				// registration, so a group that depended on its vote would never have one.
@@ -349,7 +349,7 @@ func (lo *loop) probe(nodes []helenus.HostID, answers probeAnswers, end func()) 
 
 // proposeVoters proposes the voters that were planned in s.
 func (lo *loop) proposeVoters(s *meta.State, want []helenus.HostID) {
-	l := lo.l
+	l := lo.log
 	change := meta.SetVoters{Voters: want}
 	if err := l.random(change.Group[:]); err != nil {
 		l.cfg.Log.Error("cannot change the metadata voters", "error", err)
@@ -371,7 +371,7 @@ func (lo *loop) proposeVoters(s *meta.State, want []helenus.HostID) {
 // submit commits a proposal, or redirects it if this node is not the leader. The callback is called exactly once with
 // the outcome.
 func (lo *loop) submit(prop *proposal, answer func(*outcome)) {
-	l := lo.l
+	l := lo.log
 	l.writeMu.Lock()
 	if l.isSoleVoter() {
 		_, err := l.decide(prop)
@@ -390,7 +390,7 @@ func (lo *loop) submit(prop *proposal, answer func(*outcome)) {
 
 // redirect returns the outcome that tells a proposer to try the leader.
 func (lo *loop) redirect() *outcome {
-	out := &outcome{Verdict: elsewhere, Epoch: lo.l.State().Epoch}
+	out := &outcome{Verdict: elsewhere, Epoch: lo.log.State().Epoch}
 	out.Leaderless = lo.lacksLeader() && lo.ticksWithoutLeader >= leaderlessTicksMin
 	if lo.group != nil {
 		out.Leader = lo.group.leader()
@@ -400,7 +400,7 @@ func (lo *loop) redirect() *outcome {
 
 // mustForward reports whether a proposal that has had the given outcome here is passed on to the leader.
 func (lo *loop) mustForward(prop *proposal, out *outcome) bool {
-	knowsLeader := out.Leader != (helenus.HostID{}) && out.Leader != lo.l.self
+	knowsLeader := out.Leader != (helenus.HostID{}) && out.Leader != lo.log.self
 	return prop.Forward && out.Verdict == elsewhere && knowsLeader && !lo.ended
 }
 
@@ -408,7 +408,7 @@ func (lo *loop) mustForward(prop *proposal, out *outcome) bool {
 // the leader's outcome, or with redirect if there is none.
 func (lo *loop) forward(prop proposal, redirect *outcome, reply func(wire.Message, error)) {
 	prop.Forward = false // or two voters that each take the other for the leader would pass it back and forth
-	ask(lo.l, lo.l.target(redirect.Leader), verbPropose, &prop, func(a response[outcome]) {
+	ask(lo.log, lo.log.target(redirect.Leader), verbPropose, &prop, func(a response[outcome]) {
 		out := &a.value
 		if a.err != nil {
 			out = redirect
@@ -419,7 +419,7 @@ func (lo *loop) forward(prop proposal, redirect *outcome, reply func(wire.Messag
 
 // outcomeOf returns the outcome of a proposal that was committed, or refused with err.
 func (lo *loop) outcomeOf(err error) *outcome {
-	out := &outcome{Verdict: decided, Epoch: lo.l.State().Epoch}
+	out := &outcome{Verdict: decided, Epoch: lo.log.State().Epoch}
 	if err == nil {
 		return out
 	}

@@ -16,20 +16,20 @@ import (
 // puller keeps this node up to date with the committed log. It waits for one request at most: to a node that
 // reported a newer epoch, or periodically to a random member.
 type puller struct {
-	pending  *pullRequest
-	routine  bool // pending was sent although no node had reported a newer epoch
-	polled   time.Time
-	best     meta.Epoch // the highest epoch that another node has reported
-	from     wire.Target
-	download *download
-	problem  error // why the last response could not be used
+	pending     *pullRequest
+	routine     bool // pending was sent although no node had reported a newer epoch
+	polled      time.Time
+	best        meta.Epoch // the highest epoch that another node has reported
+	from        wire.Target
+	download    *download
+	responseErr error // why the last response could not be used
 }
 
 // download is a snapshot that is being received in pieces.
 type download struct {
 	at    point
 	total uint64
-	b     []byte
+	data  []byte
 }
 
 // NotifyEpoch tells the Log about another node's epoch, and starts a pull if that is newer. It does not block.
@@ -42,8 +42,8 @@ func (l *Log) NotifyEpoch(from wire.Target, e meta.Epoch) {
 // noteEpoch records that another node has epoch e, and pulls from that node if e is newer. Of the pulls in progress,
 // only a routine one gives way.
 func (pu *puller) noteEpoch(p *loop, from wire.Target, e meta.Epoch) {
-	s := p.l.State()
-	if e <= s.Epoch || from.ID == p.l.self || s.Node(p.l.self) == nil {
+	s := p.log.State()
+	if e <= s.Epoch || from.ID == p.log.self || s.Node(p.log.self) == nil {
 		return // a new node stores nothing until it is a member
 	}
 	if e >= pu.best {
@@ -59,9 +59,9 @@ func (pu *puller) noteEpoch(p *loop, from wire.Target, e meta.Epoch) {
 // tick pulls from a random member if the node with the newest epoch did not respond. It also pulls once every
 // PollInterval, so that metadata spreads even without gossip.
 func (pu *puller) tick(p *loop) {
-	s := p.l.State()
-	isDue := pu.best > s.Epoch || time.Since(pu.polled) >= p.l.cfg.PollInterval
-	if pu.pending != nil || s.Node(p.l.self) == nil || !isDue {
+	s := p.log.State()
+	isDue := pu.best > s.Epoch || time.Since(pu.polled) >= p.log.cfg.PollInterval
+	if pu.pending != nil || s.Node(p.log.self) == nil || !isDue {
 		return
 	}
 	pu.polled = time.Now()
@@ -74,14 +74,14 @@ func (pu *puller) tick(p *loop) {
 // randomMember returns another member, a live one if possible.
 func (lo *loop) randomMember(s *meta.State) (wire.Target, bool) {
 	var b [8]byte
-	if len(s.Nodes) < 2 || lo.l.random(b[:]) != nil {
+	if len(s.Nodes) < 2 || lo.log.random(b[:]) != nil {
 		return wire.Target{}, false
 	}
 	start := int(binary.BigEndian.Uint64(b[:]) % uint64(len(s.Nodes)))
 	var other *meta.Node
 	for i := range s.Nodes {
 		n := s.Nodes[(start+i)%len(s.Nodes)]
-		if n.HostID == lo.l.self {
+		if n.HostID == lo.log.self {
 			continue
 		}
 		if lo.alive(n.HostID) {
@@ -95,11 +95,11 @@ func (lo *loop) randomMember(s *meta.State) (wire.Target, bool) {
 }
 
 func (pu *puller) ask(p *loop, to wire.Target) {
-	req := pullRequest{Have: p.l.published.Load().history.end()}
+	req := pullRequest{Have: p.log.published.Load().history.end()}
 	pu.pending = &req
 	pu.routine = false
 	pu.download.next(&req)
-	ask(p.l, to, verbPull, &req, func(a response[pullResponse]) {
+	ask(p.log, to, verbPull, &req, func(a response[pullResponse]) {
 		p.post(func() {
 			if pu.pending == &req {
 				pu.pending = nil
@@ -112,7 +112,7 @@ func (pu *puller) ask(p *loop, to wire.Target) {
 func (d *download) next(req *pullRequest) {
 	if d != nil {
 		req.Snapshot = d.at.Epoch
-		req.Offset = uint64(len(d.b))
+		req.Offset = uint64(len(d.data))
 	}
 }
 
@@ -122,16 +122,16 @@ func (pu *puller) answered(p *loop, to wire.Target, req *pullRequest, a response
 		return
 	}
 
-	before := p.l.State().Epoch
-	if p.diverged == nil {
+	before := p.log.State().Epoch
+	if p.divergedErr == nil {
 		if err := pu.use(p, req, &a.value); err != nil {
 			pu.failed(p, to, err)
 			return
 		}
 	}
-	pu.problem = nil
+	pu.responseErr = nil
 
-	now := p.l.State().Epoch
+	now := p.log.State().Epoch
 	madeProgress := pu.download != nil || now > before
 	if a.value.Epoch > now && madeProgress {
 		pu.ask(p, to)
@@ -146,15 +146,15 @@ func (pu *puller) failed(p *loop, to wire.Target, err error) {
 	}
 
 	pu.best = 0
-	if pu.problem == nil || pu.problem.Error() != err.Error() {
-		p.l.cfg.Log.Warn("cannot apply metadata from peer", "node", to.String(), "error", err)
+	if pu.responseErr == nil || pu.responseErr.Error() != err.Error() {
+		p.log.cfg.Log.Warn("cannot apply metadata from peer", "node", to.String(), "error", err)
 	}
-	pu.problem = err
+	pu.responseErr = err
 }
 
 // use applies a response. If it fails, nothing has changed.
 func (pu *puller) use(p *loop, req *pullRequest, a *pullResponse) error {
-	l := p.l
+	l := p.log
 	entries, whole, err := l.read(req, a, &pu.download)
 	if err != nil {
 		return err
@@ -180,9 +180,9 @@ func (pu *puller) use(p *loop, req *pullRequest, a *pullResponse) error {
 	h := historyAt(a.Snapshot, a.Points)
 	f := pub.history.forkFrom(h.points())
 	// The check precedes every write, so that a node that has diverged can still start with its own history.
-	p.diverged = checkHistory(pub.state, whole, f)
-	if p.diverged != nil {
-		return p.diverged
+	p.divergedErr = checkHistory(pub.state, whole, f)
+	if p.divergedErr != nil {
+		return p.divergedErr
 	}
 	if f != nil {
 		if err := p.leaveBranch(); err != nil {
@@ -236,20 +236,20 @@ func (l *Log) read(req *pullRequest, a *pullResponse, coming **download) ([]entr
 		d = &download{at: a.Snapshot, total: a.Total}
 		*coming = d
 	}
-	isNext := a.Offset == uint64(len(d.b)) && a.Total == d.total && len(a.Piece) > 0
-	fits := a.Total <= snapshotSizeMax && uint64(len(d.b)+len(a.Piece)) <= d.total
+	isNext := a.Offset == uint64(len(d.data)) && a.Total == d.total && len(a.Piece) > 0
+	fits := a.Total <= snapshotSizeMax && uint64(len(d.data)+len(a.Piece)) <= d.total
 	if !isNext || !fits {
 		*coming = nil
 		return nil, nil, fmt.Errorf("cluster: snapshot of %d bytes has an unexpected chunk at offset %d", a.Total,
 			a.Offset)
 	}
-	d.b = append(d.b, a.Piece...)
-	if uint64(len(d.b)) < d.total {
+	d.data = append(d.data, a.Piece...)
+	if uint64(len(d.data)) < d.total {
 		return nil, nil, nil
 	}
 
 	*coming = nil
-	whole, err := l.cfg.decode(d.b, l.cfg.Local)
+	whole, err := l.cfg.decode(d.data, l.cfg.Local)
 	if err != nil {
 		return nil, nil, fmt.Errorf("cluster: %w", err)
 	}
@@ -263,7 +263,7 @@ func (l *Log) read(req *pullRequest, a *pullResponse, coming **download) ([]entr
 type server struct {
 	at      point   // the snapshot's position
 	earlier []point // the positions before at
-	b       []byte
+	data    []byte
 }
 
 // standing returns a pull response without entries, which shows whether this node can vote. It runs on the loop.
@@ -271,19 +271,19 @@ func (lo *loop) standing(s *meta.State) *pullResponse {
 	return &pullResponse{
 		Epoch:    s.Epoch,
 		Abstains: lo.forgotVotes(),
-		Halted:   lo.l.StorageError() != nil,
+		Halted:   lo.log.StorageError() != nil,
 	}
 }
 
 // answerPull responds with entries, or with a snapshot if the history does not reach back far enough. It runs on the
 // loop.
 func (lo *loop) answerPull(req *pullRequest) (*pullResponse, error) {
-	pub := lo.l.published.Load()
+	pub := lo.log.published.Load()
 	out := lo.standing(pub.state)
 	entries, hash, known := pub.history.after(req.Have.Epoch)
 	isPrefix := known && hash == req.Have.Hash
 
-	if req.Snapshot != 0 && req.Snapshot == lo.serve.at.Epoch && req.Offset < uint64(len(lo.serve.b)) {
+	if req.Snapshot != 0 && req.Snapshot == lo.serve.at.Epoch && req.Offset < uint64(len(lo.serve.data)) {
 		lo.serve.piece(out, req.Offset)
 		return out, nil
 	}
@@ -322,9 +322,9 @@ func (lo *loop) answerPull(req *pullRequest) (*pullResponse, error) {
 
 func (s *server) piece(out *pullResponse, offset uint64) {
 	out.Snapshot = s.at
-	out.Total = uint64(len(s.b))
+	out.Total = uint64(len(s.data))
 	out.Offset = offset
-	out.Piece = s.b[offset:min(offset+pieceBytes, uint64(len(s.b)))]
+	out.Piece = s.data[offset:min(offset+pieceBytes, uint64(len(s.data)))]
 	if isLast := offset+pieceBytes >= out.Total; isLast {
 		out.Points = s.earlier
 	}

@@ -21,7 +21,7 @@ import (
 // raftFile is the durable state of one raft group: term and vote, the snapshot position, and the entries after it. See
 // docs/format/metadata.md.
 type raftFile struct {
-	l      *Log
+	log    *Log
 	name   string
 	group  meta.GroupID
 	file   vfs.File
@@ -73,7 +73,7 @@ func raftName(group meta.GroupID) string { return raftPrefix + hex.EncodeToStrin
 // openRaft opens or creates a group's file. A new file starts with the same empty snapshot at index 1 and term 1 on
 // every voter, so the group needs no bootstrap step.
 func (l *Log) openRaft(group meta.GroupID) (*raftFile, *raft.MemoryStorage, error) {
-	f := &raftFile{l: l, name: raftName(group), group: group}
+	f := &raftFile{log: l, name: raftName(group), group: group}
 	all := raftRecord{Base: newRaftSnapshot(1 /* index */, 1 /* term */, point{})}
 	b, err := vfs.ReadFile(l.fs, l.path(f.name), logSizeMax)
 	switch {
@@ -101,7 +101,7 @@ func (l *Log) openRaft(group meta.GroupID) (*raftFile, *raft.MemoryStorage, erro
 
 // reopen opens the existing file for appending.
 func (f *raftFile) reopen() error {
-	file, err := f.l.fs.OpenReadWrite(f.l.path(f.name))
+	file, err := f.log.fs.OpenReadWrite(f.log.path(f.name))
 	if err != nil {
 		return err
 	}
@@ -118,36 +118,36 @@ func (f *raftFile) reopen() error {
 // replay merges the records of a file.
 func (f *raftFile) replay(b []byte, all *raftRecord) (torn bool, err error) {
 	if !bytes.Equal(b[:min(len(b), raftHeaderSize)], raftHeader(f.group)) {
-		return false, f.l.corrupt(f.name, 0 /* offset */, "not a raft log of version %d for this set of voters", raftVersion)
+		return false, f.log.corrupt(f.name, 0 /* offset */, "not a raft log of version %d for this set of voters", raftVersion)
 	}
 
 	f.bytes = len(b)
 	for at := raftHeaderSize; at < len(b); {
-		fr, size, problem := parseFrame(b[at:])
-		if problem != nil {
+		fr, size, parseErr := parseFrame(b[at:])
+		if parseErr != nil {
 			// The first frame is written atomically with the file, so it cannot be torn.
 			if f.frames > 0 && isTorn(b, at, size) {
 				return true, nil
 			}
-			return false, f.l.corrupt(f.name, at, "%s", problem)
+			return false, f.log.corrupt(f.name, at, "%s", parseErr)
 		}
 
 		var r raftRecord
 		if err := r.decode(fr.body); err != nil {
-			return false, f.l.corrupt(f.name, at, "%v", err)
+			return false, f.log.corrupt(f.name, at, "%v", err)
 		}
 		if fr.number != f.frames+1 {
-			return false, f.l.corrupt(f.name, at, "record %d follows record %d", fr.number, f.frames)
+			return false, f.log.corrupt(f.name, at, "record %d follows record %d", fr.number, f.frames)
 		}
 		if err := all.merge(&r); err != nil {
-			return false, f.l.corrupt(f.name, at, "%v", err)
+			return false, f.log.corrupt(f.name, at, "%v", err)
 		}
 		f.frames++
 		at += size
 	}
 
 	if f.frames == 0 {
-		return false, f.l.corrupt(f.name, raftHeaderSize, "truncated")
+		return false, f.log.corrupt(f.name, raftHeaderSize, "truncated")
 	}
 	return false, nil
 }
@@ -198,7 +198,7 @@ func memoryOf(r *raftRecord, voters int) *raft.MemoryStorage {
 func (f *raftFile) save(r *raftRecord) error {
 	b := appendFrame(nil, f.frames+1, r.append(nil))
 	if err := writeAndSync(f.file, b); err != nil {
-		return fmt.Errorf("cluster: %s: %w", f.l.path(f.name), err)
+		return fmt.Errorf("cluster: %s: %w", f.log.path(f.name), err)
 	}
 	f.frames++
 	f.bytes += len(b)
@@ -208,11 +208,11 @@ func (f *raftFile) save(r *raftRecord) error {
 // rewrite atomically replaces the file by one that holds only r.
 func (f *raftFile) rewrite(r *raftRecord) error {
 	b := appendFrame(raftHeader(f.group), 1 /* number */, r.append(nil))
-	if err := vfs.WriteFile(f.l.fs, f.l.path(f.name), b); err != nil {
+	if err := vfs.WriteFile(f.log.fs, f.log.path(f.name), b); err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}
 	f.close()
-	file, err := f.l.fs.OpenReadWrite(f.l.path(f.name))
+	file, err := f.log.fs.OpenReadWrite(f.log.path(f.name))
 	if err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}

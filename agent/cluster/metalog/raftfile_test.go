@@ -79,7 +79,7 @@ func (r *raftRecord) String() string {
 }
 
 func readRaft(l *Log) (string, error) {
-	f := &raftFile{l: l, name: raftName(meta.GroupID{7}), group: meta.GroupID{7}}
+	f := &raftFile{log: l, name: raftName(meta.GroupID{7}), group: meta.GroupID{7}}
 	all := raftRecord{Base: newRaftSnapshot(1, 1, point{})}
 	b, err := vfs.ReadFile(l.fs, l.path(f.name), logSizeMax)
 	if err == nil {

@@ -34,7 +34,7 @@ const (
 
 // Corruption returns an error if this node's metadata is corrupt in both copies. The caller must then call Restore
 // before anything else.
-func (l *Log) Corruption() error { return l.corruption }
+func (l *Log) Corruption() error { return l.corruptionErr }
 
 // handleReplayError decides whether an error from replaying the log is fatal. If the log is corrupt and there is
 // another node to restore it from, it publishes s, the part that was readable, and returns nil. Open then succeeds, so
@@ -47,8 +47,8 @@ func (l *Log) handleReplayError(s *meta.State, h history, cause error) error {
 	if l.isAlone() && len(s.Nodes) < 2 {
 		return fmt.Errorf("%w, and so is its second copy", cause)
 	}
-	l.corruption = cause
-	l.broken = cause
+	l.corruptionErr = cause
+	l.brokenErr = cause
 	return nil
 }
 
@@ -56,14 +56,14 @@ func (l *Log) handleReplayError(s *meta.State, h history, cause error) error {
 // must be called before Run.
 func (l *Log) Restore(ctx context.Context, w wire.Caller) error {
 	log := l.cfg.Log
-	log.Error("both copies of the metadata are corrupt; fetching it from other members", "error", l.corruption)
+	log.Error("both copies of the metadata are corrupt; fetching it from other members", "error", l.corruptionErr)
 	l.loop.transport.Store(&transport{w, nil})
 	defer l.loop.transport.Store(nil)
 	own := l.published.Load()
 	had := max(l.reached(), own.state.Epoch)
 	s, h, err := l.newest(ctx, had)
 	if err != nil {
-		return fmt.Errorf("%w, and so is its second copy; %w", l.corruption, err)
+		return fmt.Errorf("%w, and so is its second copy; %w", l.corruptionErr, err)
 	}
 	// Check for divergence first. A node whose join was undone is not listed either, but must not discard its data.
 	if err := checkHistory(own.state, s, own.history.forkFrom(h.points())); err != nil {
@@ -92,12 +92,12 @@ func (l *Log) replaceWith(ctx context.Context, s *meta.State, h history) error {
 	}
 	defer l.unlockWrites()
 
-	l.broken = nil
+	l.brokenErr = nil
 	l.entries = 0
 	if err := l.adopt(s, h); err != nil {
 		return err
 	}
-	l.corruption = nil
+	l.corruptionErr = nil
 	return nil
 }
 
@@ -105,14 +105,14 @@ func (l *Log) replaceWith(ctx context.Context, s *meta.State, h history) error {
 // latest epoch that this node is known to have stored.
 func (l *Log) newest(ctx context.Context, had meta.Epoch) (*meta.State, history, error) {
 	began := time.Now()
-	var problem error
+	var lastErr error
 	for {
 		found := l.search(ctx, l.published.Load(), l.seeds.Load().addresses)
 		if ctx.Err() != nil { // the search is incomplete, so the previous one has the better reason
-			return nil, history{}, cmp.Or(problem, ctx.Err())
+			return nil, history{}, cmp.Or(lastErr, ctx.Err())
 		}
-		problem = l.checkFound(found, had, time.Since(began))
-		if problem == nil {
+		lastErr = l.checkFound(found, had, time.Since(began))
+		if lastErr == nil {
 			return found.state, found.history, nil
 		}
 		pause.For(ctx, entryPause)
@@ -175,7 +175,7 @@ func (l *Log) removeMarker(name string) error {
 
 // forgotVotes reports whether this node must not vote in the current raft group.
 func (lo *loop) forgotVotes() bool {
-	lostVotes := lo.lostVotesIn != (meta.GroupID{}) && lo.lostVotesIn == lo.l.State().Group
+	lostVotes := lo.lostVotesIn != (meta.GroupID{}) && lo.lostVotesIn == lo.log.State().Group
 	return lo.abstains || lostVotes
 }
 
@@ -260,26 +260,26 @@ func (l *Log) regroup(ctx context.Context) error {
 
 // resumeVoting ends this node's abstention. The node must not have voted in the current group.
 func (l *Log) resumeVoting(ctx context.Context) error {
-	var failure error
+	var endErr error
 	stop := func() {
 		// If ctx has ended, the node may have left its branch since the new group was formed.
 		if !l.loop.abstains || ctx.Err() != nil {
 			return
 		}
-		failure = l.loop.endAbstention()
+		endErr = l.loop.endAbstention()
 	}
 	if err := l.loop.do(ctx, stop); err != nil {
 		return err
 	}
-	return failure
+	return endErr
 }
 
 // endAbstention is the part of resumeVoting that runs on the loop.
 func (lo *loop) endAbstention() error {
-	if err := lo.l.removeMarker(abstainName); err != nil {
+	if err := lo.log.removeMarker(abstainName); err != nil {
 		return err
 	}
 	lo.abstains = false
 	lo.lostVotesIn = meta.GroupID{}
-	return lo.l.dropRaft(lo.l.State().Group) // the files of earlier groups
+	return lo.log.dropRaft(lo.log.State().Group) // the files of earlier groups
 }

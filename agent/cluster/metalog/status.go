@@ -60,13 +60,13 @@ func (lo *loop) publishStatus() {
 	st.Term = 0
 	st.Applied = 0
 	st.Problem = ""
-	lo.pullError = lo.pull.problem
+	lo.pullError = lo.pull.responseErr
 	lo.withholdsVote = lo.forgotVotes()
 	if lo.pullError != nil {
 		st.Problem = lo.pullError.Error()
 	}
-	if lo.halted != nil {
-		st.Problem = lo.halted.Error()
+	if lo.haltErr != nil {
+		st.Problem = lo.haltErr.Error()
 	}
 	if g := lo.group; g != nil {
 		st.Leader = g.leader()
@@ -83,6 +83,6 @@ func (lo *loop) waiting(why string) {
 	lo.status.Waiting = why
 	lo.statusMu.Unlock()
 	if changed && why != "" {
-		lo.l.cfg.Log.Info("waiting to join a cluster", "reason", why)
+		lo.log.cfg.Log.Info("waiting to join a cluster", "reason", why)
 	}
 }

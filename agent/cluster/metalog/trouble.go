@@ -11,10 +11,10 @@ import (
 
 // StorageError returns why this node cannot store or vote on metadata changes, or nil if it can.
 func (l *Log) StorageError() error {
-	if err := l.unwritable.Load(); err != nil {
+	if err := l.unwritableErr.Load(); err != nil {
 		return *err
 	}
-	if err := l.halted.Load(); err != nil {
+	if err := l.haltErr.Load(); err != nil {
 		return *err
 	}
 	return nil
@@ -23,7 +23,7 @@ func (l *Log) StorageError() error {
 // FollowError returns why this node cannot store the changes that the cluster commits, or cannot use the changes that
 // it has last pulled. It returns nil otherwise. A halted voter still follows the log.
 func (l *Log) FollowError() error {
-	if err := l.unwritable.Load(); err != nil {
+	if err := l.unwritableErr.Load(); err != nil {
 		return *err
 	}
 	l.loop.statusMu.Lock()
@@ -46,8 +46,8 @@ func (l *Log) fail(what string, cause error) {
 	if vfs.ResourceExhausted(cause) {
 		err = fmt.Errorf("cluster: no free space for a metadata change; the next change will retry: %w", cause)
 	}
-	l.broken = err
-	l.unwritable.Store(&err)
+	l.brokenErr = err
+	l.unwritableErr.Store(&err)
 	l.cfg.OnStorageError()
 }
 
@@ -55,23 +55,23 @@ func (l *Log) fail(what string, cause error) {
 // contents of the files are unknown, so writable first tries to replace them with a snapshot of the published State.
 // The caller holds writeMu.
 func (l *Log) writable() error {
-	if !vfs.ResourceExhausted(l.broken) {
-		return l.broken
+	if !vfs.ResourceExhausted(l.brokenErr) {
+		return l.brokenErr
 	}
 	pub := l.published.Load()
 	if err := l.compact(pub.state, pub.history); err != nil {
 		l.fail("a snapshot failed", err)
-		return l.broken
+		return l.brokenErr
 	}
-	l.broken = nil
-	l.unwritable.Store(nil)
+	l.brokenErr = nil
+	l.unwritableErr.Store(nil)
 	l.cfg.Log.Info("disk space is available again; accepting metadata changes")
 	l.cfg.OnStorageError()
 	return nil
 }
 
 func (l *Log) reportHalt(err error) {
-	l.halted.Store(&err)
+	l.haltErr.Store(&err)
 	l.cfg.OnStorageError()
 }
 
@@ -79,8 +79,8 @@ func (l *Log) reportHalt(err error) {
 // halted resumes from its raft file, as it would after a restart. That is safe because it has sent no message that
 // depends on the failed write.
 func (lo *loop) retryWrites() {
-	l := lo.l
-	if l.unwritable.Load() != nil {
+	l := lo.log
+	if l.unwritableErr.Load() != nil {
 		l.writeMu.Lock()
 		err := l.writable()
 		l.unlockWrites()
@@ -88,14 +88,14 @@ func (lo *loop) retryWrites() {
 			return
 		}
 	}
-	if !vfs.ResourceExhausted(lo.halted) {
+	if !vfs.ResourceExhausted(lo.haltErr) {
 		return
 	}
 	if err := l.rewriteRaft(l.State().Group); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return
 	}
-	lo.halted = nil
-	l.halted.Store(nil)
+	lo.haltErr = nil
+	l.haltErr.Store(nil)
 	l.cfg.Log.Info("resumed voting on metadata")
 	l.cfg.OnStorageError()
 }

@@ -20,10 +20,10 @@ type property struct {
 
 // properties is a parsed Java properties file.
 type properties struct {
-	name    string
-	missing error // non-nil if the file does not exist
-	entries []property
-	notes   []string // about repeated keys
+	name       string
+	missingErr error // non-nil if the file does not exist
+	entries    []property
+	notes      []string // about repeated keys
 }
 
 // readProperties reads and parses a file. A missing file is not an error; it is recorded in properties.missing.
@@ -32,7 +32,7 @@ func readProperties(read func(string) ([]byte, error), name string) (*properties
 	data, err := read(name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		p.missing = err
+		p.missingErr = err
 		return p, nil
 	case err != nil:
 		return nil, fmt.Errorf("snitch: read %s: %w", name, err)

@@ -208,9 +208,9 @@ func (s *Snitch) gossiping(_ context.Context, o *Options) error {
 	if err != nil {
 		return err
 	}
-	if p.missing != nil {
+	if p.missingErr != nil {
 		return fmt.Errorf("snitch: %s needs %s with dc= and rack= beside the configuration file, "+
-			"or the settings datacenter and rack: %w", s.name, rackDCFile, p.missing)
+			"or the settings datacenter and rack: %w", s.name, rackDCFile, p.missingErr)
 	}
 	for _, key := range []string{keyDC, keyRack} {
 		if p.get(key) == nil {
@@ -251,9 +251,9 @@ func (s *Snitch) propertyFile(_ context.Context, o *Options) error {
 		return err
 	}
 	s.notes = append(s.notes, p.notes...)
-	if p.missing != nil {
+	if p.missingErr != nil {
 		return fmt.Errorf("snitch: %s needs %s with ADDRESS=DATACENTER:RACK beside the configuration file: %w", s.name,
-			topologyFile, p.missing)
+			topologyFile, p.missingErr)
 	}
 
 	found := false

@@ -20,29 +20,29 @@ import (
 
 // diskTrouble is the set of problems that this node logs, advertises in gossip and shows in ctl status.
 type diskTrouble struct {
-	hung      error // which disk operation does not return; nil if there is none
-	writes    error // why writes are rejected; nil: they are accepted
-	transient bool  // the write failure is transient, and the store retries
-	log       bool  // the commit log failed, not an SSTable
-	corrupt   []store.CorruptFile
-	lost      []store.TableLoss
-	moving    error // why incoming streams are stalled; nil if they are not
-	changes   error // why this node cannot store metadata changes
-	clients   error // why the native transport is suspended
+	hungErr     error // which disk operation does not return; nil if there is none
+	writesErr   error // why writes are rejected; nil: they are accepted
+	transient   bool  // the write failure is transient, and the store retries
+	log         bool  // the commit log failed, not an SSTable
+	corrupt     []store.CorruptFile
+	lost        []store.TableLoss
+	streamsErr  error // why incoming streams are stalled; nil if they are not
+	metadataErr error // why this node cannot store metadata changes
+	clientsErr  error // why the native transport is suspended
 }
 
 func (m *Monitor) diskTrouble() diskTrouble {
 	f := m.opts.Store.WriteFailure()
 	return diskTrouble{
-		hung:      m.checkHungDisk(),
-		writes:    f.Err,
-		transient: f.Temporary,
-		log:       f.Log,
-		corrupt:   m.opts.Store.CorruptFiles(),
-		lost:      m.opts.Store.Losses(),
-		moving:    cmp.Or(m.opts.Stream.Waiting(), m.opts.Mover.Waiting()),
-		changes:   m.opts.Cluster.StorageError(),
-		clients:   m.opts.Service.Suspended(),
+		hungErr:     m.checkHungDisk(),
+		writesErr:   f.Err,
+		transient:   f.Temporary,
+		log:         f.Log,
+		corrupt:     m.opts.Store.CorruptFiles(),
+		lost:        m.opts.Store.Losses(),
+		streamsErr:  cmp.Or(m.opts.Stream.Waiting(), m.opts.Mover.Waiting()),
+		metadataErr: m.opts.Cluster.StorageError(),
+		clientsErr:  m.opts.Service.Suspended(),
 	}
 }
 
@@ -79,15 +79,15 @@ const troubleBytesMax = 400
 // String describes all problems. It is empty if there are none.
 func (d diskTrouble) String() string {
 	var all []string
-	if d.hung != nil { // first, because ctl doctor looks for it there
-		all = append(all, d.hung.Error())
+	if d.hungErr != nil { // first, because ctl doctor looks for it there
+		all = append(all, d.hungErr.Error())
 	}
-	if d.writes != nil {
+	if d.writesErr != nil {
 		text := "rejects writes"
 		if !d.transient { // the error does not show that: a full disk can cause either kind
 			text += " until a restart"
 		}
-		all = append(all, text+": "+d.writes.Error())
+		all = append(all, text+": "+d.writesErr.Error())
 	}
 
 	if n := len(d.corrupt); n > 0 {
@@ -105,14 +105,14 @@ func (d diskTrouble) String() string {
 		all = append(all, text+", and does not serve the affected ranges (see ctl recover)")
 	}
 
-	if d.clients != nil {
-		all = append(all, d.clients.Error())
+	if d.clientsErr != nil {
+		all = append(all, d.clientsErr.Error())
 	}
-	if d.changes != nil {
-		all = append(all, d.changes.Error())
+	if d.metadataErr != nil {
+		all = append(all, d.metadataErr.Error())
 	}
-	if d.moving != nil {
-		all = append(all, "streaming is stalled: "+d.moving.Error())
+	if d.streamsErr != nil {
+		all = append(all, "streaming is stalled: "+d.streamsErr.Error())
 	}
 
 	text := strings.Join(all, "; ")
@@ -121,7 +121,7 @@ func (d diskTrouble) String() string {
 
 // impairs reports whether d keeps the node from working as a replica. A node that only cannot stream serves as usual.
 func (d diskTrouble) impairs() bool {
-	d.moving = nil
+	d.streamsErr = nil
 	return d.String() != ""
 }
 
@@ -212,7 +212,7 @@ func (m *Monitor) WatchDisks(ctx context.Context) error {
 // is not a failure.
 func policyFor(cfg *config.Config, d diskTrouble) string {
 	policy := cfg.DiskFailurePolicy
-	if d.writes != nil && !d.transient {
+	if d.writesErr != nil && !d.transient {
 		if d.log {
 			policy = cfg.CommitFailurePolicy
 		}

@@ -18,12 +18,12 @@ func TestFailurePolicies(t *testing.T) {
 		trouble      diskTrouble
 		want         string
 	}{
-		{"best_effort", config.FailureDie, diskTrouble{writes: bad}, "best_effort"},
-		{config.FailureStop, "stop_commit", diskTrouble{writes: bad}, config.FailureStop},
-		{config.FailureStop, "stop_commit", diskTrouble{writes: bad, log: true}, "stop_commit"},
-		{"ignore", config.FailureDie, diskTrouble{writes: bad, log: true}, config.FailureDie},
-		{config.FailureStopParanoid, "ignore", diskTrouble{writes: bad}, config.FailureStop},
-		{config.FailureDie, config.FailureDie, diskTrouble{writes: bad, transient: true, log: true}, ""},
+		{"best_effort", config.FailureDie, diskTrouble{writesErr: bad}, "best_effort"},
+		{config.FailureStop, "stop_commit", diskTrouble{writesErr: bad}, config.FailureStop},
+		{config.FailureStop, "stop_commit", diskTrouble{writesErr: bad, log: true}, "stop_commit"},
+		{"ignore", config.FailureDie, diskTrouble{writesErr: bad, log: true}, config.FailureDie},
+		{config.FailureStopParanoid, "ignore", diskTrouble{writesErr: bad}, config.FailureStop},
+		{config.FailureDie, config.FailureDie, diskTrouble{writesErr: bad, transient: true, log: true}, ""},
 		{config.FailureStop, config.FailureStop, diskTrouble{corrupt: damaged}, ""},
 		{config.FailureStopParanoid, "ignore", diskTrouble{corrupt: damaged}, config.FailureStop},
 		{config.FailureDie, "ignore", diskTrouble{corrupt: damaged}, config.FailureDie},
@@ -43,9 +43,9 @@ func TestOnlyStalledStreamingDoesNotImpair(t *testing.T) {
 		want    bool
 	}{
 		{diskTrouble{}, false},
-		{diskTrouble{moving: bad}, false},
-		{diskTrouble{changes: bad}, true},
-		{diskTrouble{moving: bad, writes: bad}, true},
+		{diskTrouble{streamsErr: bad}, false},
+		{diskTrouble{metadataErr: bad}, true},
+		{diskTrouble{streamsErr: bad, writesErr: bad}, true},
 	} {
 		if got := tt.trouble.impairs(); got != tt.want {
 			t.Errorf("%q impairs: %t", tt.trouble, got)

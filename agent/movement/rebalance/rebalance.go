@@ -253,21 +253,21 @@ func (re *Rebalancer) change(ctx context.Context, edit func(*report.Balancing) b
 // because the leader that recorded the move may have died before or while making it.
 func (re *Rebalancer) settle(ctx context.Context, s *meta.State, step *report.BalanceMove) error {
 	goal, _, _ := re.goal.Load(s) // the default serves if the goal cannot be decoded
-	var failure error
+	var moveErr error
 	switch {
 	case owns(s, step.Host, step.To):
 	case s.WritersEpoch > s.Job(Kind).Changed: // a movement has ended since the move was recorded
-		failure = movement.ErrAborted
+		moveErr = movement.ErrAborted
 	default:
-		failure = fmt.Errorf("%s did not get token %s", step.Node, step.To)
+		moveErr = fmt.Errorf("%s did not get token %s", step.Node, step.To)
 	}
 
 	return re.change(ctx, func(run *report.Balancing) bool {
 		if run.Step == nil || run.Step.N != step.N {
 			return false
 		}
-		if failure != nil {
-			return re.moveFailed(run, failure)
+		if moveErr != nil {
+			return re.moveFailed(run, moveErr)
 		}
 
 		now := re.opts.Now().UTC().Truncate(time.Second)

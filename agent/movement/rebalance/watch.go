@@ -38,7 +38,7 @@ const (
 // watchState is the leader's volatile state.
 type watchState struct {
 	measured, planned time.Time
-	noPlan            error    // why the attempt at the time planned has started no run
+	noPlanErr         error    // why the attempt at the time planned has started no run
 	down              []string // the nodes that were down at the last measurement
 	// skewed has the nodes that have been off on the same side at every measurement, with their first deviations. The
 	// stored skew names only one node, and a brief peak of that node must not hide a lasting skew of another.
@@ -183,7 +183,7 @@ func (re *Rebalancer) startAutomatic(ctx context.Context, s *meta.State, v *situ
 	case within(last.Ended, retryTime):
 		return errors.New("the last run ended less than an hour ago")
 	case within(&re.watched.planned, retryTime):
-		return re.watched.noPlan
+		return re.watched.noPlanErr
 	}
 
 	run := report.Balancing{Cause: skew.String(), Request: report.BalanceRequest{DelaySeconds: automaticDelaySeconds}}
@@ -194,8 +194,8 @@ func (re *Rebalancer) startAutomatic(ctx context.Context, s *meta.State, v *situ
 	steps, err := v.planAutomatic(goal)
 	if errors.Is(err, errNoMove) || errors.Is(err, errUnreachable) {
 		re.watched.planned = now
-		re.watched.noPlan = errors.New(v.withDown(err.Error()))
-		return re.watched.noPlan
+		re.watched.noPlanErr = errors.New(v.withDown(err.Error()))
+		return re.watched.noPlanErr
 	}
 	if err == nil {
 		err = re.prepare(v, &run, steps)

@@ -59,7 +59,7 @@ const (
 
 // fetch is a Copy in progress.
 type fetch struct {
-	s                   *Stream
+	stream              *Stream
 	number              uint64
 	began               time.Time
 	from                wire.Target
@@ -91,7 +91,7 @@ func (s *Stream) Fetch(ctx context.Context, c Copy, begin, progress func(bytes i
 	defer assert.Recover(&err)
 	assert.That(len(c.Ranges) > 0, "stream: copy of %s has no ranges", c.Table.QualifiedName())
 	f := &fetch{
-		s:           s,
+		stream:      s,
 		began:       time.Now(),
 		from:        c.From,
 		name:        c.Table.QualifiedName(),
@@ -223,7 +223,7 @@ func (f *fetch) awaitReady(ctx context.Context, c Copy) error {
 func (f *fetch) unit(ctx context.Context, c Copy) (err error) {
 	// Register the incoming data with the store before the source selects its SSTables. From then on, compaction keeps
 	// the tombstones that may be needed to shadow the data that is still to come.
-	in, err := f.s.opts.Store.NewIncoming(c.Table.ID, f.ready)
+	in, err := f.stream.opts.Store.NewIncoming(c.Table.ID, f.ready)
 	if err != nil {
 		return err
 	}
@@ -241,7 +241,7 @@ func (f *fetch) unit(ctx context.Context, c Copy) (err error) {
 	if err == nil && c.Ingest != nil {
 		err = c.Ingest(in)
 	} else if err == nil {
-		err = f.s.opts.Store.Ingest(ctx, in)
+		err = f.stream.opts.Store.Ingest(ctx, in)
 	}
 	if err != nil {
 		return err
@@ -262,7 +262,7 @@ func (f *fetch) unit(ctx context.Context, c Copy) (err error) {
 // fill fetches the files of one unit into in, and returns the ready ranges that the source has left for later units.
 func (f *fetch) fill(ctx context.Context, in *store.Incoming, c Copy) (rest []token.Range, err error) {
 	response, err := f.ask(ctx, verbOpen, &openRequest{Epoch: c.Epoch, Table: c.Table.ID, Ranges: f.ready,
-		Later: token.Subtract(f.left, f.ready), Operation: c.Operation, UnitBytes: f.s.opts.UnitBytes,
+		Later: token.Subtract(f.left, f.ready), Operation: c.Operation, UnitBytes: f.stream.opts.UnitBytes,
 		Flushed: f.flushed, DoneBytes: f.kept, Elapsed: time.Since(f.began), Session: c.Session})
 	if err != nil {
 		return nil, err
@@ -275,7 +275,7 @@ func (f *fetch) fill(ctx context.Context, in *store.Incoming, c Copy) (rest []to
 	defer func() { // Closing the session is best effort, because the source also closes idle sessions.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		defer cancel()
-		_, _ = wire.Do(ctx, f.s.opts.Wire, f.from, wire.Call{Verb: verbClose, Request: &closeRequest{opened.Session}})
+		_, _ = wire.Do(ctx, f.stream.opts.Wire, f.from, wire.Call{Verb: verbClose, Request: &closeRequest{opened.Session}})
 	}()
 	if rest = token.Subtract(f.ready, []token.Range{{Right: opened.Through}}); slices.Equal(rest, f.ready) {
 		return nil, errors.New("the source offered a unit outside the requested ranges")
@@ -304,7 +304,7 @@ func (f *fetch) receive(ctx context.Context, in *store.Incoming, opened *openRes
 	defer f.expect(0)
 	for i, one := range opened.Files {
 		receive := func() error { return f.file(ctx, in, opened.Session, uint64(i), one) }
-		if err := f.s.opts.Scheduler.Do(elastic.Streaming, receive); err != nil {
+		if err := f.stream.opts.Scheduler.Do(elastic.Streaming, receive); err != nil {
 			return f.cause(ctx, opened.Session, uint64(i), err)
 		}
 	}
@@ -321,7 +321,7 @@ func (f *fetch) cause(ctx context.Context, session, number uint64, err error) er
 	var e *wire.Error
 	if transfer.IsCorrupt(err) || (errors.As(err, &e) && e.Code == codeUnread) {
 		check := wire.Call{Verb: verbCheck, Request: &readRequest{Session: session, File: number}}
-		if _, found := wire.Do(ctx, f.s.opts.Wire, f.from, check); IsCorrupt(found) {
+		if _, found := wire.Do(ctx, f.stream.opts.Wire, f.from, check); IsCorrupt(found) {
 			return found
 		}
 	}
@@ -387,9 +387,9 @@ func (f *fetch) store(ctx context.Context, to io.Writer, block []byte, waited ti
 		return err
 	}
 	done.storing = time.Since(began)
-	err := f.s.opts.Scheduler.PaceDisk(ctx, elastic.Streaming, done.bytes)
+	err := f.stream.opts.Scheduler.PaceDisk(ctx, elastic.Streaming, done.bytes)
 	done.paced = time.Since(began) - done.storing
-	f.s.receiving.add(done)
+	f.stream.receiving.add(done)
 	return err
 }
 
@@ -410,7 +410,7 @@ func (f *fetch) readBlock(ctx context.Context, r *readRequest) (block *wire.Bloc
 func (f *fetch) ask(ctx context.Context, v wire.VerbID, request wire.Message) (wire.Message, error) {
 	backoff := pause.Backoff{Min: retryAfter, Max: retryMax}
 	for try := 1; ; try++ {
-		response, err := wire.Do(ctx, f.s.opts.Wire, f.from, wire.Call{Verb: v, Request: request})
+		response, err := wire.Do(ctx, f.stream.opts.Wire, f.from, wire.Call{Verb: v, Request: request})
 		if err == nil || wire.KindOf(err) == wire.Failed || try == triesMax || !pause.For(ctx, backoff.Delay(try-1)) {
 			return response, err
 		}

@@ -25,16 +25,16 @@ func isFull(err error) bool {
 }
 
 func (f *fetch) checkSpace(bytes int64) error {
-	return f.s.opts.Store.CheckSpaceFor(bytes - f.creditBytes)
+	return f.stream.opts.Store.CheckSpaceFor(bytes - f.creditBytes)
 }
 
 // admit reserves bytes, if they fit on the disk in addition to what other copies will still write.
 func (f *fetch) admit(ctx context.Context, bytes int64) error {
-	if err := f.s.admitting.LockContext(ctx); err != nil {
+	if err := f.stream.admitting.LockContext(ctx); err != nil {
 		return err
 	}
-	defer f.s.admitting.Unlock()
-	err := f.checkSpace(f.s.expected.Load() + bytes)
+	defer f.stream.admitting.Unlock()
+	err := f.checkSpace(f.stream.expected.Load() + bytes)
 	if err == nil {
 		f.expect(bytes)
 		f.setWaiting(nil)
@@ -45,14 +45,14 @@ func (f *fetch) admit(ctx context.Context, bytes int64) error {
 // expect records how many more bytes this copy will write, so that other copies leave that much disk space free. Only
 // the copy's own goroutine may call it.
 func (f *fetch) expect(bytes int64) {
-	f.s.expected.Add(bytes - f.expected)
+	f.stream.expected.Add(bytes - f.expected)
 	f.expected = bytes
 }
 
 // received accounts for bytes written, and periodically checks the free space.
 func (f *fetch) received(bytes int64) error {
 	all := f.bytes.Add(bytes)
-	f.s.receivedBytes.Add(bytes)
+	f.stream.receivedBytes.Add(bytes)
 	f.expect(f.expected - bytes)
 	if f.progress != nil {
 		f.progress(bytes)
@@ -75,12 +75,12 @@ func (f *fetch) setWaiting(err error) {
 	}
 
 	if waits {
-		f.s.opts.Log.Warn("incoming stream is waiting for disk space", "table", f.name, "error", err)
+		f.stream.opts.Log.Warn("incoming stream is waiting for disk space", "table", f.name, "error", err)
 	} else {
-		f.s.opts.Log.Info("incoming stream no longer waits for disk space", "table", f.name)
+		f.stream.opts.Log.Info("incoming stream no longer waits for disk space", "table", f.name)
 	}
-	if f.s.opts.Waits != nil {
-		f.s.opts.Waits()
+	if f.stream.opts.Waits != nil {
+		f.stream.opts.Waits()
 	}
 }
 

@@ -14,15 +14,15 @@ import (
 
 // plan is an Action for some findings.
 type plan struct {
-	// obstacle completes the sentence "nothing was changed, because". The other fields are then unset.
-	obstacle error
+	// obstacleErr completes the sentence "nothing was changed, because". The other fields are then unset.
+	obstacleErr error
 	// effects has sentences on what is changed and lost.
 	effects []string
 	// apply makes the change, and returns the operator's next steps.
 	apply func(context.Context) (next []string, _ error)
 }
 
-func refuse(format string, args ...any) plan { return plan{obstacle: fmt.Errorf(format, args...)} }
+func refuse(format string, args ...any) plan { return plan{obstacleErr: fmt.Errorf(format, args...)} }
 
 const startNode = "Start the node."
 
@@ -33,7 +33,7 @@ func (r *recovery) plan(f *findings, action Action) plan {
 	case f.rejoin != nil:
 		return refuse("--rejoin has already discarded this node's data")
 	case len(f.foreign) > 0:
-		return plan{obstacle: f.foreign[0]}
+		return plan{obstacleErr: f.foreign[0]}
 	case f.isServed:
 		return refuse("another process serves as node %s; stop that one first if it is the wrong copy", f.host)
 	case action == Rejoin:
@@ -57,11 +57,11 @@ func (r *recovery) plan(f *findings, action Action) plan {
 
 // planKeepData accepts whatever keeps the node from starting.
 func (r *recovery) planKeepData(f *findings) plan {
-	k := &keeping{recovery: r, f: f, next: []string{startNode}}
+	k := &keeping{recovery: r, findings: f, next: []string{startNode}}
 	k.addMissingDirs()
 	k.addCommitLog()
 	if err := k.addMetadata(); err != nil {
-		return plan{obstacle: err}
+		return plan{obstacleErr: err}
 	}
 
 	if f.member.Lineage.Err() != nil {
@@ -89,7 +89,7 @@ func (r *recovery) planRestored(f *findings) plan {
 			"restored; use --rejoin")
 	}
 
-	k := &keeping{recovery: r, f: f, beginsHistory: true, next: []string{startNode}}
+	k := &keeping{recovery: r, findings: f, beginsHistory: true, next: []string{startNode}}
 	k.addMissingDirs()
 	k.effects = append(k.effects, "Serve the restored data. Writes and deletes since the earliest snapshot of any "+
 		"node may be lost, including transactions and counter updates.")
@@ -104,7 +104,7 @@ func (r *recovery) planRestored(f *findings) plan {
 // keeping is a plan that keeps the node's data.
 type keeping struct {
 	*recovery
-	f             *findings
+	findings      *findings
 	effects, next []string
 
 	discardsLog    bool
@@ -114,7 +114,7 @@ type keeping struct {
 }
 
 func (k *keeping) addMissingDirs() {
-	if dirs := k.f.missingDirs(); len(dirs) > 0 {
+	if dirs := k.findings.missingDirs(); len(dirs) > 0 {
 		k.effects = append(k.effects, fmt.Sprintf("Start without %s. The node does not serve the ranges that it had "+
 			"there until it has fetched them again, and the writes that only it had are lost.", strings.Join(dirs, ", ")))
 		k.next = append(k.next, "Run ctl recover on it, which names the command that fetches the lost data.")
@@ -122,7 +122,7 @@ func (k *keeping) addMissingDirs() {
 }
 
 func (k *keeping) addCommitLog() {
-	k.discardsLog = errors.Is(k.f.commitLog, commitlog.ErrRolledBack)
+	k.discardsLog = errors.Is(k.findings.commitLogErr, commitlog.ErrRolledBack)
 	if k.discardsLog {
 		k.effects = append(k.effects, "Delete the old commit log. The node serves again after a repair, and the "+
 			"unflushed writes that only it had are lost.")
@@ -132,7 +132,7 @@ func (k *keeping) addCommitLog() {
 
 // addMetadata returns an obstacle if the node's metadata is unusable, and cannot be replaced.
 func (k *keeping) addMetadata() error {
-	f := k.f
+	f := k.findings
 	if d := f.diverged(); d != nil {
 		if !d.MayKeepData() {
 			return errors.New("this node would misread its data under the cluster's metadata; use --rejoin, or keep " +
@@ -153,7 +153,7 @@ func (k *keeping) addMetadata() error {
 	case f.member.Log.Corruption() == nil:
 		return nil
 	case f.survey == nil:
-		return f.unauthenticated
+		return f.authErr
 	case f.survey.CheckRestore() == nil:
 		k.adopted = f.survey
 		k.effects = append(k.effects, "Fetch the metadata from the other members.")
@@ -175,8 +175,8 @@ func (k *keeping) addMetadata() error {
 
 // apply makes the changes. Each ends one finding only with its last write, so a repeated run does what is left.
 func (k *keeping) apply(ctx context.Context) (next []string, err error) {
-	m := k.f.member
-	if dirs := k.f.missingDirs(); len(dirs) > 0 {
+	m := k.findings.member
+	if dirs := k.findings.missingDirs(); len(dirs) > 0 {
 		if err := store.ForgetDirectories(k.storeDirs(), dirs); err != nil {
 			return nil, err
 		}
@@ -204,7 +204,7 @@ func (k *keeping) apply(ctx context.Context) (next []string, err error) {
 
 // beginHistory makes the peers accept a node that was rolled back.
 func (k *keeping) beginHistory(ctx context.Context) error {
-	m := k.f.member
+	m := k.findings.member
 	isRestore := k.Action == Restored
 
 	// The node may have lost later changes of its counter shards and its votes, so it abandons both. After a restore,

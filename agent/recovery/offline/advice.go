@@ -69,7 +69,7 @@ func (f *findings) problems() (problems []string) {
 		problems = append(problems, "The first data directory, "+f.lostFirstDir+", lacks this node's metadata: is its "+
 			"disk mounted?")
 	default:
-		add(f.unauthenticated)
+		add(f.authErr)
 	}
 
 	for _, p := range append(f.foreign, f.missing...) {
@@ -80,7 +80,7 @@ func (f *findings) problems() (problems []string) {
 	if d := f.diverged(); d != nil {
 		add(d)
 	}
-	add(f.commitLog)
+	add(f.commitLogErr)
 	return problems
 }
 
@@ -122,8 +122,8 @@ func (r *recovery) printAdvice(f *findings) {
 		}
 
 		p := r.plan(f, c.action)
-		if p.obstacle != nil {
-			r.printf("  --%s is not possible now, because %v.\n", c.action, p.obstacle)
+		if p.obstacleErr != nil {
+			r.printf("  --%s is not possible now, because %v.\n", c.action, p.obstacleErr)
 			continue
 		}
 
@@ -157,7 +157,7 @@ func (r *recovery) choices(f *findings) (choices []choice) {
 		return r.choicesForMetadata(f)
 	case f.member.Lineage.Err() != nil:
 		return r.choicesForRollback(f)
-	case errors.Is(f.commitLog, commitlog.ErrRolledBack):
+	case errors.Is(f.commitLogErr, commitlog.ErrRolledBack):
 		return []choice{
 			{text: "Mount the current volume of the commit log, and start the node."},
 			{ifAllRestored, Restored},
@@ -181,7 +181,7 @@ const ifAllRestored = "If you have restored ALL nodes from volume snapshots, run
 
 func (r *recovery) choicesForMissingDirs(f *findings) []choice {
 	action := KeepData
-	if r.plan(f, KeepData).obstacle != nil || f.member.Lineage.Err() != nil {
+	if r.plan(f, KeepData).obstacleErr != nil || f.member.Lineage.Err() != nil {
 		action = Rejoin
 	}
 
@@ -235,7 +235,7 @@ func (r *recovery) choicesForRollback(f *findings) []choice {
 		choices = []choice{{ifAllRestored, Restored}, {"If only this node was rolled back, replace it:", Rejoin}}
 	}
 
-	if r.plan(f, Rejoin).obstacle != nil {
+	if r.plan(f, Rejoin).obstacleErr != nil {
 		choices = append(choices, choice{"Only if that cannot be fixed, and this node has the only copy of some data:",
 			KeepData})
 	}

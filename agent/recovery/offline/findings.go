@@ -35,22 +35,22 @@ type findings struct {
 	// lostFirstDir is the first data directory if it lacks the metadata of host. Otherwise it is "".
 	lostFirstDir     string
 	missing, foreign []*store.DirectoryError
-	commitLog        error // see store.CheckCommitLog
+	commitLogErr     error // see store.CheckCommitLog
 	bytes            int64 // of the node's files
 
-	// unauthenticated says why the node cannot contact its peers. The remaining fields are then zero, except isRemoved.
-	unauthenticated error
-	survey          *metalog.Survey
-	standings       map[helenus.HostID]running.Standing // of the members that have responded
-	isRemoved       bool
-	isServed        bool  // another process serves as host
-	admission       error // see metalog.Survey.CheckRejoin
+	// authErr says why the node cannot contact its peers. The remaining fields are then zero, except isRemoved.
+	authErr      error
+	survey       *metalog.Survey
+	standings    map[helenus.HostID]running.Standing // of the members that have responded
+	isRemoved    bool
+	isServed     bool  // another process serves as host
+	admissionErr error // see metalog.Survey.CheckRejoin
 }
 
 // inspect reads the node's directories and asks its peers. It writes nothing.
 func (r *recovery) inspect(ctx context.Context) (f *findings, err error) {
 	f = &findings{}
-	f.member, f.unauthenticated, err = cluster.Inspect(r.Resources, r.Setup)
+	f.member, f.authErr, err = cluster.Inspect(r.Resources, r.Setup)
 	if err != nil {
 		return nil, err
 	}
@@ -67,7 +67,7 @@ func (r *recovery) inspect(ctx context.Context) (f *findings, err error) {
 
 	own := f.member.Log.State()
 	f.isRemoved = f.member.Log.Corruption() == nil && len(own.Nodes) > 0 && own.Node(f.host) == nil
-	if f.unauthenticated != nil || f.isRemoved {
+	if f.authErr != nil || f.isRemoved {
 		return f, nil //nolint:nilerr // both are findings, and leave nothing to ask the peers
 	}
 
@@ -115,7 +115,7 @@ func (r *recovery) inspectDirectories(f *findings) error {
 		}
 	}
 
-	f.commitLog = store.CheckCommitLog(opts)
+	f.commitLogErr = store.CheckCommitLog(opts)
 	f.bytes, err = r.measure()
 	return err
 }
@@ -190,7 +190,7 @@ func (f *findings) askPeers(ctx context.Context, w wire.Caller, firstDir string)
 	for f.askStandings(ctx, w) && !f.isServed {
 		f.isServed = time.Now().After(deadline) || !pause.For(ctx, standingPause)
 	}
-	f.admission = f.survey.CheckRejoin(ctx, f.host)
+	f.admissionErr = f.survey.CheckRejoin(ctx, f.host)
 }
 
 // identifyByAddress is called if the directories do not belong to a member. They may be empty mount points, or a
@@ -265,20 +265,20 @@ func (f *findings) checkReplicas() error {
 }
 
 func (f *findings) checkGroup(keyspace string, r token.Range, group ring.QuorumGroup) error {
-	var problem error
+	var firstErr error
 	intact := 0
 	for _, n := range group.Nodes {
 		err := f.checkReplica(n, keyspace, r)
 		if err == nil {
 			intact++
 		}
-		problem = cmp.Or(problem, err)
+		firstErr = cmp.Or(firstErr, err)
 	}
 
 	if intact >= group.Count {
 		return nil
 	}
-	return fmt.Errorf("keyspace %s could lose acknowledged writes: %w", keyspace, problem)
+	return fmt.Errorf("keyspace %s could lose acknowledged writes: %w", keyspace, firstErr)
 }
 
 // checkReplica returns why another replica cannot stream a range of a keyspace.

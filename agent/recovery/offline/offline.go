@@ -104,8 +104,8 @@ func Run(ctx context.Context, n Node, q Request) error {
 // checkedPlan returns the plan of the request's Action, or its obstacle.
 func (r *recovery) checkedPlan(f *findings) (plan, error) {
 	p := r.plan(f, r.Action)
-	if p.obstacle != nil {
-		return p, fmt.Errorf("--%s has changed nothing, because %w", r.Action, p.obstacle)
+	if p.obstacleErr != nil {
+		return p, fmt.Errorf("--%s has changed nothing, because %w", r.Action, p.obstacleErr)
 	}
 
 	for _, dir := range f.missingDirs() {

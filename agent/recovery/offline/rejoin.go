@@ -95,7 +95,7 @@ const seedsMax = 5
 
 // planRejoin checks that the cluster would admit the replacement, and that no acknowledged write depends on this node.
 func (r *recovery) planRejoin(f *findings) plan {
-	hasKey := r.cfg.Certificates == config.CertificatesManaged && f.unauthenticated == nil
+	hasKey := r.cfg.Certificates == config.CertificatesManaged && f.authErr == nil
 	state := &rejoinState{
 		SetAside:    setAsidePrefix + r.Resources.Now().UTC().Format("20060102T150405"),
 		DeletesData: !r.fitsBeside(f) && !f.mayHaveOnlyCopies(),
@@ -106,7 +106,7 @@ func (r *recovery) planRejoin(f *findings) plan {
 	switch {
 	case s == nil && (f.isRemoved || f.hasNoData()):
 		return r.planEmptying(state)
-	case f.unauthenticated != nil:
+	case f.authErr != nil:
 		return refuse(
 			"this node cannot ask the other members without its key; get a new one with `%s --no-start`, and "+
 				"then run this command again",
@@ -115,13 +115,13 @@ func (r *recovery) planRejoin(f *findings) plan {
 	case s == nil:
 		return refuse("no other member responds%s; start them, or name some with --set seed_provider=ADDRESS",
 			f.survey.Failures())
-	case f.admission != nil:
-		return plan{obstacle: f.admission}
+	case f.admissionErr != nil:
+		return plan{obstacleErr: f.admissionErr}
 	}
 
 	if s.Node(f.host) != nil {
 		if err := f.checkReplicas(); err != nil {
-			return plan{obstacle: err}
+			return plan{obstacleErr: err}
 		}
 		state.Replace = f.host.String()
 	}

@@ -328,8 +328,8 @@ func (s *Scheduler) cluster(v *version, now time.Time) *plan.Cluster {
 	if v.schedule.Paused {
 		c.PauseReason = "repairs are paused: run ctl repair resume"
 	}
-	if v.problem != nil {
-		c.PauseReason = v.problem.Error()
+	if v.decodeErr != nil {
+		c.PauseReason = v.decodeErr.Error()
 	}
 	// Only replicas are busy. The leader is the Host of every scheduled repair, so its own ranges would otherwise wait
 	// until no repair runs anywhere, which may never happen in a large cluster.

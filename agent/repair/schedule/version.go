@@ -27,8 +27,8 @@ type version struct {
 	base     plan.Cluster    // without Now, Nodes and Busy
 	rings    map[*ring.Placement]*plan.Ring
 	// undated has the tables whose creation time is unknown, with the time at which this process first saw each.
-	undated map[schema.TableID]time.Time
-	problem error // set if the schedule cannot be decoded
+	undated   map[schema.TableID]time.Time
+	decodeErr error // set if the schedule cannot be decoded
 }
 
 // version returns the version of the latest State, building it if necessary.
@@ -46,7 +46,7 @@ func (s *Scheduler) version() *version {
 // they are large and rarely change.
 func newVersion(s *meta.State, previous *version, now time.Time) *version {
 	v := &version{state: s, rings: map[*ring.Placement]*plan.Ring{}, undated: map[schema.TableID]time.Time{}}
-	v.schedule, v.problem = read(s)
+	v.schedule, v.decodeErr = read(s)
 	v.base = plan.Cluster{Intensity: v.schedule.Intensity, Partitioner: s.Partitioner}
 	if v.base.Intensity == 0 {
 		v.base.Intensity = intensityDefault

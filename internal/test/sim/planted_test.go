@@ -495,7 +495,7 @@ var plants = []plant{
 		`have the first row, and nodes "" the second`,
 		[]edit{{"agent/coord/replan.go", "w.logged, w.settled = false, nil", ""}}},
 	{"only bytes limit a batch of hints", "hints", "internal/test/sim:^TestHintsOfHotViewPartition$",
-		`writes wait for a partition`, []edit{{"agent/hint/deliver.go", "d.q.window.Size()", "batchHintsMax"}}},
+		`writes wait for a partition`, []edit{{"agent/hint/deliver.go", "d.queue.window.Size()", "batchHintsMax"}}},
 	{"readdressed hints multiply", "hints", "internal/test/sim:^TestHintsOfHotViewPartition$/movement",
 		`delivering \d+ hints has stored`,
 		[]edit{{"agent/hint/readdress.go", "if addressedIn == s.WritersEpoch {", "if false {"}}},
