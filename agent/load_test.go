@@ -34,7 +34,8 @@ func TestLoad(t *testing.T) {
 		files, _ := filepath.Glob(dir + "/*")
 		for _, file := range files {
 			data, err := os.ReadFile(file)
-			if err = cmp.Or(err, vfs.WriteFile(s.resources.Env.FS, "/"+name+"/"+filepath.Base(file), data)); err != nil {
+			err = cmp.Or(err, vfs.WriteFile(s.resources.Env.FS, "/"+name+"/"+filepath.Base(file), data))
+			if err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -93,7 +93,8 @@ func (m *Member) Connect(data *store.Store) (_ *Cluster, err error) {
 // internode TLS but no gossip key probes over its TLS connections, because memberlist's UDP packets would be the
 // cluster's only unencrypted traffic.
 func (c *Cluster) prober() gossip.Members {
-	if c.resources.Members == nil && c.Credentials.GossipKey() == nil && c.resources.Config.NodeTLS.Internode != config.EncryptNone {
+	if c.resources.Members == nil && c.Credentials.GossipKey() == nil &&
+		c.resources.Config.NodeTLS.Internode != config.EncryptNone {
 		return gossip.NewProbes(uint64(c.Generation))
 	}
 	return c.resources.Members

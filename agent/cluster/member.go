@@ -251,7 +251,8 @@ func (m *Member) TokenAllocator() func(*meta.State, meta.Node, int) []token.Toke
 		return nil
 	}
 	return func(s *meta.State, joins meta.Node, count int) []token.Token {
-		return ringops.TokenAllocator(m.allocationFactor(s, joins.Datacenter), m.resources.Rand, m.resources.Log)(s, joins, count)
+		allocate := ringops.TokenAllocator(m.allocationFactor(s, joins.Datacenter), m.resources.Rand, m.resources.Log)
+		return allocate(s, joins, count)
 	}
 }
 

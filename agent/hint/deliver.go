@@ -185,8 +185,8 @@ func (d *delivery) skip(to int64, err error) {
 	if errors.Is(err, errShort) { // expected after a crash
 		level = slog.LevelWarn
 	}
-	h.opts.Log.Log(context.Background(), level, "cannot read hints; the node needs repair", "node", d.queue.host.String(),
-		"file", segmentName(d.queue.host, d.at.segment.number), "error", err)
+	h.opts.Log.Log(context.Background(), level, "cannot read hints; the node needs repair",
+		"node", d.queue.host.String(), "file", segmentName(d.queue.host, d.at.segment.number), "error", err)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.markLocked(d.queue, schema.TableID{}, h.opts.Now())

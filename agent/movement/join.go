@@ -171,12 +171,14 @@ func (m *Mover) Joined(ctx context.Context, host helenus.HostID, failFast bool) 
 	_, err := meta.Await(ctx, m.opts.Metadata, func(s *meta.State) bool {
 		switch n := s.Node(host); {
 		case n == nil:
-			blockedErr = helenus.Invalid("node %s is not a member: it has not found a cluster yet, or was removed", host)
+			blockedErr = helenus.Invalid("node %s is not a member: it has not found a cluster yet, or was removed",
+				host)
 		case n.State != ring.Joining:
 			return true
 		case failFast && s.Movement == nil:
 			blockedErr = m.JoinBlocked(ctx, s, host)
-			if _, isCleaning := errors.AsType[*meta.CleanupPendingError](blockedErr); isCleaning && s.NeedsCleanup(host) {
+			_, isCleaning := errors.AsType[*meta.CleanupPendingError](blockedErr)
+			if isCleaning && s.NeedsCleanup(host) {
 				blockedErr = nil
 			}
 		}

@@ -210,7 +210,8 @@ func (c *remoteCells) fetch() ([]row.Cell, error) {
 
 	c.after = nil
 	var reader response.Reader
-	reader.Reset(a.rows, &row.Command{Table: s.command.Table, Keys: []row.Key{key}}, s.session.repairs.opts.Partitioner)
+	reader.Reset(a.rows, &row.Command{Table: s.command.Table, Keys: []row.Key{key}},
+		s.session.repairs.opts.Partitioner)
 	p, err := reader.Next()
 	if p == nil || err != nil {
 		return nil, err

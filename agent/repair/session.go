@@ -586,7 +586,8 @@ func (se *session) sizes(
 ) (out []size, responses holdings, err error) {
 	out, responses = make([]size, len(ranges)), make(holdings, len(se.to))
 	err = inParallel(len(se.to), func(i int) error {
-		err := ask(ctx, se.repairs, se.to[i], verbSize, &sizeRequest{about: se.of(table), Ranges: ranges}, &responses[i])
+		request := &sizeRequest{about: se.of(table), Ranges: ranges}
+		err := ask(ctx, se.repairs, se.to[i], verbSize, request, &responses[i])
 		if err == nil && len(responses[i].Sizes) != len(out) {
 			err = errors.New("response has the wrong number of sizes")
 		}

@@ -122,7 +122,8 @@ func (se *session) nextStep(ctx context.Context, rest *remainder) (count int, er
 	for {
 		// The bounds of a repairhash.Grid would not do. With some partitioners they are not valid tokens, and the
 		// bounds of a step reach the metadata, and from there the next session, as text.
-		parts := plan.Halve(se.repairs.opts.Partitioner, rest.ranges[0], min(wholeSteps(rest.size(1))+1, 1<<halvingsMax))
+		parts := plan.Halve(se.repairs.opts.Partitioner, rest.ranges[0],
+			min(wholeSteps(rest.size(1))+1, 1<<halvingsMax))
 		if len(parts) == 1 {
 			break
 		}

@@ -147,8 +147,8 @@ func (c *Credentials) checkNoCluster(self meta.Node, seeds []helenus.Endpoint) e
 // Start checks the node's key against the metadata that has just been loaded.
 func (c *Credentials) Start(log *metalog.Log) error {
 	if !c.resources.Config.Secured() {
-		c.resources.Log.Warn("this node is not secured: hosts that reach its storage port can join the cluster and read all "+
-			"data; see docs/operations/encryption.md", "storage_port", c.resources.Config.StoragePort)
+		c.resources.Log.Warn("this node is not secured: hosts that reach its storage port can join the cluster "+
+			"and read all data; see docs/operations/encryption.md", "storage_port", c.resources.Config.StoragePort)
 	}
 	if c.Identity == nil {
 		return nil

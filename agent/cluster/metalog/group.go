@@ -82,7 +82,8 @@ func (lo *loop) followGroup() {
 	g, err := newGroup(lo, s)
 	if errors.Is(err, ErrCorrupt) {
 		lo.lostVotesIn = s.Group
-		lo.log.cfg.Log.Error("both copies of a raft file are corrupt; not voting until the voters form a new raft group",
+		lo.log.cfg.Log.Error(
+			"both copies of a raft file are corrupt; not voting until the voters form a new raft group",
 			"file", lo.log.path(raftName(s.Group)))
 		return
 	}

@@ -118,7 +118,8 @@ func (f *raftFile) reopen() error {
 // replay merges the records of a file.
 func (f *raftFile) replay(b []byte, all *raftRecord) (torn bool, err error) {
 	if !bytes.Equal(b[:min(len(b), raftHeaderSize)], raftHeader(f.group)) {
-		return false, f.log.corrupt(f.name, 0 /* offset */, "not a raft log of version %d for this set of voters", raftVersion)
+		return false, f.log.corrupt(f.name, 0 /* offset */, "not a raft log of version %d for this set of voters",
+			raftVersion)
 	}
 
 	f.bytes = len(b)

@@ -275,7 +275,8 @@ func (f *fetch) fill(ctx context.Context, in *store.Incoming, c Copy) (rest []to
 	defer func() { // Closing the session is best effort, because the source also closes idle sessions.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		defer cancel()
-		_, _ = wire.Do(ctx, f.stream.opts.Wire, f.from, wire.Call{Verb: verbClose, Request: &closeRequest{opened.Session}})
+		_, _ = wire.Do(ctx, f.stream.opts.Wire, f.from,
+			wire.Call{Verb: verbClose, Request: &closeRequest{opened.Session}})
 	}()
 	if rest = token.Subtract(f.ready, []token.Range{{Right: opened.Through}}); slices.Equal(rest, f.ready) {
 		return nil, errors.New("the source offered a unit outside the requested ranges")
