@@ -74,7 +74,7 @@ func (t *table) base(ctx context.Context, flush bool) (b *Base, files []*sstable
 	defer t.filesMutex.Unlock()
 
 	if f := s.WriteFailure(); f.Err != nil && !f.Temporary {
-		return nil, nil, f.Err // the SSTables that the next start finds may differ from those in use
+		return nil, nil, f.Err // the SSTables that the next start finds may differ from the ones in use
 	}
 	if t.isClosed() {
 		return nil, nil, errDropped(t.id)

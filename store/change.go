@@ -148,7 +148,7 @@ func (s *Store) SetSchema(sch *schema.Schema, epoch uint64) error {
 	set := &tableSet{schema: sch, epoch: epoch, byID: maps.Clone(old.byID)}
 
 	// The manifests of the existing tables come first. Without them, the next start could not tell the SSTables of a
-	// truncated table from those of its next generation.
+	// truncated table from the SSTables of its next generation.
 	if !s.storesManifests {
 		if err := s.storeManifests(old.sorted); err != nil {
 			return err
@@ -191,7 +191,7 @@ func (s *Store) SetSchema(sch *schema.Schema, epoch uint64) error {
 	return nil
 }
 
-// compare returns the tables that are new or changed in sch, and those that were dropped. Unchanged keyspaces are
+// compare returns the tables that are new or changed in sch, and the tables that were dropped. Unchanged keyspaces are
 // skipped by pointer comparison, so changing one table is cheap even if there are thousands.
 func (set *tableSet) compare(sch *schema.Schema) (changed []*schema.Table, dropped []*table) {
 	old := set.schema

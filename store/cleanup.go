@@ -24,10 +24,10 @@ type CleanupResult struct {
 }
 
 // Cleanup removes the partitions of a table that lie outside the given ranges, which are the ranges that the node still
-// replicates. It flushes the table, deletes the SSTables that lie entirely outside the ranges, and rewrites those that
-// lie partly outside. It writes no tombstones. Reads and compactions continue meanwhile, and rows that are written
-// after the flush are ignored as long as they are in a memtable. The optional callback freed is called after each step
-// with the totals so far.
+// replicates. It flushes the table, deletes the SSTables that lie entirely outside the ranges, and rewrites the
+// SSTables that lie partly outside. It writes no tombstones. Reads and compactions continue meanwhile, and rows that
+// are written after the flush are ignored as long as they are in a memtable. The optional callback freed is called
+// after each step with the totals so far.
 //
 // If Cleanup fails or ctx is cancelled, the completed steps are not undone.
 func (s *Store) Cleanup(

@@ -242,8 +242,8 @@ func (t *table) busyLocked() map[*sstable.Table]*compaction {
 	return busy
 }
 
-// compactionInfos describes the version's SSTables to the compaction strategy. Those that are set apart are reported as
-// busy, so that the strategy does not choose them.
+// compactionInfos describes the version's SSTables to the compaction strategy. SSTables that are set apart are reported
+// as busy, so that the strategy does not choose them.
 func (v *version) compactionInfos(gcBefore token.Times, busy map[*sstable.Table]*compaction) []compact.Info {
 	out := make([]compact.Info, 0, len(v.files))
 	for _, f := range v.files {
@@ -493,7 +493,7 @@ func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*
 }
 
 // acquireShadowing returns the other SSTables that may shadow data in the inputs, with a reference on each. It leaves
-// out those that are set apart, because their data may be discarded.
+// out SSTables that are set apart, because their data may be discarded.
 func (t *table) acquireShadowing(inputs []*sstable.Table) (others []*sstable.Table, _ error) {
 	v := t.acquireVersion()
 	if v == nil {
@@ -556,7 +556,7 @@ func (c *compaction) job(def *schema.Table, inputs []*sstable.Table) *compact.Jo
 		job.LevelOf = func(n int64) int32 { return c.task.LevelOf(written + n) }
 	}
 	if limit := c.options.ShardBytes; limit > 0 && compact.Bytes(inputs) > limit && c.onLost == nil {
-		// Shards are cut by the size of the inputs. Those of garbage would come out small.
+		// Shards are cut by the size of the inputs. If the inputs hold much garbage, the shards would come out small.
 		if gain := c.task.Gain; gain.Freed > 0 {
 			limit = int64(float64(limit) * min(1+float64(gain.Freed)/float64(gain.Written+1), shardStretchMax))
 		}
@@ -635,7 +635,7 @@ func (t *table) compactionOptions(def *schema.Table) (compact.Options, error) {
 }
 
 // gcBefore returns the table's purge horizon: for each token, the time in Unix seconds before which tombstones may be
-// purged. It does not advance beyond that of the oldest PurgeHold.
+// purged. It does not advance beyond the horizon of the oldest PurgeHold.
 func (t *table) gcBefore(def *schema.Table) token.Times {
 	// Compute the current horizon before looking at t.purgeHolds. A hold that is taken after the look then records a
 	// horizon that is at least as recent as the one returned here.

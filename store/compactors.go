@@ -65,8 +65,8 @@ func (c *Compactor) usedLocked() (all, large, borrowed int) {
 	return all, large, borrowed
 }
 
-// borrow lends a compaction up to wanted idle workers in place of those that it has, and returns their number. It
-// leaves one worker for small compactions. The compaction calls it again before each shard.
+// borrow lends a compaction up to wanted idle workers in place of the workers that it borrowed before, and returns
+// their number. It leaves one worker for small compactions. The compaction calls it again before each shard.
 func (c *Compactor) borrow(one *compaction, wanted int) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -317,8 +317,8 @@ func (s *Store) Scrub(
 // ScrubLost scrubs the SSTables whose unreadable partitions are not expected to return, so that a movement can use the
 // rest of them. A Refetch would rewrite them too, but cannot begin while data moves.
 //
-// Those are the SSTables with wrong checksums, and those with lasting I/O errors within replaceable. Elsewhere, a
-// device that recovers may have the only copy of a write.
+// It scrubs SSTables with wrong checksums, and SSTables with lasting I/O errors within replaceable. Elsewhere, a device
+// that recovers may have the only copy of a write.
 func (s *Store) ScrubLost(ctx context.Context, id schema.TableID, replaceable []token.Range) error {
 	t := s.table(id)
 	if t == nil {

@@ -24,8 +24,8 @@ type Counters struct {
 
 	// DecodedRows is the work of all reads, including the rows that were deleted or filtered out; see row.Work.
 	DecodedRows atomic.Uint64
-	// IndexEntries counts the entries for which reads have looked up a row, and ObsoleteIndexEntries those whose row no
-	// longer had the value.
+	// IndexEntries counts the entries for which reads have looked up a row. ObsoleteIndexEntries counts the entries
+	// whose row no longer had the value.
 	IndexEntries, ObsoleteIndexEntries atomic.Uint64
 }
 

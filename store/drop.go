@@ -251,7 +251,7 @@ func (s *Store) addToSnapshot(x transfer.Location, tag string) error {
 }
 
 // snapshotDropped flushes a dropped table's memtables and takes its automatic snapshot, if that is enabled. It returns
-// all SSTables, those of the version first.
+// all SSTables, starting with the SSTables of v.
 func (t *table) snapshotDropped(n *dropRecord, v *version, upTo commitlog.Position) ([]*sstable.Table, error) {
 	files := slices.Clone(v.files)
 	if !t.keepsSnapshots() {

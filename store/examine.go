@@ -302,7 +302,7 @@ func (t *table) examinePresent(ctx context.Context, f *sstable.Table, entry mani
 	return nil
 }
 
-// findLostPartitions reads all partitions of an SSTable, and returns those that are unreadable.
+// findLostPartitions reads all partitions of an SSTable, and returns the unreadable partitions.
 func (t *table) findLostPartitions(ctx context.Context, f *sstable.Table, logsKeys bool) (*lostPartitions, error) {
 	lost := t.newLostPartitions(f)
 	def := t.def.Load()

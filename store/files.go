@@ -353,7 +353,8 @@ func (t *table) writeMemtable(g *tableMemtable, upTo commitlog.Position) ([]*sst
 		"the rows elsewhere and TRUNCATE or DROP the table"}
 }
 
-// writeMemtableAs is one attempt of writeMemtable, with the columns and options of def.
+// writeMemtableAs is one attempt of writeMemtable, with the columns and options of def. It returns nil if there was
+// nothing to write.
 func (t *table) writeMemtableAs(
 	def *schema.Table,
 	g *tableMemtable,

@@ -32,7 +32,7 @@ func (s *Store) Flush(ctx context.Context, id schema.TableID) error {
 // FlushAll flushes every table.
 func (s *Store) FlushAll(ctx context.Context) error { return s.flushTables(ctx, s.sortedTables()) }
 
-// FlushTables flushes the tables with the given ids, and skips those that do not exist.
+// FlushTables flushes the tables with the given ids, and skips tables that do not exist.
 func (s *Store) FlushTables(ctx context.Context, ids []schema.TableID) error {
 	var tables []*table
 	for _, id := range ids {
@@ -43,7 +43,7 @@ func (s *Store) FlushTables(ctx context.Context, ids []schema.TableID) error {
 	return s.flushTables(ctx, tables)
 }
 
-// FlushTombstones flushes those of the given tables whose memtables have a tombstone or expiring data that was written
+// FlushTombstones flushes each of the given tables whose memtables have a tombstone or expiring data that was written
 // before the given Unix second. It skips the tables that do not exist.
 func (s *Store) FlushTombstones(ctx context.Context, ids []schema.TableID, before int64) error {
 	var tables []*table
@@ -278,7 +278,7 @@ func (fl *flusher) oldestTables() (tables []*table) {
 	return tables
 }
 
-// largestTables returns the table with the largest active memtable, followed by those with at least half as much.
+// largestTables returns the table with the largest active memtable, followed by the tables with at least half as much.
 // Flushing smaller ones would write small SSTables and free little memory.
 //
 // It returns none while most of the memory belongs to flushed memtables that readers still use, unless writers are
@@ -395,7 +395,7 @@ func (t *table) flushLocked() error {
 	return t.flushInactiveLocked()
 }
 
-// flushInactive flushes the memtables that a new definition has replaced, and those whose flush has failed.
+// flushInactive flushes the memtables that a new definition has replaced, and the memtables whose flush has failed.
 func (t *table) flushInactive(ctx context.Context) error {
 	if err := t.filesMutex.LockContext(ctx); err != nil {
 		return err
@@ -444,7 +444,7 @@ func (s *Store) UnflushableTables() (errs []error) {
 }
 
 // FlushErrors returns an error for each table whose last flush failed with an I/O error. Only the failure of a
-// background flush makes the store refuse writes, so WriteFailure does not show that of a flush which a caller
+// background flush makes the store refuse writes, so WriteFailure does not show the failure of a flush that a caller
 // requested.
 func (s *Store) FlushErrors() (errs []error) {
 	for _, t := range s.sortedTables() {
@@ -496,7 +496,7 @@ func (t *table) fullParts(g *tableMemtable) int {
 // records before the SSTable can be compacted. Otherwise a compaction could purge a tombstone, and replay after a
 // restart would resurrect the row that it deleted.
 func (t *table) flushMemtable(g *tableMemtable) error {
-	// The log discards a table's records in order, so this flush would discard those of an older memtable too.
+	// The log discards a table's records in order, so this flush would discard the records of an older memtable too.
 	assert.That(
 		slices.Index(t.version.Load().flushing, g) == 0,
 		"store: a flush must take the oldest inactive memtable",

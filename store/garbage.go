@@ -113,7 +113,7 @@ func (t *table) footprints() map[string]Footprint {
 // Volume describes a volume that holds data directories. Sizes are in bytes.
 type Volume struct {
 	VolumeSpace
-	// Footprint is that of the SSTables of all tables.
+	// Footprint covers the SSTables of all tables.
 	Footprint
 	// CommitLogBytes is the size of the commit log if that is on the volume, without what is retained for backups.
 	CommitLogBytes int64
@@ -202,7 +202,8 @@ type garbageEstimates struct {
 	obstacle  compact.Obstacle // of the last attempt to choose a step
 }
 
-// fileEstimate is the estimate of one SSTable, from its own sample or from those of the SSTables that it replaces.
+// fileEstimate is the estimate of one SSTable, from its own sample or from the estimates of the SSTables that it
+// replaces.
 type fileEstimate struct {
 	compact.Estimate
 	// unsampledBytes is how much flushed or streamed data has gone into the SSTable since the table's last sample.

@@ -37,7 +37,7 @@ type tableDirectory struct {
 	mu      lock.Mutex
 	hadDrop bool // a table has been removed
 	users   int  // the tables that are open and not being removed
-	// manifests has those of the open tables, and the stored ones of tables that the schema does not have.
+	// manifests has the manifests of the open tables, and the stored manifests of tables that the schema does not have.
 	manifests map[schema.TableID]*manifest
 }
 

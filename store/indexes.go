@@ -69,7 +69,7 @@ func (t *table) buildIndexes(ctx context.Context, rebuild []string, progress fun
 	return t.indexes.Build(ctx, rebuild, func() ([]*sstable.Table, error) {
 		v := t.acquireVersion()
 		if v == nil {
-			return nil, nil
+			return nil, nil // the table is closed, so it has no SSTables to index
 		}
 		covered := t.indexes.Covers(&v.active.entries)
 		v.release()

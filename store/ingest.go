@@ -182,7 +182,7 @@ func (in *Incoming) Discard() error {
 }
 
 // NewIncoming starts an Incoming for a table. It must be ended by Ingest or Discard. A crash discards it. ranges
-// are those that the SSTables are a copy of, for the Listener; nil means the whole ring.
+// are the token ranges that the SSTables are a copy of, for the Listener; nil means the whole ring.
 func (s *Store) NewIncoming(id schema.TableID, ranges []token.Range) (*Incoming, error) {
 	t := s.table(id)
 	if t == nil {
@@ -200,7 +200,7 @@ func (s *Store) NewIncoming(id schema.TableID, ranges []token.Range) (*Incoming,
 	}, nil
 }
 
-// Narrow reduces the ranges that were given to NewIncoming to those that the sender has chosen to send.
+// Narrow reduces the ranges that were given to NewIncoming to the ranges that the sender has chosen to send.
 func (in *Incoming) Narrow(ranges []token.Range) { in.ranges = ranges }
 
 // Ingest atomically adds the SSTables of an Incoming to its table. If it returns nil they are visible and durable; a
@@ -340,7 +340,7 @@ func (t *table) commitIngestLocked(fresh []*sstable.Table, txn *sstable.Txn) err
 func (t *table) checkFields(files []*sstable.Table) error {
 	def := t.def.Load()
 	if def.Staged {
-		return nil // the definition is that of a backup, and no retry would find a newer one
+		return nil // the definition comes from a backup, and no retry would find a newer one
 	}
 	for _, f := range files {
 		if err := f.CheckFields(def); err != nil {

@@ -45,7 +45,7 @@ func (s *Store) Compact(ctx context.Context, id schema.TableID) error {
 	return s.CompactSelected(ctx, id, Selection{})
 }
 
-// CompactSelected is like Compact, but merges only the selected SSTables. Those that must be kept apart because of
+// CompactSelected is like Compact, but merges only the selected SSTables. SSTables that must be kept apart because of
 // their repair state (see compact.Pick) are merged group by group.
 func (s *Store) CompactSelected(ctx context.Context, id schema.TableID, sel Selection) error {
 	t := s.table(id)

@@ -68,7 +68,7 @@ type manifestEntry struct {
 	Cause lossCause     `cbor:",omitzero"`
 }
 
-// totalLoss returns the loss of the table together with those of its SSTables.
+// totalLoss returns the loss of the table together with the losses of its SSTables.
 func (file *manifestFile) totalLoss() Loss {
 	l := file.Loss
 	missing, corrupt := slices.Clone(l.Missing), slices.Clone(l.Corrupt)
@@ -480,8 +480,8 @@ func (o *Options) syncManifests() error {
 	return nil
 }
 
-// reconcile compares the manifest with the SSTables that were found when the table was opened. It returns those that
-// belong in the version, and records the loss of the listed ones that are missing or overwritten.
+// reconcile compares the manifest with the SSTables that were found when the table was opened. It returns the SSTables
+// that belong in the version, and records the loss of listed SSTables that are missing or overwritten.
 func (m *manifest) reconcile(found []*sstable.Table) (own []*sstable.Table, err error) {
 	file, _ := m.current()
 	entries := make(map[string]manifestEntry, len(found))

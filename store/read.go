@@ -293,8 +293,8 @@ func (r *readState) gatherParts(k row.Key) (row.Partition, error) {
 }
 
 // getFromFiles reads the SSTables in the order of their latest timestamps, newest first. It stops when older SSTables
-// can no longer change the result. It skips those whose clusterings are outside the slices, and defers those whose
-// clusterings the read may never reach.
+// can no longer change the result. It skips SSTables whose clusterings are outside the slices, and defers SSTables
+// whose clusterings the read may never reach.
 func (r *readState) getFromFiles(k row.Key) error {
 	if len(r.files) == 0 {
 		return nil

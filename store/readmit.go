@@ -31,7 +31,7 @@ type AbsentFile struct {
 	Obstacle error
 }
 
-// AbsentFiles lists a table's absent SSTables by name, and those of its directories that have had no SSTable since the
+// AbsentFiles lists a table's absent SSTables by name, and the table's directories that have had no SSTable since the
 // start.
 func (s *Store) AbsentFiles(id schema.TableID) (files []AbsentFile, emptyDirs []string) {
 	t := s.table(id)
@@ -134,7 +134,8 @@ func (t *table) verifyAgain(ctx context.Context, dir string, d sstable.Descripto
 	})
 }
 
-// openAside opens an SSTable read-only. The table and its indexes do not take this instance for one of theirs.
+// openAside opens an SSTable read-only. The table and its indexes do not treat this instance as one of their own
+// SSTables.
 func (t *table) openAside(dir string, d sstable.Descriptor) (*sstable.Table, error) {
 	o := t.openOptions(dir, d, t.store.opts.Now())
 	o.ReadOnly = true

@@ -44,9 +44,9 @@ func errRefetchingOf(def *schema.Table) error {
 	return fmt.Errorf("store: %s %w", def.QualifiedName(), errRefetching)
 }
 
-// BeginRefetch starts a Refetch of those of the given ranges that the table is missing. Every write that this node has
-// acknowledged so far counts as old data, and must be among what the caller fetches. A table has at most one Refetch at
-// a time. Its Ranges are empty if their SSTables have just returned.
+// BeginRefetch starts a Refetch of the parts of the given ranges that the table is missing. Every write that this node
+// has acknowledged so far counts as old data, and must be among what the caller fetches. A table has at most one
+// Refetch at a time. Its Ranges are empty if their SSTables have just returned.
 func (s *Store) BeginRefetch(ctx context.Context, id schema.TableID, ranges []token.Range) (*Refetch, error) {
 	t := s.table(id)
 	if t == nil {

@@ -69,7 +69,7 @@ func (t *table) checkDiscard(upTo commitlog.Position, gone ...*tableMemtable) er
 }
 
 // markFlushed records in the manifest that the table needs no commit log records up to a position, where no flush has
-// done so. The arguments are those of discardLog.
+// done so. The arguments are the same as for discardLog.
 func (t *table) markFlushed(upTo commitlog.Position, gone ...*tableMemtable) error {
 	if t.checkDiscard(upTo, gone...) != nil {
 		return nil //nolint:nilerr // discardLog reports it

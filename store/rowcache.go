@@ -71,7 +71,7 @@ func (c *rowCache) applyWrite(t *table, key []byte, apply func() error) error {
 	gate := c.stripeOf(hash)
 	gate.mu.Lock()
 	// Eviction alone is not enough, because a reader could cache the old partition again. begun stops the readers that
-	// started before this write, and writing stops those that start before it is applied.
+	// started before this write, and writing stops the readers that start before it is applied.
 	gate.writing++
 	gate.begun++
 	// The key is computed under the lock. One from before a clear would miss a record that has been cached since.
@@ -86,8 +86,8 @@ func (c *rowCache) applyWrite(t *table, key []byte, apply func() error) error {
 	return apply()
 }
 
-// clear makes later reads miss all cached partitions of a table, and those that reads in progress insert. It gives the
-// table new keys, and leaves the old records to eviction. c may be nil.
+// clear makes later reads miss all cached partitions of a table, including the partitions that reads in progress
+// insert. It gives the table new keys, and leaves the old records to eviction. c may be nil.
 func (c *rowCache) clear(t *table) {
 	if c != nil {
 		t.rowCacheID.Store(c.cache.NextFile())

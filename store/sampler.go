@@ -68,7 +68,7 @@ type conditions struct {
 	def *schema.Table
 	// deadCells grows as cells expire, and as tombstones become purgeable.
 	deadCells int64
-	// unflushedTombstones are those of the memtable, once it is old enough to be flushed for them.
+	// unflushedTombstones counts the tombstones in the memtable, once it is old enough to be flushed for them.
 	unflushedTombstones int64
 }
 
@@ -98,7 +98,8 @@ func (sa *sampler) run(ctx context.Context) {
 	}
 }
 
-// sampleDue samples the tables that have grown by much, and if byTime is set, also those whose interval has passed.
+// sampleDue samples the tables that have grown by much, and if byTime is set, also the tables whose interval has
+// passed.
 func (sa *sampler) sampleDue(ctx context.Context, byTime bool) {
 	s := sa.store
 	free, _, err := s.Space()
@@ -242,9 +243,9 @@ func (d deadCounter) steps(f *sstable.Table) (steps int64) {
 	return steps
 }
 
-// sample updates the estimates of a table. If spot checks show that those of the SSTables which are not due have
-// changed by less than tolerance, a share of their bytes, it keeps them. It holds only a few SSTables at a time, so
-// compactions go on freeing theirs.
+// sample updates the estimates of a table. SSTables that are not due keep their estimates if spot checks show a change
+// of less than tolerance, a share of their bytes. sample holds only a few SSTables at a time, so compactions can still
+// free their inputs.
 func (sa *sampler) sample(ctx context.Context, t *table, tolerance float64) {
 	v := t.acquireVersion()
 	if v == nil {
@@ -332,8 +333,8 @@ func (sa *sampler) update(ctx context.Context, t *table, c candidate, seed uint6
 	return e
 }
 
-// beginSample records that a sample covers the SSTables of a version, and forgets those that have left the table. It
-// returns the SSTables that are due, and the others.
+// beginSample records that a sample covers the SSTables of a version, and forgets the SSTables that have left the
+// table. It returns the SSTables that are due, and the others.
 func (g *garbageEstimates) beginSample(v *version) (due, others []candidate) {
 	now := v.t.store.opts.Now()
 	in := v.conditions()

@@ -133,8 +133,8 @@ func (t *table) acquireNamed(name string) *sstable.Table {
 	return v.files[i]
 }
 
-// recordVerified sets the time at which some SSTables were verified. It leaves out those that are corrupt, so that the
-// scan finds them again after a restart.
+// recordVerified sets the time at which some SSTables were verified. It leaves out corrupt SSTables, so that the scan
+// finds them again after a restart.
 func (t *table) recordVerified(names []string) error {
 	t.filesMutex.Lock()
 	defer t.filesMutex.Unlock()

@@ -124,7 +124,7 @@ func (t *table) shardBytes() int64 {
 // ShardBytes returns about the size of a shard of the largest table.
 func (s *Store) ShardBytes() int64 { return cmp.Or(s.opts.ShardBytes, diskbudget.Shard(s.LoadBytes())) }
 
-// measureSpace returns the budgets of the data volumes, that of Options.DataDir first.
+// measureSpace returns the budgets of the data volumes, starting with the volume of Options.DataDir.
 func (s *Store) measureSpace(needs spaceNeeds) ([]VolumeSpace, error) {
 	var volumes []VolumeSpace
 	for _, dir := range s.opts.dataDirs() {

@@ -122,7 +122,7 @@ type tableMemtable struct {
 	lower    commitlog.Position // the log position before its first record
 	upper    commitlog.Position // the log position at or after its last record; set by switchMemtable
 	// hasDroppedColumns is set if the memtable may hold cells of columns that have since been dropped. The flush keeps
-	// those that are newer than the drop, in case the column is added again. filesMutex guards it.
+	// the cells that are newer than the drop, in case the column is added again. filesMutex guards it.
 	hasDroppedColumns bool
 	entries           index.Memtable // the index entries for its rows
 	// flushErr is why the last attempt to flush this memtable failed, if it did.

@@ -156,7 +156,8 @@ func (t *table) rewriteToLogLocked() error {
 			return err
 		}
 	}
-	// The old records may be discarded only if all new ones are durable. A stall drops those that are not synced yet.
+	// The old records may be discarded only if all new ones are durable. A stall drops the records that are not synced
+	// yet.
 	if err := s.log.SyncAndWait(); err != nil {
 		return s.health.logError(err)
 	}

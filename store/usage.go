@@ -105,8 +105,8 @@ func (m *UsageMeter) RestartRate() {
 
 func (m *UsageMeter) secondsLocked() float64 { return m.seconds + (m.s.now() - m.decayed).Seconds() }
 
-// DiskBytes returns the size of all files of some keyspaces, including those of dropped tables, and the part of it that
-// only snapshots and incremental backups keep. Like du, it counts a file with several hard links once.
+// DiskBytes returns the size of all files of some keyspaces, including the files of dropped tables, and the part of it
+// that only snapshots and incremental backups keep. Like du, it counts a file with several hard links once.
 func (m *UsageMeter) DiskBytes(includes func(keyspace string) bool) (total, snapshots int64) {
 	for _, t := range m.s.opts.listTableDirs() {
 		if !includes(t.Keyspace) {
@@ -131,8 +131,8 @@ func (m *UsageMeter) DiskBytes(includes func(keyspace string) bool) (total, snap
 	return total, snapshots
 }
 
-// DataDirBytes returns the size of all files in the data directories, except for those in the excluded subdirectories.
-// Besides the tables, these are the reserve files, the metadata and the node's other small files.
+// DataDirBytes returns the size of all files in the data directories, except for the files in the excluded
+// subdirectories. Besides the tables, these are the reserve files, the metadata and the node's other small files.
 func (m *UsageMeter) DataDirBytes(excluded ...string) int64 {
 	total, _ := m.DiskBytes(func(string) bool { return true })
 

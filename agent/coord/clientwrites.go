@@ -32,7 +32,7 @@ func (c *Coordinator) recordWrite(w *Write) {
 type tableCounts struct {
 	all atomic.Pointer[map[schema.TableID]*atomic.Int64] // replaced as a whole, never changed
 	mu  checked.Mutex                                    // for changing all and epoch
-	// epoch is that of the newest State by which the counters of dropped tables were removed.
+	// epoch is the epoch of the newest State by which the counters of dropped tables were removed.
 	epoch meta.Epoch
 }
 
@@ -52,7 +52,7 @@ func (t *tableCounts) add(id schema.TableID, state *meta.State) {
 	n.Add(1)
 }
 
-// create returns the counter of a table, creating it if needed, and removes those of dropped tables.
+// create returns the counter of a table, creating it if needed, and removes the counters of dropped tables.
 func (t *tableCounts) create(id schema.TableID, state *meta.State) *atomic.Int64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()

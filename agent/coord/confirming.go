@@ -57,8 +57,8 @@ func (c *confirmedMatches) Next() (row.Partition, error) {
 		}
 
 		if c.part.again != nil {
-			// The static row and the partition deletion must come from the second read too. The first lacks those of
-			// the replicas that left the partition out.
+			// The static row and the partition deletion must come from the second read too. The first read has neither
+			// from the replicas that left the partition out.
 			c.part.at = c.part.again
 			return &c.part, nil
 		}

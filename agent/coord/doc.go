@@ -16,7 +16,7 @@
 //
 // Write finds the replicas of each partition, and checks that enough are alive (write.go). It sends each its copy, and
 // notifies the owner once every tally is satisfied (replicatedwrite.go). The write lives on until all replicas have
-// responded or timed out, so that it can store hints for those that missed it.
+// responded or timed out, so that it can store hints for the replicas that missed it.
 //
 // Read asks one replica for rows and the others for digests (partread.go), and a further one if they are slow
 // (speculation.go). If the responses differ, it merges the rows (mergedpart.go) and repairs the replicas

@@ -169,7 +169,8 @@ func (c *Coordinator) acked(q *wire.Request) {
 	op.settleCopy(x, err)
 }
 
-// find looks up a write by ID, and returns it along with its copy for the given node.
+// find looks up a write by ID, and returns it along with its copy for the given node. Both are nil if there is no such
+// write or copy.
 func (w *forwardedWrites) find(id uint64, from helenus.HostID) (*replicatedWrite, *replicaCopy) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

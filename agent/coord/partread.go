@@ -438,7 +438,8 @@ func (r *partRead) timerFired(send []*replicaCall) nextStep {
 	switch {
 	case r.ended || r.released || len(r.responses) == 0 || now.Before(r.fireAt):
 		// The timer was set during an earlier use of this pooled partRead. Between prepare and begin, fireAt and
-		// deadline are still those of that use, and only the lack of responses shows that the read has not started.
+		// deadline still have their values from that use, and only the lack of responses shows that the read has not
+		// started.
 		return nextStep{}
 	case !now.Before(r.deadline):
 		return r.endLocked(r.errNotEnough())
@@ -597,7 +598,7 @@ func (r *partRead) took() (d time.Duration) {
 	return d
 }
 
-// tombstones returns the highest numbers of tombstones that any replica scanned: of all, and of those that count
+// tombstones returns the highest number of tombstones that any replica scanned, and the highest number that count
 // towards the thresholds.
 func (r *partRead) tombstones() (all, withinGrace int) {
 	for i := range r.responses {

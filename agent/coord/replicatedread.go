@@ -196,8 +196,8 @@ func (rr *replicatedRead) planRange() (here bool, err error) {
 		c.stats.Unavailable.Add(1)
 		return false, err
 	}
-	// The contacts are those of the first part only. Unless that part is the whole range, the rest may belong to other
-	// nodes.
+	// The contacts were chosen for the first part only. Unless that part is the whole range, the rest may belong to
+	// other nodes.
 	if rr.rangeParts.done && c.isOnlySelf(who) && !rr.wantsSpare(who) {
 		return true, nil
 	}

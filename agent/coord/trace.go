@@ -9,9 +9,8 @@ import (
 	"helenus/store/row"
 )
 
-// WriteTrace writes the rows of a trace to those of its replicas that are up. It stores no hints and is not counted as
-// a request. done is called once, when all of them have responded, with an error if none has the rows. It must not
-// start a write.
+// WriteTrace writes the rows of a trace to its live replicas. It stores no hints and is not counted as a request. done
+// is called once, when all of them have responded, with an error if none has the rows. It must not start a write.
 func (c *Coordinator) WriteTrace(mutation []byte, done func(error)) {
 	s := c.opts.States.State()
 	updates, err := row.Updates(mutation)

@@ -80,7 +80,8 @@ func (u *viewUpdate) planBatch(s *meta.State, b replica.ViewBatch) ([][]byte, []
 	return targetsOf(s, updates)
 }
 
-// updatesOf returns the updates of a batch. Only one of those that are not in memory is loaded at a time.
+// updatesOf returns the updates of a batch. A batch that is not in memory is loaded from the batchlog, and the
+// coordinator holds only one loaded batch at a time.
 func (u *viewUpdate) updatesOf(s *meta.State, b replica.ViewBatch) ([][]byte, error) {
 	if b.Mutation != nil {
 		return row.Updates(b.Mutation)

@@ -10,8 +10,8 @@ import (
 	"helenus/store/row"
 )
 
-// Cleanup deletes the records of the partitions that this node does not replicate in s, and those of retired tables.
-// The requests that were planned before s must have finished.
+// Cleanup deletes the records of the partitions that this node does not replicate in s, and the records of retired
+// tables. The requests that were planned before s must have finished.
 //
 // It writes no tombstones. The cells of a record have their ballot's time, so a tombstone would also delete the same
 // round when a later movement hands it back.

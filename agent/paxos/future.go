@@ -20,8 +20,8 @@ func (po *prepareOp) horizon() int64 {
 	return po.m.Horizon
 }
 
-// newestWith returns the greater of the response's Newest field and the given timestamp, which is that of the last
-// Paxos round. It ignores the given timestamp if it is beyond the horizon, which can happen after a clock correction.
+// newestWith returns the greater of the response's Newest field and the given timestamp of the last Paxos round. It
+// ignores the given timestamp if it is beyond the horizon, which can happen after a clock correction.
 func (po *prepareOp) newestWith(timestamp int64) int64 {
 	if timestamp > po.horizon() {
 		return po.reply.Newest

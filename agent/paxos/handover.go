@@ -407,7 +407,7 @@ func (a *Acceptor) decodeRecords(page *Records) (out []fetchedRecord, err error)
 //
 // A current replica needs other nodes' rounds only during a movement, which may leave it with fewer peers. At any other
 // time, a copy would pass for its vote; see mayBeCopy. That holds after a loss too: a refetch keeps the node's own
-// rounds, and a repair ends those that it has forgotten.
+// rounds, and a repair ends the rounds that it has forgotten.
 //
 // It also counts towards majorities while it waits for the source's rows, which may never arrive. If it reported a
 // round as applied, the next round would omit that update too early.

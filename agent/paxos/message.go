@@ -185,7 +185,7 @@ type Proposal struct {
 	// applies the update at once.
 	Alone     bool
 	Unanimous bool // see PrepareRequest
-	// Priority is that of what the round adds to the previous one, and at most store.Deletes.
+	// Priority is the priority of the data that the round adds to the previous round. It is at most store.Deletes.
 	Priority store.WritePriority
 	Table    schema.TableID
 	Key      []byte

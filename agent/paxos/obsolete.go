@@ -25,7 +25,7 @@ func RowHorizon(t *schema.Table, states meta.Source) compact.RowHorizon {
 		}
 
 		// The metadata is read after the record. Earlier metadata could lack a table that has been created or truncated
-		// since, and its live rounds would be purged like those of a dropped table.
+		// since, and its live rounds would be purged as if the table had been dropped.
 		s := states.State()
 		if s.Retired(table) {
 			return math.MaxInt64

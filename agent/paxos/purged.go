@@ -43,8 +43,8 @@ func (po *prepareOp) markDeletedCells(mode store.ReadMode) error {
 	return err
 }
 
-// withDeletedCells returns update with dead cells and row markers in place of those that have no live version in the
-// table. Leaving them out would uncover the values that they have replaced, on a replica that has missed the round.
+// withDeletedCells returns update with each cell and row marker that has no live version in the table replaced by a
+// dead one. Leaving them out would uncover the values that they have replaced, on a replica that has missed the round.
 func (po *prepareOp) withDeletedCells(update []byte, mode store.ReadMode, now int64) ([]byte, error) {
 	stored, err := po.readRowsOf(update, mode)
 	if err != nil {

@@ -238,7 +238,7 @@ func (r *record) mayPrecedePurge(s *meta.State, table schema.TableID, at token.T
 	if min(r.accepted.Micros(), r.newest)/1e6 <= missing {
 		return true
 	}
-	// The round may repeat much older cells. Those that a repair has made obsolete are left out anyway.
+	// The round may repeat much older cells. Cells that a repair has made obsolete are left out anyway.
 	purgesBeyondRepairs := missing > max(0, policy.Obsolete(at).Before/1e6)
 	return purgesBeyondRepairs && replica.OldestIn(s, table, r.update)/1e6 <= missing
 }
@@ -255,10 +255,10 @@ func (ls *ledgerScan) record(table schema.TableID, key []byte, r *record) (goOn 
 	}
 
 	// The round's age is taken from its ballot or its write timestamps, whichever is earliest. After a clock jump the
-	// ballot can be far ahead, and the update can include that of a much older round.
+	// ballot can be far ahead, and the update can include the update of a much older round.
 	oldest := r.ballot().Micros()
-	// The timestamp of an empty round is that of the rows that it has read. If it counted, a repair would never run out
-	// of old rounds while serial reads settle one partition after another.
+	// An empty round takes its timestamp from the rows that it has read. If that timestamp counted, a repair would
+	// never run out of old rounds while serial reads settle one partition after another.
 	if !row.IsEmptyUpdate(r.update) {
 		oldest = min(oldest, r.newest, replica.OldestIn(s, table, r.update))
 		// The round may have overwritten all cells of a decided round that it includes. If the other replica with that

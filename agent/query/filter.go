@@ -20,7 +20,7 @@ type filter struct {
 	choice  choice
 }
 
-// operators maps parsed operators to those of predicates.
+// operators maps parsed operators to predicate operators.
 var operators = map[parse.Operator]row.Operator{
 	parse.Eq:             row.Equal,
 	parse.In:             row.Equal,

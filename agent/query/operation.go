@@ -101,7 +101,7 @@ func (m *modifyRun) reserveCells(x *execution, collection []byte) error {
 
 // prependReference is 2010-01-01 in Unix microseconds. List elements are sorted by a time-based UUID. A prepended
 // element gets a time that is as far before this reference as the write is after it. It therefore sorts before all
-// appended elements, and before those that were prepended earlier.
+// appended elements, and before the elements that were prepended earlier.
 const prependReference = 1262304000000000
 
 func (m *modifyRun) listElements(x *execution, col *schema.Column, b []byte, prepend bool) {

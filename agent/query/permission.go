@@ -173,7 +173,7 @@ func (ex *execution) grantedOn(p meta.Permissions, t *schema.Table) *schema.Tabl
 }
 
 // isOpen reports whether everybody may read a table. These are the system tables that drivers and cqlsh need, and
-// those in which a role sees only its own rows; see limitToOwnRows.
+// the tables in which a role sees only its own rows; see limitToOwnRows.
 func isOpen(t *schema.Table) bool {
 	switch t.Keyspace {
 	case "system_views":

@@ -244,8 +244,8 @@ func (ex *execution) compile(text string) (_ *compiler, err error) {
 	if err := ex.checkAccess(); err != nil {
 		return nil, err
 	}
-	// Only in protocol v5 does the client choose this keyspace. Thrift passes that of its session, which may have been
-	// dropped since.
+	// Only in protocol v5 does the client choose this keyspace. Thrift passes the keyspace of its session, which may
+	// have been dropped since.
 	if keyspace := ex.req.Params.Keyspace; keyspace != "" && ex.req.Session.Version >= 5 {
 		if err := ex.checkKeyspaceExists(keyspace); err != nil {
 			return nil, err

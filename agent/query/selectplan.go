@@ -117,6 +117,7 @@ func (c *compiler) planSelect(s *parse.Select) (statement, error) {
 	return p, nil
 }
 
+// limit compiles the value of a LIMIT or PER PARTITION LIMIT. It returns nil if the statement has no such clause.
 func (c *compiler) limit(e parse.Expr, to ColumnSpec) (expr.Expr, error) {
 	if e == nil {
 		return nil, nil

@@ -64,8 +64,8 @@ func (r *Replica) NoteConditional(id schema.TableID, key []byte, micros int64) {
 	raise(&r.conditional.newest, micros, math.MaxInt64)
 }
 
-// checkNewer refuses a plain write whose timestamp is not later than that of a conditional
-// write to the same partition.
+// checkNewer refuses a plain write whose timestamp is not later than the timestamp of a conditional write to the same
+// partition.
 func (r *Replica) checkNewer(w *LocalWrite) error {
 	if w.Stamp.PaxosCommit {
 		r.noteWrite(w)

@@ -65,10 +65,10 @@ func (r *Replica) checkKeyOf(s *meta.State, t *schema.Table, key []byte) error {
 }
 
 // checkMutation returns an error if this node does not replicate every partition of a write, or if the write
-// needs a later definition than that in s.
+// needs a later definition than the one in s.
 func (r *Replica) checkMutation(s *meta.State, w *LocalWrite) error {
 	// Other writes were encoded or checked in their epoch, for which they have waited. A repair or a copy waits only
-	// for the epoch in which it began, and a Paxos commit may be that of another proposer's round.
+	// for the epoch in which it began, and a Paxos commit may belong to another proposer's round.
 	mayBeNewer := w.Repair != (meta.RepairID{}) || w.fetched || w.Stamp.PaxosCommit
 	m := row.ReadMutation(w.Mutation)
 	for update, ok := m.Next(); ok; update, ok = m.Next() {

@@ -52,7 +52,7 @@ func (p *parkedRequests) wakeLocked(r *Replica, at time.Time) {
 	p.timer.Reset(time.Until(at))
 }
 
-// release runs requests whose epoch has arrived, and drops those that have expired.
+// release runs requests whose epoch has arrived, and drops expired requests.
 func (p *parkedRequests) release(r *Replica) {
 	var ready []parkedRequest
 	p.mu.Lock()

@@ -85,7 +85,7 @@ type Replica struct {
 	staging        sync.Map       // has the IDs of the batches that running writes have staged
 	batches        *StoredBatches
 
-	// storing counts the writes that the store is applying. Unlike those in the barrier, none of them waits for a
+	// storing counts the writes that the store is applying. Unlike the writes in the barrier, none of them waits for a
 	// partition lock, a read or an ingestion. No write that chose its views before storedEpoch is still among them.
 	storing     epochBarrier
 	storedEpoch atomic.Uint64
@@ -153,7 +153,7 @@ func New(opts Options) *Replica {
 	return r
 }
 
-// Close waits for reads in progress, and fails those that wait.
+// Close waits for reads in progress, and fails the reads that are still queued.
 func (r *Replica) Close() {
 	r.stop()
 	r.wg.Wait()

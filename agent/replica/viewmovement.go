@@ -53,7 +53,7 @@ func (v *viewedWrite) relayIfMoving(base *schema.Table, key, update []byte) {
 	}
 }
 
-// isOldCommit reports whether an update is that of a Paxos round with old data. Like a hint, a relay could deliver it
+// isOldCommit reports whether an update comes from a Paxos round with old data. Like a hint, a relay could deliver it
 // after its tombstones have been purged.
 func (v *viewedWrite) isOldCommit(base *schema.Table, key, update []byte) bool {
 	if !v.w.Stamp.PaxosCommit {
@@ -85,7 +85,7 @@ func (r *Replica) Ingest(ctx context.Context, t *schema.Table, in *store.Incomin
 	if added, err := r.ingestIfCompared(ctx, t, in, nil); added || err != nil {
 		return err
 	}
-	// Each source's rows must be compared with those of the sources before it.
+	// Each source's rows must be compared with the rows of the earlier sources.
 	if err := r.ingestionMutex.LockContext(ctx); err != nil {
 		return err
 	}
@@ -197,7 +197,7 @@ type addition struct {
 	done  chan struct{}
 }
 
-// additions lists those in progress.
+// additions lists the additions that are in progress.
 type additions struct {
 	mu      checked.Mutex
 	running []*addition

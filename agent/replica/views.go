@@ -178,7 +178,8 @@ func (v *viewedWrite) Partitions(ps row.Partitions) (err error) {
 
 // ReadDone implements ReadOwner.
 func (v *viewedWrite) ReadDone(err error) {
-	// A dropped table has no views to update. The store will skip its update, and apply those of the other tables.
+	// A dropped table has no views to update. The store will skip its update, and apply the updates of the other
+	// tables.
 	skipped := err != nil && v.w.SkipDropped && !v.r.opts.Store.HasTable(v.parts[v.at].feed.Command().Table.ID)
 	if err != nil && !skipped {
 		v.finish(err)

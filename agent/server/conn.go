@@ -54,7 +54,7 @@ type conn struct {
 	sinceRead       int       // number of requests started since begins was last updated
 	slice           timeSlice
 	writes, reads   []*query.Request // admitted but not started; see execute
-	starting        []*query.Request // those of the batch
+	starting        []*query.Request // the requests that batch starts
 	batch           workers.Batch
 	socket          socketTimer // nil if the platform cannot time the socket
 
@@ -216,7 +216,7 @@ type socketTimer interface {
 type arrivals struct {
 	first  time.Time
 	spread time.Duration // from the first to the last
-	// sizeBytes is the size of the read, and takenBytes that of the requests so far.
+	// sizeBytes is the size of the read, and takenBytes is the size of the requests taken so far.
 	sizeBytes, takenBytes int
 }
 

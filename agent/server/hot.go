@@ -12,10 +12,10 @@ import (
 
 // Time slices protect connections from each other, but a flood on one partition usually arrives on the same connections
 // as an application's other requests. During an overload the node therefore looks for hot partitions. On a connection
-// that sheds requests, theirs give way: one is started only if it has hardly waited, which shows that the node has time
-// to spare, or from a small credit that each connection earns with its time slices. They do not count against the
-// slice, which stays free for the other requests. Nothing has to be tuned, and the hot partitions still get whatever
-// the others leave.
+// that sheds requests, requests for hot partitions give way: such a request is started only if it has hardly waited,
+// which shows that the node has time to spare, or from a small credit that each connection earns with its time slices.
+// They do not count against the slice, which stays free for the other requests. Nothing has to be tuned, and the hot
+// partitions still get whatever the others leave.
 
 const (
 	// A partition is hot if it has got 1/hotShare of all requests in the last period.
@@ -132,7 +132,7 @@ func (q *queue) round(now time.Time) time.Duration {
 }
 
 // refusesPartition reports whether to reject the request that a connection has started last, now that its partition is
-// known. rank is that of hotPartitions.observe. It must be called only if t.watchesPartitions.
+// known. rank is the result of hotPartitions.observe. It must be called only if t.watchesPartitions.
 func (q *queue) refusesPartition(
 	now time.Time,
 	p partitionHash,

@@ -108,7 +108,7 @@ func (c *conn) yield() {
 	c.slice.yielded = c.server.now().Sub(began)
 }
 
-// awaitRate applies the rate limit of a role or, if role is empty, that of all clients. r may be nil.
+// awaitRate applies the rate limit of a role or, if role is empty, the limit for all clients. r may be nil.
 func (c *conn) awaitRate(r *rate.Limiter, role string) (warning string, _ *helenus.Error) {
 	if r == nil || r.Allow() {
 		return "", nil

@@ -159,7 +159,7 @@ type Stats struct {
 	Errors      atomic.Uint64
 	InFlight    atomic.Int64  // current
 	Delayed     atomic.Uint64 // requests delayed by backpressure
-	Holding     atomic.Int64  // those of them that are still waiting
+	Holding     atomic.Int64  // delayed requests that are still waiting
 	Overloaded  atomic.Uint64 // requests rejected by a limit or by load shedding
 }
 

@@ -37,7 +37,7 @@ type timeSlice struct {
 	countsHot bool
 
 	// The engine learns the partition of the request in progress, nearly always on the reader. Otherwise these fields
-	// may be those of a later request, which only makes one decision less exact.
+	// may already describe a later request, which only makes one decision less exact.
 	weight    atomic.Int64 // how many requests it stands for, including rejected ones; 0 unless the node is overloaded
 	admitsHot atomic.Bool  // it may continue if its partition is hot
 	outcome   atomic.Int32

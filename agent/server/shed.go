@@ -38,7 +38,7 @@ type rejections struct {
 	nextReport atomic.Int64 // Unix nanoseconds
 
 	mu      checked.Mutex
-	byTable map[[2]string]uint64 // by keyspace and table: the rejections of hot partitions
+	byTable map[[2]string]uint64 // rejected requests for hot partitions, by keyspace and table
 	hottest Overload             // without its Role
 }
 
@@ -57,7 +57,7 @@ func (c *conn) AdmitPartition(t *schema.Table, key []byte) error {
 	s.rejections.addPartition(t, key, rank == 0)
 	c.noteShed(now)
 	const rest = "gets too many of the requests. Server is currently in an overloaded state and rejects those first."
-	// The client has sent the key, but may pass its errors on to those from whom the column is hidden.
+	// The client has sent the key, but may pass its errors on to users from whom the column is hidden.
 	if slices.ContainsFunc(t.PartitionKey, func(c *schema.Column) bool { return c.Mask != nil }) {
 		return c.overloaded("This partition of %s.%s "+rest, t.Keyspace, t.Name)
 	}
@@ -112,7 +112,7 @@ func (s *Server) takeHeaviestRole() (name string) {
 
 // begin is called when an overload begins.
 func (r *rejections) begin(now time.Time) {
-	r.takeHottest() // it is from the previous overload
+	r.takeHottest() // discard the hottest partition of the previous overload
 	r.nextReport.Store(max(r.nextReport.Load(), now.Add(reportDelay).UnixNano()))
 }
 

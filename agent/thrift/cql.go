@@ -143,7 +143,7 @@ func (s *session) prepareCQL(statement []byte, compression int32) (*CqlPreparedR
 	return out, s.remember(p)
 }
 
-// remember adds a statement to those of the connection, and forgets the oldest if there are too many.
+// remember adds a statement to the connection's prepared statements, and forgets the oldest if there are too many.
 func (s *session) remember(p prepared) error {
 	s.prepared = slices.DeleteFunc(s.prepared, func(old prepared) bool { return old.id == p.id })
 	switch {

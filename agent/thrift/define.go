@@ -291,7 +291,7 @@ func (def *CfDef) create() ([]string, error) {
 	return append([]string{create}, indexes...), err
 }
 
-// changeIndexes returns the statements that turn the indexes of f into those of def.
+// changeIndexes returns the statements that turn the indexes of f into the indexes that def declares.
 func (def *CfDef) changeIndexes(h *shape, f *family) ([]string, error) {
 	var drops, creates []string
 	for i, d := range def.Columns {
@@ -422,6 +422,7 @@ func (def *CfDef) options(compaction map[string]string) (with []string, _ error)
 	return with, err
 }
 
+// caching converts def.Caching to the table option of that name. It returns nil if def does not set it.
 func (def *CfDef) caching() (map[string]string, error) {
 	if def.Caching == "" {
 		return nil, nil

@@ -68,8 +68,8 @@ func (s *session) describeKeyspace(name string) (*KsDef, error) {
 	return def, nil
 }
 
-// classOf returns the class of one column, or that of a composite. Timestamps get their old name, the only one that
-// all Thrift clients know.
+// classOf returns the class of one column, or of a composite of columns. Timestamps get their old name, the only one
+// that all Thrift clients know.
 func classOf(composite bool, columns ...*schema.Column) string {
 	var names []string
 	for _, c := range columns {

@@ -115,7 +115,7 @@ func (f *family) parent(super []byte) (p parent, err error) {
 	return p, err
 }
 
-// ofSuperColumns reports whether the names in p are those of super columns.
+// ofSuperColumns reports whether the names in p refer to super columns.
 func (p parent) ofSuperColumns() bool { return p.super && p.prefix == nil }
 
 // position is a place in the order of names: a clustering prefix, or the place before (-1) or after (1) all names that

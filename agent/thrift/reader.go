@@ -15,7 +15,7 @@ import (
 type reader struct {
 	selection
 	command row.Command
-	statics []declaredColumn // those of the selection, in the direction of the read
+	statics []declaredColumn // the selected static columns, in the direction of the read
 
 	rowsMax    int
 	onlyCounts bool

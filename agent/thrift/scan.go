@@ -52,7 +52,7 @@ func (s *session) keyBound(key []byte) row.Bound {
 	return row.KeyBound(s.key(key), true)
 }
 
-// tokenBytesMax is the length of the longest token, that of a key in hexadecimal.
+// tokenBytesMax is the length of the longest token, which is a key in hexadecimal.
 const tokenBytesMax = 128 << 10
 
 func (s *session) tokenRange(start, end string) (token.Range, error) {

@@ -1,5 +1,6 @@
 // Package thrift serves Cassandra's Thrift API, version 20.1.0, by translating its calls into requests for agent/query.
-// It stores nothing. Package server owns the connections, so that logins, TLS, limits and draining are those of CQL.
+// It stores nothing. Package server owns the connections, so that logins, TLS, limits and draining work as they do for
+// CQL.
 //
 // Schema calls become CQL statements (define.go). Data calls become query.Cells requests (read.go, scan.go, write.go)
 // on the table that holds the column family (family.go). Thrift's "row" is a partition, and its "column" is a cell.
@@ -309,7 +310,7 @@ func (s *session) execute(r *query.Request, level, serial Level) (query.Result, 
 	r.Owner = done
 	s.opts.Engine.Execute(r)
 	result := <-done
-	if r.Verb == query.VerbCells && len(result.Warnings) > 0 { // those of statements may quote their values
+	if r.Verb == query.VerbCells && len(result.Warnings) > 0 { // a CQL statement's warnings may quote values
 		s.warnings.Do(func() {
 			s.opts.Log.Warn("Thrift call caused a warning", "client", r.Session.Client, "warning", result.Warnings[0])
 		})

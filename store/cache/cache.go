@@ -15,7 +15,7 @@ import (
 )
 
 // Key identifies a block. File numbers come from NextFile and are never reused, so blocks of a deleted SSTable cannot
-// be mistaken for those of a new one.
+// be mistaken for blocks of a new SSTable.
 type Key struct {
 	File  uint64
 	Block uint64

@@ -244,8 +244,8 @@ func (l *Log) RetainedBytes() int64 {
 	return l.archive.retainedBytes()
 }
 
-// RetentionLeft returns by how many bytes the retained segments may grow before that of a position exceeds the limit.
-// It is 0 if that segment is gone.
+// RetentionLeft returns by how many bytes the retained segments may grow before the retention limit forces out the
+// segment that contains the given position. It is 0 if that segment is gone.
 func (l *Log) RetentionLeft(after Position) int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -290,12 +290,12 @@ func (l *Log) TrimArchive(freeBytes int64) {
 	}
 }
 
-// spareSegments is the number of segments for which TrimArchive leaves space: one that the syncer creates, those that
-// the preparer creates, and one to cover the catalog and other small files.
+// spareSegments is the number of segments for which TrimArchive leaves space: one that the syncer creates, the
+// preparedMin segments that the preparer creates, and one to cover the catalog and other small files.
 const spareSegments = 1 + preparedMin + 1
 
-// releaseRetained deletes at least deleteBytes of the oldest retained segments, and recycles those that have been
-// archived or exceed the limit.
+// releaseRetained deletes at least deleteBytes of the oldest retained segments, and recycles the segments that have
+// been archived or exceed the limit.
 func (l *Log) releaseRetained(deleteBytes int64) {
 	var surplus []*slot
 	l.mu.Lock()

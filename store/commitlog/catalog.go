@@ -29,7 +29,7 @@ const (
 type catalog struct {
 	exists      bool
 	bad         int // number of unreadable entries
-	torn        int // those of them that an interrupted append has left at the end
+	torn        int // how many of the bad entries an interrupted append has left at the end
 	segments    map[uint64]catalogSegment
 	covered     map[TableID]Position
 	corruptions []Corruption // already reported by an earlier replay

@@ -123,8 +123,8 @@ func (l *Log) DiskBytes() int64 {
 	return total
 }
 
-// GrowthBytes returns by how much the log's files grow until its live segments hold liveBytes, not counting those that
-// are retained for the archive.
+// GrowthBytes returns by how much the log's files grow until its live segments hold liveBytes, not counting the
+// segments that are retained for the archive.
 func (l *Log) GrowthBytes(liveBytes int64) int64 { return max(0, -l.surplusBytes(liveBytes)) }
 
 func (l *Log) surplusBytes(liveBytes int64) int64 {

@@ -122,11 +122,11 @@ func (l *Log) readHeader(s *slot) (h segmentHeader, ok bool, err error) {
 // billions of segments.
 const liveMax = 1 << 16
 
-// chooseLive selects the segments to replay, which are those that the newest segment header declares live. If a
-// segment's header or file is lost, it uses the copy of the header in the catalog.
+// chooseLive selects the segments to replay, which the newest segment header declares live. If a segment's header or
+// file is lost, it uses the copy of the header in the catalog.
 //
-// headless lists the files whose header is unreadable. chooseLive returns those of them that turn out not to hold a
-// live segment.
+// headless lists the files whose header is unreadable. chooseLive returns the headless files that turn out not to hold
+// a live segment.
 func (l *Log) chooseLive(all []foundSegment, headless []*slot) ([]*slot, error) {
 	var newest segmentHeader
 	if c := l.catalog.newest(); c != nil {

@@ -20,9 +20,9 @@ type Kind uint8
 
 // The kinds of Archived.
 const (
-	// Mutation is a record from Append. Its second is that of the last Mark.
+	// Mutation is a record from Append. It takes its second from the last Mark.
 	Mutation Kind = iota + 1
-	// Note is a record from AppendNote. Its second is that of the last Mark.
+	// Note is a record from AppendNote. It takes its second from the last Mark.
 	Note
 	// Mark is a time mark. Seconds may repeat, but go back only after a Gap.
 	Mark
@@ -65,7 +65,7 @@ type readableSegment struct {
 	end uint32
 }
 
-// readable returns the segments from that of after on, or all of them if after is beyond the end of the log.
+// readable returns the segments from after.Segment on, or all segments if after is beyond the end of the log.
 func (l *Log) readable(after Position) (out []readableSegment, beyond bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

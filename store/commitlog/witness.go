@@ -192,7 +192,7 @@ const restartsName = "commitlog.restarts"
 var restartsEnvelope = vfs.Envelope{Kind: "restarts", Version: 1, MaxBytes: 1 << 10}
 
 // firstSegment returns the id of the first segment if the log has none. Each replacement starts 2^32 segments after
-// the last, so that positions keep growing: an archive has those of the lost log.
+// the last, so that positions keep growing: an archive still has the positions of the lost log.
 func (l *Log) firstSegment() (uint64, error) {
 	if len(l.found.live) > 0 || l.opts.Witness == "" {
 		return 1, nil

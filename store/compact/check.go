@@ -146,11 +146,12 @@ func (c *purgeCheck) checkOthers(timestamp int64) (violation error) {
 }
 
 // CheckExpired verifies that the SSTables named expired may be dropped without being read. all are the table's
-// SSTables. The arguments must be those from which the task was picked, so that later writes cannot fail the check.
+// SSTables. The arguments must be the values with which the task was picked, so that later writes cannot fail the
+// check.
 func CheckExpired(expired, all []*sstable.Table, gcBefore token.Times, s State, o Options) error {
 	for _, t := range expired {
 		m := t.Meta()
-		// Live data counts too: its local time is that of its expiry, or else later than any horizon.
+		// Live data counts too: its local time is its expiry time, or else later than any horizon.
 		for part, horizon := range gcBefore.Parts(token.Whole()) {
 			if m.MaxLocalTime >= horizon && t.Overlaps(part) {
 				return fmt.Errorf("%s has data that lives until %d, which is not before the purge horizon %d", t.Path(),
@@ -225,7 +226,7 @@ func countKeys(t *sstable.Table, ranges []token.Range) (n int64, err error) {
 	return n, err
 }
 
-// rangesFrom returns those of some normalized ranges that do not end before a token.
+// rangesFrom returns ranges without the ones that end before the token at. ranges must be normalized.
 func rangesFrom(ranges []token.Range, at token.Token) []token.Range {
 	for len(ranges) > 0 && !ranges[0].Right.IsMin() && ranges[0].Right.Less(at) {
 		ranges = ranges[1:]

@@ -19,8 +19,8 @@ type RowHorizon func(partitionKey []byte, c row.Clustering) int64
 // rowFilter reports whether a row of the merged inputs is written.
 type rowFilter func(k row.Key, r *row.Row) (bool, error)
 
-// rowFilter combines the job's Keep and RowHorizon, or returns nil if it has neither. maxPurgeable is that of a
-// row.Purger.
+// rowFilter combines the job's Keep and RowHorizon, or returns nil if it has neither. maxPurgeable is as in
+// row.Purger.MaxPurgeable.
 func (j *Job) rowFilter(maxPurgeable func(row.Key) int64) rowFilter {
 	if j.Keep == nil && j.RowHorizon == nil {
 		return nil

@@ -199,8 +199,8 @@ func (l *levels) withStarved(into int, chosen []Info, s State) []Info {
 }
 
 // pickLevelZero picks the oldest overlapping SSTables of level 0. If together they exceed the target SSTable size, they
-// are compacted into level 1 along with the SSTables they overlap there. Otherwise those of similar size are
-// merged, and the output stays in level 0.
+// are compacted into level 1 along with the SSTables they overlap there. Otherwise SSTables of similar size are merged,
+// and the output stays in level 0.
 func (l *levels) pickLevelZero(s State, o Options) (chosen []Info, level int) {
 	var busy []Info
 	for _, t := range l[0] {

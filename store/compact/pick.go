@@ -276,8 +276,8 @@ func bestBucket(tables []Info, s State, o Options) (best []Info) {
 	return best
 }
 
-// mergeable returns those of the SSTables that should be merged, or nil if they have not reached the threshold. If all
-// are small, that is the first MaxThreshold. But merging the disjoint parts of one output would not help any read, so
+// mergeable returns the SSTables that should be merged, or nil if they have not reached the threshold. If all are
+// small, that is the first MaxThreshold. But merging the disjoint parts of one output would not help any read, so
 // larger SSTables count by how many of them overlap at one key, and are merged one overlapping set at a time.
 func mergeable(tables []Info, threshold int, s State, o Options) []Info {
 	if !slices.ContainsFunc(tables, o.isPart) {

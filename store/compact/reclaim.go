@@ -88,7 +88,8 @@ func (st *step) chargePins() (found bool) {
 }
 
 // PickReclaim returns the step that frees most per byte written, or nil and the Obstacle. It considers the SSTables
-// that are OverBudget, and whatever the budget, those that the options for tombstones select, and expired time windows.
+// that are OverBudget. Regardless of the budget, it also considers expired time windows and the SSTables that the
+// tombstone options select.
 func PickReclaim(tables []Info, s State, o Options) (*Task, Obstacle) {
 	if !o.Enabled {
 		return nil, CompactionDisabled
@@ -151,7 +152,7 @@ func (r *reclaimer) addRewrites(group []Info) {
 
 // withNeighbors extends a rewrite to small SSTables beside its input, as long as the output fits in one shard. Every
 // rewrite makes an SSTable smaller, so their number would otherwise grow for ever. Leveled compaction joins them by
-// itself, when it merges the level above into theirs.
+// itself, when it merges the level above into their level.
 func (r *reclaimer) withNeighbors(x *step) *step {
 	if x.merges || x.reason != ReasonGarbage || r.o.Strategy == Leveled {
 		return x
@@ -353,8 +354,8 @@ func highestLevel(tables []*Info) int {
 	return slices.MaxFunc(tables, func(a, b *Info) int { return cmp.Compare(a.Level, b.Level) }).Level
 }
 
-// mixesWindows reports whether a merge would put the needed data of several time windows into one SSTable. Those of
-// which nothing would be left do not count, so purgeable windows can be merged with an old row that holds them back.
+// mixesWindows reports whether a merge would put the needed data of several time windows into one SSTable. SSTables
+// that are all garbage do not count, so purgeable windows can be merged with an old row that holds them back.
 func (r *reclaimer) mixesWindows(tables []*Info) bool {
 	windows := map[int64]bool{}
 	for _, t := range tables {

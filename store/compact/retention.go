@@ -36,7 +36,8 @@ func ExpiryBlockers(tables []Info, s State, o Options) (out []Blocked) {
 	return out
 }
 
-// blockedAmong returns the SSTables that cannot be dropped, and those of them that have only purgeable data.
+// blockedAmong returns all SSTables that cannot be dropped as stay. blocked is the subset of stay that has only
+// purgeable data.
 func blockedAmong(tables []Info, s State, o Options) (blocked, stay []Info) {
 	for i := range tables {
 		if tables[i].purgeable(o) {

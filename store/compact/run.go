@@ -51,8 +51,8 @@ type Job struct {
 	GCBefore token.Times
 	// PurgeKeys lists partition keys to which GCBefore does not apply.
 	PurgeKeys [][]byte
-	// MemtableMinTimestamp is that of the State for which the task was picked. The check of purged tombstones looks in
-	// the memtables only if the inputs have data that is as new.
+	// MemtableMinTimestamp is copied from the State for which the task was picked. The check of purged tombstones looks
+	// in the memtables only if the inputs have data that is as new.
 	MemtableMinTimestamp int64
 	// Refusals counts the purges that this check refuses. It may be nil.
 	Refusals *assert.Refusals
@@ -118,7 +118,7 @@ func (j *Job) old() []*sstable.Table {
 func Run(ctx context.Context, j *Job) (*Result, error) {
 	return j.replace(sstable.OpCompaction, func(txn *sstable.Txn) ([]sstable.Descriptor, error) {
 		if len(j.Inputs) == 0 {
-			return nil, nil
+			return nil, nil // the job only drops expired SSTables
 		}
 		return j.writeShards(ctx, txn)
 	})

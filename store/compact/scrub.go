@@ -8,8 +8,9 @@ import (
 	"helenus/store/sstable"
 )
 
-// Scrub replaces a corrupt SSTable with one that holds its readable partitions, except those in some normalized ranges.
-// It purges nothing. lost is called for each unreadable partition; if it returns an error, nothing is changed.
+// Scrub replaces a corrupt SSTable with one that holds its readable partitions, leaving out the partitions in except,
+// which must be normalized. It purges nothing. lost is called for each unreadable partition; if it returns an error,
+// nothing is changed.
 func Scrub(
 	ctx context.Context, j *Job, except []token.Range, lost func(key []byte, err error) error,
 ) (*Result, error) {
@@ -27,7 +28,7 @@ func Scrub(
 type outsideRanges struct {
 	row.Partitions
 	partitioner token.Partitioner
-	ranges      []token.Range // those that end before the current partition have been removed
+	ranges      []token.Range // ranges that end before the current partition have been removed
 }
 
 // Next implements row.Partitions.

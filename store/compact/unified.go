@@ -141,7 +141,7 @@ func (u *Unified) fanout(level int) int {
 func (u *Unified) threshold(level int) int { return 2 + max(0, u.scaling(level)) }
 
 // shards returns the number of shards for output of the given density. It is the base count times a power of two, so
-// that the shard boundaries of less dense SSTables are a subset of those of denser ones.
+// that the shard boundaries of less dense SSTables are a subset of the boundaries of denser SSTables.
 func (u *Unified) shards(density float64) int {
 	minBytes := u.MinBytes
 	if u.BaseShards > smallShardsMax {

@@ -38,7 +38,7 @@ type Cursor struct {
 	t    *Set
 	from Source
 	x    *Index           // the index whose entries are read
-	used []*entryFinder   // of that index, and of those that are intersected with it
+	used []*entryFinder   // for that index, and for the indexes that are intersected with it
 	sets []*sstable.Table // SSTables of entries; a reference is held on each
 	// firstOrder is a lower bound for the Clustering.Order of the rows in the first partition. It may be empty.
 	firstOrder []byte

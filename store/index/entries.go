@@ -263,8 +263,8 @@ func (se *Set) removeSorting(dir string) error {
 	return err
 }
 
-// removeDroppedIndexes closes and removes the entries of indexes that were dropped. It leaves the files of those that a
-// compaction is still writing; see useIndexes.
+// removeDroppedIndexes closes and removes the entries of indexes that were dropped. It leaves the files of an index
+// that a compaction is still writing; see useIndexes.
 func (se *Set) removeDroppedIndexes() {
 	had := se.ownNames()
 	all := se.All()

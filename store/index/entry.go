@@ -55,9 +55,9 @@ func (index *Index) Read(r *row.Row) (e Entry, ok bool) {
 	return e, true
 }
 
-// From returns the slice that selects the entries of a term, beginning with those of the given partition. The optional
-// argument after is the Clustering.Order of a row or bound in that partition. If the entries refer to rows, the slice
-// then begins there.
+// From returns the slice that selects the entries of a term, beginning with the entries of the given partition. The
+// optional argument after is the Clustering.Order of a row or bound in that partition. If the entries refer to rows,
+// the slice then begins there.
 func (index *Index) From(start row.Bound, after []byte) row.Slice {
 	if start.Open {
 		return row.Slice{}

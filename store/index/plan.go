@@ -106,8 +106,9 @@ func (se *Set) Leading(from Source) (predicate int, err error) {
 	return used[0].predicate, nil
 }
 
-// chooseIndexes returns the finder with the fewest matches, followed by those that are worth intersecting with it. One
-// with far more matches is left out, because reading and testing the rows is cheaper than going through its entries.
+// chooseIndexes returns the finder with the fewest matches, followed by the finders that are worth intersecting with
+// it. A finder with far more matches is left out, because reading and testing the rows is cheaper than going through
+// its entries.
 func chooseIndexes(all []*entryFinder) ([]*entryFinder, error) {
 	if len(all) == 1 {
 		return all, nil
@@ -192,7 +193,7 @@ func (f *entryFinder) estimateFile(file *sstable.Table) (cost, error) {
 	rowsPerPartition := rowsOf(file) / float64(max(file.Keys(), 1))
 	c := f.costOf(entries, rowsPerPartition)
 	if f.hasExactTerms() {
-		// Entries are skipped by their token, so those of a partition that has a match must still be read.
+		// Entries are skipped by their token, so all entries of a partition that has a match must still be read.
 		c.work /= max(skipsPerEntry/rowsPerPartition, 1)
 	}
 	return c, nil

@@ -19,7 +19,8 @@ type Copy struct {
 	done    bool
 	build   bool // made by NewCopy
 
-	// known is the row after the update, with at least the cells that the update writes and those in the views' keys.
+	// known is the row after the update, with at least the cells that the update writes and the cells in the views'
+	// keys.
 	known    row.Row
 	deletion row.Deletion // the newest one that covers it
 }

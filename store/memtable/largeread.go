@@ -220,7 +220,8 @@ func (r *largeReader) nearest() (n ref, isMark bool) {
 }
 
 // enterSlice seeks to the first row of the slice. If a range deletion extends into the slice, it returns the marker
-// that opened it. It may first return a marker that closes the deletion of the previous slice.
+// that opened it. It may first return a marker that closes the deletion of the previous slice. It returns nil if no
+// marker is needed.
 func (r *largeReader) enterSlice() (*row.Unfiltered, error) {
 	r.inside = true
 	near, _ := r.ends()
@@ -336,7 +337,8 @@ func (r *largeReader) change(n ref, next row.Deletion) *row.Unfiltered {
 }
 
 // closeOpenDeletion is called after a slice. If a range deletion is still open, it returns a marker that closes it. The
-// marker lies at the next marker node, not at the bound of the slice.
+// marker lies at the next marker node, not at the bound of the slice. It returns nil if no deletion is open or no
+// marker node follows.
 func (r *largeReader) closeOpenDeletion() (*row.Unfiltered, error) {
 	if r.open.IsLive() {
 		return nil, nil

@@ -155,8 +155,9 @@ func (m *Memtable) Apply(u *row.Update) error {
 }
 
 // Get returns a snapshot of a partition, or nil if the memtable has no data for it. t may be a different schema version
-// than that of the updates, since columns are stored by ID. Rows are limited to f's slices, but range tombstones are
-// not clipped and columns are not filtered. The caller must close the partition; closing it twice is harmless.
+// than the updates were written with, since columns are stored by ID. Rows are limited to f's slices, but range
+// tombstones are not clipped and columns are not filtered. The caller must close the partition; closing it twice is
+// harmless.
 func (m *Memtable) Get(t *schema.Table, k row.Key, f row.Filter) (row.Partition, error) {
 	s := &m.shards[m.ShardOf(k.Prefix)]
 	s.mu.RLock()

@@ -38,7 +38,7 @@ func (s *Stats) timestamp(ts int64) {
 	s.MinTimestamp, s.MaxTimestamp = min(s.MinTimestamp, ts), max(s.MaxTimestamp, ts)
 }
 
-// localTime records a local deletion time. ttl is that of expiring data, and 0 for a tombstone.
+// localTime records a local deletion time. ttl is the TTL of expiring data, and 0 for a tombstone.
 func (s *Stats) localTime(t int64, ttl int32) {
 	s.OldestTombstone = min(s.OldestTombstone, t-int64(ttl))
 	s.MinLocalDeletionTime, s.MaxLocalDeletionTime = min(s.MinLocalDeletionTime, t), max(s.MaxLocalDeletionTime, t)

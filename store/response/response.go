@@ -38,8 +38,8 @@ type Options struct {
 	// MessageBytesMax fails a read with a *TooLargeError if a row takes Data beyond this size, and beyond
 	// Command.RowBytesMax. Zero means no limit.
 	MessageBytesMax int
-	// TombstonesMax fails a read that scans more tombstones than this, not counting those from before PastGraceBefore,
-	// a Unix second. Zero means no limit. Neither changes Data or Digest.
+	// TombstonesMax fails a read that scans more tombstones than this, not counting tombstones from before
+	// PastGraceBefore, a Unix second. Zero means no limit. Neither changes Data or Digest.
 	TombstonesMax   int
 	PastGraceBefore int64
 	// ScannedRowsMax ends a response after this many rows have been tested against the predicates. Zero means 100,000.
@@ -225,7 +225,8 @@ func (re *Response) partition(p row.Partition) error {
 		if err := re.selection.CheckTombstones(); err != nil {
 			return err
 		}
-		// The response cannot end early for lack of memory, because all replicas must end theirs at the same row.
+		// The response cannot end early for lack of memory, because all replicas must end their responses at the same
+		// row.
 		if !re.c.Memory.Cover(len(re.Data) + len(re.hashed)) {
 			return budget.ErrNoMemory
 		}
@@ -638,9 +639,9 @@ func (s *scratchRow) withoutValues(r *row.Row, mask []bool) *row.Row {
 	return &s.out
 }
 
-// digested returns the parts of r that go into the digest, which are those that can affect a read of the requested
-// columns. A cell of another column matters only because it keeps the row alive. It is omitted if the row has a live
-// marker that is at least as new, because the row then stays alive at least as long without the cell.
+// digested returns the parts of r that go into the digest: the parts that can affect a read of the requested columns. A
+// cell of another column matters only because it keeps the row alive. It is omitted if the row has a live marker that
+// is at least as new, because the row then stays alive at least as long without the cell.
 func (s *scratchRow) digested(r *row.Row, mask []bool, now int64) *row.Row {
 	s.out = *r
 	if mask == nil {

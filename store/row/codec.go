@@ -498,7 +498,7 @@ func (e *Encoding) readComplex(c *field.Reader, r *Row) {
 	}
 }
 
-// readCells reads n cells and appends them to r, except those of dropped columns.
+// readCells reads n cells and appends them to r, except for the cells of dropped columns.
 func (e *Encoding) readCells(c *field.Reader, r *Row, n uint64, last *previousTimes, s *Scratch) {
 	for i := uint64(0); i < n && c.OK(); i++ {
 		if len(r.Cells) == cap(r.Cells) {

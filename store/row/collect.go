@@ -266,9 +266,10 @@ func (c *collectedPartitions) Close() error {
 // CheckSamples wraps the merge of several responses to c. It fails with ErrUndecided at a row whose existence
 // might be different if the replicas had sent all of its elements.
 //
-// A replica omits only live elements that are no newer than those in its sample. If a deletion of the collection, row,
-// range or partition covers one sampled element, it therefore covers all omitted ones. Otherwise the merged row has a
-// cell for each sampled element, and it is dead only if other sources have replaced them all with dead cells.
+// A replica omits only live elements that are no newer than the elements in its sample. If a deletion of the
+// collection, row, range or partition covers one sampled element, it therefore covers all omitted ones. Otherwise the
+// merged row has a cell for each sampled element, and it is dead only if other sources have replaced them all with dead
+// cells.
 //
 // The same holds for the sample of dead elements. If an omitted one shadows a live element, the merged row therefore
 // has a whole sample of cells that are at least as new as that element.
@@ -361,7 +362,8 @@ func (c *Command) provesLive(static bool, cells []Cell) bool {
 	return newer < c.deadSampleSize()
 }
 
-// hasFullDeadSample reports whether a Collector may have omitted dead cells from those of a column.
+// hasFullDeadSample reports whether a Collector may have omitted dead cells of a column. cells are the column's cells
+// that it kept.
 func (c *Command) hasFullDeadSample(static bool, cells []Cell) bool {
 	if c.SampleSize == 0 || len(cells) < c.deadSampleSize() {
 		return false

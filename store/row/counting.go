@@ -296,7 +296,7 @@ func (p *countedPartition) applyIncrements(r, before *Row) []Cell {
 		s := p.next
 		if c := before.SimpleCell(out[i].Column); c != nil {
 			clock, part := CounterPart(c.Value, s.id)
-			// The clock must exceed that of the existing shard. It is also at least the clock that the caller derives
+			// The clock must exceed the existing shard's clock. It is also at least the clock that the caller derives
 			// from the current time, so that it keeps increasing even if a deletion has removed the existing shard.
 			s.clock = max(s.clock, clock+1)
 			s.part = part

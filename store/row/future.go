@@ -97,10 +97,10 @@ var ErrGreatestTimestamp = errors.New("row: no timestamp is greater than the exi
 // Supersede adjusts the timestamps in an update, so that the update wins over the existing partition wherever the two
 // overlap. It modifies update, which must not contain cells that its own deletions cover.
 //
-// Each cell and row marker gets a timestamp just above that of the existing cell or deletion that would otherwise win
-// over it. Deletions of collections, rows, ranges and the partition keep their timestamps, because raising them would
-// also delete cells that are written later. Instead, each existing cell that is too new for such a deletion gets a
-// tombstone of its own.
+// Each cell and row marker gets a timestamp just above the timestamp of the existing cell or deletion that would
+// otherwise win over it. Deletions of collections, rows, ranges and the partition keep their timestamps, because
+// raising them would also delete cells that are written later. Instead, each existing cell that is too new for such a
+// deletion gets a tombstone of its own.
 func Supersede(update, existing *Buffered) (Partition, error) {
 	missed := &Buffered{PartitionKey: update.PartitionKey, Deleted: Live()}
 	if existing.Static != nil {

@@ -239,9 +239,9 @@ func (in *input) isDeletedBy(d Deletion) bool {
 	return !d.IsLive() && MaxTimestampOf(in.p) < d.Timestamp
 }
 
-// firstNotDeletedBy returns the input that sorts first among those that the active deletion does not cover entirely, or
-// nil if all of those are exhausted. Only they can end that deletion or have a row that survives it, so the merge has
-// nothing to return before that input's item.
+// firstNotDeletedBy returns the input that sorts first among the inputs that the active deletion does not cover
+// entirely, or nil if they are all exhausted. Only these inputs can end that deletion or have a row that survives it,
+// so the merge has nothing to return before that input's item.
 func (m *Merger) firstNotDeletedBy(active Deletion) *input {
 	first := int32(-1)
 	for _, i := range m.heap {

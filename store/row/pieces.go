@@ -63,7 +63,7 @@ func (r *Row) mustBeWhole() {
 	}
 }
 
-// CellsAfter returns those of the sorted cells whose column and path come after those of c, or all if c is nil.
+// CellsAfter returns the cells that sort after c by column and path, or all cells if c is nil. cells must be sorted.
 func CellsAfter(cells []Cell, c *Cell) []Cell {
 	if c == nil {
 		return cells

@@ -57,7 +57,7 @@ type purgedRow struct {
 // Reset returns a view of p without its purgeable data. The view may be empty, and is valid until the next Reset.
 func (purger *Purger) Reset(p Partition) Partition {
 	purger.p = p
-	// The limit from MaxPurgeable holds for one key only. Reusing that of the previous partition could purge a
+	// The limit from MaxPurgeable holds for one key only. Reusing the previous partition's limit could purge a
 	// tombstone that still shadows data in another SSTable.
 	purger.asked = false
 	purger.newest = Deletion{Timestamp: NoTimestamp, LocalTime: math.MinInt64}
@@ -314,7 +314,7 @@ func (purger *Purger) Next() (u *Unfiltered, err error) {
 // Close implements Partition.
 func (purger *Purger) Close() error { return purger.p.Close() }
 
-// PurgePartitions applies x to every partition of ps and skips those that become empty.
+// PurgePartitions applies x to every partition of ps and skips the partitions that become empty.
 func PurgePartitions(ps Partitions, x *Purger) Partitions { return &purgedPartitions{ps: ps, x: x} }
 
 type purgedPartitions struct {

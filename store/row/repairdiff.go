@@ -284,7 +284,8 @@ func (rd *RepairDiff) diffPieces(merged *Row) error {
 	})
 }
 
-// cellsWithin returns the number of cells with which their size first exceeds bytesMax, or that of all cells.
+// cellsWithin returns the length of the shortest prefix of cells that is larger than bytesMax, or len(cells) if there
+// is none.
 func cellsWithin(cells []Cell, bytesMax int) (n int) {
 	for ; n < len(cells) && bytesMax >= 0; n++ {
 		bytesMax -= cellHeadBytes + len(cells[n].Path) + len(cells[n].Value)
@@ -429,8 +430,8 @@ func (rd *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
 	}
 
 	s.inRow = false
-	// A new marker replaces a Whole row entirely. The source must therefore get all cells again, including those that
-	// it has under its old marker.
+	// A new marker replaces a Whole row entirely. The source must therefore get all cells again, including the cells
+	// that it has under its old marker.
 	if version == nil || (merged.Whole && version.Liveness != merged.Liveness) {
 		version = &Row{Liveness: NoLiveness(), Deletion: Live()}
 	}

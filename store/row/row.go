@@ -178,8 +178,8 @@ type Marker struct {
 const NoSize = -1
 
 // HasValues reports whether the clustering values of the bound are known. A Size of 0 stands for the edge of the
-// partition only if the Order is that of an edge too. Otherwise a marker whose Size was left unset would stretch its
-// range tombstone over all rows on that side.
+// partition only if the Order denotes an edge too. Otherwise a marker whose Size was left unset would stretch its range
+// tombstone over all rows on that side.
 func (m *Marker) HasValues() bool {
 	return m.Size > 0 || (m.Size == 0 && len(m.Bound.Order) == 1)
 }
@@ -242,7 +242,7 @@ type Filter struct {
 	// its static row. Statics must then select no column.
 	SkipStatic bool
 	// Elements, for the selected columns that it names, limits the selection to some elements. A Collector treats the
-	// others like those of an unselected column, but VisibleRows does not drop them.
+	// other elements like the elements of an unselected column, but VisibleRows does not drop them.
 	Elements []ElementRange
 	// Meter is charged by the memtables and SSTables that are read. It may be nil.
 	Meter *Meter

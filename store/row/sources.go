@@ -14,7 +14,7 @@ type Sources struct {
 	// their partition index, their timestamps or their range of clusterings.
 	Skipped int
 	Cached  int      // partitions that were read through the row cache
-	Indexes []string // the secondary index that led, and then those that were intersected with it
+	Indexes []string // the secondary index that led, and then the indexes that were intersected with it
 	Queued  bool     // the read needed the disk or was long, and so waited for a reader goroutine
 }
 

@@ -29,7 +29,7 @@ var errNewerColumn error = laterDefinitionError{errors.New("a row has a column t
 	"retry when all nodes have applied the latest ALTER TABLE")}
 
 // CheckReceived returns an error if an update has a column or a field that was added after the definition t. It ignores
-// dropped columns. A ReplicaEncoding makes the same check, and that of checkDropped.
+// dropped columns. A ReplicaEncoding makes the same check, and also calls checkDropped.
 func CheckReceived(update []byte, t *schema.Table) error {
 	var u Update
 	if err := u.reset(update, Encoding{Table: t, received: true}, 0); err != nil {

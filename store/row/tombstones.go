@@ -40,7 +40,8 @@ func (c *TombstoneCount) check(t *schema.Table, limit int) error {
 type tombstoneCounter struct {
 	c     *Command
 	count *TombstoneCount
-	// Tombstones from before gcBefore may be purged, and those from before pastGraceBefore are past their grace period.
+	// Tombstones from before gcBefore may be purged, and tombstones from before pastGraceBefore are past their grace
+	// period.
 	gcBefore, pastGraceBefore int64
 	// The range deletions whose start and end were counted last.
 	lastStart, lastEnd Deletion

@@ -11,7 +11,7 @@ import (
 
 // The chunk index lets a read find a small partition with one device read, of Data.db, where Index.db would cost a
 // second one. For each chunk of Data in which a partition starts, it has the token prefix and the offset of the first
-// such partition. A lookup reads that chunk, and skips partitions until it reaches the key. The idea is that of the
+// such partition. A lookup reads that chunk, and skips partitions until it reaches the key. The idea comes from the
 // index blocks of LevelDB and Pebble.
 //
 // The chunk index is stored at the end of Summary.db, where Cassandra does not read. It is thus checksummed, streamed,
@@ -22,7 +22,7 @@ const (
 	chunkEntryBytes = 16
 
 	// rescansMax is how often lookups search cached chunks before one reads Index.db instead. A cached index segment
-	// finds a key faster, so this limits the time that frequently read keys lose to about that of a device read.
+	// finds a key faster, so this limits the time that frequently read keys lose to about one device read.
 	rescansMax = 32
 )
 
@@ -189,7 +189,7 @@ func (t *Table) isRescannedOften(offset int64, nonBlocking bool) bool {
 	return true
 }
 
-// search returns the offset of a key's partition, if that is among those that start in [from, end).
+// search returns the offset of a key's partition, if the partition starts in [from, end).
 func (p *partition) search(from, end int64, key row.Key) (start int64, found bool, err error) {
 	partitioner := p.t.o.Partitioner
 	p.w.seek(from)

@@ -185,8 +185,8 @@ func coveredPrefix(ts []*types.Type, size int, block []byte) (out [][]byte) {
 }
 
 // inherit fills in the statistics of an SSTable whose partitions were copied from another SSTable without being
-// decoded, so that their cells were never seen. The minimums and maximums are those of the source. The counts are those
-// of the source, scaled by the fraction of its partitions that was copied.
+// decoded, so that their cells were never seen. The minimums and maximums are copied from the source. The counts are
+// the source's counts, scaled by the fraction of its partitions that was copied.
 func (m *Meta) inherit(from *Meta) {
 	n := m.Partitions()
 	all := max(from.Partitions(), 1)

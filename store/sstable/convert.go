@@ -64,7 +64,7 @@ func readStatistics(fsys vfs.FS, dir string, d Descriptor, limits Limits) (*Meta
 //
 // Call Add for each source, then Write until it returns false, and Close.
 type Converter struct {
-	// HiddenRows counts the rows written so far that CQL does not show: those of a COMPACT STORAGE table without
+	// HiddenRows counts the rows written so far that CQL does not show: the rows of a COMPACT STORAGE table without
 	// clustering columns, in which Thrift stores the columns that the table does not declare.
 	HiddenRows int64
 	// ValueBytesMax is the Limits.ValueBytes of the sources.

@@ -34,8 +34,8 @@ func (t *Table) ReportCorruption(err error) {
 // It claims to cover all timestamps and all keys in span, so that compaction never purges a tombstone that may shadow
 // its data. It can be removed like any other Table.
 //
-// span must not wrap around the ring. The token prefixes of all keys must lie strictly between those of its ends, unless
-// that is an end of the ring.
+// span must not wrap around the ring. The token prefixes of all keys must lie strictly between the prefixes of the
+// span's ends, except where the span reaches an end of the ring.
 func OpenUnreadable(o OpenOptions, span token.Range, cause error) *Table {
 	t := newOpener(o)
 	t.unreadable = cause

@@ -101,8 +101,8 @@ func ParseFile(name string) (Descriptor, Component, bool) {
 	return d, Component(parts[3]), true
 }
 
-// List returns the SSTables in a directory, those with sequence IDs first and in ascending order. The first result has
-// every SSTable with a Data file, even if other components are missing, since Open may be able to rebuild them. The
+// List returns the SSTables in a directory. SSTables with sequence IDs come first, in ascending order. The first result
+// has every SSTable with a Data file, even if other components are missing, since Open may be able to rebuild them. The
 // second result has the groups of files without a Data file. The caller can log those, but they are never deleted. Call
 // Recover before List, to clean up after a crash.
 func List(fs vfs.FS, dir string) (sets, incomplete []Descriptor, err error) {

@@ -13,8 +13,8 @@ import (
 
 // ExcerptWriter builds an SSTable from the byte stream of an Excerpt, without re-encoding any rows. If the excerpt is a
 // whole SSTable, it writes the components as they arrive. If the excerpt is partial, it builds a new index, filter and
-// summary, and derives the statistics from those of the source. It then has to recompress only the chunks whose
-// boundaries differ from those in the source.
+// summary, and derives the statistics from the source's statistics. It then has to recompress only the chunks whose
+// boundaries differ from the source's.
 //
 // The writer is a state machine: step is the function that decodes the next unit of the stream, and need is the size of
 // that unit. Write buffers its input until a whole unit is available.

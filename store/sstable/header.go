@@ -144,7 +144,7 @@ type fileColumn struct {
 	counter     bool
 }
 
-// mapping relates the columns of a file to those of the table as it is now.
+// mapping relates the columns of a file to the columns of the table as it is now.
 type mapping struct {
 	statics, regulars []fileColumn
 }

@@ -47,7 +47,7 @@ func (p *partition) isLarge(h *head) bool {
 }
 
 // takeLarge is like take for a large row, whose header d has decoded into h. The result has no Pieces if the first
-// piece turns out to be the only one.
+// piece turns out to be the only one. It is nil if the row has nothing left to return.
 func (p *partition) takeLarge(reader **largeRow, d *rowDecoder, h *head) (*row.Unfiltered, error) {
 	if int64(h.total) > p.w.left() {
 		return nil, p.corrupt(errShort)

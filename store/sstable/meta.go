@@ -64,7 +64,7 @@ type Meta struct {
 	sketch       []byte
 	header       header
 	// labels holds the offsets of the Label fields within the STATS component, for Relabel to overwrite them, and
-	// that of the mark for coverage.
+	// the offset of the mark for coverage.
 	labels struct{ level, pending, transient, coverage int }
 }
 

@@ -9,10 +9,10 @@ import (
 
 // Cassandra needs only Data, Index, Statistics and, for a compressed SSTable, CompressionInfo. Operators rely on that:
 // a common way to restore a table is to replace its *.db files. The SSTables then arrive without Digest.crc32 and
-// TOC.txt, or beside those of an earlier SSTable that had the same name. Helenus never reads an SSTable by its TOC.txt,
-// so that file may be missing or stale.
+// TOC.txt, or beside these two files from an earlier SSTable that had the same name. Helenus never reads an SSTable by
+// its TOC.txt, so that file may be missing or stale.
 
-// optionalComponents are those that Checksums.db may list although the SSTable does not have them.
+// optionalComponents are the components that Checksums.db may list although the SSTable does not have them.
 var optionalComponents = [...]Component{Filter, Summary, CRC, Digest}
 
 // Leftovers returns the names of the files in dir that remain of SSTables whose *.db files were all removed, such as

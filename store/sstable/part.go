@@ -15,8 +15,8 @@ import (
 // of their keys in ascending order, followed by one location per key; each takes 8 bytes. The cache stores segments
 // instead of raw blocks of Index.db, so a lookup reads that file only to build a segment or to search a promoted index.
 //
-// A location is a file offset shifted left by one bit. If the low bit is clear, the offset is that of the partition in
-// Data.db. If the bit is set, the partition has a promoted index, and the offset is that of its entry in Index.db.
+// A location is a file offset shifted left by one bit. If the low bit is clear, the offset points to the partition in
+// Data.db. If the bit is set, the partition has a promoted index, and the offset points to its entry in Index.db.
 type indexSegment []byte
 
 const segmentEntrySize = 16
@@ -171,8 +171,7 @@ func (s *segmentBuilder) readWanted(t *Table, at int, ranges []token.Range) erro
 	return nil
 }
 
-// rangesFrom returns the part of ranges that is left after dropping those that end before prefix. ranges must be
-// ascending.
+// rangesFrom returns ranges without the ones that end before prefix. ranges must be ascending.
 func rangesFrom(ranges []token.Range, prefix uint64) []token.Range {
 	for len(ranges) > 0 && ranges[0].Right.Prefix < prefix && !ranges[0].Right.IsMin() {
 		ranges = ranges[1:]

@@ -25,7 +25,7 @@ type ReadOptions struct {
 	Sequential bool
 	// Only, if not nil, makes Range skip partitions outside these ranges without reading Data. The ranges must be
 	// ascending and must not wrap. Range compares only token prefixes, so it may also return a partition whose prefix
-	// equals that of a range bound.
+	// equals the prefix of a range bound.
 	Only []token.Range
 	// SeekPastDeletions lets a row.Merge skip the rows that a newer deletion covers; see row.Seeker. That trusts the
 	// SSTable's statistics and row index, which a compaction must not do before it destroys the rows.
@@ -524,7 +524,7 @@ func (p *partition) next() (*row.Unfiltered, error) {
 }
 
 // skipItem skips the row or marker whose header has been peeked. A marker is still decoded, because it changes the open
-// range deletion.
+// range deletion. The result is nil for a row.
 func (p *partition) skipItem() (*row.Unfiltered, error) {
 	if p.head.flags&flagMarker != 0 {
 		return p.take()

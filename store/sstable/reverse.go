@@ -6,9 +6,9 @@ import (
 	"helenus/store/row"
 )
 
-// previous returns the next row or marker of a reversed read. Rows can be delimited only from front to back, so it
-// scans each block of the promoted index forward once to find their offsets. It then decodes the rows from last to
-// first.
+// previous returns the next row or marker of a reversed read, or nil at the end. Rows can be delimited only from front
+// to back, so it scans each block of the promoted index forward once to find their offsets. It then decodes the rows
+// from last to first.
 func (p *partition) previous() (*row.Unfiltered, error) {
 	for p.slice >= 0 {
 		s := &p.filter.Slices[p.slice]

@@ -417,7 +417,7 @@ func (r *rowDecoder) readSubset(c *byteCursor, n int, all bool) error {
 		return fmt.Errorf("invalid column subset: %d of %d columns missing", v, n)
 	}
 
-	// A large subset lists the columns that are present if there are fewer than n/2, and otherwise those that are
+	// A large subset lists the columns that are present if there are fewer than n/2, and otherwise the columns that are
 	// missing.
 	listed := int(v)
 	value := false

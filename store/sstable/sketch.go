@@ -9,7 +9,7 @@ import (
 // sketch is a HyperLogLog++ estimator of the number of distinct keys. Cassandra stores one in Statistics.db, and uses
 // it to size the bloom filter of a compaction's output. Helenus writes it for compatibility and never reads it.
 //
-// The encoding is that of HyperLogLogPlus in the library stream-lib.
+// The encoding matches HyperLogLogPlus in the library stream-lib.
 type sketch struct {
 	registers [1 << sketchBits]uint8
 	hashes    []uint64 // of the first keys, up to one more than sparseKeysMax

@@ -66,9 +66,9 @@ type superPartition struct {
 	from, to *schema.Table
 
 	open     row.Deletion // the range tombstone that is open in the source
-	deletion row.Deletion // that of the current super column, if its range tombstone has yet to be closed
+	deletion row.Deletion // the current super column's deletion, if its range tombstone is still open
 	name     []byte       // of the current super column
-	rest     []subcolumn  // those that have not been returned, in order
+	rest     []subcolumn  // the subcolumns that have not been returned, in order
 	bytes    []byte       // holds the clusterings and bounds of the current super column
 	u        row.Unfiltered
 	row      row.Row

@@ -117,8 +117,8 @@ func (t *Table) SetSchema(s *schema.Table) error {
 	return err
 }
 
-// resolve maps the file's columns to those of the schema s. If the argument older is true, s may be an earlier version
-// of the table than the file was written with, and may lack some of the file's columns.
+// resolve maps the file's columns to the columns of the schema s. If the argument older is true, s may be an earlier
+// version of the table than the file was written with, and may lack some of the file's columns.
 func (t *Table) resolve(s *schema.Table, older bool) (*boundSchema, error) {
 	m, err := t.meta.header.resolve(s, older)
 	if err != nil {

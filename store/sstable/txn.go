@@ -53,7 +53,7 @@ const (
 )
 
 // Begin starts a transaction. It creates a copy of the transaction log in dir and in each of the other directories. New
-// SSTables in dir are recorded with Add, and those in any of the directories with AddIn. id is a version 1 UUID.
+// SSTables in dir are recorded with Add, and SSTables in any of the directories with AddIn. id is a version 1 UUID.
 func Begin(fs vfs.FS, dir string, op Operation, id [16]byte, others ...string) (*Txn, error) {
 	t := &Txn{fs: fs, dirs: append([]string{dir}, others...)}
 	t.name = fmt.Sprintf("%s_txn_%s_%x-%x-%x-%x-%x.log", NB, op, id[:4], id[4:6], id[6:8], id[8:10], id[10:])
@@ -248,8 +248,8 @@ func (t *Txn) countFiles(r *txnRecord, dir string, d Descriptor, names []string)
 	return nil
 }
 
-// namesOf returns those of some sorted file names that belong to an SSTable. A cleanup or a TRUNCATE can remove
-// thousands of SSTables, so it does not compare each with every name.
+// namesOf returns the file names in sorted that belong to the SSTable d. A cleanup or a TRUNCATE can remove thousands
+// of SSTables, so it does not compare each with every name.
 func namesOf(d Descriptor, sorted []string) []string {
 	prefix := d.String() + "-"
 	first, _ := slices.BinarySearch(sorted, prefix)

@@ -8,7 +8,7 @@ import (
 	"helenus/store/sstable"
 )
 
-// Age has the extreme times of some SSTables. NoAge returns that of none.
+// Age has the extreme times of some SSTables. NoAge returns the Age of an empty set of SSTables.
 type Age struct {
 	MinTimestamp, MaxTimestamp int64 // in microseconds
 	MinLocalTime               int64 // the earliest deletion or expiry, in Unix seconds; see sstable.Meta

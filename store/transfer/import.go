@@ -147,7 +147,7 @@ func (in *Staging) Import(ctx context.Context, b Batch, o ImportOptions) (hidden
 }
 
 // link links or copies one SSTable into the staging directory under a new id, and validates it there. It leaves out
-// the components that nothing would validate, such as those of Cassandra's storage-attached indexes.
+// the components that nothing would validate, such as the files of Cassandra's storage-attached indexes.
 func (in *Staging) link(x Location, o ImportOptions) error {
 	tableDir, dir, err := in.makeDir()
 	if err != nil {

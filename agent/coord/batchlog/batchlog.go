@@ -69,7 +69,8 @@ type Options struct {
 	Log        *slog.Logger
 }
 
-// Log stores this node's batches on other nodes, and replays those that are stored here. It is safe for concurrent use.
+// Log stores this node's batches on other nodes, and replays the batches that are stored here. It is safe for
+// concurrent use.
 type Log struct {
 	cluster         Cluster
 	opts            Options
@@ -283,7 +284,7 @@ func (e *Entry) responded(from *ring.Node, err error) {
 	e.advanceLocked()
 }
 
-// FullDisks returns those of the nodes given to Store that have refused the entry for lack of space.
+// FullDisks returns a failure for each node that was given to Store and has refused the entry for lack of space.
 func (e *Entry) FullDisks() []helenus.Failure {
 	e.mu.Lock()
 	defer e.mu.Unlock()

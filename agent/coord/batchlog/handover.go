@@ -79,7 +79,7 @@ type handingOver struct {
 	c       *Log
 	epoch   meta.Epoch
 	entry   []byte
-	keepers []*ring.Node // those that have not been asked yet
+	keepers []*ring.Node // the nodes that have not been asked yet
 	done    func(error)
 
 	mu   checked.Mutex // guards the fields below

@@ -153,8 +153,8 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 			return true, r.applyFound(f)
 		}
 	}
-	// Only this proposal has the statement's update, so only it may be added to unsureRounds. If one that just
-	// repeats the previous round were added, its success would be mistaken for that of the statement.
+	// Only this proposal has the statement's update, so only it may be added to unsureRounds. If a proposal that just
+	// repeats the previous round were added, its success would be mistaken for the statement's.
 	r.proposesOwnUpdate = true
 	again, err = r.propose(f, update, newest)
 	r.proposesOwnUpdate = false

@@ -15,8 +15,8 @@ import (
 	"helenus/store/row"
 )
 
-// participants are the replicas that vote in a partition's Paxos rounds: all of them, or for LOCAL_SERIAL those of this
-// datacenter. While the partition moves, a round needs a majority of both the old and the new replicas.
+// participants are the replicas that vote in a partition's Paxos rounds: all replicas, or for LOCAL_SERIAL the replicas
+// in this datacenter. While the partition moves, a round needs a majority of both the old and the new replicas.
 type participants struct {
 	nodes   []*ring.Node    // the live ones, nearest first
 	sets    [2][]*ring.Node // the current replicas and, during a movement, the partition's other replica set

@@ -35,7 +35,7 @@ type paxosRun struct {
 	// replicas may have accepted the update, so it can still take effect until a later round is decided.
 	unsureRounds      []*paxos.Proposal
 	proposesOwnUpdate bool                // the current proposal contains the statement's own update
-	ownPriority       store.WritePriority // that of the statement's own update
+	ownPriority       store.WritePriority // the priority of the statement's own update
 	conditionHolds    bool                // result of the last evaluation of the condition
 	contentions       int
 	enlarged          int // how many times the response limits were raised

@@ -53,7 +53,7 @@ func (s *serialRows) Next() (row.Partition, error) {
 			s.at = nil
 		}
 		if s.next == len(s.r.Command.Keys) {
-			return nil, nil
+			return nil, nil // all keys have been read
 		}
 		if err := s.read(); err != nil {
 			return nil, err
@@ -64,6 +64,7 @@ func (s *serialRows) Next() (row.Partition, error) {
 // Close implements row.Partitions.
 func (s *serialRows) Close() error { return nil }
 
+// read reads the partition of the next key, and makes it the current one.
 func (s *serialRows) read() error {
 	command := s.r.Command.WithoutPredicates()
 	command.Keys = command.Keys[s.next : s.next+1]
@@ -88,7 +89,7 @@ func (s *serialRows) read() error {
 	return err
 }
 
-// readSettled reads a partition with ASK if it can, and with a round otherwise (rule 6).
+// readSettled reads a partition with ASK (readWithoutBallot) if it can, and with a round otherwise (rule 6).
 func (r *paxosRun) readSettled() (*roundSummary, error) {
 	for asked := 1; ; asked++ {
 		if f, err := r.readWithoutBallot(); f != nil || err != nil {
@@ -163,10 +164,10 @@ func (r *paxosRun) readWithoutBallot() (*roundSummary, error) {
 				return nil, err
 			}
 			if !r.isSettled(f) || f.isAmbiguous(r.command.Table) {
-				return nil, nil
+				return nil, nil // only a full round can finish or resolve the newest round
 			}
 			if again, err := r.repair(f); again || err != nil || r.mayBeTorn(f) {
-				return nil, err
+				return nil, err // without an error, the caller falls back to a full round
 			}
 			return f, nil
 		case stale:
@@ -179,7 +180,7 @@ func (r *paxosRun) readWithoutBallot() (*roundSummary, error) {
 		case !r.hasMajority():
 			return nil, r.errNoMajority()
 		}
-		return nil, nil
+		return nil, nil // a majority has responded, but does not agree on the newest round
 	}
 }
 

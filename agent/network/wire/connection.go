@@ -52,7 +52,7 @@ func (l *link) connect() (nc net.Conn, frames io.ReadWriter, err error) {
 	return nc, frames, nc.SetDeadline(time.Time{})
 }
 
-// dial returns a connection whose deadline is that of the handshake. It may return a connection with an error.
+// dial returns a connection with the deadline of the handshake set. It may return a connection with an error.
 func (l *link) dial() (net.Conn, error) {
 	o := &l.w.opts
 	ctx, cancel := context.WithTimeout(context.Background(), o.ConnectTimeout)

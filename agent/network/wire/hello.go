@@ -82,7 +82,7 @@ const (
 	helloBytesMax = 2 << 10
 )
 
-// The flags of a hello and a welcome. A reader ignores those that it does not know.
+// The flags of a hello and a welcome. A reader ignores the flags that it does not know.
 const (
 	flagLZ4 byte = 1 << iota
 	// flagZstd offers a stream in a hello, and accepts it in a welcome.

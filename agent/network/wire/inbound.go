@@ -248,7 +248,7 @@ func (w *Wire) handOver(nc net.Conn, first byte, from Peer) error {
 	return nil
 }
 
-// register moves a connection from those in the handshake to those that are served.
+// register moves a connection from the set of connections in the handshake to the set of served connections.
 func (w *Wire) register(socket net.Conn, c *inbound) (*inbound, error) {
 	c.room, c.work = sync.NewCond(&c.mu), sync.NewCond(&c.mu)
 	now := w.now()

@@ -121,9 +121,9 @@ func (r *frameReader) grow(size int) bool {
 func isOversized(size int, messages *budget.Budget) bool { return int64(size) > messages.Limit()/4 }
 
 // takeTurn is called for a frame that the budget has no memory for, and reports whether it may be received anyway. A
-// response with a large row may exceed the whole budget, and several replicas send theirs at the same time, so a retry
-// would not help. Such responses are received one at a time instead. The reader whose turn it is waits only for its
-// peer.
+// response with a large row may exceed the whole budget, and several replicas send such responses at the same time, so
+// a retry would not help. Such responses are received one at a time instead. The reader whose turn it is waits only for
+// its peer.
 func (r *frameReader) takeTurn(size int) bool {
 	if !r.hasTurn && r.oversized != nil && isOversized(size, r.budget) {
 		r.oversized <- struct{}{}

@@ -45,7 +45,7 @@ type Request struct {
 // handler allocates.
 const requestBytes = 1 << 10
 
-// newRequest returns an open request. Only those with Borrowed messages are pooled, together with their bodies.
+// newRequest returns an open request. Only requests with Borrowed messages are pooled, together with their bodies.
 func (w *Wire) newRequest(v *verb) (r *Request) {
 	if v.requests.borrowed {
 		r, _ = w.requests.Get().(*Request)

@@ -150,7 +150,8 @@ func (msgs *messages) init(make func() Message) {
 	}
 }
 
-// decode returns a message that may alias b. A panic in the message's Decode becomes an error.
+// decode returns a message that may alias b, or nil for a verb whose messages are empty. A panic in the message's
+// Decode becomes an error.
 func (msgs *messages) decode(b []byte) (m Message, err error) {
 	defer assert.Recover(&err)
 	if msgs.make == nil {

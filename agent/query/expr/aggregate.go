@@ -40,7 +40,7 @@ type aggregateState struct {
 // countRows is the function name of count(*).
 const countRows = "countrows"
 
-// IsAggregate reports whether a name is that of a built-in aggregate, such as sum.
+// IsAggregate reports whether name refers to a built-in aggregate, such as sum.
 func IsAggregate(name string) bool {
 	switch name {
 	case countRows, "count", "min", "max", "sum", "avg":

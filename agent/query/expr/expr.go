@@ -274,7 +274,7 @@ func (e *CallExpr) Eval(x *Env, r *Row) (Value, error) {
 	return Value{Bytes: b}, x.Hold(len(b))
 }
 
-// constantKinds maps the parser's kinds of literal to those of package types.
+// constantKinds maps the parser's kinds of literal to the constant kinds of package types.
 var constantKinds = map[parse.ConstantKind]types.ConstantKind{
 	parse.String: types.StringConst, parse.Integer: types.IntegerConst, parse.Float: types.FloatConst,
 	parse.Boolean: types.BooleanConst, parse.UUID: types.UUIDConst, parse.Hex: types.HexConst,

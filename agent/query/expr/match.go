@@ -168,6 +168,7 @@ func (c *Compiler) Known(e parse.Expr, s *Scope) (*types.Type, error) {
 	return t, nil
 }
 
+// infer does the work of Known. It returns nil if the expression has no type of its own.
 func (c *Compiler) infer(e parse.Expr, s *Scope) (*types.Type, error) {
 	switch e := e.(type) {
 	case *parse.Constant, *parse.BindMarker, *parse.MapLit, *parse.UDTLit:

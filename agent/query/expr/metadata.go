@@ -10,7 +10,7 @@ import (
 // it builds. A statement can repeat a large type at the cost of a few bytes.
 const metadataBytesMax = 8 << 20
 
-// MetadataBytes estimates the size of the names and expanded types of columns. It is inexact for those that
+// MetadataBytes estimates the size of the names and expanded types of columns. It is inexact for columns that
 // CheckMetadata refuses.
 func MetadataBytes(columns []ColumnSpec) (n int) {
 	for i := 0; i < len(columns) && n <= metadataBytesMax; i++ {

@@ -215,7 +215,8 @@ func (c *Compiler) selectedPart(e parse.Expr, s *Scope) (Expr, *types.Type, erro
 	return &subscriptExpr{of: of, subscript: p}, t, err
 }
 
-// knownPart does the work of Known for the expressions that occur only in selections.
+// knownPart does the work of Known for the expressions that occur only in selections. It returns nil if the type is
+// unknown.
 func (c *Compiler) knownPart(e parse.Expr, s *Scope) (*types.Type, error) {
 	if info, ok := e.(*parse.CellInfo); ok {
 		col, err := c.Column(s.Table, columnOf(info.X))

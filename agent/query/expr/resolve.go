@@ -192,7 +192,7 @@ func (c *Compiler) builtIn(e parse.Expr, want *types.Type, s *Scope) (*Function,
 	return c.choose(e, candidates, want, s)
 }
 
-// choose picks one of the candidates for a call.
+// choose picks one of the candidates for a call. It returns nil if there are no candidates.
 func (c *Compiler) choose(e parse.Expr, candidates []*Function, want *types.Type, s *Scope) (*Function, error) {
 	switch len(candidates) {
 	case 0:
@@ -303,9 +303,9 @@ func (f *family) signature() string {
 	return strings.Join(names, ", ")
 }
 
-// overload picks one of the candidate functions. It considers only those whose result is assignable to the expected
-// type, want. It returns the first candidate that matches the arguments exactly or, failing that, the only candidate
-// that accepts them.
+// overload picks one of the candidate functions. It considers only the candidates whose result is assignable to the
+// expected type, want. It returns the first candidate that matches the arguments exactly or, failing that, the only
+// candidate that accepts them.
 func (c *Compiler) overload(e parse.Expr, candidates []*Function, want *types.Type, s *Scope) (*Function, error) {
 	name, args := Calls(e)
 	var fit []*Function

@@ -289,8 +289,8 @@ func (s *Session) isSuperuser(role string) bool {
 	return s.Auth.Rights(s.State.Roles, role).Superuser()
 }
 
-// needEqualPower ensures that only superusers modify superuser roles, and only administrators those with the access
-// level administer. Anyone who could change such a role's password or be granted it would gain its power.
+// needEqualPower ensures that only superusers modify superuser roles, and that only administrators modify roles with
+// the access level administer. Anyone who could change such a role's password or be granted it would gain its power.
 func (s *Session) needEqualPower(role, what string) error {
 	switch target := s.Auth.Rights(s.State.Roles, role); {
 	case target.Superuser() && !s.Rights.Superuser():

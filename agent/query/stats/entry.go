@@ -70,7 +70,7 @@ func (e *Entry) Record(c *Call) {
 	}
 }
 
-// Count adds counts that do not belong to a call, such as those of a PREPARE.
+// Count adds counts that do not belong to a call, such as the counts of a PREPARE.
 func (e *Entry) Count(counts *report.StatementCounts) {
 	for i, n := range counts.Fields() {
 		if *n != 0 {

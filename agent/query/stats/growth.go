@@ -22,8 +22,9 @@ type AddedRow struct {
 const (
 	// registerBits gives the HyperLogLog sketch 128 registers, for a standard error of 9%.
 	registerBits = 7
-	// The first partition is replaced after missesMin rows in a row have gone to others. Each further one gets four times
-	// as long, up to missesMax, so that the sampler settles however many partitions take turns.
+	// The sampler leaves its first partition after missesMin consecutive rows have gone to other partitions. Each
+	// further partition is allowed four times as many misses, up to missesMax, so that the sampler settles on one
+	// however many partitions are written alternately.
 	missesMin, missesMax = 64, 1 << 20
 )
 
