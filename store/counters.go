@@ -89,7 +89,10 @@ func (s *Store) Tick() {
 // VisitCounters calls visit with the counters of every table that was read or written.
 func (s *Store) VisitCounters(visit func(*schema.Table, *Counters)) {
 	for _, t := range s.tables.Load().byID {
-		if !t.isStaged() && (t.counters.Reads.Used() || t.counters.Writes.Used() || t.counters.Ranges.Used()) {
+		if t.isStaged() {
+			continue
+		}
+		if t.counters.Reads.Used() || t.counters.Writes.Used() || t.counters.Ranges.Used() {
 			visit(t.def.Load(), &t.counters)
 		}
 	}

@@ -35,8 +35,8 @@ func (s *Store) Rewrite(ctx context.Context, id schema.TableID, o RewriteOptions
 	}
 	var chosen []candidate
 	for f := range s.readableFiles(id) {
-		if (o.All || !f.IsCompressedBy(t.def.Load().Options.Compression)) &&
-			(o.CreatedBeforeMillis == 0 || f.Created()*1000 < o.CreatedBeforeMillis) {
+		needsRewrite := o.All || !f.IsCompressedBy(t.def.Load().Options.Compression)
+		if needsRewrite && (o.CreatedBeforeMillis == 0 || f.Created()*1000 < o.CreatedBeforeMillis) {
 			chosen = append(chosen, candidate{f.Descriptor(), f.Path(), f.Bytes(), f.Meta().MaxTimestamp})
 		} else {
 			done(f.Bytes())

@@ -106,8 +106,11 @@ func (p *confirmedPartition) Next() (*row.Unfiltered, error) {
 			return nil, nil
 		}
 		u, err := p.from.Next()
-		if u == nil || err != nil || !p.c.rows || (p.c.found.RowInAllSources() && !p.c.o.lateDeletion) {
+		if u == nil || err != nil || !p.c.rows {
 			return u, err
+		}
+		if isConfirmed := p.c.found.RowInAllSources() && !p.c.o.lateDeletion; isConfirmed {
+			return u, nil
 		}
 		if err := p.confirmSome(u); err != nil {
 			return nil, err

@@ -181,7 +181,8 @@ func (c *repairCall) sendNext() (sent bool) {
 	r := c.repair
 	timeout := r.c.timeouts().Read
 	if c.next > 0 {
-		if timeout -= time.Since(c.sent); c.next == len(c.mutations) || timeout <= 0 {
+		timeout -= time.Since(c.sent)
+		if c.next == len(c.mutations) || timeout <= 0 {
 			return false
 		}
 	}

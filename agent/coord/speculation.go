@@ -120,7 +120,8 @@ func (l *latencies) percentile(p float64, otherwise time.Duration) time.Duration
 	}
 	seen := 0.0
 	for i := range l.buckets {
-		if seen += float64(l.buckets[i].Load()); seen*100 >= p*total {
+		seen += float64(l.buckets[i].Load())
+		if seen*100 >= p*total {
 			return bucketUpperBound(i)
 		}
 	}

@@ -125,7 +125,8 @@ func (r *PrepareResponse) AppendTo(dst []byte) []byte {
 			flags |= f.flag
 		}
 	}
-	dst = append(append(dst, flags), r.Ballot[:]...)
+	dst = append(dst, flags)
+	dst = append(dst, r.Ballot[:]...)
 	if r.Refused {
 		return dst
 	}
@@ -211,7 +212,8 @@ func (p *Proposal) AppendTo(dst []byte) []byte {
 	}
 
 	dst = types.AppendUnsignedVInt(append(dst, flags), uint64(p.Epoch))
-	dst = append(append(dst, p.Ballot[:]...), p.Table[:]...)
+	dst = append(dst, p.Ballot[:]...)
+	dst = append(dst, p.Table[:]...)
 	dst = types.AppendVInt(p.Past.appendTo(field.AppendBlock(dst, p.Key)), p.Newest)
 	return append(dst, p.Update...)
 }
@@ -255,7 +257,8 @@ func (v *Vote) AppendTo(dst []byte) []byte {
 	if v.Accepted {
 		return append(dst, 1)
 	}
-	return append(append(dst, 0), v.Ballot[:]...)
+	dst = append(dst, 0)
+	return append(dst, v.Ballot[:]...)
 }
 
 // Decode implements wire.Message.
@@ -281,7 +284,8 @@ func (p Past) With(found Ballot) Past {
 	if found == (Ballot{}) {
 		return p
 	}
-	return append(append(make(Past, 0, pastMax), p[max(0, len(p)+1-pastMax):]...), found)
+	kept := append(make(Past, 0, pastMax), p[max(0, len(p)+1-pastMax):]...)
+	return append(kept, found)
 }
 
 // last returns the ballot of the previous round, or zero if there is none.

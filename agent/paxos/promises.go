@@ -103,7 +103,8 @@ func (p *promises) enter(table schema.TableID, key []byte, deadline time.Time, f
 
 // shardOf returns a partition's shard, and its name in the shard's maps, which it appends to buf.
 func (p *promises) shardOf(buf []byte, table schema.TableID, key []byte) (_ *shard, name []byte) {
-	name = append(append(buf, table[:]...), key...)
+	name = append(buf, table[:]...)
+	name = append(name, key...)
 	return &p.shards[maphash.Bytes(p.seed, name)%shardCount], name
 }
 

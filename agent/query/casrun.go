@@ -370,8 +370,8 @@ func (r *casRun) shownRows(applied bool) (rows []*row.Row) {
 		}
 	}
 	hasStatic := func(col *schema.Column) bool { return len(expr.Cells(r.found.Static, col)) > 0 }
-	if len(rows) == 0 && r.found.Static != nil &&
-		(r.plan.writesStatics || slices.ContainsFunc(r.plan.testedStatics, hasStatic)) {
+	foundOnlyStatic := len(rows) == 0 && r.found.Static != nil
+	if foundOnlyStatic && (r.plan.writesStatics || slices.ContainsFunc(r.plan.testedStatics, hasStatic)) {
 		rows = append(rows, nil)
 	}
 	return rows

@@ -230,8 +230,8 @@ func (c checks) required(v verb, named func(col *schema.Column) bool) error {
 	for _, col := range slices.SortedFunc(maps.Keys(c),
 		func(a, b *schema.Column) int { return strings.Compare(a.Name, b.Name) }) {
 		isNotNull := func(k check) bool { return k.Function && k.Left == "NOT NULL" }
-		if (col.Kind == schema.Regular || col.Kind == schema.Static) && !named(col) &&
-			slices.ContainsFunc(c[col], isNotNull) {
+		isOutsideKey := col.Kind == schema.Regular || col.Kind == schema.Static
+		if isOutsideKey && !named(col) && slices.ContainsFunc(c[col], isNotNull) {
 			return helenus.Invalid("Column '%s' has to be specified as part of this query.", col.Name)
 		}
 	}

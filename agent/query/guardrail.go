@@ -26,10 +26,15 @@ func (ex *execution) protection() guardrail.Settings {
 	return *p
 }
 
+// restrictsStatements reports whether p has any setting that checkGuardrails tests.
+func restrictsStatements(p *guardrail.Settings) bool {
+	discouraged := p.Discouraged & guardrail.NoIntersectFiltering
+	return p.Flags|discouraged != 0 || p.Levels != (guardrail.Levels{})
+}
+
 // checkGuardrails returns an error if a guardrail forbids a statement.
 func (ex *execution) checkGuardrails(s statement) error {
-	if p := ex.engine.protection.Load(); p == nil || (p.Flags|p.Discouraged&guardrail.NoIntersectFiltering == 0 &&
-		p.Levels == (guardrail.Levels{})) {
+	if p := ex.engine.protection.Load(); p == nil || !restrictsStatements(p) {
 		return nil // This is the common case: no guardrail is configured, so the role need not be looked up.
 	}
 	p := ex.protection()

@@ -99,7 +99,8 @@ func (w *where) useIndexes(s *parse.Select) error {
 		}
 		attached = attached && x.IsAttached()
 	}
-	if !attached && (several || (len(w.filters) > 1 && !isSlice(w.filters[0].op))) {
+	needsIntersection := several || (len(w.filters) > 1 && !isSlice(w.filters[0].op))
+	if needsIntersection && !attached {
 		return helenus.Invalid("%s", needsFiltering)
 	}
 	return nil

@@ -408,8 +408,8 @@ func (c *compiler) operation(p *modifyPlan, col *schema.Column, a *parse.Assignm
 			return helenus.Invalid("Invalid operation (%s = %s %s %s) for frozen collection column %s", col.Name,
 				col.Name, sign(a.Op), c.Text(a.Value), col.Name)
 		}
-		if isText := col.Type.Kind == types.Text || col.Type.Kind == types.ASCII; p.conditional() &&
-			(a.Op == parse.Add || !isText) {
+		isText := col.Type.Kind == types.Text || col.Type.Kind == types.ASCII
+		if p.conditional() && (a.Op == parse.Add || !isText) {
 			return c.addToColumn(p, col, a, to)
 		}
 		return helenus.Invalid("Invalid operation (%s = %s %s %s) for non counter column %s", col.Name, col.Name,

@@ -174,7 +174,8 @@ func (r *selectRun) prepare(x *execution, p *selectPlan) error {
 	}
 
 	r.limitToOwnPartitions(x)
-	if page := x.req.Params.PageSize; p.sortBy > 0 && page > 0 && (p.group != nil || !r.empty()) {
+	pagesSortedRows := p.sortBy > 0 && x.req.Params.PageSize > 0
+	if pagesSortedRows && (p.group != nil || !r.empty()) {
 		return helenus.Invalid("Cannot page queries with both ORDER BY and a IN restriction on the partition key; " +
 			"you must either remove the ORDER BY or the IN and sort client side, or disable paging for this query")
 	}
@@ -472,7 +473,9 @@ func (r *selectRun) partition(x *execution, p row.Partition) error {
 		if u.Row == nil {
 			continue
 		}
-		if (r.inPartition >= r.perPartition && r.plan.group == nil) || (r.plan.distinct && n > 0) {
+		atPartitionLimit := r.inPartition >= r.perPartition && r.plan.group == nil
+		hasDistinctRow := r.plan.distinct && n > 0
+		if atPartitionLimit || hasDistinctRow {
 			return nil
 		}
 		v.Row = u.Row

@@ -358,7 +358,8 @@ func (w *where) spans(x *execution) ([]span, error) {
 	excluded := 0
 	exclude := func(from []span, prefixes, tuples [][][]byte) ([]span, error) {
 		// Each excluded value splits the span of each prefix.
-		if excluded += len(prefixes) * len(tuples); excluded > x.engine.opts.Limits.InCombinationsMax {
+		excluded += len(prefixes) * len(tuples)
+		if excluded > x.engine.opts.Limits.InCombinationsMax {
 			return nil, errCombinations(x.engine.opts.Limits.InCombinationsMax)
 		}
 		if err := x.holdCombinations(prefixes, tuples); err != nil {
@@ -403,7 +404,9 @@ func (w *where) spansExcluding(x *execution, prefixes, tuples [][][]byte) (out [
 	for _, p := range prefixes {
 		var gone []span
 		for _, tuple := range tuples {
-			gone = append(gone, w.spanOfPrefix(x, append(append(x.components(len(p)+len(tuple)), p...), tuple...)))
+			values := append(x.components(len(p)+len(tuple)), p...)
+			values = append(values, tuple...)
+			gone = append(gone, w.spanOfPrefix(x, values))
 		}
 		left := w.spanOfPrefix(x, p)
 		for _, g := range normalise(gone) {
@@ -454,7 +457,9 @@ func (w *where) applySlice(x *execution, s *span, prefix [][]byte) (bool, error)
 		case v.Bytes == nil:
 			return false, nil
 		}
-		w.applyComparison(x, s, append(append(x.components(len(prefix)+1), prefix...), v.Bytes), lower, e.inclusive)
+		values := append(x.components(len(prefix)+1), prefix...)
+		values = append(values, v.Bytes)
+		w.applyComparison(x, s, values, lower, e.inclusive)
 	}
 	return true, nil
 }

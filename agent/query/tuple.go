@@ -84,8 +84,10 @@ func (c *compiler) tupleText(r *parse.Relation) string {
 // slices. If the values are given column by column, they are stored as if each column had its own relation.
 func (w *where) placeTuple(r *tupleRelation) error {
 	columns := w.table.Clustering[r.first : r.first+len(r.types)]
+	combinesWithSlice := isSlice(r.op) || r.op == parse.NotIn
 	for _, col := range columns {
-		if by := w.restrictionOf(col); by != free && (by != bySlice || (!isSlice(r.op) && r.op != parse.NotIn)) {
+		by := w.restrictionOf(col)
+		if mayRestrict := by == free || (by == bySlice && combinesWithSlice); !mayRestrict {
 			return errAlreadyRestricted(by, col.Name)
 		}
 	}

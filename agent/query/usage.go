@@ -119,10 +119,12 @@ func (u *usage) setCells(call string, c *Cells) {
 	case c.Command != nil:
 		kind = report.ScanStatement
 	}
-	u.text = append(append(u.text[:0], "Thrift "...), call...)
+	u.text = append(u.text[:0], "Thrift "...)
+	u.text = append(u.text, call...)
 	table := c.firstTable()
 	if table != nil {
-		u.text = append(append(u.text, ' '), table.Name...)
+		u.text = append(u.text, ' ')
+		u.text = append(u.text, table.Name...)
 	}
 	u.identity = identify(u.text, kind, table)
 }
@@ -137,7 +139,9 @@ func (u *usage) beginBatch(kind BatchKind) {
 // addPreparedItem adds a statement to a BATCH frame.
 func (u *usage) addPreparedItem(p *Prepared) {
 	if u.isNewItem(p.identity) {
-		u.text = append(append(append(u.text, ' '), p.normalized...), ';')
+		u.text = append(u.text, ' ')
+		u.text = append(u.text, p.normalized...)
+		u.text = append(u.text, ';')
 	}
 }
 

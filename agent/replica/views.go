@@ -221,7 +221,8 @@ func (v *viewedWrite) applyAll() {
 func (v *viewedWrite) makeBatches() error {
 	var changes [][]byte
 	for i := range v.parts {
-		changes = append(append(changes, v.parts[i].changes...), v.parts[i].sourceChanges...)
+		changes = append(changes, v.parts[i].changes...)
+		changes = append(changes, v.parts[i].sourceChanges...)
 	}
 	mutations, err := row.PackMutations(changes, v.r.ViewPieceBytes())
 	if err != nil {

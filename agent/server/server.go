@@ -299,7 +299,8 @@ func (s *Server) evictLocked(connections int) bool {
 		if victim == nil || c.host.connections > victim.host.connections {
 			victim = c
 		}
-		if sampled++; sampled == evictionSample {
+		sampled++
+		if sampled == evictionSample {
 			break
 		}
 	}

@@ -54,7 +54,7 @@ func (c *conn) AdmitPartition(t *schema.Table, key []byte) error {
 		return nil
 	}
 	key = key[:min(len(key), shownKeyBytesMax)]
-	s.rejections.addPartition(t, key, rank == 0)
+	s.rejections.addPartition(t, key, rank == 0 /* hottest */)
 	c.noteShed(now)
 	const rest = "gets too many of the requests. Server is currently in an overloaded state and rejects those first."
 	// The client has sent the key, but may pass its errors on to users from whom the column is hidden.
@@ -83,7 +83,12 @@ func (c *conn) noteShed(now time.Time) {
 		r.shed.Add(1)
 	}
 	next := &c.server.rejections.nextReport
-	if due := next.Load(); now.UnixNano() >= due && next.CompareAndSwap(due, now.Add(reportInterval).UnixNano()) {
+	due := next.Load()
+	if now.UnixNano() < due {
+		return
+	}
+	// If several connections find the report due, only one makes it.
+	if next.CompareAndSwap(due, now.Add(reportInterval).UnixNano()) {
 		c.server.reportOverload()
 	}
 }

@@ -154,7 +154,8 @@ func (s *session) remember(p prepared) error {
 	}
 	size := len(p.text)
 	for i, old := range slices.Backward(s.prepared) {
-		if size += columnBytes + len(old.text); size > preparedBytesMax {
+		size += columnBytes + len(old.text)
+		if size > preparedBytesMax {
 			s.prepared = slices.Delete(s.prepared, 0, i+1)
 			break
 		}

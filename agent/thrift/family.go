@@ -172,7 +172,9 @@ func (f *family) nameOf(clustering [][]byte) (name []byte) {
 	}
 	for _, part := range clustering {
 		if part != nil {
-			name = append(append(binary.BigEndian.AppendUint16(name, uint16(len(part))), part...), 0)
+			name = binary.BigEndian.AppendUint16(name, uint16(len(part)))
+			name = append(name, part...)
+			name = append(name, 0) // end of component
 		}
 	}
 	return name

@@ -226,7 +226,8 @@ func (s *shard) takeSlabLocked(class int) bool {
 	for range s.use {
 		worst := -1
 		for c, u := range s.use {
-			if !tried[c] && u.slabs > 0 && (worst < 0 || u.worse(s.use[worst])) {
+			isCandidate := !tried[c] && u.slabs > 0
+			if isCandidate && (worst < 0 || u.worse(s.use[worst])) {
 				worst = c
 			}
 		}

@@ -71,7 +71,8 @@ func (l *Log) readable(after Position) (out []readableSegment, beyond bool) {
 	defer l.mu.Unlock()
 	beyond = after.Compare(l.appended) > 0 && after.Segment >= l.live[len(l.live)-1].id
 	for _, seg := range slices.Concat(l.archive.retained, l.clean, l.live) {
-		if seg.slot != nil && seg.durable > 0 && (beyond || seg.id >= after.Segment) {
+		hasDurableData := seg.slot != nil && seg.durable > 0
+		if hasDurableData && (beyond || seg.id >= after.Segment) {
 			out = append(out, readableSegment{foundSegment{segmentHeader: seg.segmentHeader, slot: seg.slot},
 				seg.durable})
 		}

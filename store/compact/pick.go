@@ -243,8 +243,9 @@ next:
 	for _, t := range byTier(tables, s, o) {
 		for _, b := range all {
 			low, high := float64(b.average)*o.BucketLow, float64(b.average)*o.BucketHigh
-			if (low < float64(t.tierBytes) && float64(t.tierBytes) < high) ||
-				(t.tierBytes < o.MinTableBytes && b.average < o.MinTableBytes) {
+			isSimilar := low < float64(t.tierBytes) && float64(t.tierBytes) < high
+			bothAreSmall := t.tierBytes < o.MinTableBytes && b.average < o.MinTableBytes
+			if isSimilar || bothAreSmall {
 				n := int64(len(b.tables))
 				b.average = (b.average*n + t.tierBytes) / (n + 1)
 				b.tables = append(b.tables, t.Info)

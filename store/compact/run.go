@@ -110,7 +110,8 @@ type Result struct {
 func (r *Result) Retire() *sstable.Removal { return r.txn.Retire(r.job.old()) }
 
 func (j *Job) old() []*sstable.Table {
-	return append(append([]*sstable.Table(nil), j.Inputs...), j.Expired...)
+	tables := append([]*sstable.Table(nil), j.Inputs...)
+	return append(tables, j.Expired...)
 }
 
 // Run merges the inputs into new SSTables and commits the replacement. On error, including cancellation, the inputs are
@@ -141,8 +142,9 @@ func (j *Job) writeShards(ctx context.Context, txn *sstable.Txn) ([]sstable.Desc
 	running := 0
 	ended := make(chan struct{}, len(shards))
 	o := j.writerOptions(ctx, txn)
+	hasFreeWorker := func() bool { return j.Workers != nil && running < j.Workers() }
 	for i, s := range shards {
-		for running > 0 && (len(ended) > 0 || j.Workers == nil || running >= j.Workers()) {
+		for running > 0 && (len(ended) > 0 || !hasFreeWorker()) {
 			<-ended
 			running--
 		}

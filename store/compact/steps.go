@@ -115,7 +115,8 @@ func NextStep(inputs []*sstable.Table, spaceBytes int64) (step []*sstable.Table,
 	sets := connected(inputs, spanOf)
 	left := spaceBytes
 	for _, set := range sets {
-		if left -= Bytes(set); left < 0 {
+		left -= Bytes(set)
+		if left < 0 {
 			break
 		}
 		step = append(step, set...)

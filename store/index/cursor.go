@@ -254,8 +254,8 @@ func (cursor *Cursor) readEntry() error {
 		if e == nil {
 			return err
 		}
-		if (hadEntry && e.compare(cursor.nextEntry) == 0) ||
-			!cursor.from.Command.Start.AfterStart(e.Key, cursor.t.storage.opts.Partitioner) {
+		isDuplicate := hadEntry && e.compare(cursor.nextEntry) == 0
+		if isDuplicate || !cursor.from.Command.Start.AfterStart(e.Key, cursor.t.storage.opts.Partitioner) {
 			continue
 		}
 		if !cursor.from.Command.End.BeforeEnd(e.Key, cursor.t.storage.opts.Partitioner) {

@@ -71,7 +71,10 @@ func New(t *schema.Table, x *schema.Index) *Index { return newIndex(t, x, fold.B
 // newIndex is New for a binary with the given Unicode tables.
 func newIndex(t *schema.Table, x *schema.Index, unicode fold.Unicode) *Index {
 	col := t.Column(x.Column)
-	if col == nil || col.Type.Kind == types.Counter || (col.Kind == schema.PartitionKey && len(t.PartitionKey) == 1) {
+	if col == nil || col.Type.Kind == types.Counter {
+		return nil
+	}
+	if isWholeKey := col.Kind == schema.PartitionKey && len(t.PartitionKey) == 1; isWholeKey {
 		return nil
 	}
 

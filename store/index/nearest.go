@@ -265,7 +265,8 @@ func (n *nearestSearch) rankRows(c *row.Command, rowsMax int) (whole bool, err e
 			if u == nil {
 				break
 			}
-			if rows++; rowsMax > 0 && rows > rowsMax {
+			rows++
+			if rowsMax > 0 && rows > rowsMax {
 				return false, nil
 			}
 			n.considerRow(p, u.Row)
@@ -279,7 +280,9 @@ func (n *nearestSearch) considerRow(p row.Partition, r *row.Row) {
 	if !ok || likeness <= n.floor() {
 		return
 	}
-	n.order = append(append(append(n.order[:0], p.Key().Bytes...), 0), r.Clustering.Order...)
+	n.order = append(n.order[:0], p.Key().Bytes...)
+	n.order = append(n.order, 0)
+	n.order = append(n.order, r.Clustering.Order...)
 	if n.seen[string(n.order)] {
 		return
 	}

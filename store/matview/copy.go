@@ -148,7 +148,8 @@ func (f *Feed) neededCells(r, written *row.Row, bytesMax int) (_ *row.Row, parti
 			if !f.command.Filter.Regulars[c.Column] {
 				continue
 			}
-			if size += row.CellBytes + len(c.Path) + len(c.Value); size > bytesMax && !partial {
+			size += row.CellBytes + len(c.Path) + len(c.Value)
+			if size > bytesMax && !partial {
 				kept = slices.DeleteFunc(kept, unneeded)
 				partial = true
 			}

@@ -579,7 +579,11 @@ func (f *Feed) updateAddedKey(v *schema.Table, c *change) (complete bool) {
 	if now != nil {
 		at = now.Value
 	}
-	if complete = !c.partial || now == nil || (was != nil && was.Equal(now)); complete {
+	complete = !c.partial || now == nil
+	if !complete && was != nil {
+		complete = was.Equal(now) // the key cell has not changed
+	}
+	if complete {
 		f.writeUnderKey(v, now, c.now, c.deletion)
 	}
 	for _, old := range []*row.Cell{was, f.keyCell(v, c.written)} {

@@ -240,9 +240,13 @@ func (p *partition) checkOrder(u *row.Unfiltered) error {
 	order := u.Order()
 	// A marker may have the same position as the previous one, because a range tombstone is closed at the end of a
 	// slice and reopened at the start of an adjacent one.
-	if d := bytes.Compare(order, p.last); p.rows > 0 &&
-		(p.flat || (d == 0 && u.Row != nil) || (d != 0 && (d < 0) != p.reversed)) {
-		return errors.New("rows out of order")
+	if p.rows > 0 {
+		d := bytes.Compare(order, p.last)
+		repeatsPosition := d == 0 && u.Row != nil
+		goesBack := d != 0 && (d < 0) != p.reversed
+		if p.flat || repeatsPosition || goesBack {
+			return errors.New("rows out of order")
+		}
 	}
 	p.last = append(p.last[:0], order...)
 	p.rows++

@@ -558,8 +558,13 @@ func (re *Response) emitRow(r *row.Row, hashFrom int) {
 		re.Rows++
 	}
 
-	n := re.c.Limits.PerPartition
-	if alone || (!(live && re.full()) && !(n > 0 && re.rows >= n) && !re.overLimit()) {
+	if alone {
+		return
+	}
+	perPartition := re.c.Limits.PerPartition
+	isFull := live && re.full()
+	atPartitionLimit := perPartition > 0 && re.rows >= perPartition
+	if !isFull && !atPartitionLimit && !re.overLimit() {
 		return
 	}
 

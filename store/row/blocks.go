@@ -44,7 +44,9 @@ func (h *Hasher) addToBlock(u *Unfiltered, start *token.Murmur3Stream, rest []by
 		return
 	}
 	size := int(start.Len()) + len(rest)
-	if (!w.in && h.Bytes+h.buffered() < largeBlocks*int64(h.BlockBytes)) || (w.in && !h.isBlockEnd(u.Row, size)) {
+	beforeFirstBlock := !w.in && h.Bytes+h.buffered() < largeBlocks*int64(h.BlockBytes)
+	withinBlock := w.in && !h.isBlockEnd(u.Row, size)
+	if beforeFirstBlock || withinBlock {
 		return
 	}
 	if !w.in {

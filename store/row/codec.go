@@ -356,8 +356,10 @@ func (e *Encoding) readOrdered(c *field.Reader, size int, bound, after bool, s *
 }
 
 func (e *Encoding) readRow(c *field.Reader, flags byte, s *Scratch) {
-	if flags&^byte(rowFlags) != 0 || flags&(flagLiveness|flagLivenessTTL) == flagLivenessTTL ||
-		(flags&flagStatic != 0 && flags&(flagLiveness|flagDeletion) != 0) {
+	unknownFlags := flags&^byte(rowFlags) != 0
+	ttlWithoutLiveness := flags&(flagLiveness|flagLivenessTTL) == flagLivenessTTL
+	invalidForStatic := flags&flagStatic != 0 && flags&(flagLiveness|flagDeletion) != 0
+	if unknownFlags || ttlWithoutLiveness || invalidForStatic {
 		c.Failf("invalid row flags %#x", flags)
 		return
 	}
@@ -393,7 +395,9 @@ func (e *Encoding) readRow(c *field.Reader, flags byte, s *Scratch) {
 	}
 
 	n := c.Uvint()
-	if size := s.PieceBytes; size > 0 && n > 1 && c.OK() && (n > uint64(PieceCells(size)) || c.Len() > 2*size) {
+	size := s.PieceBytes
+	maySplit := size > 0 && n > 1 && c.OK()
+	if maySplit && (n > uint64(PieceCells(size)) || c.Len() > 2*size) {
 		first := cellPosition{in: *c, left: n, last: last}
 		r.setPieces(&encodedPieces{e: *e, first: first, row: Row{Static: r.Static}, meter: s.Meter, pieceBytes: size})
 		c.Skip(c.Len())
@@ -562,9 +566,11 @@ func (e *Encoding) readCell(c *field.Reader, static bool, out *Cell, last *previ
 	id := c.Uvint()
 	col := e.column(c, id, static)
 	timed := flags&(cellTombstone|cellExpiring) != 0
-	if flags&(cellTombstone|cellExpiring) == cellTombstone|cellExpiring || (!timed && flags&cellSameTTL != 0) ||
-		(flags&cellTombstone != 0 && flags&cellNoValue == 0) ||
-		(flags&cellOrder != 0 && (e.Form == Raw || flags&cellPath == 0)) {
+	expiringTombstone := flags&(cellTombstone|cellExpiring) == cellTombstone|cellExpiring
+	strayTTL := !timed && flags&cellSameTTL != 0
+	tombstoneWithValue := flags&cellTombstone != 0 && flags&cellNoValue == 0
+	strayOrder := flags&cellOrder != 0 && (e.Form == Raw || flags&cellPath == 0)
+	if expiringTombstone || strayTTL || tombstoneWithValue || strayOrder {
 		c.Failf("invalid cell flags %#x", flags)
 		return false
 	}

@@ -208,7 +208,8 @@ func (sa *sample) add(c *Cell, arrival, size int) (grown int) {
 	grown -= len(s.path)
 	s.Cell = *c
 	s.arrival = arrival
-	s.path = append(append(s.path[:0], c.Path...), c.PathOrder...)
+	s.path = append(s.path[:0], c.Path...)
+	s.path = append(s.path, c.PathOrder...)
 	s.Path, s.PathOrder = orEmpty(s.path[:len(c.Path)]), orEmpty(s.path[len(c.Path):])
 	sa.oldest = pushHeap(sa.oldest, at, sa.isOlder)
 	return grown + len(s.path)

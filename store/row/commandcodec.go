@@ -71,7 +71,8 @@ func AppendCommand(dst []byte, c *Command) []byte {
 	set(commandMatching, len(c.Predicates) > 0)
 	set(commandNearest, c.Nearest != nil)
 
-	dst = append(append(dst, flags), c.Table.ID[:]...)
+	dst = append(dst, flags)
+	dst = append(dst, c.Table.ID[:]...)
 	dst = types.AppendVInt(dst, c.Now)
 
 	if c.Keys != nil {

@@ -28,7 +28,8 @@ func (c *Command) hasCostlyPredicates() bool {
 	operands := 0
 	for i := range c.Predicates {
 		for _, v := range c.Predicates[i].Values {
-			if operands += Work(len(v)); operands > inlineOperandsMax {
+			operands += Work(len(v))
+			if operands > inlineOperandsMax {
 				return true
 			}
 		}

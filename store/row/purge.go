@@ -130,8 +130,10 @@ func (purger *Purger) purged(d Deletion) Deletion {
 
 // mayChange reports whether r has anything that purging could change.
 func (purger *Purger) mayChange(r *Row) bool {
-	if r.Pieces != nil || !r.Deletion.IsLive() || len(r.Complex) > 0 ||
-		(!r.Liveness.IsEmpty() && !r.Liveness.IsLive(purger.Now)) {
+	if r.Pieces != nil || !r.Deletion.IsLive() || len(r.Complex) > 0 {
+		return true
+	}
+	if hasExpired := !r.Liveness.IsEmpty() && !r.Liveness.IsLive(purger.Now); hasExpired {
 		return true
 	}
 	for i := range r.Cells {

@@ -214,7 +214,8 @@ func (rd *RepairDiff) diffVersions(merged *Row) {
 		rd.err = cmp.Or(rd.err, err)
 		return
 	}
-	if merged.Pieces != nil || (rd.Sink != nil && rd.SplitBytes > 0 && merged.Size() > rd.SplitBytes) {
+	maySplit := rd.Sink != nil && rd.SplitBytes > 0
+	if merged.Pieces != nil || (maySplit && merged.Size() > rd.SplitBytes) {
 		rd.err = cmp.Or(rd.err, rd.diffPieces(merged))
 		return
 	}
@@ -385,7 +386,9 @@ func (rd *RepairDiff) close(s *sourceDiff, reversed bool, at *Marker) {
 	if reversed {
 		from, to = to, from
 	}
-	if (from.Size == 0 && from.AfterPrefix) || (to.Size == 0 && !to.AfterPrefix) {
+	startsAfterAllRows := from.Size == 0 && from.AfterPrefix
+	endsBeforeAllRows := to.Size == 0 && !to.AfterPrefix
+	if startsAfterAllRows || endsBeforeAllRows {
 		return // the range is empty
 	}
 	// A range between two pages of a response is also empty, because the pages close and open a range tombstone at the

@@ -151,7 +151,9 @@ func IsEmptyUpdate(b []byte) bool {
 // AppendUpdateAs appends a copy of an update that belongs to the table with the given ID instead. That table must have
 // the same column IDs. PeekUpdate must have accepted the update.
 func AppendUpdateAs(dst []byte, id schema.TableID, update []byte) []byte {
-	return append(append(append(dst, update[:2]...), id[:]...), update[2+len(id):]...)
+	dst = append(dst, update[:2]...)
+	dst = append(dst, id[:]...)
+	return append(dst, update[2+len(id):]...)
 }
 
 func readHeader(c *field.Reader) (id schema.TableID, key []byte, flags byte) {

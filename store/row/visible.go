@@ -162,7 +162,8 @@ func (v *VisibleRows) begin(p Partition) (bool, error) {
 
 	// A resumed partition has returned rows on an earlier page. If none remain, its static row must not appear as an
 	// extra row with null columns.
-	if v.hasStatic && v.staticCounts && !v.c.Continues(p.Key()) && (len(v.c.Predicates) == 0 || v.test.row(nil)) {
+	staticIsRow := v.hasStatic && v.staticCounts && !v.c.Continues(p.Key())
+	if staticIsRow && (len(v.c.Predicates) == 0 || v.test.row(nil)) {
 		v.scan.Rows++
 		v.scan.Matched++
 		v.rows++

@@ -458,7 +458,8 @@ func (c *Catalog) linkFiles(t Table, dirs []string) (sets []string, err error) {
 				continue
 			}
 
-			if linked++; linked == 1 {
+			linked++
+			if linked == 1 {
 				if err := fsys.MkdirAll(dirs[i]); err != nil {
 					return nil, err
 				}

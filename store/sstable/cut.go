@@ -97,7 +97,8 @@ func tokenAfter(tables []*Table, p token.Partitioner, ranges []token.Range, byte
 	for i, r := range ranges {
 		size := EstimateBytes(tables, r)
 		if size <= bytes+slack {
-			if bytes -= size; bytes <= 0 && i < len(ranges)-1 {
+			bytes -= size
+			if bytes <= 0 && i < len(ranges)-1 {
 				return r.Right
 			}
 			continue

@@ -19,6 +19,10 @@ var errOverflowedExpiry = fmt.Errorf("%w: it is negative, as after a TTL that en
 const (
 	deletionSizeMax = 12
 	liveOA          = 0x80 // in oa, a single byte that means "not deleted"
+
+	// In nb, this pair of local deletion time and timestamp means "not deleted".
+	liveLocalTimeNB = math.MaxInt32
+	liveTimestampNB = 1 << 63 // the bits of math.MinInt64
 )
 
 // appendDeletion encodes a deletion as it appears in a partition header or a promoted index. Version nb writes the
@@ -27,7 +31,7 @@ const (
 func (l layout) appendDeletion(dst []byte, d row.Deletion) []byte {
 	if !l.longDeletionTime {
 		if d.IsLive() {
-			return appendU64(appendU32(dst, math.MaxInt32), 1<<63)
+			return appendU64(appendU32(dst, liveLocalTimeNB), liveTimestampNB)
 		}
 		return appendU64(appendU32(dst, uint32(d.LocalTime)), uint64(d.Timestamp))
 	}
@@ -75,6 +79,7 @@ func normalizeDeletion(d row.Deletion) row.Deletion {
 	return d
 }
 
+// checkLocal rejects a negative local deletion time.
 func checkLocal(d row.Deletion) error {
 	if d.LocalTime < 0 {
 		return errDeletion

@@ -35,7 +35,10 @@ func (id ID) valid() bool {
 	}
 	for i := range len(id) {
 		c := id[i]
-		if i != 4 && i != 9 && (c < '0' || c > '9') && (c < 'a' || c > 'z') {
+		isSeparator := i == 4 || i == 9
+		isDigit := '0' <= c && c <= '9'
+		isLetter := 'a' <= c && c <= 'z'
+		if !isSeparator && !isDigit && !isLetter {
 			return false
 		}
 	}

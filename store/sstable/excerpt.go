@@ -235,7 +235,8 @@ func (e *Excerpt) initWhole() (err error) {
 
 // begin encodes the stream header and assigns each section its stream offset.
 func (e *Excerpt) begin(kind byte, body []byte) {
-	e.head = append(append([]byte(excerptMagic), excerptVersion, kind), appendU32(nil, uint32(len(body)))...)
+	e.head = append([]byte(excerptMagic), excerptVersion, kind)
+	e.head = appendU32(e.head, uint32(len(body)))
 	e.head = append(e.head, body...)
 	e.head = appendU32(e.head, crc32.Checksum(e.head, castagnoli))
 	e.size = int64(len(e.head))

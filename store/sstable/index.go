@@ -34,7 +34,8 @@ func (b *indexBlocks) start(header int64) {
 // index (Cassandra's IndexInfo).
 func appendPrefix(dst []byte, u *row.Unfiltered) []byte {
 	if u.Row != nil {
-		return append(append(dst, kindRow), u.Row.Clustering.Values...)
+		dst = append(dst, kindRow)
+		return append(dst, u.Row.Clustering.Values...)
 	}
 	m := u.Marker
 	dst = appendU16(append(dst, markerKind(m)), uint16(m.Size))

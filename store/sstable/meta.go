@@ -215,7 +215,8 @@ func appendOptionalID(dst []byte, id [16]byte) []byte {
 	if id == ([16]byte{}) {
 		return append(dst, 0)
 	}
-	return append(append(dst, 1), id[:]...)
+	dst = append(dst, 1)
+	return append(dst, id[:]...)
 }
 
 func (d *decoder) optionalID() (id [16]byte) {

@@ -186,11 +186,13 @@ func appendEntryStarts(dst []int32, b []byte) []int32 {
 		if at+2 > len(b) {
 			return nil
 		}
-		if at += 2 + int(binary.BigEndian.Uint16(b[at:])); at >= len(b) {
+		at += 2 + int(binary.BigEndian.Uint16(b[at:]))
+		if at >= len(b) {
 			return nil
 		}
 		// Skip the partition's offset in Data, a vint whose first byte gives its length.
-		if at += 1 + bits.LeadingZeros8(^b[at]); at >= len(b) {
+		at += 1 + bits.LeadingZeros8(^b[at])
+		if at >= len(b) {
 			return nil
 		}
 		if b[at] == 0 { // no promoted index

@@ -297,7 +297,8 @@ func (p *partition) peekHead(d *rowDecoder, h *head, bytesMax int) error {
 		if err != nil {
 			return p.corrupt(err)
 		}
-		if complete && (h.total <= len(b) || (h.total > bytesMax && h.flags&flagMarker == 0)) {
+		isLargeRow := h.total > bytesMax && h.flags&flagMarker == 0
+		if complete && (h.total <= len(b) || isLargeRow) {
 			return nil
 		}
 
@@ -379,8 +380,8 @@ func (p *partition) release() {
 
 // dropLarge drops the buffers for large rows if they exceed keepBytes. It invalidates the current row.
 func (p *partition) dropLarge(keepBytes int) {
-	if (p.w.metered == 0 && p.largeRow == nil && p.largeStatic == nil) ||
-		p.w.metered+p.largeRow.sizeBytes()+p.largeStatic.sizeBytes() <= keepBytes {
+	hasNone := p.w.metered == 0 && p.largeRow == nil && p.largeStatic == nil
+	if hasNone || p.w.metered+p.largeRow.sizeBytes()+p.largeStatic.sizeBytes() <= keepBytes {
 		return
 	}
 	p.w.dropJoined()

@@ -169,7 +169,8 @@ func (pi *promotedIndex) prefix(c *byteCursor, p *partition) ([]byte, error) {
 			size = int(n[0])<<8 | int(n[1])
 		}
 	}
-	if c.bad || (!bound && kind != kindRow) || size > len(ts) {
+	isKnownKind := bound || kind == kindRow
+	if c.bad || !isKnownKind || size > len(ts) {
 		return nil, errPromoted
 	}
 	vs := row.ReadValues(ts, size, c.b[c.at:])

@@ -307,7 +307,9 @@ func (r *rowDecoder) markerBody(c *byteCursor, h *head) (err error) {
 			return err
 		}
 	}
-	if (m.Before.IsLive() && !starts) || (m.After.IsLive() && !ends) {
+	closesNothing := !starts && m.Before.IsLive()
+	opensNothing := !ends && m.After.IsLive()
+	if closesNothing || opensNothing {
 		return errDeletion
 	}
 	return nil

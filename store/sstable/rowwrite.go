@@ -128,7 +128,8 @@ func appendRowHead(dst []byte, r *row.Row, flags byte) []byte {
 	if r.Static {
 		return append(dst, flags, extStatic)
 	}
-	return append(append(dst, flags), r.Clustering.Values...)
+	dst = append(dst, flags)
+	return append(dst, r.Clustering.Values...)
 }
 
 // appendRowStart appends the part of a row's body that precedes its columns.

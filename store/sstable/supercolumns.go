@@ -44,8 +44,8 @@ func (t *Table) checkSuperTarget(to *schema.Table) error {
 		super.Reversed == to.Clustering[0].Reversed && typesCompatible(elems[0], to.Clustering[1].Type) {
 		// Any value but a counter can be kept as a blob.
 		has := to.Regulars[0].Type
-		if !has.IsMultiCell() &&
-			(typesCompatible(value, has) || (has.Kind == types.Blob && value.Kind != types.Counter)) {
+		fitsAsBlob := has.Kind == types.Blob && value.Kind != types.Counter
+		if !has.IsMultiCell() && (typesCompatible(value, has) || fitsAsBlob) {
 			return nil
 		}
 	}

@@ -423,7 +423,10 @@ func readCopies(fs vfs.FS, dirs []string, name string) (log *txnLog, text []byte
 			return nil, nil, nil, err
 		}
 		copies = append(copies, dir)
-		if log == nil || (l.committed && !log.committed) || (l.committed == log.committed && len(b) > len(text)) {
+		switch {
+		case log == nil, l.committed && !log.committed:
+			log, text = l, b
+		case l.committed == log.committed && len(b) > len(text): // this copy has more records
 			log, text = l, b
 		}
 	}

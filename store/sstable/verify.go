@@ -310,7 +310,8 @@ func (t *Table) checkPartitions(drain func(p *partition) error) error {
 		}
 		if at == sampleAt && bytes.Equal(e.key, sample) {
 			var err error
-			if sampled++; sampled < t.summary.count {
+			sampled++
+			if sampled < t.summary.count {
 				if sample, sampleAt, err = samples.read(sampled); err != nil {
 					return err
 				}
@@ -364,7 +365,9 @@ func (p *partition) drain(visit func(order []byte)) error {
 		}
 
 		order := p.head.clustering.Order
-		if c := bytes.Compare(order, last); !first && (c < 0 || (c == 0 && !p.t.layout.cassandra3)) {
+		c := bytes.Compare(order, last)
+		inOrder := c > 0 || (c == 0 && p.t.layout.cassandra3)
+		if !first && !inOrder {
 			return p.corrupt(errors.New("rows out of order"))
 		}
 		last = append(last[:0], order...)

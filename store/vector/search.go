@@ -191,10 +191,11 @@ func (s *Search) Next(floor float32) (_ Candidate, ok bool, err error) {
 			s.pending = s.pending[:0]
 		}
 		hasList := len(s.lists) > 0 && s.lists[0].bound > floor
+		mayScan := hasList && len(s.pending) < pendingMax
 		switch {
 		case len(s.pending) == 0 && !hasList:
 			return Candidate{}, false, nil
-		case len(s.pending) == 0 || (hasList && len(s.pending) < pendingMax && s.lists[0].bound > s.pending[0].Score):
+		case len(s.pending) == 0 || (mayScan && s.lists[0].bound > s.pending[0].Score):
 			err = s.scan(s.lists.Pop(), floor)
 		case s.Accept != nil && !s.Accept(s.pending[0].tag):
 			s.pending.Pop()

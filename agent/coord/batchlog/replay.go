@@ -260,7 +260,8 @@ func (r *batchReader) Partitions(ps row.Partitions) error {
 			return err
 		}
 		r.found = append(r.found, b)
-		if size += b.size(); size >= replayBytesMax || len(r.found) >= r.countMax {
+		size += b.size()
+		if size >= replayBytesMax || len(r.found) >= r.countMax {
 			r.next = row.Bound{Key: row.Key{Prefix: p.Key().Prefix, Bytes: b.id[:]}, HasKey: true}
 			return nil
 		}

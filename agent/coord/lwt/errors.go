@@ -9,7 +9,7 @@ import (
 
 // shortfall returns the response counts for an error. Drivers expect received to be less than required.
 func (r *paxosRun) shortfall() (received, required int) {
-	required = r.participants.need[0]
+	required = r.participants.need[firstSet]
 	return min(r.received[0], required-1), required
 }
 

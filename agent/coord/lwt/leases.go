@@ -36,7 +36,9 @@ const (
 
 // AppendTo implements wire.Message.
 func (r *LeaseRequest) AppendTo(dst []byte) []byte {
-	return append(append(append(dst, byte(r.Action)), r.Table[:]...), r.Key...)
+	dst = append(dst, byte(r.Action))
+	dst = append(dst, r.Table[:]...)
+	return append(dst, r.Key...)
 }
 
 // Decode implements wire.Message.

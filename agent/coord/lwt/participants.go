@@ -24,6 +24,12 @@ type participants struct {
 	onlyOne bool            // there is a single replica, which decides alone
 }
 
+// Indexes into participants.sets and votes.
+const (
+	firstSet  = 0 // the current replicas
+	secondSet = 1 // the other replica set during a movement; otherwise empty
+)
+
 // votes holds one replica count for each set in participants.sets.
 type votes [2]int
 
@@ -46,7 +52,7 @@ func (p *participants) votesOf(node *ring.Node) (v votes) {
 // grantor returns the replica that grants the partition's lease (see VerbLease), or nil. It is the first live one that
 // is not in skip, so all coordinators that see the same nodes respond choose the same one.
 func (p *participants) grantor(skip []helenus.HostID) *ring.Node {
-	for _, n := range p.sets[0] {
+	for _, n := range p.sets[firstSet] {
 		if slices.Contains(p.nodes, n) && !slices.Contains(skip, n.HostID) {
 			return n
 		}
@@ -68,7 +74,7 @@ func (pr *Proposer) findParticipants(
 	tok := pr.opts.Partitioner.Token(key.Bytes)
 	e.sets = [2][]*ring.Node{p.Replicas(tok), p.SecondWriteSet(tok)}
 	for i, of := range [...]*ring.Placement{p, p.OtherRing()} {
-		if i > 0 && !slices.ContainsFunc(e.sets[i], takesPart) {
+		if i == secondSet && !slices.ContainsFunc(e.sets[i], takesPart) {
 			// The second set has no participants. Either nothing is moving, or the movement adds or removes this whole
 			// datacenter.
 			break
@@ -83,9 +89,12 @@ func (pr *Proposer) findParticipants(
 		}
 
 		for _, n := range e.sets[i] {
+			if !pr.cluster.Alive(n) || !takesPart(n) {
+				continue
+			}
 			// A node that is in both sets is listed once, because its one response counts in both. Asking it twice
 			// could count its vote twice.
-			if pr.cluster.Alive(n) && takesPart(n) && (i == 0 || e.votesOf(n)[0] == 0) {
+			if i == firstSet || e.votesOf(n)[firstSet] == 0 {
 				e.nodes = append(e.nodes, n)
 			}
 		}
@@ -94,7 +103,7 @@ func (pr *Proposer) findParticipants(
 	pr.cluster.SortByProximity(e.nodes)
 	// A sole replica applies a proposal as soon as it accepts it. During a movement the other set must vote too, so
 	// that would put an update into the table that may never be decided.
-	e.onlyOne = p.Strategy.Factor() == 1 && len(e.sets[0]) == 1 && e.sets[1] == nil
+	e.onlyOne = p.Strategy.Factor() == 1 && len(e.sets[firstSet]) == 1 && e.sets[secondSet] == nil
 	return e, nil
 }
 

@@ -68,7 +68,7 @@ func (pr *Proposer) newPaxosRun(q Request) *paxosRun {
 func (r *paxosRun) findParticipants() (err error) {
 	r.participants, err = r.c.findParticipants(r.state, r.command.Table.Keyspace, r.command.Keys[0], r.serial)
 	if r.needsAll {
-		r.participants.need = votes{len(r.participants.sets[0]), len(r.participants.sets[1])}
+		r.participants.need = votes{len(r.participants.sets[firstSet]), len(r.participants.sets[secondSet])}
 	}
 	return err
 }

@@ -224,7 +224,7 @@ func (r *majorityRead) askMore(n int) {
 // nil if that becomes impossible or takes too long. stale is true if the replicas have changed.
 func (r *majorityRead) agreement() (same []*paxos.PrepareResponse, stale bool) {
 	need := r.r.participants.need
-	r.askMore(need[0])
+	r.askMore(need[firstSet])
 	for {
 		if same = sameBallot(r.answers, need); same != nil {
 			r.latencies.Record(time.Since(r.began))
@@ -237,7 +237,8 @@ func (r *majorityRead) agreement() (same []*paxos.PrepareResponse, stale bool) {
 		}
 		// Stop if nobody is left to respond, or if a majority has responded without agreeing and the rest are slow.
 		// A full Paxos round is faster than waiting for slow replicas.
-		if r.poll.open == (votes{}) || (r.late && r.r.hasMajority()) {
+		allResponded := r.poll.open == (votes{})
+		if allResponded || (r.late && r.r.hasMajority()) {
 			return nil, false
 		}
 
@@ -247,8 +248,9 @@ func (r *majorityRead) agreement() (same []*paxos.PrepareResponse, stale bool) {
 		case v == nil && !time.Now().Before(r.poll.end):
 			return nil, false
 		case v == nil:
-			r.askMoreAt, r.late = r.r.end, true
-			r.askMore(1 + need[1]) // during a movement, a slow replica may be needed in both sets
+			r.askMoreAt = r.r.end
+			r.late = true
+			r.askMore(1 + need[secondSet]) // during a movement, a slow replica may be needed in both sets
 		case v.err != nil:
 			if r.r.noteFailure(v) {
 				return nil, true

@@ -201,12 +201,13 @@ func answerHello(me, h *hello, encrypted bool) welcome {
 	version := min(me.max, h.max)
 	var none ClusterID
 	outside := me.cluster == none || h.cluster == none
+	bothHaveKeys := h.key != KeyID{} && me.key != KeyID{}
 	switch {
 	case h.min > h.max || version < max(me.min, h.min):
 		return versionRefusal(me, fmt.Sprintf(
 			"no common version: this node speaks %d to %d, the peer %d to %d; upgrade the older one",
 			me.min, me.max, h.min, h.max))
-	case h.key != me.key && (!encrypted || (h.key != KeyID{} && me.key != KeyID{})):
+	case h.key != me.key && (!encrypted || bothHaveKeys):
 		// Over TLS, the connection would have been accepted if only one side had a key. That allows a rolling restart
 		// to replace gossip_key_file with a managed key.
 		return refusal(statusKey, "the nodes have different gossip keys: give all nodes the same gossip_key_file")

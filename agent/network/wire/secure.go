@@ -37,8 +37,10 @@ func (w *Wire) readFirstByte(nc net.Conn) (net.Conn, byte, error) {
 		first = [1]byte{}
 		_, err = io.ReadFull(secured, first[:])
 	}
-	var broken net.Error
-	if (err != nil && !errors.Is(err, io.EOF) && !errors.As(err, &broken)) || alerted(err) {
+	// A connection that was merely closed or has broken is not a refusal.
+	var netErr net.Error
+	isTLSFailure := err != nil && !errors.Is(err, io.EOF) && !errors.As(err, &netErr)
+	if isTLSFailure || alerted(err) {
 		err = fmt.Errorf("%w: %w", errRefused, err)
 		// Drain what the peer has sent. Otherwise closing would reset the connection before the peer reads the TLS
 		// alert.

@@ -124,7 +124,9 @@ func (d *Definition) Result(before, after *meta.State, change meta.Change, now t
 func cdcWarnings(before, after *schema.Schema, event *SchemaChange) []string {
 	old := before.Find(event.Keyspace, event.Name)
 	t := after.Find(event.Keyspace, event.Name)
-	if t == nil || !t.Options.CDC || (old != nil && old.Options.CDC) {
+	wasOn := old != nil && old.Options.CDC
+	isOn := t != nil && t.Options.CDC
+	if wasOn || !isOn {
 		return nil
 	}
 	return []string{"The option cdc is stored, but has no effect. To capture the changes of " + t.QualifiedName() +

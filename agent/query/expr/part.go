@@ -335,9 +335,12 @@ func (e *cellInfoExpr) Eval(x *Env, r *Row) (Value, error) {
 	}
 
 	if e.part != nil {
-		if v, err := e.part.Eval(x, r); err != nil || v.Bytes == nil ||
-			(e.slice && binary.BigEndian.Uint32(v.Bytes) == 0) {
+		v, err := e.part.Eval(x, r)
+		if err != nil || v.Bytes == nil {
 			return Value{}, err
+		}
+		if isEmptySlice := e.slice && binary.BigEndian.Uint32(v.Bytes) == 0; isEmptySlice {
+			return Value{}, nil
 		}
 	}
 

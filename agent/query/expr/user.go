@@ -151,7 +151,8 @@ func (f *Function) run(x *Env, result, state *java.Value, args [][]byte) error {
 	if !x.UserFunctions {
 		return helenus.Invalid(FunctionsDisabled)
 	}
-	if !f.callable(args) || (state != nil && state.IsNull() && !f.used.Function.CalledOnNullInput) {
+	refusesState := state != nil && state.IsNull() && !f.used.Function.CalledOnNullInput
+	if !f.callable(args) || refusesState {
 		*result = java.Value{}
 		return nil
 	}

@@ -102,9 +102,10 @@ func (g *growthSampler) distinctRowsLocked() float64 {
 			zeros++
 		}
 	}
-	estimate := 0.7213 / (1 + 1.079/m) * m * m / sum
-	if estimate <= 2.5*m && zeros > 0 {
-		return m * math.Log(m/zeros)
+	const alpha = 0.7213 / (1 + 1.079/m) // corrects the bias for m >= 128
+	estimate := alpha * m * m / sum
+	if isSmall := estimate <= 2.5*m; isSmall && zeros > 0 {
+		return m * math.Log(m/zeros) // linear counting is more accurate for few rows
 	}
 	return estimate
 }

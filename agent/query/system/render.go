@@ -159,7 +159,8 @@ func keyOf(t *schema.Table, rec Record) ([]byte, error) {
 			return v, nil
 		}
 		key = binary.BigEndian.AppendUint16(key, uint16(len(v)))
-		key = append(append(key, v...), 0)
+		key = append(key, v...)
+		key = append(key, 0) // end of component
 	}
 	return key, nil
 }

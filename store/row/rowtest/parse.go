@@ -80,8 +80,9 @@ func splitOutside(s string, separator byte) []string {
 	depth := 0
 	from := 0
 	for i := 0; i <= len(s); i++ {
+		atTopLevel := !quoted && depth == 0
 		switch {
-		case i == len(s) || (s[i] == separator && !quoted && depth == 0):
+		case i == len(s) || (s[i] == separator && atTopLevel):
 			if i > from {
 				parts = append(parts, s[from:i])
 			}
@@ -144,7 +145,8 @@ func (p *textParser) partition() error {
 		key = nil
 		for _, v := range values {
 			key = binary.BigEndian.AppendUint16(key, uint16(len(v)))
-			key = append(append(key, v...), 0)
+			key = append(key, v...)
+			key = append(key, 0) // end of component
 		}
 	}
 

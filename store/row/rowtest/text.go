@@ -245,7 +245,7 @@ func printValue(dst []byte, t *types.Type, v []byte) []byte {
 	switch {
 	case t.Kind == types.Text || t.Kind == types.ASCII:
 		s := string(v)
-		if !strings.ContainsFunc(s, needsQuotes) && s != "null" && (len(s) < 2 || s[:2] != "0x") {
+		if !strings.ContainsFunc(s, needsQuotes) && s != "null" && !strings.HasPrefix(s, "0x") {
 			return append(dst, s...)
 		}
 		return strconv.AppendQuote(dst, s)
