@@ -41,19 +41,19 @@ type PendingWrite struct {
 	Owner    WriteOwner
 	Err      error
 
-	store   *Store
-	began   time.Duration // from Store.now
-	skipped error         // set if an update was left out; see SkipDropped
-	durable bool          // Plain is not set, or a table has alwaysDurable
-	shard   int           // the memtable shard of the first update; set only if the store has workers
-	targets []writeTarget
-	ids     []commitlog.TableID
+	store      *Store
+	began      time.Duration // from Store.now
+	skippedErr error         // set if an update was left out; see SkipDropped
+	durable    bool          // Plain is not set, or a table has alwaysDurable
+	shard      int           // the memtable shard of the first update; set only if the store has workers
+	targets    []writeTarget
+	ids        []commitlog.TableID
 }
 
 // writeTarget is one update of a mutation (a mutation has one update per partition and table), together with the table
 // and the memtable that the update goes to.
 type writeTarget struct {
-	t        *table
+	table    *table
 	memtable *tableMemtable
 	update   []byte
 	key      []byte // the partition key
@@ -73,7 +73,7 @@ func (s *Store) Apply(w *PendingWrite) {
 	w.durable = !w.Plain
 	w.Err = nil
 	w.targets, w.ids = w.targets[:0], w.ids[:0]
-	w.skipped = nil
+	w.skippedErr = nil
 	if err := w.findTargets(); err != nil {
 		w.notifyOwner(err)
 		return
@@ -163,17 +163,17 @@ func (w *PendingWrite) appendToLog() error {
 
 	for i := range w.targets {
 		x := &w.targets[i]
-		x.memtable = x.t.pinMemtable()
+		x.memtable = x.table.pinMemtable()
 		if x.memtable == nil {
-			w.skipped = errDropped(x.t.id)
+			w.skippedErr = errDropped(x.table.id)
 		}
 	}
 
 	mutation := w.Mutation
-	if w.skipped != nil {
+	if w.skippedErr != nil {
 		mutation = w.removeDropped()
 		if !w.SkipDropped || len(w.targets) == 0 {
-			return w.skipped
+			return w.skippedErr
 		}
 	}
 
@@ -202,7 +202,7 @@ func (w *PendingWrite) removeDropped() []byte {
 	var updates [][]byte
 	for _, x := range w.targets {
 		updates = append(updates, x.update)
-		w.addID(x.t.id)
+		w.addID(x.table.id)
 	}
 	return row.AppendMutation(nil, updates...)
 }
@@ -259,7 +259,7 @@ func (w *PendingWrite) findTargets() (err error) {
 		}
 		t := s.table(id)
 		if t == nil && w.SkipDropped {
-			w.skipped = errDropped(id)
+			w.skippedErr = errDropped(id)
 			continue
 		}
 		if t == nil {
@@ -268,7 +268,7 @@ func (w *PendingWrite) findTargets() (err error) {
 		if err := t.health.checkWritable(); err != nil && w.Priority != Essential {
 			return err
 		}
-		w.targets = append(w.targets, writeTarget{t: t, update: update, key: key})
+		w.targets = append(w.targets, writeTarget{table: t, update: update, key: key})
 		w.durable = w.durable || t.alwaysDurable
 		w.addID(id)
 	}
@@ -276,9 +276,9 @@ func (w *PendingWrite) findTargets() (err error) {
 
 // logError converts a commit log error into the error of a write, and refuses further writes if the log has failed.
 func (h *health) logError(err error) error {
-	var large *commitlog.TooLargeError
-	if errors.As(err, &large) {
-		return helenus.Invalid("Mutation of %d bytes is too large for the maximum size of %d", large.Size, large.Limit)
+	var tooLargeErr *commitlog.TooLargeError
+	if errors.As(err, &tooLargeErr) {
+		return helenus.Invalid("Mutation of %d bytes is too large for the maximum size of %d", tooLargeErr.Size, tooLargeErr.Limit)
 	}
 	if !errors.Is(err, commitlog.ErrClosed) && !errors.Is(err, ErrDeadline) {
 		h.failLog(err)
@@ -299,7 +299,7 @@ func (w *PendingWrite) Synced(err error) {
 // finish ends a write that was appended to the commit log.
 func (w *PendingWrite) finish(err error) {
 	w.unpinMemtables()
-	w.notifyOwner(cmp.Or(err, w.skipped))
+	w.notifyOwner(cmp.Or(err, w.skippedErr))
 }
 
 func (w *PendingWrite) applyToMemtables() (err error) {
@@ -307,13 +307,13 @@ func (w *PendingWrite) applyToMemtables() (err error) {
 	s := w.store
 	for i := range w.targets {
 		x := &w.targets[i]
-		if err := x.t.applyUpdate(x.memtable, x.update, w.began); err != nil {
+		if err := x.table.applyUpdate(x.memtable, x.update, w.began); err != nil {
 			// The record is in the log and will be replayed after a restart. Until then reads miss it, so the write
 			// must not be acknowledged.
-			return fmt.Errorf("store: apply to %s: %w", x.t.def.Load().QualifiedName(), err)
+			return fmt.Errorf("store: apply to %s: %w", x.table.def.Load().QualifiedName(), err)
 		}
 		if o := s.opts.Observer; o != nil {
-			o.Applied(x.t.def.Load(), x.update)
+			o.Applied(x.table.def.Load(), x.update)
 		}
 	}
 	s.stats.Writes.Add(1)

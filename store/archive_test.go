@@ -211,10 +211,10 @@ func TestFlushAfterPanicInIngest(t *testing.T) {
 				t.Fatalf("got %v, want the listener's panic", err)
 			}
 			must(t, in.Discard())
-			if !in.t.filesMutex.TryLock() {
+			if !in.table.filesMutex.TryLock() {
 				t.Errorf("empty=%v: the table's SSTables are still locked", empty)
 			}
-			in.t.filesMutex.Unlock()
+			in.table.filesMutex.Unlock()
 			must(t, put(t, s, def, 2, 2))
 			must(t, s.Flush(t.Context(), def.ID))
 		})

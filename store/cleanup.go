@@ -79,10 +79,10 @@ func (s *Store) Cleanup(
 				return sum, ctx.Err()
 			}
 			continue
-		case step.c == nil: // compactions are paused, or a compaction took the SSTable
+		case step.compaction == nil: // compactions are paused, or a compaction took the SSTable
 			continue
 		}
-		c := step.c
+		c := step.compaction
 		if err = c.run(ctx); errors.Is(err, context.Canceled) && ctx.Err() == nil {
 			continue // cancelled by pauseCompactions
 		}
@@ -141,9 +141,9 @@ func (t *table) endLossOutside(ctx context.Context, ranges []token.Range) error 
 // waits for that compaction, which is using an SSTable that needs cleaning, or the disk space. If done is set, Cleanup
 // has finished. If none of the three is set, Cleanup calls nextCleanupStep again.
 type cleanupStep struct {
-	c, busy *compaction
-	done    bool
-	corrupt []error // one for each SSTable that is too corrupt to rewrite
+	compaction, busy *compaction
+	done             bool
+	corrupt          []error // one for each SSTable that is too corrupt to rewrite
 }
 
 // nextCleanupStep chooses the next step of a cleanup and registers it as a compaction. The step either deletes all
@@ -171,7 +171,7 @@ func (t *table) nextCleanupStep(
 	}
 	defer t.releaseFiles(files)
 	c := &compaction{
-		t:          t,
+		table:      t,
 		def:        t.def.Load(),
 		task:       &compact.Task{Reason: reasonCleanup},
 		keepRanges: ranges,
@@ -236,7 +236,7 @@ func (t *table) nextCleanupStep(
 
 	step.busy = nil
 	if t.registerCompaction(c, claimed) {
-		step.c = c
+		step.compaction = c
 	}
 	return step, nil
 }

@@ -24,7 +24,7 @@ const shardStretchMax = 4
 
 // compaction is a compaction in progress.
 type compaction struct {
-	t           *table
+	table       *table
 	id          [16]byte // a version 1 UUID
 	def         *schema.Table
 	task        *compact.Task
@@ -174,7 +174,7 @@ func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, erro
 	gcBefore = gcBefore.Min(t.gcBefore(def))
 
 	c := &compaction{
-		t:         t,
+		table:     t,
 		def:       def,
 		state:     t.compactionState(v),
 		gcBefore:  gcBefore,
@@ -248,8 +248,8 @@ func (v *version) compactionInfos(gcBefore token.Times, busy map[*sstable.Table]
 	out := make([]compact.Info, 0, len(v.files))
 	for _, f := range v.files {
 		info := compact.InfoOf(f, gcBefore)
-		info.Busy = busy[f] != nil || v.t.health.isSetApart(f)
-		if v.t.def.Load().View != nil { // its cells are purged by their expiry; see row.Purger
+		info.Busy = busy[f] != nil || v.table.health.isSetApart(f)
+		if v.table.def.Load().View != nil { // its cells are purged by their expiry; see row.Purger
 			info.MinTTL = 0
 		}
 		out = append(out, info)
@@ -297,7 +297,7 @@ func (t *table) registerCompaction(c *compaction, claimed uint64) bool {
 
 // unregister undoes registerCompaction and wakes the goroutines that wait for the compaction.
 func (c *compaction) unregister() {
-	t := c.t
+	t := c.table
 	t.store.Compactor.unregister(c)
 	t.mu.Lock()
 	t.running = slices.DeleteFunc(t.running, func(o *compaction) bool { return o == c })
@@ -318,7 +318,7 @@ func outputDefinition(def *schema.Table, inputs []*sstable.Table) *schema.Table 
 // run executes a registered compaction and unregisters it.
 func (c *compaction) run(ctx context.Context) error {
 	defer c.unregister()
-	t, s := c.t, c.t.store
+	t, s := c.table, c.table.store
 	if c.task.Move {
 		return c.files[0].SetLevel(c.task.Level)
 	}
@@ -392,7 +392,7 @@ func (c *compaction) runSteps(ctx context.Context) error {
 			if err := c.checkSpace(inputs, compact.Bytes(inputs)); err != nil {
 				return err
 			}
-			job.TxnID = c.t.newTxnID()
+			job.TxnID = c.table.newTxnID()
 		}
 
 		if splitAt != nil {
@@ -421,7 +421,7 @@ func byLevel(a, b *sstable.Table) int { return cmp.Compare(a.Level(), b.Level())
 
 // runStep runs one job, puts its outputs in the place of its inputs, and releases the inputs.
 func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*sstable.Table, err error) {
-	t, s := c.t, c.t.store
+	t, s := c.table, c.table.store
 	defer c.temporaryBytes.Store(0)
 
 	job.Open = func(written []sstable.Descriptor) (err error) {
@@ -512,7 +512,7 @@ func (t *table) acquireShadowing(inputs []*sstable.Table) (others []*sstable.Tab
 
 // job returns the job of a step that merges the given inputs.
 func (c *compaction) job(def *schema.Table, inputs []*sstable.Table) *compact.Job {
-	t, s := c.t, c.t.store
+	t, s := c.table, c.table.store
 	done := c.progress.done.Load()
 	written := c.written
 	inputBytes := float64(compact.Bytes(inputs))
@@ -675,7 +675,7 @@ func (t *table) compactionState(v *version) compact.State {
 
 // publish puts the outputs in place of the inputs, and reports whether it has called Listener.Ingesting.
 func (c *compaction) publish(old []*sstable.Table, result *compact.Result, fresh []*sstable.Table) (announced bool) {
-	t := c.t
+	t := c.table
 	t.filesMutex.Lock()
 	defer t.filesMutex.Unlock()
 	for _, f := range fresh {
@@ -735,7 +735,7 @@ func (c *compaction) liftsDeletions(old, fresh []*sstable.Table) bool {
 	if len(c.purgeKeys) == 0 && !slices.ContainsFunc(old, mayLift) {
 		return false
 	}
-	v := c.t.acquireVersion()
+	v := c.table.acquireVersion()
 	if v == nil {
 		return false
 	}

@@ -157,7 +157,7 @@ func (c *compaction) reserveSpace() (err error) {
 // checkShare returns an error if a background compaction must not begin because the node is full. The compactions then
 // have only their part of the headroom, and the rest of the free space belongs to the deletes that will end that state.
 func (c *compaction) checkShare() error {
-	if c.kind() != Background || c.task.Move || !c.t.store.admission.isFull() {
+	if c.kind() != Background || c.task.Move || !c.table.store.admission.isFull() {
 		return nil
 	}
 
@@ -194,9 +194,9 @@ func (c *Compactor) cancelLargeMerges() {
 	for _, one := range running {
 		isMerge := one.kind() == Background && !one.task.Reclaims
 		if isMerge && one.mergedBytes > space.best.Headroom.CompactionBytes {
-			one.t.mu.Lock()
+			one.table.mu.Lock()
 			one.cancelLocked()
-			one.t.mu.Unlock()
+			one.table.mu.Unlock()
 		}
 	}
 }
@@ -208,7 +208,7 @@ func (c *compaction) shrinkSteps(rest []*sstable.Table) error {
 	if err != nil {
 		return err
 	}
-	compactor := c.t.store.Compactor
+	compactor := c.table.store.Compactor
 	compactor.mu.Lock()
 	defer compactor.mu.Unlock()
 	c.spaceBytes = min(c.spaceBytes, bytes)
@@ -219,7 +219,7 @@ func (c *compaction) shrinkSteps(rest []*sstable.Table) error {
 // inputs at once. If that takes more than a quarter of the free space, they are smaller, at the cost of first
 // splitting the inputs that span many others. The rest is for flushes and other compactions meanwhile.
 func (c *compaction) stepBytes(inputs []*sstable.Table) (int64, error) {
-	s, all := c.t.store, compact.Bytes(inputs)
+	s, all := c.table.store, compact.Bytes(inputs)
 	shard := cmp.Or(c.options.ShardBytes, s.opts.ShardBytes, diskbudget.ShardMax)
 	if all <= 2*shard {
 		return all, nil
@@ -237,7 +237,7 @@ func (c *compaction) stepBytes(inputs []*sstable.Table) (int64, error) {
 // volume returns the budget of the volume to which the compaction writes, and the space that the steps of other
 // compactions have set aside there.
 func (c *compaction) volume() (v *VolumeSpace, othersBytes int64, _ error) {
-	s := c.t.store
+	s := c.table.store
 	volumes, err := s.measureSpace(s.spaceNeeds())
 	if err != nil {
 		return nil, 0, err
@@ -273,7 +273,7 @@ func (c *compaction) checkSpace(inputs []*sstable.Table, outputBytes int64) erro
 
 // bytesToLeave returns the part of the headroom that a step leaves to the writes that arrive meanwhile.
 func (c *compaction) bytesToLeave(h Headroom) int64 {
-	s := c.t.store
+	s := c.table.store
 	freesSpace := c.task.Reclaims || c.kind() != Background
 	switch {
 	case s.Failure() != nil:
@@ -416,10 +416,10 @@ func (c *Compactor) Stop(chosen func(*CompactionInfo) bool) (n int) {
 	c.mu.Unlock()
 	for _, one := range running {
 		if info := one.info(); chosen(&info) {
-			one.t.mu.Lock()
+			one.table.mu.Lock()
 			one.stopped = true
 			one.cancelLocked()
-			one.t.mu.Unlock()
+			one.table.mu.Unlock()
 			n++
 		}
 	}

@@ -31,8 +31,8 @@ func (in *Incoming) Open() (*Received, error) {
 		if err != nil {
 			return nil, err
 		}
-		if err := in.t.checkFields(files); err != nil {
-			in.t.releaseFiles(files)
+		if err := in.table.checkFields(files); err != nil {
+			in.table.releaseFiles(files)
 			return nil, err
 		}
 		in.received = &Received{in: in, reads: semaphore.NewWeighted(receivedReadsMax), files: files}
@@ -43,14 +43,14 @@ func (in *Incoming) Open() (*Received, error) {
 func (r *Received) close() {
 	_ = r.reads.Acquire(context.Background(), receivedReadsMax) // fails only if the context ends
 	defer r.reads.Release(receivedReadsMax)
-	r.in.t.releaseFiles(r.files)
+	r.in.table.releaseFiles(r.files)
 	r.files = nil
 }
 
 // Read passes the result of a command for one partition to visit. It does nothing if the partition is outside the
 // received ranges, or if the SSTables have been ingested or discarded. It is safe for concurrent use.
 func (r *Received) Read(ctx context.Context, c *row.Command, visit func(row.Partitions) error) (err error) {
-	t := r.in.t
+	t := r.in.table
 	tok := t.store.opts.Partitioner.Token(c.Keys[0].Bytes)
 	if r.in.ranges != nil && !slices.ContainsFunc(r.in.ranges, func(x token.Range) bool { return x.Contains(tok) }) {
 		return nil
@@ -74,7 +74,7 @@ func (r *Received) Read(ctx context.Context, c *row.Command, visit func(row.Part
 // It skips the ranges that the table is missing, where such a write would be refused, and a refetch will replace the
 // rows. It returns a *LossError as long as I/O errors in the received ranges may pass.
 func (r *Received) EachConflict(ctx context.Context, bytesMax int, visit func(mutation []byte) error) error {
-	t := r.in.t
+	t := r.in.table
 
 	// Read no memtable: its memory would stay in use while visit waits for some.
 	if err := t.flush(ctx); err != nil {
@@ -105,7 +105,7 @@ func (r *Received) EachConflict(ctx context.Context, bytesMax int, visit func(mu
 func (r *Received) eachConflictIn(
 	ctx context.Context, own []*sstable.Table, within token.Range, bytesMax int, visit func([]byte) error,
 ) (err error) {
-	t := r.in.t
+	t := r.in.table
 	def := t.def.Load()
 	now := t.store.opts.Now().Unix()
 	start, end := row.RangeBounds(within)

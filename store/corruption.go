@@ -301,10 +301,10 @@ func (s *Store) Scrub(
 		if ctx.Err() != nil {
 			return sum, ctx.Err()
 		}
-		var bad error
-		s.opts.Scheduler.Run(elastic.Compaction, func() { bad = f.Verify(!o.NoValidate) })
+		var verifyErr error
+		s.opts.Scheduler.Run(elastic.Compaction, func() { verifyErr = f.Verify(!o.NoValidate) })
 		sum.Files++
-		if bad != nil || f.Corruption() != nil {
+		if verifyErr != nil || f.Corruption() != nil {
 			if err := t.scrub(ctx, f, &sum, true); err != nil {
 				return sum, fmt.Errorf("store: scrub %s: %w", f.Path(), err)
 			}

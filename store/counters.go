@@ -66,7 +66,7 @@ func (r *keyRead) took() int64 {
 	if !r.timed {
 		return r.timer.took
 	}
-	took := int64(r.t.store.now() - r.began)
+	took := int64(r.table.store.now() - r.began)
 	if r.mode == NonBlocking {
 		r.timer.took = took
 	} else {
@@ -101,14 +101,14 @@ func (s *Store) VisitCounters(visit func(*schema.Table, *Counters)) {
 func countRead(ps row.Partitions) {
 	switch r := ps.(type) {
 	case *keyRead:
-		r.t.counters.Reads.Record(r.took())
-		r.t.counters.Files.Record(int64(r.filesRead))
+		r.table.counters.Reads.Record(r.took())
+		r.table.counters.Files.Record(int64(r.filesRead))
 		r.countWork()
-		for _, k := range r.c.Keys {
-			r.t.store.LoadMeter.noteRequest(r.t, k.Bytes)
+		for _, k := range r.command.Keys {
+			r.table.store.LoadMeter.noteRequest(r.table, k.Bytes)
 		}
 	case *rangeRead:
-		r.t.counters.Ranges.Record(int64(r.t.store.now() - r.began))
+		r.table.counters.Ranges.Record(int64(r.table.store.now() - r.began))
 		r.countWork()
 	case *indexRead:
 		r.countWork()
@@ -120,8 +120,8 @@ func countRead(ps row.Partitions) {
 
 // countWork records the rows that a read has decoded, and the index entries that it has followed.
 func (r *readState) countWork() {
-	r.t.counters.DecodedRows.Add(uint64(r.meter.Spent()))
+	r.table.counters.DecodedRows.Add(uint64(r.meter.Spent()))
 	if r.followed != nil {
-		r.t.noteFollowedEntries(r.followed, r.v.active)
+		r.table.noteFollowedEntries(r.followed, r.version.active)
 	}
 }

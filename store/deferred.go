@@ -11,12 +11,12 @@ import (
 // deferredFile is a partition of an SSTable that is looked up only when its first row is needed. In a time series, the
 // latest row is in the newest SSTable, so a read with a limit never touches the others.
 type deferredFile struct {
-	r     *readState
-	file  *sstable.Table
-	key   row.Key
-	bound []byte
-	done  bool          // the lookup has been made, or is not needed
-	p     row.Partition // nil if the SSTable does not have the partition
+	read      *readState
+	file      *sstable.Table
+	key       row.Key
+	bound     []byte
+	done      bool          // the lookup has been made, or is not needed
+	partition row.Partition // nil if the SSTable does not have the partition
 }
 
 // deferFile adds an SSTable to r.parts as a deferredFile, if the read starts before the SSTable's extent does. It
@@ -40,7 +40,7 @@ func (r *readState) deferFile(file *sstable.Table, extent sstable.Extent, k row.
 	if file.MayHave(r.hash) {
 		// r.parts points into r.deferred, which therefore must not grow later.
 		r.deferred = slices.Grow(r.deferred, len(r.files)-len(r.deferred))
-		r.deferred = append(r.deferred, deferredFile{r: r, file: file, key: k, bound: bound})
+		r.deferred = append(r.deferred, deferredFile{read: r, file: file, key: k, bound: bound})
 		r.parts = append(r.parts, &r.deferred[len(r.deferred)-1])
 	}
 	return true
@@ -63,13 +63,13 @@ func (d *deferredFile) MaxTimestamp() int64 { return d.file.Meta().MaxTimestamp 
 
 // SeekTo implements row.Seeker. An SSTable whose whole extent is skipped is never looked up.
 func (d *deferredFile) SeekTo(order []byte) (row.Deletion, error) {
-	if d.p != nil {
-		return d.p.(row.Seeker).SeekTo(order)
+	if d.partition != nil {
+		return d.partition.(row.Seeker).SeekTo(order)
 	}
 
-	extent := d.file.ExtentFor(&d.r.filter)
+	extent := d.file.ExtentFor(&d.read.filter)
 	isSkipped := bytes.Compare(extent.End, order) < 0
-	if d.r.filter.Reversed {
+	if d.read.filter.Reversed {
 		isSkipped = bytes.Compare(extent.Start, order) > 0
 	}
 	d.done = d.done || (isSkipped && extent.Known())
@@ -79,17 +79,17 @@ func (d *deferredFile) SeekTo(order []byte) (row.Deletion, error) {
 // Next implements row.Partition.
 func (d *deferredFile) Next() (_ *row.Unfiltered, err error) {
 	if !d.done {
-		d.p, err = d.r.getFromFile(d.file, d.key)
+		d.partition, err = d.read.getFromFile(d.file, d.key)
 		if err != nil {
 			return nil, err
 		}
 		d.done = true
 	}
-	if d.p == nil {
+	if d.partition == nil {
 		return nil, nil
 	}
-	return d.p.Next()
+	return d.partition.Next()
 }
 
 // Close implements row.Partition.
-func (d *deferredFile) Close() error { return closePartition(&d.p) }
+func (d *deferredFile) Close() error { return closePartition(&d.partition) }

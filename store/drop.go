@@ -31,7 +31,7 @@ type pendingDrops struct {
 
 // droppedTable is a table whose files are being removed.
 type droppedTable struct {
-	t       *table
+	table   *table
 	record  *dropRecord
 	removed chan struct{} // closed when its files are removed
 }
@@ -72,14 +72,14 @@ func (d *pendingDrops) dequeue() *droppedTable {
 
 func (d *pendingDrops) work() {
 	for x := d.dequeue(); x != nil; x = d.dequeue() {
-		if err := x.t.removeDropped(x.record); err != nil {
-			d.store.opts.Log.Error("cannot remove all files of a dropped table", "dirs", x.t.dirs, "error", err)
+		if err := x.table.removeDropped(x.record); err != nil {
+			d.store.opts.Log.Error("cannot remove all files of a dropped table", "dirs", x.table.dirs, "error", err)
 		}
 		if x.record.left.Add(-1) == 0 {
 			d.removeRecord(x.record)
 		}
 		d.mu.Lock()
-		delete(d.pending, x.t.id)
+		delete(d.pending, x.table.id)
 		d.mu.Unlock()
 		close(x.removed)
 	}
@@ -108,7 +108,7 @@ func (d *pendingDrops) awaitAll(ctx context.Context) error {
 	all := slices.Collect(maps.Values(d.pending))
 	d.mu.Unlock()
 	// In the order of the map, concurrent callers would return in a random order, which no simulation could replay.
-	slices.SortFunc(all, func(a, b *droppedTable) int { return compareIDs(a.t.id, b.t.id) })
+	slices.SortFunc(all, func(a, b *droppedTable) int { return compareIDs(a.table.id, b.table.id) })
 	for _, x := range all {
 		select {
 		case <-x.removed:

@@ -98,7 +98,7 @@ func (t *table) handOverSequence() error {
 	d.mu.Unlock()
 	for _, id := range slices.SortedFunc(maps.Keys(manifests), compareIDs) {
 		m := manifests[id]
-		isOpen := m.t != nil
+		isOpen := m.table != nil
 		if file, _ := m.current(); isOpen && file.Sequence < own.Sequence {
 			// Every write of a manifest stores the current sequence.
 			if err := m.update(func(*manifestFile) {}); err != nil {

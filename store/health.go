@@ -80,8 +80,8 @@ func (h *health) failLog(err error) {
 }
 
 func isStalled(err error) bool {
-	var stalled *commitlog.StalledError
-	return errors.As(err, &stalled)
+	var stalledErr *commitlog.StalledError
+	return errors.As(err, &stalledErr)
 }
 
 // refuseUntilRestart refuses writes until a restart. It is called after an error that leaves the store unable to

@@ -98,7 +98,7 @@ func (s *Store) LeadingPredicate(c *row.Command, mode ReadMode) (int, error) {
 		return 0, errDropped(c.Table.ID)
 	}
 	defer v.releaseAfter(mode)
-	r := readState{t: t, c: c, v: v, mode: mode, pages: pagesMax}
+	r := readState{table: t, command: c, version: v, mode: mode, pages: pagesMax}
 	r.startMeter()
 	return t.indexes.Leading(r.source())
 }
@@ -114,14 +114,14 @@ type indexRead struct {
 
 // source returns the command, memtables and SSTables of this read in the form that package index takes.
 func (r *readState) source() index.Source {
-	memtables := make([]*index.Memtable, 0, len(r.v.flushing)+1)
-	for _, g := range r.v.flushing {
+	memtables := make([]*index.Memtable, 0, len(r.version.flushing)+1)
+	for _, g := range r.version.flushing {
 		memtables = append(memtables, &g.entries)
 	}
 	return index.Source{
-		Command:   r.c,
-		Memtables: append(memtables, &r.v.active.entries),
-		Files:     r.v.runs,
+		Command:   r.command,
+		Memtables: append(memtables, &r.version.active.entries),
+		Files:     r.version.runs,
 		Meter:     &r.meter,
 		Options:   r.options(),
 		Followed:  r.followed,
@@ -135,7 +135,7 @@ func (t *table) readNearest(c *row.Command, v *version, mode ReadMode) (row.Part
 		v.releaseAfter(mode)
 		return nil, ErrWouldBlock
 	}
-	r := &indexRead{readState: readState{t: t, c: c, v: v, mode: mode, pages: pagesMax}}
+	r := &indexRead{readState: readState{table: t, command: c, version: v, mode: mode, pages: pagesMax}}
 	r.startMeter() // so that the search can be canceled
 	v.active.noteVectorSearch()
 	err := r.cursor.OpenNearest(t.indexes, r.source(), func(c *row.Command) (row.Partitions, error) {
@@ -182,6 +182,6 @@ func (r *indexRead) Close() error {
 	}
 	err = errors.Join(err, r.cursor.Close())
 	r.noteLength()
-	r.v.releaseAfter(r.mode)
+	r.version.releaseAfter(r.mode)
 	return err
 }

@@ -145,7 +145,7 @@ type Incoming struct {
 	// Published may be set before Ingest. It means that the changefeeds have had all these rows from their source.
 	Published bool
 
-	t         *table
+	table     *table
 	staging   *transfer.Staging
 	received  *Received // nil until Open
 	ranges    []token.Range
@@ -167,16 +167,16 @@ func (in *Incoming) Staging() *transfer.Staging { return in.staging }
 
 // Discard removes the staged SSTables and lets the table purge tombstones again. After Ingest it does nothing.
 func (in *Incoming) Discard() error {
-	in.t.mu.Lock()
+	in.table.mu.Lock()
 	in.discarded = true
-	in.t.mu.Unlock()
+	in.table.mu.Unlock()
 	in.hold.Release()
 	if in.received != nil {
 		in.received.close()
 	}
 	err := in.staging.Discard()
-	if in.t.dropped.Load() {
-		err = errors.Join(err, in.t.removeDir())
+	if in.table.dropped.Load() {
+		err = errors.Join(err, in.table.removeDir())
 	}
 	return err
 }
@@ -193,7 +193,7 @@ func (s *Store) NewIncoming(id schema.TableID, ranges []token.Range) (*Incoming,
 	}
 
 	return &Incoming{
-		t:       t,
+		table:   t,
 		ranges:  ranges,
 		staging: transfer.NewStaging(t.forTransfer(), strconv.FormatUint(t.directory.sequence.Add(1), 10)),
 		hold:    t.holdPurging(),
@@ -212,23 +212,23 @@ func (s *Store) Ingest(ctx context.Context, in *Incoming) error {
 	assert.That(!in.discarded, "store: Ingest after Discard would report success without adding any SSTable")
 	var err error
 	if sets := in.staging.Staged(); len(sets) > 0 {
-		err = in.t.ingest(ctx, in, sets)
+		err = in.table.ingest(ctx, in, sets)
 	} else {
 		err = in.announceEmpty(ctx)
 	}
 	if in.announced {
 		in.announced = false
-		s.opts.Listener.Ingested(in.t.def.Load())
+		s.opts.Listener.Ingested(in.table.def.Load())
 	}
 	if err != nil {
-		return fmt.Errorf("store: ingest SSTables into %s: %w", in.t.def.Load().QualifiedName(), err)
+		return fmt.Errorf("store: ingest SSTables into %s: %w", in.table.def.Load().QualifiedName(), err)
 	}
 	// Discard releases the purge horizon, so it must wait until the SSTables are in the version. Before that, a
 	// compaction could purge the tombstones that shadow their rows. A failure of Discard loses nothing, because the
 	// table has its own hard links to the files by now.
 	if err := in.Discard(); err != nil {
 		s.opts.Log.Warn("cannot remove the staging directory of ingested SSTables, will retry at the next start",
-			"dirs", in.t.dirs, "error", err)
+			"dirs", in.table.dirs, "error", err)
 	}
 	return nil
 }
@@ -236,19 +236,19 @@ func (s *Store) Ingest(ctx context.Context, in *Incoming) error {
 // announceEmpty reports a copy without SSTables to the Listener. It means that the ranges have no rows, whatever an
 // earlier base backup has.
 func (in *Incoming) announceEmpty(ctx context.Context) error {
-	if err := in.t.filesMutex.LockContext(ctx); err != nil {
+	if err := in.table.filesMutex.LockContext(ctx); err != nil {
 		return err
 	}
-	defer in.t.filesMutex.Unlock()
+	defer in.table.filesMutex.Unlock()
 	in.announceLocked()
 	return nil
 }
 
 // announceLocked notifies the Listener that the SSTables are about to be added. The caller holds filesMutex.
 func (in *Incoming) announceLocked() {
-	if !in.t.isClosed() {
+	if !in.table.isClosed() {
 		in.announced = true
-		in.t.store.opts.Listener.Ingesting(in.t.def.Load(), in.ranges)
+		in.table.store.opts.Listener.Ingesting(in.table.def.Load(), in.ranges)
 	}
 }
 

@@ -234,7 +234,7 @@ func intersects(a, b []token.Range) bool {
 // checkReadable returns a *LossError if the version may have rows in some ranges whose tombstones were lost.
 func (v *version) checkReadable(ranges []token.Range) error {
 	if intersects(v.loss.Missing, ranges) {
-		return &LossError{v.t.def.Load()}
+		return &LossError{v.table.def.Load()}
 	}
 	return nil
 }

@@ -157,7 +157,7 @@ func rangeOfPrefixes(first, last uint64) (r token.Range) {
 // manifest is the manifest of an open table. It is kept up to date in memory even while it is not stored, so that it
 // can be stored at any moment, whatever transactions are running.
 type manifest struct {
-	t *table
+	table *table
 	// adopts is set if the list is created from the SSTables in the table's directories. It does not change once the
 	// table is open.
 	adopts bool
@@ -196,18 +196,18 @@ func (o *Options) readManifest(id schema.TableID) (newest manifestFile, outdated
 	paths := o.manifestPaths(id)
 	var bodies [2][]byte
 	var newestBody []byte
-	var badSector error
-	unreadable := fs.ErrNotExist
+	var badSectorErr error
+	unreadableErr := fs.ErrNotExist
 	for i, path := range paths {
 		bodies[i], err = manifestEnvelope.Read(o.FS, path)
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
 			continue
 		case errors.Is(err, vfs.ErrCorrupt):
-			unreadable = err
+			unreadableErr = err
 			continue
 		case vfs.BadStorage(err):
-			badSector = err
+			badSectorErr = err
 			continue
 		case err != nil:
 			return newest, nil, err
@@ -223,7 +223,7 @@ func (o *Options) readManifest(id schema.TableID) (newest manifestFile, outdated
 	}
 
 	if newestBody == nil {
-		return newest, nil, cmp.Or(badSector, unreadable)
+		return newest, nil, cmp.Or(badSectorErr, unreadableErr)
 	}
 
 	for i, path := range paths {
@@ -236,11 +236,11 @@ func (o *Options) readManifest(id schema.TableID) (newest manifestFile, outdated
 
 // load reads the file, if there is an intact copy. It runs before the table is in use.
 func (m *manifest) load(epoch uint64) error {
-	o, def := &m.t.store.opts, m.t.def.Load()
-	m.file = manifestFile{Directory: m.t.directory.name, FirstID: def.FirstID(), Epoch: epoch}
+	o, def := &m.table.store.opts, m.table.def.Load()
+	m.file = manifestFile{Directory: m.table.directory.name, FirstID: def.FirstID(), Epoch: epoch}
 	// A new manifest must count as newer than a lost one, of which an operator may put a copy back.
 	m.file.Revision = uint64(max(0, o.Now().UnixMicro()))
-	file, outdated, err := o.readManifest(m.t.id)
+	file, outdated, err := o.readManifest(m.table.id)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
@@ -384,10 +384,10 @@ func (m *manifest) store() error {
 }
 
 func (m *manifest) writeLocked(next manifestFile) error {
-	o := &m.t.store.opts
-	paths := o.manifestPaths(m.t.id)
+	o := &m.table.store.opts
+	paths := o.manifestPaths(m.table.id)
 	next.Revision++
-	next.Sequence = m.t.directory.sequence.Load()
+	next.Sequence = m.table.directory.sequence.Load()
 	body := codec.Append(nil, next)
 	if err := manifestEnvelope.Write(o.FS, paths[0], body); err != nil {
 		if o.mayHaveWrittenManifest(paths[0], body) {
@@ -422,8 +422,8 @@ func (m *manifest) remove() error {
 		return nil
 	}
 	m.stored = false
-	o := &m.t.store.opts
-	for _, path := range o.manifestPaths(m.t.id) {
+	o := &m.table.store.opts
+	for _, path := range o.manifestPaths(m.table.id) {
 		if err := o.removeManifestCopy(path); err != nil {
 			return err
 		}
@@ -517,7 +517,7 @@ func (m *manifest) reconcile(found []*sstable.Table) (own []*sstable.Table, err 
 
 // addAbsent adds the listed SSTables that entries lacks, as absent ones.
 func (m *manifest) addAbsent(entries map[string]manifestEntry) error {
-	t := m.t
+	t := m.table
 	file, _ := m.current()
 	absent := map[string]manifestEntry{}
 	var newlyLost []token.Range

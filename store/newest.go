@@ -65,11 +65,11 @@ func (r *readState) peekFirstRow(p row.Partition) (row.Partition, int64, error) 
 // other row it returns math.MinInt64.
 func (r *readState) completeSince(u *row.Row) int64 {
 	// If the slices allow further rows, an older SSTable may have some, however new this row is.
-	if len(r.c.Table.Clustering) > 0 && !isOnlyRow(r.filter.Slices, u.Clustering.Order) {
+	if len(r.command.Table.Clustering) > 0 && !isOnlyRow(r.filter.Slices, u.Clustering.Order) {
 		return math.MinInt64
 	}
 	// Without a live marker, the row's existence can depend on an unselected cell in an older SSTable.
-	if !u.Liveness.IsLive(r.c.Now) {
+	if !u.Liveness.IsLive(r.command.Now) {
 		return math.MinInt64
 	}
 	least, have := u.Liveness.Timestamp, 0
@@ -94,7 +94,7 @@ func (r *readState) completeSince(u *row.Row) int64 {
 
 // needs reports whether the read must find the newest version of a column.
 func (r *readState) needs(selected []bool, column int) bool {
-	return selected == nil || selected[column] || r.c.AllTimestamps
+	return selected == nil || selected[column] || r.command.AllTimestamps
 }
 
 // isOnlyRow reports whether the slices select exactly one row, the one whose Clustering.Order is order. The bounds just
@@ -115,12 +115,12 @@ func isOnlyRow(slices []row.Slice, order []byte) bool {
 func (r *readState) planFileSkipping(t *schema.Table) {
 	r.maySkipFiles, r.regularsWanted = true, 0
 	for i := range t.Statics {
-		if r.needs(r.c.Filter.Statics, i) {
+		if r.needs(r.command.Filter.Statics, i) {
 			r.maySkipFiles = false
 		}
 	}
 	for i, col := range t.Regulars {
-		if r.needs(r.c.Filter.Regulars, i) {
+		if r.needs(r.command.Filter.Regulars, i) {
 			r.regularsWanted++
 			r.maySkipFiles = r.maySkipFiles && !col.IsComplex()
 		}

@@ -101,17 +101,17 @@ func (p *profile) wrote(table schema.TableID, k row.Key, size int) {
 // is only one.
 func (p *profile) read(r *profiledRead) {
 	inner := r.Partitions.(*keyRead)
-	took := int64(inner.t.store.now() - inner.began)
+	took := int64(inner.table.store.now() - inner.began)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, k := range inner.c.Keys {
-		at := partitionID{inner.t.id, string(k.Bytes)}
+	for _, k := range inner.command.Keys {
+		at := partitionID{inner.table.id, string(k.Bytes)}
 		p.tops[ReadsOf].add(at, 1)
 		p.tops[LongestReads].add(at, took)
 		p.tops[FilesRead].add(at, int64(inner.filesRead))
 	}
 	for _, seen := range r.seen {
-		at := partitionID{inner.t.id, seen.key}
+		at := partitionID{inner.table.id, seen.key}
 		p.tops[RowsRead].add(at, seen.rows)
 		p.tops[TombstonesRead].add(at, seen.tombstones)
 	}
@@ -219,7 +219,7 @@ type seenPartition struct {
 
 // watch wraps a read if the profile includes its table.
 func (p *profile) watch(r *keyRead) row.Partitions {
-	if !p.tables[r.t.id] {
+	if !p.tables[r.table.id] {
 		return r
 	}
 	return &profiledRead{Partitions: r, profile: p}
@@ -237,8 +237,8 @@ func (r *profiledRead) Next() (row.Partition, error) {
 
 type profiledPartition struct {
 	row.Partition
-	w  *profiledRead
-	at int // index into seen
+	read *profiledRead
+	at   int // index into seen
 }
 
 // Next implements row.Partition.
@@ -247,7 +247,7 @@ func (p *profiledPartition) Next() (*row.Unfiltered, error) {
 	if u == nil || err != nil {
 		return u, err
 	}
-	seen := &p.w.seen[p.at]
+	seen := &p.read.seen[p.at]
 	if u.Row == nil || !u.Row.Deletion.IsLive() {
 		seen.tombstones++
 	} else {

@@ -10,7 +10,7 @@ import (
 // PurgeHold protects old rows that are on their way into a table. Until it is released, the table purges only the
 // tombstones that were already purgeable when it was taken.
 type PurgeHold struct {
-	t        *table
+	table    *table
 	gcBefore token.Times
 }
 
@@ -24,13 +24,13 @@ func (s *Store) HoldPurging(id schema.TableID) *PurgeHold {
 
 // Release ends the hold. It may be called again.
 func (h *PurgeHold) Release() {
-	h.t.mu.Lock()
-	defer h.t.mu.Unlock()
-	h.t.purgeHolds = slices.DeleteFunc(h.t.purgeHolds, func(other *PurgeHold) bool { return other == h })
+	h.table.mu.Lock()
+	defer h.table.mu.Unlock()
+	h.table.purgeHolds = slices.DeleteFunc(h.table.purgeHolds, func(other *PurgeHold) bool { return other == h })
 }
 
 func (t *table) holdPurging() *PurgeHold {
-	h := &PurgeHold{t: t, gcBefore: t.store.opts.gcBefore(t.def.Load())}
+	h := &PurgeHold{table: t, gcBefore: t.store.opts.gcBefore(t.def.Load())}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.purgeHolds = append(t.purgeHolds, h)

@@ -92,14 +92,14 @@ func (t *table) lastWasLong(c *row.Command) *atomic.Bool {
 // update the flag.
 func (r *readState) noteLength() {
 	if r.mode == Blocking {
-		r.t.lastWasLong(r.c).Store(r.meter.Long())
+		r.table.lastWasLong(r.command).Store(r.meter.Long())
 	}
 }
 
 // startMeter starts to count the rows that the read visits. The meter ends a NonBlocking read that visits too many.
 func (r *readState) startMeter() {
-	r.meter.Start(r.c, r.mode == NonBlocking)
-	r.meter.Lower(r.t.store.opts.InlineRows)
+	r.meter.Start(r.command, r.mode == NonBlocking)
+	r.meter.Lower(r.table.store.opts.InlineRows)
 }
 
 // metered returns a copy of f that reports the rows it visits to the read's meter.
@@ -108,14 +108,16 @@ func (r *readState) metered(f row.Filter) *row.Filter {
 	return &f
 }
 
-func (r *readState) pieceBytes() int { return cmp.Or(r.c.Filter.PieceBytes, r.t.store.PieceBytes()) }
+func (r *readState) pieceBytes() int {
+	return cmp.Or(r.command.Filter.PieceBytes, r.table.store.PieceBytes())
+}
 
 // collect returns a merged partition with whole rows, unless the command accepts pieces. p may be nil.
 func (r *readState) collect(p row.Partition, err error) (row.Partition, error) {
-	if p == nil || err != nil || r.c.Filter.PieceBytes > 0 {
+	if p == nil || err != nil || r.command.Filter.PieceBytes > 0 {
 		return p, err
 	}
-	if p, err = r.collector.Reset(p, r.c, &r.meter); err != nil {
+	if p, err = r.collector.Reset(p, r.command, &r.meter); err != nil {
 		return nil, err
 	}
 	return p, nil
@@ -128,9 +130,9 @@ func (t *table) readVersion(c *row.Command, v *version, mode ReadMode) row.Parti
 		return t.readRange(c, v, mode)
 	}
 	r := s.keyReadPool.Get().(*keyRead)
-	r.t = t
-	r.c = c
-	r.v = v
+	r.table = t
+	r.command = c
+	r.version = v
 	r.mode = mode
 	r.pages = pagesMax
 	r.filesRead = 0
@@ -150,13 +152,13 @@ func (t *table) readVersion(c *row.Command, v *version, mode ReadMode) row.Parti
 // readRange is readVersion for a token range.
 func (t *table) readRange(c *row.Command, v *version, mode ReadMode) row.Partitions {
 	if choices := t.indexes.For(c); choices != nil {
-		r := &indexRead{readState: readState{t: t, c: c, v: v, mode: mode, pages: pagesMax}}
+		r := &indexRead{readState: readState{table: t, command: c, version: v, mode: mode, pages: pagesMax}}
 		r.followed = new(index.Followed)
 		r.startMeter()
 		r.err = r.cursor.Open(t.indexes, choices, r.source())
 		return r
 	}
-	r := &rangeRead{readState: readState{t: t, c: c, v: v, mode: mode, began: t.store.now()}}
+	r := &rangeRead{readState: readState{table: t, command: c, version: v, mode: mode, began: t.store.now()}}
 	r.startMeter()
 	r.scan()
 	return r
@@ -165,9 +167,9 @@ func (t *table) readRange(c *row.Command, v *version, mode ReadMode) row.Partiti
 // readState is the state that all kinds of read share: the command, the version of the table's memtables and SSTables
 // that it reads, and buffers for merging one partition at a time. keyRead, rangeRead and indexRead embed it.
 type readState struct {
-	t         *table
-	c         *row.Command
-	v         *version
+	table     *table
+	command   *row.Command
+	version   *version
 	mode      ReadMode
 	only      []token.Range // see sstable.ReadOptions.Only
 	filter    row.Filter    // for the current key
@@ -206,7 +208,7 @@ func (r *readState) options() sstable.ReadOptions {
 		NonBlocking: r.mode == NonBlocking,
 		Sequential:  r.mode == Sequential,
 		Only:        r.only,
-		Table:       r.c.Table,
+		Table:       r.command.Table,
 		Hash:        &r.hash,
 		Pages:       &r.pages,
 
@@ -216,11 +218,11 @@ func (r *readState) options() sstable.ReadOptions {
 
 // getPartition returns one partition, or nil if there is no data for it.
 func (r *readState) getPartition(k row.Key) (row.Partition, error) {
-	if r.mode != Sequential && r.t.store.Caches.rows != nil && cachedRowsMax(r.t.def.Load()) > 0 {
-		r.filter = r.c.FilterFor(k, r.slices)
+	if r.mode != Sequential && r.table.store.Caches.rows != nil && cachedRowsMax(r.table.def.Load()) > 0 {
+		r.filter = r.command.FilterFor(k, r.slices)
 		r.filter.Meter = &r.meter
 		if p, known, err := r.getCached(k); known {
-			if s := r.c.Sources; s != nil {
+			if s := r.command.Sources; s != nil {
 				s.Cached++
 			}
 			return p, err
@@ -231,12 +233,12 @@ func (r *readState) getPartition(k row.Key) (row.Partition, error) {
 
 // gather merges one partition from the memtables and SSTables. It returns nil if there is no data for it.
 func (r *readState) gather(k row.Key) (row.Partition, error) {
-	r.filter = r.c.FilterFor(k, r.slices)
-	if choices := r.t.indexes.For(r.c); choices != nil && r.c.Keys != nil {
+	r.filter = r.command.FilterFor(k, r.slices)
+	if choices := r.table.indexes.For(r.command); choices != nil && r.command.Keys != nil {
 		if r.followed == nil {
 			r.followed = new(index.Followed)
 		}
-		if err := r.t.indexes.Narrow(choices, r.source(), k, &r.filter); err != nil || len(r.filter.Slices) == 0 {
+		if err := r.table.indexes.Narrow(choices, r.source(), k, &r.filter); err != nil || len(r.filter.Slices) == 0 {
 			return nil, err
 		}
 	}
@@ -268,18 +270,18 @@ func (r *readState) gatherFiltered(k row.Key) (row.Partition, error) {
 // It returns nil if no source has the partition.
 func (r *readState) gatherParts(k row.Key) (row.Partition, error) {
 	// A memtable that is being flushed must be read too, because this version does not have its SSTable.
-	for _, g := range r.v.flushing {
+	for _, g := range r.version.flushing {
 		if err := r.getFrom(g, k); err != nil {
 			return nil, err
 		}
 	}
 	inactiveParts := len(r.parts)
-	if err := r.getFrom(r.v.active, k); err != nil {
+	if err := r.getFrom(r.version.active, k); err != nil {
 		return nil, err
 	}
 	r.inActive = len(r.parts) > inactiveParts
-	r.files = r.v.runs.At(r.files[:0], k)
-	if s := r.c.Sources; s != nil {
+	r.files = r.version.runs.At(r.files[:0], k)
+	if s := r.command.Sources; s != nil {
 		s.Memtables += len(r.parts)
 		s.Skipped += len(r.files) // until getFromFile finds data
 	}
@@ -300,7 +302,7 @@ func (r *readState) getFromFiles(k row.Key) error {
 		return nil
 	}
 
-	r.planFileSkipping(r.c.Table)
+	r.planFileSkipping(r.command.Table)
 	r.hash = sstable.HashKey(k.Bytes)
 	r.peeked = r.peeked[:0]
 	r.deferred = r.deferred[:0]
@@ -355,7 +357,7 @@ func (r *readState) getFromFile(file *sstable.Table, k row.Key) (row.Partition, 
 		return nil, err
 	}
 	r.filesRead++
-	if s := r.c.Sources; s != nil {
+	if s := r.command.Sources; s != nil {
 		s.SSTables++
 		s.Skipped--
 	}
@@ -363,7 +365,7 @@ func (r *readState) getFromFile(file *sstable.Table, k row.Key) (row.Partition, 
 }
 
 func (r *readState) getFrom(g *tableMemtable, k row.Key) error {
-	p, err := g.memtable.Get(r.c.Table, k, r.filter)
+	p, err := g.memtable.Get(r.command.Table, k, r.filter)
 	if err != nil {
 		return r.abandon(err)
 	}
@@ -384,11 +386,11 @@ func (r *readState) abandon(err error) error {
 // scan starts a range read. If the previous page ended inside a partition, that partition is read by key, so that its
 // row index can skip the rows that were already returned.
 func (r *rangeRead) scan() {
-	start := r.c.Start
-	resumed := len(r.c.After) > 0 && start.HasKey && start.Inclusive
+	start := r.command.Start
+	resumed := len(r.command.After) > 0 && start.HasKey && start.Inclusive
 	// The scan excludes the partition that is read by key, which would otherwise be returned twice.
 	start.Inclusive = start.Inclusive && !resumed
-	r.ps = r.merge(start, r.v.runs)
+	r.ps = r.merge(start, r.version.runs)
 	r.resume = resumed
 }
 
@@ -396,13 +398,13 @@ func (r *rangeRead) scan() {
 // at the upper bound of the command.
 func (r *readState) merge(lower row.Bound, files *sstable.Runs) row.Partitions {
 	var from []row.Partitions
-	filter := r.metered(r.c.Filter)
-	for _, g := range r.v.memtables() {
-		from = append(from, g.memtable.Range(r.c.Table, lower, r.c.End, *filter))
+	filter := r.metered(r.command.Filter)
+	for _, g := range r.version.memtables() {
+		from = append(from, g.memtable.Range(r.command.Table, lower, r.command.End, *filter))
 	}
-	if s := r.c.Sources; s != nil {
+	if s := r.command.Sources; s != nil {
 		s.Memtables += len(from)
-		for _, file := range slices.Concat(files.Between(lower, r.c.End)...) {
+		for _, file := range slices.Concat(files.Between(lower, r.command.End)...) {
 			if file.ExtentFor(filter).Misses(filter.Slices) {
 				s.Skipped++
 			} else {
@@ -410,8 +412,8 @@ func (r *readState) merge(lower row.Bound, files *sstable.Runs) row.Partitions {
 			}
 		}
 	}
-	from = append(from, files.Range(lower, r.c.End, filter, r.options())...)
-	return row.MergePartitions(r.t.store.opts.Partitioner.CompareTie, r.c.Filter.Reversed, from...)
+	from = append(from, files.Range(lower, r.command.End, filter, r.options())...)
+	return row.MergePartitions(r.table.store.opts.Partitioner.CompareTie, r.command.Filter.Reversed, from...)
 }
 
 // keyRead returns the partitions for a list of keys, reading each on demand. It is pooled, so it must be closed
@@ -435,8 +437,8 @@ func (r *keyRead) Next() (row.Partition, error) {
 	if err := closePartition(&r.open); err != nil {
 		return nil, err
 	}
-	for r.next < len(r.c.Keys) {
-		k := r.c.Keys[r.next]
+	for r.next < len(r.command.Keys) {
+		k := r.command.Keys[r.next]
 		r.next++
 		p, err := r.getPartition(k)
 		if err != nil {
@@ -463,12 +465,12 @@ func closePartition(open *row.Partition) error {
 // Close implements row.Partitions.
 func (r *keyRead) Close() error {
 	err := closePartition(&r.open)
-	s := r.t.store
+	s := r.table.store
 	r.collector.Release()
 	r.noteLength()
 	// The version is released after the partition has been closed. It may hold the last references to the SSTables that
 	// the partition reads.
-	r.v.releaseAfter(r.mode)
+	r.version.releaseAfter(r.mode)
 	if r.gathering {
 		return r.abandon(err) // A panic has left the read in an unknown state, so do not return it to the pool.
 	}
@@ -479,9 +481,9 @@ func (r *keyRead) Close() error {
 	clear(r.peeked)
 	clear(r.deferred)
 	clear(r.files)
-	r.t = nil
-	r.c = nil
-	r.v = nil
+	r.table = nil
+	r.command = nil
+	r.version = nil
 	r.filter = row.Filter{}
 	r.meter = row.Meter{}
 	r.followed = nil
@@ -505,7 +507,7 @@ func (r *rangeRead) Next() (row.Partition, error) {
 	}
 	if r.resume {
 		r.resume = false
-		p, err := r.getPartition(r.c.Start.Key)
+		p, err := r.getPartition(r.command.Start.Key)
 		if err != nil || p != nil {
 			r.first = p
 			return r.collect(p, err)
@@ -523,6 +525,6 @@ func (r *rangeRead) Close() error {
 	}
 	err = cmp.Or(err, r.ps.Close())
 	r.noteLength()
-	r.v.releaseAfter(r.mode)
+	r.version.releaseAfter(r.mode)
 	return err
 }

@@ -11,12 +11,12 @@ import (
 // RangesReader returns all of a table's data in a list of ranges. It makes one pass over each SSTable, skips the gaps
 // between the ranges, and bypasses the cache.
 type RangesReader struct {
-	ps     row.Partitions
-	c      *row.Command
-	p      token.Partitioner
-	ranges []token.Range
-	done   int
-	v      *version // released by Close; nil if the caller releases the version
+	ps          row.Partitions
+	command     *row.Command
+	partitioner token.Partitioner
+	ranges      []token.Range
+	done        int
+	version     *version // released by Close; nil if the caller releases the version
 }
 
 // ReadRanges returns a reader of the table's data in ranges. The caller must close it. There must be at least one
@@ -42,7 +42,7 @@ func (s *Store) ReadRanges(def *schema.Table, ranges []token.Range, behind []byt
 		c.Start = row.KeyBound(row.Key{Prefix: s.opts.Partitioner.Prefix(behind), Bytes: behind}, false)
 	}
 	r := t.readRanges(c, ranges, v, v.runs)
-	r.v = v
+	r.version = v
 	return r, nil
 }
 
@@ -56,8 +56,8 @@ func RangesCommand(t *schema.Table, ranges []token.Range, now int64) *row.Comman
 
 // readRanges reads from the memtables of a version and from some of its SSTables.
 func (t *table) readRanges(c *row.Command, ranges []token.Range, v *version, files *sstable.Runs) *RangesReader {
-	all := &readState{t: t, c: c, v: v, mode: Sequential, only: ranges}
-	return &RangesReader{ps: all.merge(c.Start, files), c: c, p: t.store.opts.Partitioner, ranges: ranges}
+	all := &readState{table: t, command: c, version: v, mode: Sequential, only: ranges}
+	return &RangesReader{ps: all.merge(c.Start, files), command: c, partitioner: t.store.opts.Partitioner, ranges: ranges}
 }
 
 // Next implements row.Partitions.
@@ -88,11 +88,11 @@ func (r *RangesReader) isAfter(k row.Key, t token.Token) bool {
 	if k.Prefix != t.Prefix {
 		return k.Prefix > t.Prefix
 	}
-	return t.Less(r.p.Token(k.Bytes))
+	return t.Less(r.partitioner.Token(k.Bytes))
 }
 
 // Whole returns the partitions with whole rows, for a table whose rows are known to fit into memory.
-func (r *RangesReader) Whole() row.Partitions { return row.Collect(r, r.c, nil) }
+func (r *RangesReader) Whole() row.Partitions { return row.Collect(r, r.command, nil) }
 
 // Done returns how many ranges have been read completely, which are those before the partition that Next returned last.
 func (r *RangesReader) Done() int { return r.done }
@@ -100,8 +100,8 @@ func (r *RangesReader) Done() int { return r.done }
 // Close implements row.Partitions.
 func (r *RangesReader) Close() error {
 	err := r.ps.Close()
-	if r.v != nil {
-		r.v.release()
+	if r.version != nil {
+		r.version.release()
 	}
 	return err
 }

@@ -155,7 +155,7 @@ func (g *garbageEstimates) setObstacle(obstacle compact.Obstacle) {
 
 // reportReclaim compares what a task of reclaiming has freed with what it was expected to.
 func (c *compaction) reportReclaim() {
-	t, s := c.t, c.t.store
+	t, s := c.table, c.table.store
 	freed := max(0, c.bytes-c.written)
 	s.stats.Reclaims.Add(1)
 	s.stats.ReclaimedBytes.Add(uint64(freed))

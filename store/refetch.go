@@ -25,7 +25,7 @@ type Refetch struct {
 	// see some of the old SSTables without the others.
 	Ranges []token.Range
 
-	t *table
+	table *table
 	// old are the SSTables that had partitions in Ranges at the start. No compaction takes them, so their rows never
 	// get into the same SSTable as newer ones.
 	old []*sstable.Table
@@ -83,7 +83,7 @@ func (s *Store) BeginRefetch(ctx context.Context, id schema.TableID, ranges []to
 		return nil, err
 	}
 	v := t.version.Load()
-	r := &Refetch{Table: t.def.Load(), Ranges: token.Intersection(ranges, v.loss.Missing), t: t}
+	r := &Refetch{Table: t.def.Load(), Ranges: token.Intersection(ranges, v.loss.Missing), table: t}
 	for _, f := range v.files {
 		if t.mayHavePartitionsIn(f, r.Ranges) {
 			f.Ref()
@@ -107,7 +107,7 @@ func (t *table) mayHavePartitionsIn(f *sstable.Table, ranges []token.Range) bool
 
 // covers reports whether all keys of an SSTable lie in the Refetch's ranges.
 func (r *Refetch) covers(f *sstable.Table) bool {
-	return len(token.Subtract([]token.Range{r.t.manifest.spanOf(f)}, r.Ranges)) == 0
+	return len(token.Subtract([]token.Range{r.table.manifest.spanOf(f)}, r.Ranges)) == 0
 }
 
 // RewriteBytes returns how much free space Finish needs. It rewrites one SSTable at a time.
@@ -123,8 +123,8 @@ func (r *Refetch) RewriteBytes() (most int64) {
 // Narrow gives up all but some of the ranges. The others stay missing, and the next Refetch takes what has been fetched
 // of them for old data.
 func (r *Refetch) Narrow(ranges []token.Range) {
-	r.t.filesMutex.Lock()
-	defer r.t.filesMutex.Unlock()
+	r.table.filesMutex.Lock()
+	defer r.table.filesMutex.Unlock()
 	r.Ranges = token.Intersection(r.Ranges, ranges)
 }
 
@@ -133,14 +133,14 @@ func (r *Refetch) Finish(ctx context.Context) error {
 	if err := r.finish(ctx); err != nil {
 		return fmt.Errorf("store: replace the data of %s: %w", r.Table.QualifiedName(), err)
 	}
-	r.t.store.opts.Log.Info("fetched lost data again", "table", r.Table.QualifiedName(), "ranges", len(r.Ranges))
-	r.t.store.stats.Refetches.Add(1)
-	r.t.store.opts.Listener.Healed(r.Table, Refetched)
+	r.table.store.opts.Log.Info("fetched lost data again", "table", r.Table.QualifiedName(), "ranges", len(r.Ranges))
+	r.table.store.stats.Refetches.Add(1)
+	r.table.store.opts.Listener.Healed(r.Table, Refetched)
 	return nil
 }
 
 func (r *Refetch) finish(ctx context.Context) error {
-	t, s := r.t, r.t.store
+	t, s := r.table, r.table.store
 	// The quarantine is a courtesy. A node must be able to heal without it.
 	if err := r.quarantine(ctx); err != nil {
 		s.opts.Log.Warn("cannot keep a copy of the rows that are replaced", "table", r.Table.QualifiedName(),
@@ -173,9 +173,9 @@ func (r *Refetch) finish(ctx context.Context) error {
 
 // detachLoss moves the loss of the Refetch's ranges from the SSTables to the table. The caller holds filesMutex.
 func (r *Refetch) detachLoss() error {
-	loss := r.t.health.currentLoss()
+	loss := r.table.health.currentLoss()
 	heals := token.Subtract(r.Ranges, loss.NeedsCommand())
-	return r.t.changeLoss(func(file *manifestFile) {
+	return r.table.changeLoss(func(file *manifestFile) {
 		file.Loss.add(Loss{Missing: r.Ranges, Corrupt: heals})
 		file.endLostIn(r.Ranges)
 	})
@@ -183,7 +183,7 @@ func (r *Refetch) detachLoss() error {
 
 // step runs change with filesMutex held, unless the Refetch can no longer succeed.
 func (r *Refetch) step(ctx context.Context, change func() error) error {
-	t := r.t
+	t := r.table
 	if err := t.filesMutex.LockContext(ctx); err != nil {
 		return err
 	}
@@ -211,7 +211,7 @@ const (
 // quarantine copies the old partitions in the Refetch's ranges into an expiring snapshot, if they are small enough. It
 // skips the SSTables in which those partitions are unreadable.
 func (r *Refetch) quarantine(ctx context.Context) (err error) {
-	t, s := r.t, r.t.store
+	t, s := r.table, r.table.store
 	var exports []*transfer.Export
 	var bytes int64
 	for _, f := range r.old {
@@ -252,8 +252,8 @@ func (r *Refetch) quarantine(ctx context.Context) (err error) {
 
 // keep links SSTables into a snapshot that expires.
 func (r *Refetch) keep(ctx context.Context, files []*sstable.Table) error {
-	s := r.t.store
-	kept := r.t.forSnapshot(files, s.opts.Cluster.Describe())
+	s := r.table.store
+	kept := r.table.forSnapshot(files, s.opts.Cluster.Describe())
 	// Outside a step, a TRUNCATE could delete the files while they are being linked.
 	return r.step(ctx, func() error {
 		return s.Snapshots.catalog.TakeTimed(kept, "recovered-%d-%s", s.opts.Now(), quarantineTTL)
@@ -263,7 +263,7 @@ func (r *Refetch) keep(ctx context.Context, files []*sstable.Table) error {
 // removeOld removes the Refetch's ranges from the old SSTables. It fails if something else has replaced one of them,
 // because its rows are then in an SSTable that passes for new.
 func (r *Refetch) removeOld(ctx context.Context) error {
-	t := r.t
+	t := r.table
 	resume, err := t.pauseCompactions(ctx, true)
 	if err != nil {
 		return err
@@ -286,7 +286,7 @@ func (r *Refetch) removeOld(ctx context.Context) error {
 // release frees the space of old SSTables that have been replaced.
 func (r *Refetch) release(files ...*sstable.Table) {
 	r.held = withoutFiles(r.held, files)
-	r.t.releaseFiles(files)
+	r.table.releaseFiles(files)
 }
 
 // remove removes whole SSTables.
@@ -294,7 +294,7 @@ func (r *Refetch) remove(ctx context.Context, files []*sstable.Table) error {
 	if len(files) == 0 {
 		return nil
 	}
-	t := r.t
+	t := r.table
 	return r.step(ctx, func() error {
 		if len(withoutFiles(files, t.version.Load().files)) > 0 {
 			return errRefetchOvertaken
@@ -345,7 +345,7 @@ func (r *Refetch) salvage(ctx context.Context, f *sstable.Table) error {
 	if err != nil {
 		return err
 	}
-	lost := r.t.newLostPartitions(f)
+	lost := r.table.newLostPartitions(f)
 	c.scrubbedOut = r.Ranges
 	c.onLost = lost.addUnreadable
 	c.beforeCommit = func() error {
@@ -355,10 +355,10 @@ func (r *Refetch) salvage(ctx context.Context, f *sstable.Table) error {
 		}
 
 		// The refetch may have met an outage that has nothing to do with the loss that it heals.
-		if lost.hasReadError && r.t.health.examinationOf(f).cause != causeLastingIOError {
+		if lost.hasReadError && r.table.health.examinationOf(f).cause != causeLastingIOError {
 			return fmt.Errorf("%s has I/O errors, which may pass: %w", f.Path(), f.Corruption())
 		}
-		if err := r.t.recordDropped(f, others); err != nil {
+		if err := r.table.recordDropped(f, others); err != nil {
 			return err
 		}
 		return r.keep(ctx, []*sstable.Table{f})
@@ -368,7 +368,7 @@ func (r *Refetch) salvage(ctx context.Context, f *sstable.Table) error {
 
 // choose registers a compaction of an old SSTable.
 func (r *Refetch) choose(f *sstable.Table, reason string) (*compaction, error) {
-	c, err := r.t.chooseCompaction(pickFile(f.Descriptor(), reason), true)
+	c, err := r.table.chooseCompaction(pickFile(f.Descriptor(), reason), true)
 	if err != nil {
 		return nil, err
 	}
@@ -380,7 +380,7 @@ func (r *Refetch) choose(f *sstable.Table, reason string) (*compaction, error) {
 
 // Close ends the Refetch.
 func (r *Refetch) Close() {
-	t := r.t
+	t := r.table
 	t.filesMutex.Lock()
 	t.health.refetch.Store(nil)
 	isOpen := !t.isClosed()

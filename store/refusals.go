@@ -22,7 +22,7 @@ func isRefused(err error) bool {
 // checkChoice verifies the purge horizon of a compaction that has just been chosen from the given SSTables, and the
 // SSTables that it would drop.
 func (c *compaction) checkChoice(all []*sstable.Table) error {
-	o, name := &c.t.store.opts, c.def.QualifiedName()
+	o, name := &c.table.store.opts, c.def.QualifiedName()
 	// Without a horizon, nothing is purged.
 	if c.gcBefore.Most() > 0 {
 		violation := o.Cluster.CheckGCBefore(c.def, c.state.Now)
@@ -37,8 +37,8 @@ func (c *compaction) checkChoice(all []*sstable.Table) error {
 // checkCleanup verifies the outputs of a cleanup's job before they replace its SSTables.
 func (c *compaction) checkCleanup(job *compact.Job, outputs []*sstable.Table) error {
 	err := compact.CheckTrimmed(slices.Concat(job.Inputs, job.Expired), outputs, c.keepRanges)
-	if lost, ok := errors.AsType[*compact.LostPartitionsError](err); ok {
-		return c.t.store.opts.Refusals.Check(assert.Cleanup, lost, "table", c.def.QualifiedName())
+	if lostErr, ok := errors.AsType[*compact.LostPartitionsError](err); ok {
+		return c.table.store.opts.Refusals.Check(assert.Cleanup, lostErr, "table", c.def.QualifiedName())
 	}
 	return err
 }

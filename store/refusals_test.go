@@ -82,8 +82,8 @@ func TestCleanupOfOwnedRowsIsRefused(t *testing.T) {
 	// The step is chosen as if the node owned nothing.
 	step, err := s.table(def.ID).nextCleanupStep(t.Context(), []token.Range{}, map[sstable.Descriptor]bool{})
 	must(t, err)
-	step.c.keepRanges = []token.Range{token.Whole()}
-	wantRefused(t, s, assert.Cleanup, step.c.run(t.Context()))
+	step.compaction.keepRanges = []token.Range{token.Whole()}
+	wantRefused(t, s, assert.Cleanup, step.compaction.run(t.Context()))
 	if got := values(t, s, def); len(got) != 1 {
 		t.Errorf("the rows are %v, want one", got)
 	}

@@ -99,13 +99,13 @@ func (s *Store) onLogCorruption(stats *commitlog.ReplayStats) error {
 // warnOfLogCorruption logs the parts of the commit log that could not be replayed, and schedules a flush of all tables,
 // since the rest of the log may be failing, too.
 func (r *replayer) warnOfLogCorruption(stats *commitlog.ReplayStats) {
-	log := r.s.opts.Log
+	log := r.store.opts.Log
 	if stats.Catalog != "" {
 		log.Warn("rebuilt the corrupt commit log catalog from the existing segments; "+
 			"no write is lost unless the newest segment is missing, too", "reason", stats.Catalog)
 	}
 	for _, d := range stats.Corruptions {
-		file := cmp.Or(d.File, r.s.opts.LogDir)
+		file := cmp.Or(d.File, r.store.opts.LogDir)
 		switch {
 		case d.Recovered:
 			log.Warn("commit log is corrupt, but a second copy is intact; no data is lost", "file", file,
@@ -119,9 +119,9 @@ func (r *replayer) warnOfLogCorruption(stats *commitlog.ReplayStats) {
 			log.Warn("acknowledged writes are lost: skipped an unreadable part of the commit log; "+
 				"a repair restores them from the other replicas, and ctl recover shows what to do without any",
 				"file", file, "segment", d.Segment, "from", d.From, "to", d.To, "reason", d.Reason)
-			r.s.stats.LogCorruptions.Add(1)
+			r.store.stats.LogCorruptions.Add(1)
 		}
-		r.s.flusher.flushAtStart = true
+		r.store.flusher.flushAtStart = true
 	}
 }
 
@@ -129,7 +129,7 @@ func (r *replayer) warnOfLogCorruption(stats *commitlog.ReplayStats) {
 // matter, because timestamps decide which one wins. They are therefore divided by token among several workers, which
 // run while the log is still being read and verified.
 type replayer struct {
-	s           *Store
+	store       *Store
 	last        *table             // the table of the last update; the next one usually has the same
 	lastFlushed commitlog.Position // its manifestFile.Flushed
 	at          commitlog.Position // position of the last record
@@ -158,7 +158,7 @@ type replayBatch struct {
 }
 
 type replayUpdate struct {
-	t      *table
+	table  *table
 	prefix uint64
 	pos    commitlog.Position
 	number int // index of the update within its log record
@@ -175,7 +175,7 @@ const (
 )
 
 func newReplayer(s *Store) *replayer {
-	r := &replayer{s: s}
+	r := &replayer{store: s}
 	r.free.New = func() any { return new(replayBatch) }
 	r.batchMax = int(min(replayBatchBytes, s.memory.limit/256))
 	shared := r.batchMax == replayBatchBytes
@@ -233,7 +233,7 @@ func (r *replayer) replayRecord(rec *commitlog.Record) error {
 	}
 
 	// Flush only between records, so that the SSTable contains either all of a record's updates for its table or none.
-	if !r.diskFull && r.s.memory.mustStall() {
+	if !r.diskFull && r.store.memory.mustStall() {
 		if err := r.waitForWorkers(); err != nil {
 			return err
 		}
@@ -251,7 +251,7 @@ func (r *replayer) addUpdate(rec *commitlog.Record, number int, update []byte) (
 	}
 	t := r.last
 	if t == nil || t.id != id {
-		if t = r.s.table(id); t == nil {
+		if t = r.store.table(id); t == nil {
 			return nil, nil // see discardRetiredLog
 		}
 		file, _ := t.manifest.current()
@@ -263,7 +263,7 @@ func (r *replayer) addUpdate(rec *commitlog.Record, number int, update []byte) (
 	if g := t.version.Load().active; g.lower == (commitlog.Position{}) {
 		g.lower = commitlog.Position{Segment: rec.Pos.Segment, Offset: rec.Pos.Offset - 1}
 	}
-	prefix := r.s.opts.Partitioner.Prefix(key)
+	prefix := r.store.opts.Partitioner.Prefix(key)
 	i, _ := bits.Mul64(prefix, uint64(len(r.workers)))
 	w := &r.workers[i]
 	b := w.batch
@@ -290,7 +290,7 @@ func (r *replayer) applyBatch(b *replayBatch) {
 			to = b.updates[i+1].from
 		}
 		update := b.bytes[u.from:to:to]
-		err := b.load(u.t, update, u.prefix)
+		err := b.load(u.table, update, u.prefix)
 		if err != nil {
 			err = r.undecodable(u.pos, u.number, update, err)
 		}
@@ -345,11 +345,11 @@ func (r *replayer) close(succeeded bool) error {
 	if !succeeded || err != nil {
 		return err
 	}
-	for _, t := range r.s.sortedTables() {
+	for _, t := range r.store.sortedTables() {
 		if err := t.finishReplay(); err != nil {
 			return err
 		}
-		if !r.diskFull && r.s.memory.mustStall() {
+		if !r.diskFull && r.store.memory.mustStall() {
 			if err := r.flush(); err != nil {
 				return err
 			}
@@ -371,21 +371,21 @@ func (t *table) finishReplay() error {
 func (r *replayer) undecodable(pos commitlog.Position, number int, update []byte, cause error) error {
 	where := fmt.Sprintf("update %d of the record at segment %d, offset %d", number, pos.Segment, pos.Offset)
 	if id, _, err := row.PeekUpdate(update); err == nil {
-		if t := r.s.table(id); t != nil {
+		if t := r.store.table(id); t != nil {
 			where += " of table " + t.def.Load().QualifiedName()
 		}
 	}
-	if !r.s.opts.SetAside {
+	if !r.store.opts.SetAside {
 		return fmt.Errorf("%s cannot be decoded: %w; set commitlog_replay_errors: set_aside to start without it "+
 			"and save it to a file in the commit log directory", where, cause)
 	}
-	name := fmt.Sprintf("%s/undecodable-%d-%d-%d.mutation", r.s.opts.LogDir, pos.Segment, pos.Offset, number)
-	if err := vfs.WriteFile(r.s.opts.FS, name, update); err != nil {
+	name := fmt.Sprintf("%s/undecodable-%d-%d-%d.mutation", r.store.opts.LogDir, pos.Segment, pos.Offset, number)
+	if err := vfs.WriteFile(r.store.opts.FS, name, update); err != nil {
 		return fmt.Errorf("%s cannot be decoded (%w) nor set aside: %w", where, cause, err)
 	}
-	r.s.opts.Log.Error("commit log replay skipped an update that cannot be decoded", "what", where, "error", cause,
+	r.store.opts.Log.Error("commit log replay skipped an update that cannot be decoded", "what", where, "error", cause,
 		"kept_in", name)
-	r.s.stats.LogCorruptions.Add(1)
+	r.store.stats.LogCorruptions.Add(1)
 	return nil
 }
 
@@ -393,9 +393,9 @@ func (r *replayer) undecodable(pos commitlog.Position, number int, update []byte
 // fitted there before the restart, and the node has to start so that it can serve them and an operator can free disk
 // space. The same holds for a table that cannot be flushed.
 func (r *replayer) flush() error {
-	r.s.measureUnflushable() // their memtables keep growing during replay
+	r.store.measureUnflushable() // their memtables keep growing during replay
 	err := r.flushLargest()
-	r.diskFull = vfs.DiskFull(err) && r.s.Failure() == nil
+	r.diskFull = vfs.DiskFull(err) && r.store.Failure() == nil
 	if r.diskFull {
 		return nil
 	}
@@ -404,7 +404,7 @@ func (r *replayer) flush() error {
 
 // flushLargest flushes the largest memtable during replay.
 func (r *replayer) flushLargest() error {
-	candidates := r.s.flusher.candidates()
+	candidates := r.store.flusher.candidates()
 	if len(candidates) == 0 {
 		return nil
 	}

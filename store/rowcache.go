@@ -113,8 +113,8 @@ func (p *cachedPartition) Close() error {
 // getCached reads a partition through the row cache. known is false if the caller must read
 // it without the cache.
 func (r *readState) getCached(k row.Key) (p row.Partition, known bool, err error) {
-	c := r.t.store.Caches.rows
-	at := r.t.rowCacheKey(sstable.HashKey(k.Bytes).Sum())
+	c := r.table.store.Caches.rows
+	at := r.table.rowCacheKey(sstable.HashKey(k.Bytes).Sum())
 	h, hit := c.cache.Get(at)
 	if !hit {
 		return r.readAndCache(k, at, c.stripeOf(at.Block))
@@ -130,7 +130,7 @@ func (r *readState) getCached(k row.Key) (p row.Partition, known bool, err error
 }
 
 func (r *readState) openCached(k row.Key, record []byte, h cache.Handle) (row.Partition, error) {
-	p, err := r.record.Open(record, r.c.Table, k.Prefix, r.filter)
+	p, err := r.record.Open(record, r.command.Table, k.Prefix, r.filter)
 	if err != nil {
 		h.Release()
 		return nil, err
@@ -169,17 +169,17 @@ func (r *readState) readAndCache(k row.Key, at cache.Key, gate *writeStripe) (p 
 	// Load the definition and check the version only after reading the counters. If the read's version is no longer the
 	// current one, it may lack writes that completed earlier. The cached partition would then be stale, and no later
 	// write might evict it.
-	def := r.t.def.Load()
-	if writing > 0 || !r.t.isCurrentVersion(r.v) {
+	def := r.table.def.Load()
+	if writing > 0 || !r.table.isCurrentVersion(r.version) {
 		return nil, false, nil
 	}
 
 	// The record serves later reads with any filter, so it must have all rows and columns, whatever this command
 	// selects.
-	whole := readState{t: r.t, v: r.v, mode: r.mode, pages: r.pages,
-		c: &row.Command{Table: def, Now: r.c.Now, Keys: []row.Key{k}, Sources: r.c.Sources,
+	whole := readState{table: r.table, version: r.version, mode: r.mode, pages: r.pages,
+		command: &row.Command{Table: def, Now: r.command.Now, Keys: []row.Key{k}, Sources: r.command.Sources,
 			Filter: row.Filter{Slices: row.AllRows(), PieceBytes: row.PieceBytes}}}
-	whole.meter.Start(r.c, r.mode == NonBlocking)
+	whole.meter.Start(r.command, r.mode == NonBlocking)
 	full, err := whole.gather(k)
 	defer func() { // The merge opens further SSTables while it is read.
 		r.pages = whole.pages
@@ -209,7 +209,7 @@ func (r *readState) readAndCache(k row.Key, at cache.Key, gate *writeStripe) (p 
 	if !fits {
 		record = record[:1]
 	}
-	r.t.store.Caches.rows.insertUnlessWritten(at, gate, begun, record)
+	r.table.store.Caches.rows.insertUnlessWritten(at, gate, begun, record)
 	if !fits {
 		return nil, false, nil
 	}

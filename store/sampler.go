@@ -183,7 +183,7 @@ func (t *table) isSampleOutdated() bool {
 }
 
 func (v *version) conditions() conditions {
-	t := v.t
+	t := v.table
 	out := conditions{def: t.def.Load()}
 	now := t.store.opts.Now()
 	if now.Sub(v.active.created).Abs() >= unflushedAgeMin {
@@ -336,10 +336,10 @@ func (sa *sampler) update(ctx context.Context, t *table, c candidate, seed uint6
 // beginSample records that a sample covers the SSTables of a version, and forgets the SSTables that have left the
 // table. It returns the SSTables that are due, and the others.
 func (g *garbageEstimates) beginSample(v *version) (due, others []candidate) {
-	now := v.t.store.opts.Now()
+	now := v.table.store.opts.Now()
 	in := v.conditions()
 	added := g.unsampledBytes(v.files)
-	dead := v.t.deadCounter()
+	dead := v.table.deadCounter()
 
 	g.mu.Lock()
 	defer g.mu.Unlock()

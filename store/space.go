@@ -100,7 +100,7 @@ func (n *spaceNeeds) add(v *version) {
 		bytes := g.memtable.Stats().Used + g.entries.UsedBytes()
 		n.flushBytes += bytes + sstableOverheadBytes
 		tableBytes += bytes
-		if g == v.active && !v.t.health.isUnflushable() {
+		if g == v.active && !v.table.health.isUnflushable() {
 			n.activeBytes += bytes
 		}
 	}
@@ -108,7 +108,7 @@ func (n *spaceNeeds) add(v *version) {
 	// The shard size comes from the options and not from the SSTables. Otherwise a compaction on a full disk could
 	// raise the headroom, and take the space for deletes.
 	if tableBytes > n.compactionBytes {
-		n.compactionBytes = max(n.compactionBytes, diskbudget.CompactionShare(tableBytes, v.t.shardBytes()))
+		n.compactionBytes = max(n.compactionBytes, diskbudget.CompactionShare(tableBytes, v.table.shardBytes()))
 	}
 }
 

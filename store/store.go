@@ -242,7 +242,7 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 	s.admission.woken = make(chan struct{}, 1)
 	s.admission.current.Store(unlimitedAllowance())
 	s.dirs.opts, s.drops.store = &s.opts, s
-	s.LoadMeter = &UsageMeter{s: s}
+	s.LoadMeter = &UsageMeter{store: s}
 	s.Archive, s.Snapshots = newArchive(s), newSnapshots(s)
 	s.Compactor = &Compactor{store: s, woken: make(chan struct{}, 1), workersMax: max(1, opts.Compactors)}
 	s.Compactor.reclaimer = &reclaimer{store: s}

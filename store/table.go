@@ -105,7 +105,7 @@ type table struct {
 // version is an immutable, reference-counted snapshot of a table's memtables and SSTables. The name is
 // Pebble's; Cassandra calls it View.
 type version struct {
-	t        *table
+	table    *table
 	refs     atomic.Int32
 	active   *tableMemtable
 	flushing []*tableMemtable
@@ -149,7 +149,7 @@ const systemKeyspace = "system"
 func newTable(s *Store, def *schema.Table) *table {
 	t := &table{store: s, id: def.ID, dirs: s.opts.tableDirs(def), directory: s.tableDirectories.of(def),
 		alwaysDurable: def.Keyspace == systemKeyspace || def.View != nil}
-	t.manifest.t = t
+	t.manifest.table = t
 	t.updates.New = func() any { return new(row.Update) }
 	t.transactionIDs.init(t, 0)
 	t.compactionIDs.init(t, 1)
@@ -158,7 +158,7 @@ func newTable(s *Store, def *schema.Table) *table {
 	if s.Caches.rows != nil {
 		t.rowCacheID.Store(s.Caches.rows.cache.NextFile())
 	}
-	v := &version{t: t, active: t.newReplayMemtable(), runs: sstable.NewRuns(nil)}
+	v := &version{table: t, active: t.newReplayMemtable(), runs: sstable.NewRuns(nil)}
 	v.refs.Store(1)
 	t.store.Caches.ref()
 	t.version.Store(v)
@@ -251,8 +251,8 @@ func (v *version) free() {
 	for _, g := range v.flushing {
 		g.unref()
 	}
-	v.t.releaseFiles(v.files)
-	v.t.store.Caches.unref()
+	v.table.releaseFiles(v.files)
+	v.table.store.Caches.unref()
 }
 
 // replaceVersion publishes a new version of the table. The callback derives the new version from the current one, and
@@ -263,7 +263,7 @@ func (t *table) replaceVersion(make func(old *version) *version) {
 	old := t.version.Load()
 	assert.That(old != nil, "store: the version of a closed table was replaced")
 	v := make(old)
-	v.t = t
+	v.table = t
 	v.loss = t.health.currentLoss()
 	v.runs = old.runs
 	if !slices.Equal(v.files, old.files) {

@@ -26,7 +26,7 @@ type Compacted struct {
 // reportResult counts a compaction that has succeeded and calls Listener.Compacted. written is the size of its new
 // SSTables.
 func (c *compaction) reportResult(written int64) {
-	s := c.t.store
+	s := c.table.store
 	s.stats.Compactions.Add(1)
 	s.stats.CompactedBytes.Add(uint64(written))
 	s.stats.CompactedData.Add(uint64(dataBytesOf(c.files)))

@@ -69,11 +69,11 @@ func (s *Store) NoteScan(c *row.Command, rows int, n row.TombstoneCount, err err
 
 func (s *Store) noteScan(c *row.Command, r HeavyRead, err error) {
 	if err != nil {
-		many, ok := errors.AsType[*row.TombstonesError](err)
+		tombstonesErr, ok := errors.AsType[*row.TombstonesError](err)
 		if !ok {
 			return
 		}
-		r.Failed, r.TombstoneCount = true, many.Scanned
+		r.Failed, r.TombstoneCount = true, tombstonesErr.Scanned
 	}
 
 	t := s.table(c.Table.ID)

@@ -151,7 +151,7 @@ func (t *table) rewriteToLogLocked() error {
 	for _, g := range v.flushing {
 		g.writers.Wait()
 		v.active.hasDroppedColumns = v.active.hasDroppedColumns || g.hasDroppedColumns
-		w := &logRewriter{t: t, to: v.active}
+		w := &logRewriter{table: t, to: v.active}
 		if err := w.copy(g); err != nil {
 			return err
 		}
@@ -173,13 +173,13 @@ func (t *table) rewriteToLogLocked() error {
 
 // logRewriter turns a memtable into mutations, as a repair does for a replica that has none of its rows.
 type logRewriter struct {
-	t    *table
-	to   *tableMemtable
-	diff row.RepairDiff // source 0 is the memtable, and source 1 is empty
+	table *table
+	to    *tableMemtable
+	diff  row.RepairDiff // source 0 is the memtable, and source 1 is empty
 }
 
 func (r *logRewriter) copy(from *tableMemtable) error {
-	s, def := r.t.store, r.t.def.Load().WithDropped()
+	s, def := r.table.store, r.table.def.Load().WithDropped()
 	// A mutation can exceed this limit by one cell, and one cell may take most of the store's limit.
 	r.diff.SplitBytes = min(row.PieceBytes, s.MutationBytesMax()/16)
 	r.diff.Sink = r
@@ -222,9 +222,9 @@ func (r *logRewriter) TakeDiff() error {
 	if err := r.diff.Refused(); err != nil {
 		return err // the copy would lack a deletion
 	}
-	s := r.t.store
+	s := r.table.store
 	for _, mutation := range r.diff.TakeAll(1) {
-		if _, err := s.log.Append([]commitlog.TableID{commitlog.TableID(r.t.id)}, nil, mutation); err != nil {
+		if _, err := s.log.Append([]commitlog.TableID{commitlog.TableID(r.table.id)}, nil, mutation); err != nil {
 			return s.health.logError(err)
 		}
 		updates, err := row.Updates(mutation)
@@ -232,7 +232,7 @@ func (r *logRewriter) TakeDiff() error {
 			return err
 		}
 		for _, update := range updates {
-			if err := r.t.applyUpdate(r.to, update, r.t.store.now()); err != nil {
+			if err := r.table.applyUpdate(r.to, update, r.table.store.now()); err != nil {
 				return err
 			}
 		}

@@ -20,7 +20,7 @@ import (
 
 // UsageMeter measures where on the ring a Store's bytes and requests are; see docs/design/balance.md.
 type UsageMeter struct {
-	s *Store
+	store *Store
 	// odds is the probability that a request is sampled, times 2^32. It is 0 during commit log replay.
 	odds atomic.Uint64
 
@@ -44,7 +44,7 @@ const (
 // Bytes returns the samples of each of a table's SSTables, in token order, and the size of its memtables. It fails if an
 // SSTable cannot be read.
 func (m *UsageMeter) Bytes(ctx context.Context, id schema.TableID) (out [][]token.Sample, unflushed int64, _ error) {
-	t := m.s.table(id)
+	t := m.store.table(id)
 	if t == nil {
 		return nil, 0, nil
 	}
@@ -59,7 +59,7 @@ func (m *UsageMeter) Bytes(ctx context.Context, id schema.TableID) (out [][]toke
 	defer t.releaseFiles(files)
 	// These SSTables stop counting towards the store's total if the table is dropped, truncated or compacted meanwhile. A
 	// grain from that total alone could be so small that every partition becomes a sample.
-	grain := float64(max(m.s.totalFileBytes.Load(), compact.Bytes(files))) / loadSamples
+	grain := float64(max(m.store.totalFileBytes.Load(), compact.Bytes(files))) / loadSamples
 	for _, f := range files {
 		samples, err := sstable.SampleBytes(ctx, f, grain)
 		if err != nil {
@@ -103,12 +103,14 @@ func (m *UsageMeter) RestartRate() {
 	m.secondsBefore = m.secondsLocked()
 }
 
-func (m *UsageMeter) secondsLocked() float64 { return m.seconds + (m.s.now() - m.decayed).Seconds() }
+func (m *UsageMeter) secondsLocked() float64 {
+	return m.seconds + (m.store.now() - m.decayed).Seconds()
+}
 
 // DiskBytes returns the size of all files of some keyspaces, including the files of dropped tables, and the part of it
 // that only snapshots and incremental backups keep. Like du, it counts a file with several hard links once.
 func (m *UsageMeter) DiskBytes(includes func(keyspace string) bool) (total, snapshots int64) {
-	for _, t := range m.s.opts.listTableDirs() {
+	for _, t := range m.store.opts.listTableDirs() {
 		if !includes(t.Keyspace) {
 			continue
 		}
@@ -137,13 +139,13 @@ func (m *UsageMeter) DataDirBytes(excluded ...string) int64 {
 	total, _ := m.DiskBytes(func(string) bool { return true })
 
 	isCounted := map[string]bool{}
-	for _, t := range m.s.opts.listTableDirs() {
+	for _, t := range m.store.opts.listTableDirs() {
 		for _, dir := range t.Dirs {
 			isCounted[dir] = true
 		}
 	}
 
-	for dirs := slices.Clone(m.s.opts.dataDirs()); len(dirs) > 0; dirs = dirs[1:] {
+	for dirs := slices.Clone(m.store.opts.dataDirs()); len(dirs) > 0; dirs = dirs[1:] {
 		bytes, subdirectories := m.sumFiles(dirs[0], map[linkedFile]bool{})
 		total += bytes
 		for _, dir := range subdirectories {
@@ -164,9 +166,9 @@ type linkedFile struct {
 // sumFiles returns the size of the files in dir that are not in seen, and adds them to it. It skips what it cannot
 // read, because compactions remove files meanwhile.
 func (m *UsageMeter) sumFiles(dir string, seen map[linkedFile]bool) (bytes int64, subdirectories []string) {
-	names, _ := m.s.opts.FS.List(dir)
+	names, _ := m.store.opts.FS.List(dir)
 	for _, name := range names {
-		info, err := m.s.opts.FS.Stat(dir + "/" + name)
+		info, err := m.store.opts.FS.Stat(dir + "/" + name)
 		switch file := (linkedFile{name, info.Size}); {
 		case err != nil:
 		case info.IsDir:
@@ -182,8 +184,8 @@ func (m *UsageMeter) sumFiles(dir string, seen map[linkedFile]bool) (bytes int64
 // Capacity returns the size of the volumes that hold the data directories, in bytes.
 func (m *UsageMeter) Capacity() (bytes int64, _ error) {
 	sizes := map[uint64]uint64{}
-	for _, dir := range m.s.opts.dataDirs() {
-		u, err := m.s.opts.FS.DiskUsage(dir)
+	for _, dir := range m.store.opts.dataDirs() {
+		u, err := m.store.opts.FS.DiskUsage(dir)
 		if err != nil {
 			return 0, err
 		}
@@ -197,7 +199,7 @@ func (m *UsageMeter) Capacity() (bytes int64, _ error) {
 
 // start begins to sample requests.
 func (m *UsageMeter) start() {
-	m.requests, m.decayed = map[string][]token.Sample{}, m.s.now()
+	m.requests, m.decayed = map[string][]token.Sample{}, m.store.now()
 	m.odds.Store(1 << 32)
 }
 
@@ -212,7 +214,7 @@ func (m *UsageMeter) noteRequest(t *table, key []byte) {
 	if def.Staged || def.Keyspace == "system" {
 		return
 	}
-	sample := token.NewSample(m.s.opts.Partitioner, key, 1<<32/float64(odds), def.Name)
+	sample := token.NewSample(m.store.opts.Partitioner, key, 1<<32/float64(odds), def.Name)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.requests[def.Keyspace] = append(m.requests[def.Keyspace], sample)
@@ -243,7 +245,7 @@ func (m *UsageMeter) adjustLocked() (total float64) {
 func (m *UsageMeter) decay() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	elapsed := m.s.now() - m.decayed
+	elapsed := m.store.now() - m.decayed
 	factor := math.Exp2(-elapsed.Hours() / trafficHalfLife.Hours())
 	m.seconds = (m.seconds + elapsed.Seconds()) * factor
 	m.decayed = m.decayed + elapsed

@@ -15,32 +15,32 @@ import (
 // Any row that only some replicas returned is therefore read again by key, without predicates, which yields its newest
 // version. The caller then applies the predicates again.
 type confirmedMatches struct {
-	o     *mergedPart
-	found *row.Candidates
-	rows  bool // predicates match single rows rather than whole partitions
-	part  confirmedPartition
+	merged *mergedPart
+	found  *row.Candidates
+	rows   bool // predicates match single rows rather than whole partitions
+	part   confirmedPartition
 }
 
 // confirmMax is how many rows of a partition are read again at once.
 const confirmMax = 100
 
 func (m *mergedPart) confirmMatches(sources []row.Partitions) row.Partitions {
-	c := &m.g.command
-	return &confirmedMatches{o: m, rows: c.RereadsRows(),
-		found: row.MergeCandidates(c, m.x.c.opts.Partitioner.CompareTie, m.diff, sources...)}
+	c := &m.part.command
+	return &confirmedMatches{merged: m, rows: c.RereadsRows(),
+		found: row.MergeCandidates(c, m.read.coord.opts.Partitioner.CompareTie, m.diff, sources...)}
 }
 
 // Next implements row.Partitions.
 func (c *confirmedMatches) Next() (row.Partition, error) {
 	for {
 		c.part.free()
-		c.o.lateDeletion = false
+		c.merged.lateDeletion = false
 		p, err := c.found.Next()
 		if p == nil || err != nil {
 			return nil, err
 		}
 
-		c.part = confirmedPartition{c: c, from: p, at: p}
+		c.part = confirmedPartition{matches: c, from: p, at: p}
 		switch {
 		case c.found.MatchesInAllSources():
 			return &c.part, nil
@@ -48,7 +48,7 @@ func (c *confirmedMatches) Next() (row.Partition, error) {
 			// The predicate is on a static column, so a replica that does not match has left out all its rows.
 			// It may have rows that no other replica returned, so all slices are read again.
 			c.part.from = nil
-			err = c.part.readAgain(c.o.g.command.Filter.Slices)
+			err = c.part.readAgain(c.merged.part.command.Filter.Slices)
 		default:
 			err = c.part.confirmSome(nil)
 		}
@@ -73,11 +73,11 @@ func (c *confirmedMatches) Close() error {
 
 // confirmedPartition is a partition returned by confirmedMatches.
 type confirmedPartition struct {
-	c     *confirmedMatches
-	from  row.Partition // the rows that the replicas first returned; nil if the rest is not needed
-	at    row.Partition // the source of the partition's key, deletion and static row
-	again row.Partition // reread rows, which Next returns before it continues with from
-	tail  []*mergedPart // the rereads that found data, kept until their response buffers are no longer in use
+	matches *confirmedMatches
+	from    row.Partition // the rows that the replicas first returned; nil if the rest is not needed
+	at      row.Partition // the source of the partition's key, deletion and static row
+	again   row.Partition // reread rows, which Next returns before it continues with from
+	tail    []*mergedPart // the rereads that found data, kept until their response buffers are no longer in use
 }
 
 // Key implements row.Partition.
@@ -106,10 +106,10 @@ func (p *confirmedPartition) Next() (*row.Unfiltered, error) {
 			return nil, nil
 		}
 		u, err := p.from.Next()
-		if u == nil || err != nil || !p.c.rows {
+		if u == nil || err != nil || !p.matches.rows {
 			return u, err
 		}
-		if isConfirmed := p.c.found.RowInAllSources() && !p.c.o.lateDeletion; isConfirmed {
+		if isConfirmed := p.matches.found.RowInAllSources() && !p.matches.merged.lateDeletion; isConfirmed {
 			return u, nil
 		}
 		if err := p.confirmSome(u); err != nil {
@@ -123,7 +123,7 @@ func (p *confirmedPartition) Next() (*row.Unfiltered, error) {
 func (p *confirmedPartition) confirmSome(u *row.Unfiltered) (err error) {
 	for p.again == nil {
 		var some []row.Slice
-		for len(some) < cmp.Or(p.c.o.x.c.opts.RereadRows, confirmMax) {
+		for len(some) < cmp.Or(p.matches.merged.read.coord.opts.RereadRows, confirmMax) {
 			if u == nil {
 				if u, err = p.from.Next(); err != nil {
 					return err
@@ -133,7 +133,7 @@ func (p *confirmedPartition) confirmSome(u *row.Unfiltered) (err error) {
 				break
 			}
 			if u.Row != nil {
-				some = append(some, row.RowSlice(p.c.o.g.command.Table, u.Row.Clustering))
+				some = append(some, row.RowSlice(p.matches.merged.part.command.Table, u.Row.Clustering))
 			}
 			u = nil
 		}
@@ -143,7 +143,7 @@ func (p *confirmedPartition) confirmSome(u *row.Unfiltered) (err error) {
 
 		// The rows arrived in the order of the read, but slices must be in clustering order. Replicas would skip rows
 		// otherwise.
-		if p.c.o.g.command.Filter.Reversed {
+		if p.matches.merged.part.command.Filter.Reversed {
 			slices.Reverse(some)
 		}
 		if err := p.readAgain(some); err != nil {
@@ -155,22 +155,22 @@ func (p *confirmedPartition) confirmSome(u *row.Unfiltered) (err error) {
 
 // readAgain reads some rows of the partition at the consistency level of the read.
 func (p *confirmedPartition) readAgain(some []row.Slice) error {
-	o, k := p.c.o, p.at.Key()
-	c := o.g.command.WithoutPredicates()
+	o, k := p.matches.merged, p.at.Key()
+	c := o.part.command.WithoutPredicates()
 	// k becomes the command's first key below, and the paging position applies to that key. The position of another
 	// partition would skip rows of this one.
-	if !c.Continues(k) || p.c.rows {
+	if !c.Continues(k) || p.matches.rows {
 		c.After, c.AfterValues = nil, nil
 	}
 	c.Keys = []row.Key{{Prefix: k.Prefix, Bytes: bytes.Clone(k.Bytes)}}
 	c.Start = row.Bound{}
 	c.End = row.Bound{}
 	c.Filter.Slices = some
-	g, err := o.x.readMore(c, o.mayWait, nil)
+	g, err := o.read.readMore(c, o.mayWait, nil)
 	if err != nil {
 		return err
 	}
-	again := o.x.mergeResponses(g, o.mayWait)
+	again := o.read.mergeResponses(g, o.mayWait)
 	p.tail = append(p.tail, again)
 	p.again, err = again.ps.Next()
 	if err != nil {
@@ -193,7 +193,7 @@ func (p *confirmedPartition) free() {
 func (p *confirmedPartition) freeTail(from int) {
 	for _, o := range p.tail[min(from, len(p.tail)):] {
 		_ = o.close(true) // its sources are in memory, so closing cannot fail
-		o.g.free()
+		o.part.free()
 	}
 	p.tail = p.tail[:min(from, len(p.tail))]
 }

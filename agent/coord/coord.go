@@ -205,8 +205,8 @@ func New(opts Options) *Coordinator {
 			Log:        c.opts.Log,
 		})
 
-	c.writes.New = func() any { return &localWrite{c: c} }
-	c.reads.New = func() any { return &localRead{c: c} }
+	c.writes.New = func() any { return &localWrite{coord: c} }
+	c.reads.New = func() any { return &localRead{coord: c} }
 	c.deadlines.began = time.Now()
 	c.deadlines.panics = opts.Panics
 	// Seed the ids from the clock, so that an Ack for a write from before a restart matches no new write.
@@ -230,7 +230,7 @@ func (c *Coordinator) Read(r *Read) {
 		r.Done.ReadDone(r)
 		return
 	}
-	r.c = c
+	r.coord = c
 	r.began = c.deadlines.now()
 	r.keepSpares = false
 	r.failed = nil
@@ -266,7 +266,7 @@ func (r *Read) hasChoiceOfLead() bool {
 // tombstones, and does not count as a client's.
 func (c *Coordinator) ReadFrom(replicas []*ring.Node, r *Read) {
 	assert.That(len(replicas) > 0, "coord: read from no replicas")
-	r.c = c
+	r.coord = c
 	r.began = c.deadlines.now()
 	r.from = replicas
 	r.Consistency = helenus.All
@@ -306,17 +306,17 @@ func (c *Coordinator) startRead(r *Read) {
 
 // localRead is a read that this node serves alone.
 type localRead struct {
-	c *Coordinator
-	r *Read
+	coord *Coordinator
+	read  *Read
 }
 
 // Partitions implements replica.ReadOwner.
-func (l *localRead) Partitions(ps row.Partitions) error { return l.r.Done.Partitions(ps) }
+func (l *localRead) Partitions(ps row.Partitions) error { return l.read.Done.Partitions(ps) }
 
 // ReadDone implements replica.ReadOwner.
 func (l *localRead) ReadDone(err error) {
-	c, r := l.c, l.r
-	l.r = nil
+	c, r := l.coord, l.read
+	l.read = nil
 	c.reads.Put(l)
 	if r.Scan != nil {
 		c.opts.Replica.NoteScan(r.Command, r.Scan, err)

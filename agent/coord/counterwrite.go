@@ -23,9 +23,9 @@ import (
 
 // counterWrite is a counter update that is being sent to the leaders of its partitions.
 type counterWrite struct {
-	c   *Coordinator
-	w   *Write
-	end time.Time
+	coord *Coordinator
+	write *Write
+	end   time.Time
 
 	mu   checked.Mutex // guards the fields below
 	left int           // partitions that are not done
@@ -46,7 +46,7 @@ type counterPartition struct {
 
 // writeCounters sends the deltas to the leaders. The caller has checked that enough replicas are alive.
 func (c *Coordinator) writeCounters(w *Write) {
-	op := &counterWrite{c: c, w: w, left: len(w.Targets), end: time.Now().Add(c.timeouts().Counter)}
+	op := &counterWrite{coord: c, write: w, left: len(w.Targets), end: time.Now().Add(c.timeouts().Counter)}
 	parts := make([]counterPartition, len(w.Targets))
 	m := row.ReadMutation(w.Mutation)
 	for i := range parts {
@@ -71,7 +71,7 @@ func (c *Coordinator) writeCounters(w *Write) {
 
 // start sends the delta to a leader.
 func (p *counterPartition) start() {
-	c := p.op.c
+	c := p.op.coord
 	left := time.Until(p.op.end)
 	p.leader = c.leader(p.candidates())
 	if p.leader == nil || left <= 0 {
@@ -80,9 +80,9 @@ func (p *counterPartition) start() {
 		return
 	}
 	p.request.Epoch = p.state.Epoch
-	p.op.w.Trace.Event("Sending counter update to leader " + p.leader.Endpoint.Addr().String())
+	p.op.write.Trace.Event("Sending counter update to leader " + p.leader.Endpoint.Addr().String())
 	if p.leader.HostID == c.opts.Self {
-		l := &ledCounterWrite{c: c, done: p.done}
+		l := &ledCounterWrite{coord: c, done: p.done}
 		l.start(p.state, &p.request, p.op.end)
 		return
 	}
@@ -132,8 +132,8 @@ func (p *counterPartition) CallDone(call *wire.Call) {
 		return
 	}
 	p.counted = true
-	if coded := call.Response.(*CountResponse).Err; coded != nil {
-		p.done(coded)
+	if codedErr := call.Response.(*CountResponse).Err; codedErr != nil {
+		p.done(codedErr)
 		return
 	}
 	p.done(nil)
@@ -142,7 +142,7 @@ func (p *counterPartition) CallDone(call *wire.Call) {
 // done completes the update of this partition. If the leader did nothing because the replicas have changed, the table
 // has been truncated or its disk is full, it retries with a new leader instead.
 func (p *counterPartition) done(err error) {
-	op, c := p.op, p.op.c
+	op, c := p.op, p.op.coord
 	if c.isOutdated(err) {
 		c.noteOutdated(replica.ReasonOutdated, p.leader, p.state)
 		c.whenNewerState(p.state, c.deadlines.now()+time.Until(op.end), p.retryAt)
@@ -169,8 +169,8 @@ func (p *counterPartition) done(err error) {
 	assert.That(left >= 0, "coord: a partition of a counter update has completed twice")
 
 	if left == 0 {
-		op.w.Err = op.err
-		op.w.finish(c)
+		op.write.Err = op.err
+		op.write.finish(c)
 	}
 }
 
@@ -194,7 +194,7 @@ func (p *counterPartition) retryAt(s *meta.State) {
 		return
 	}
 	p.state, p.request.Mutation = s, mutation
-	if err := p.op.c.locate(s, p.request.Level, &p.target); err != nil {
+	if err := p.op.coord.locate(s, p.request.Level, &p.target); err != nil {
 		p.done(err)
 		return
 	}
@@ -203,11 +203,11 @@ func (p *counterPartition) retryAt(s *meta.State) {
 
 // clientError returns the client's error for a failure of the leader.
 func (p *counterPartition) clientError(err error) error {
-	blockFor := ring.BlockFor(p.request.Level, p.target.placement.Strategy, p.op.c.opts.Datacenter)
+	blockFor := ring.BlockFor(p.request.Level, p.target.placement.Strategy, p.op.coord.opts.Datacenter)
 	switch kind := wire.KindOf(err); {
 	case errors.Is(err, replica.ErrTooLate), kind == wire.Timeout, kind == wire.Unreachable:
 		return replica.WriteTimeout(p.request.Level, helenus.WriteCounter, 0, blockFor)
-	case len(p.op.w.Targets) > 1 && invitesRetry(err):
+	case len(p.op.write.Targets) > 1 && invitesRetry(err):
 		// Other partitions of the batch may have been applied, so the client must not get an error that says that
 		// nothing was written.
 		return replica.WriteTimeout(p.request.Level, helenus.WriteCounter, 0, blockFor)
@@ -224,14 +224,14 @@ func (p *counterPartition) clientError(err error) error {
 // invitesRetry reports whether err would tell the client that nothing was written. Drivers retry such requests
 // automatically.
 func invitesRetry(err error) bool {
-	coded, ok := errors.AsType[*helenus.Error](err)
+	codedErr, ok := errors.AsType[*helenus.Error](err)
 	return wire.KindOf(err) == wire.Overloaded ||
-		(ok && (coded.Code == helenus.CodeUnavailable || coded.Code == helenus.CodeOverloaded))
+		(ok && (codedErr.Code == helenus.CodeUnavailable || codedErr.Code == helenus.CodeOverloaded))
 }
 
 // ledCounterWrite is a counter update for which this node is the leader.
 type ledCounterWrite struct {
-	c     *Coordinator
+	coord *Coordinator
 	level helenus.Consistency
 	done  func(error) // called once
 	count replica.Count
@@ -242,14 +242,14 @@ type ledCounterWrite struct {
 // leadCounterWrite handles a CountRequest.
 func (c *Coordinator) leadCounterWrite(q *wire.Request) {
 	c.opts.Replica.AtEpoch(q.Message.(*CountRequest).Epoch, q, func(q *wire.Request) {
-		l := &ledCounterWrite{c: c}
+		l := &ledCounterWrite{coord: c}
 		l.done = func(err error) {
-			var coded *helenus.Error
+			var codedErr *helenus.Error
 			// Once the delta has been applied, the request must not fail, because the coordinator takes a failure to
 			// mean that nothing was done. A replication error is therefore returned inside a successful response.
 			if l.write.origin == fromCounterLeader && err != nil {
-				if !errors.As(err, &coded) {
-					coded = helenus.Errorf(helenus.CodeServer, "%s", err.Error())
+				if !errors.As(err, &codedErr) {
+					codedErr = helenus.Errorf(helenus.CodeServer, "%s", err.Error())
 				}
 				err = nil
 			}
@@ -258,7 +258,7 @@ func (c *Coordinator) leadCounterWrite(q *wire.Request) {
 			} else if err != nil {
 				q.Fail(replica.ForPeer(err))
 			} else {
-				q.Reply(&CountResponse{Err: coded})
+				q.Reply(&CountResponse{Err: codedErr})
 			}
 		}
 		l.start(c.opts.States.State(), q.Message.(*CountRequest), q.Deadline())
@@ -272,12 +272,12 @@ func (l *ledCounterWrite) start(state *meta.State, r *CountRequest, deadline tim
 		Planned:  r.Epoch,
 		State:    state,
 		Mutation: r.Mutation,
-		Self:     l.c.opts.Self,
-		Now:      l.c.opts.Clock.Now(),
+		Self:     l.coord.opts.Self,
+		Now:      l.coord.opts.Clock.Now(),
 		Deadline: deadline,
 		Owner:    l,
 	}
-	l.c.opts.Replica.Count(&l.count)
+	l.coord.opts.Replica.Count(&l.count)
 }
 
 // CountDone implements replica.CountOwner. The new shards are now durable on this node, so it sends them to the other
@@ -296,9 +296,9 @@ func (l *ledCounterWrite) CountDone(count *replica.Count) {
 		Type:        helenus.WriteCounter,
 		Done:        l,
 		origin:      fromCounterLeader,
-		began:       l.c.deadlines.now(),
+		began:       l.coord.deadlines.now(),
 	}
-	l.c.startWrite(&l.write)
+	l.coord.startWrite(&l.write)
 }
 
 // WriteDone implements WriteOwner.

@@ -313,7 +313,7 @@ func TestCounterBatchInvitesNoRetry(t *testing.T) {
 		for _, refusal := range []error{helenus.Unavailable(helenus.Quorum, 2, 1), &wire.Error{Kind: wire.Overloaded},
 			helenus.Errorf(helenus.CodeOverloaded, "busy")} {
 			for _, partitions := range []int{1, 2} {
-				op := &counterWrite{c: c.all[0].coord, w: &Write{Targets: make([]Target, partitions)}}
+				op := &counterWrite{coord: c.all[0].coord, write: &Write{Targets: make([]Target, partitions)}}
 				p := counterPartition{op: op, target: Target{placement: c.state.Placement("ks")},
 					request: CountRequest{Level: helenus.Quorum}}
 				told, _ := errors.AsType[*helenus.Error](p.clientError(refusal))

@@ -20,7 +20,7 @@ func TestDeadlinesAreAppended(t *testing.T) {
 		c := New(Options{})
 		d := &c.deadlines
 		for i := range 3000 {
-			op := &replicatedWrite{c: c, unsettled: 1}
+			op := &replicatedWrite{coord: c, unsettled: 1}
 			again := time.Duration(0)
 			if i%3 == 0 {
 				again = time.Second
@@ -56,7 +56,7 @@ func TestDeadlines(t *testing.T) {
 		for range 3000 {
 			switch rng.IntN(4) {
 			case 0, 1:
-				op := &replicatedWrite{c: c, unsettled: 1, origin: fromTracing}
+				op := &replicatedWrite{coord: c, unsettled: 1, origin: fromTracing}
 				op.copies = []replicaCopy{{node: new(ring.Node)}}
 				timeout, again := time.Duration(1+rng.IntN(2000))*time.Millisecond, time.Duration(0)
 				if rng.IntN(3) == 0 {
@@ -95,7 +95,7 @@ func TestLastResponseRacesWithIntermediateTimeout(t *testing.T) {
 	c := New(Options{})
 	for range 5000 {
 		var ends atomic.Int32
-		op := &replicatedWrite{c: c, unsettled: 1, settled: func(bool) { ends.Add(1) }}
+		op := &replicatedWrite{coord: c, unsettled: 1, settled: func(bool) { ends.Add(1) }}
 		op.copies = []replicaCopy{{op: op, node: new(ring.Node)}}
 		c.deadlines.watch(op, 2*time.Hour, time.Hour)
 		c.deadlines.remove(op) // as the timer does
@@ -116,7 +116,7 @@ func TestDeadlineBeforeHints(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	op := &replicatedWrite{c: New(Options{}), level: helenus.Quorum, tallies: make([]tally, 1)}
+	op := &replicatedWrite{coord: New(Options{}), level: helenus.Quorum, tallies: make([]tally, 1)}
 	op.tallies[0].reset(op.level, three, "dc1")
 	op.copies = []replicaCopy{{op: op, node: &ring.Node{Datacenter: "dc1"}, parts: []copiedPartition{{0, firstSet}}}}
 	op.expectResponses()

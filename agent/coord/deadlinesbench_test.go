@@ -21,7 +21,7 @@ func BenchmarkDeadlines(b *testing.B) {
 				c.deadlines.watch(ops[i], time.Hour, again)
 			}
 			for i := range ops {
-				ops[i] = &replicatedWrite{c: c}
+				ops[i] = &replicatedWrite{coord: c}
 				add(i)
 			}
 			b.ReportAllocs()

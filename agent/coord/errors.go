@@ -47,15 +47,15 @@ func readError(err error, cl helenus.Consistency) error {
 // That holds for errors that already have a protocol code, and for panics, which package query logs along with the
 // statement.
 func isForClient(err error) bool {
-	var coded *helenus.Error
+	var codedErr *helenus.Error
 	var caught *assert.Panic
-	return errors.As(err, &coded) || errors.As(err, &caught)
+	return errors.As(err, &codedErr) || errors.As(err, &caught)
 }
 
 // isWriteTimeout reports whether a client would get err as WriteTimeout.
 func isWriteTimeout(err error) bool {
-	coded, ok := errors.AsType[*helenus.Error](err)
-	return ok && coded.Code == helenus.CodeWriteTimeout
+	codedErr, ok := errors.AsType[*helenus.Error](err)
+	return ok && codedErr.Code == helenus.CodeWriteTimeout
 }
 
 // errNoResponse is the error of a replica that did not respond in time.

@@ -46,7 +46,7 @@ func (w *forwardedWrites) remove(op *replicatedWrite) {
 func (r *replicatedWrite) chooseForwarders() {
 	for i := range r.copies {
 		x := &r.copies[i]
-		if !x.alive || x.forwarded || x.node.Datacenter == r.c.opts.Datacenter {
+		if !x.alive || x.forwarded || x.node.Datacenter == r.coord.opts.Datacenter {
 			continue
 		}
 		r.giveToForwarder(i)
@@ -56,7 +56,7 @@ func (r *replicatedWrite) chooseForwarders() {
 	}
 	for i := range r.copies {
 		if x := &r.copies[i]; len(x.message.Forward) > 0 {
-			x.message.AckTo, x.message.ID = r.c.opts.Self, r.id
+			x.message.AckTo, x.message.ID = r.coord.opts.Self, r.id
 		}
 	}
 }
@@ -75,7 +75,7 @@ func (r *replicatedWrite) giveToForwarder(i int) {
 		y.forwarded = true
 		x.message.Forward = append(x.message.Forward, y.node.HostID)
 		if r.id == 0 {
-			r.c.forwardedWrites.add(r)
+			r.coord.forwardedWrites.add(r)
 		}
 	}
 }
@@ -102,7 +102,7 @@ func (r *replicatedWrite) intermediateTimeout() {
 	r.waitsForOwnCopy = false
 	answer := r.outcomeLocked()
 	r.mu.Unlock()
-	answer.finishOrRetry(r.c)
+	answer.finishOrRetry(r.coord)
 	for i := range r.copies {
 		if y := &r.copies[i]; y.forwarded {
 			r.sendUnacknowledged(y)
@@ -111,14 +111,14 @@ func (r *replicatedWrite) intermediateTimeout() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.ended { // otherwise nothing would remove it from the queue before its deadline
-		r.c.deadlines.requeue(r)
+		r.coord.deadlines.requeue(r)
 	}
 }
 
 // sendUnacknowledged sends a forwarded copy directly to its replica, unless its outcome is already known or it has
 // already been sent directly.
 func (r *replicatedWrite) sendUnacknowledged(y *replicaCopy) {
-	left := r.end - r.c.deadlines.now()
+	left := r.end - r.coord.deadlines.now()
 	r.mu.Lock()
 	ask := !y.sentDirectly && !y.settled && left > 0
 	y.sentDirectly = y.sentDirectly || ask

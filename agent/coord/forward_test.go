@@ -13,7 +13,7 @@ func TestAckFromBeforeRestart(t *testing.T) {
 	replica := &ring.Node{HostID: helenus.HostID{2}}
 	forward := func() (*Coordinator, uint64) {
 		c := New(Options{})
-		op := &replicatedWrite{c: c, copies: []replicaCopy{{node: replica}}}
+		op := &replicatedWrite{coord: c, copies: []replicaCopy{{node: replica}}}
 		c.forwardedWrites.add(op)
 		return c, op.id
 	}

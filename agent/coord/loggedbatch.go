@@ -24,8 +24,8 @@ func (w *Write) needsLog() bool { return w.Type == helenus.WriteBatch && !w.logg
 
 // loggedBatch is a batch that waits to be stored in the batchlog.
 type loggedBatch struct {
-	c     *Coordinator
-	w     *Write
+	coord *Coordinator
+	write *Write
 	entry batchlog.Entry
 }
 
@@ -42,13 +42,13 @@ func (c *Coordinator) writeLoggedBatch(w *Write) {
 		nodes = append(nodes, w.State.Topology.Nodes()[indexOf(w.State.Topology.Nodes(), c.opts.Self)])
 	}
 	w.Trace.Event("Writing the batch to the batchlog")
-	b := &loggedBatch{c: c, w: w}
+	b := &loggedBatch{coord: c, write: w}
 	c.batchlog.Store(&b.entry, w.State, nodes, id, w.Mutation, b)
 }
 
 // EntryDone implements batchlog.EntryOwner.
 func (b *loggedBatch) EntryDone(err error) {
-	c, w := b.c, b.w
+	c, w := b.coord, b.write
 	if err == nil {
 		w.logged, w.settled = true, func(reached bool) {
 			if reached {

@@ -17,7 +17,7 @@ import (
 // partsReader iterates over the partitions of a replicatedRead. It goes through the read's parts (its keys or
 // subranges) in order, and merges the responses of the replicas for each part.
 type partsReader struct {
-	x       *replicatedRead
+	read    *replicatedRead
 	mayWait bool
 	next    int // index in x.partReads
 	at      *mergedPart
@@ -25,8 +25,8 @@ type partsReader struct {
 
 // mergedPart returns the partitions of one part, merged from the responses of its replicas.
 type mergedPart struct {
-	x       *replicatedRead
-	g       *partRead
+	read    *replicatedRead
+	part    *partRead
 	mayWait bool
 	sources []*replicaRows // one per merged response; elements beyond the length are kept for reuse
 	of      []int          // for each source, its index in g.replicaCalls
@@ -37,7 +37,7 @@ type mergedPart struct {
 }
 
 func (r *partsReader) begin(x *replicatedRead, mayWait bool) {
-	*r = partsReader{x: x, mayWait: mayWait}
+	*r = partsReader{read: x, mayWait: mayWait}
 }
 
 // end closes the part that is being iterated. If the argument whole is true, it first sends the read repairs for the
@@ -75,15 +75,15 @@ func (r *partsReader) Next() (row.Partition, error) {
 		// Free the part unless the iteration may be restarted. An iteration that is allowed to block is never
 		// restarted.
 		if r.mayWait {
-			at.g.free()
-			r.x.partReads[r.next-1] = nil
+			at.part.free()
+			r.read.partReads[r.next-1] = nil
 		}
 	}
 }
 
 // advance opens the next part. It returns false after the last one.
 func (r *partsReader) advance() (bool, error) {
-	x := r.x
+	x := r.read
 	for r.next == len(x.partReads) { // a batch leaves no parts if its first is planned again
 		if x.partsLeft() == 0 {
 			return false, nil
@@ -131,15 +131,15 @@ func (rr *replicatedRead) readMore(c row.Command, mayWait bool, only *replicaCal
 	if !mayWait {
 		return nil, errMoreNeeded
 	}
-	if err := rr.r.Canceled(); err != nil {
+	if err := rr.request.Canceled(); err != nil {
 		return nil, err
 	}
 
-	g := rr.c.newPartRead()
+	g := rr.coord.newPartRead()
 	g.command = c
 	g.verb = replica.VerbReadLarge
 	g.bytesMax = largeResponseBytes
-	if rr.r.from != nil {
+	if rr.request.from != nil {
 		g.bytesMax = smallResponseBytes
 	}
 
@@ -150,8 +150,8 @@ func (rr *replicatedRead) readMore(c row.Command, mayWait bool, only *replicaCal
 		g.contacts.nodes = append(g.contacts.nodes[:0], only.node)
 		g.contacts.blockFor = 1
 	} else {
-		replicas := rr.p.Replicas(rr.c.opts.Partitioner.Token(c.Keys[0].Bytes))
-		if err := rr.c.chooseContacts(&g.contacts, rr.p, replicas, rr.r.Consistency); err != nil {
+		replicas := rr.placement.Replicas(rr.coord.opts.Partitioner.Token(c.Keys[0].Bytes))
+		if err := rr.coord.chooseContacts(&g.contacts, rr.placement, replicas, rr.request.Consistency); err != nil {
 			g.discard()
 			return nil, err
 		}
@@ -182,7 +182,7 @@ func (rr *replicatedRead) readMore(c row.Command, mayWait bool, only *replicaCal
 // followUpError returns the error of a read whose follow-up request to one replica has failed. If the replica could not
 // read its data, the read starts again, once for each replica.
 func (rr *replicatedRead) followUpError(n *ring.Node, err error) error {
-	r := rr.r
+	r := rr.request
 	if r.from != nil || !hasFailure(err, replica.ReasonUnknown) || contains(r.failed, n.HostID) {
 		return err
 	}
@@ -193,7 +193,7 @@ func (rr *replicatedRead) followUpError(n *ring.Node, err error) error {
 // mergeResponses returns a part's responses as merged partitions.
 func (rr *replicatedRead) mergeResponses(g *partRead, mayWait bool) *mergedPart {
 	o := &g.merged
-	*o = mergedPart{x: rr, g: g, mayWait: mayWait, sources: o.sources[:0], of: o.of[:0]}
+	*o = mergedPart{read: rr, part: g, mayWait: mayWait, sources: o.sources[:0], of: o.of[:0]}
 	for i := range g.responses {
 		// After a digest mismatch every response with data is merged. Each may have writes or tombstones that all the
 		// others lack.
@@ -216,11 +216,11 @@ func (rr *replicatedRead) mergeResponses(g *partRead, mayWait bool) *mergedPart 
 
 // merge merges the responses of several replicas.
 func (m *mergedPart) merge(ps []row.Partitions) row.Partitions {
-	x, g := m.x, m.g
-	t, tie := g.command.Table, x.c.opts.Partitioner.CompareTie
-	if t.Options.ReadRepair != "NONE" || x.r.from != nil {
-		m.diff = &row.RepairDiff{SplitBytes: x.c.repairSplitBytes(), Sink: m, Now: g.command.Now,
-			Refusals: x.c.opts.Refusals}
+	x, g := m.read, m.part
+	t, tie := g.command.Table, x.coord.opts.Partitioner.CompareTie
+	if t.Options.ReadRepair != "NONE" || x.request.from != nil {
+		m.diff = &row.RepairDiff{SplitBytes: x.coord.repairSplitBytes(), Sink: m, Now: g.command.Now,
+			Refusals: x.coord.opts.Refusals}
 		m.diff.Reset(t, &g.command.Filter, len(ps))
 	}
 	var merged row.Partitions
@@ -234,7 +234,7 @@ func (m *mergedPart) merge(ps []row.Partitions) row.Partitions {
 	if m.diff == nil {
 		return merged
 	}
-	return &repairing{Partitions: merged, o: m}
+	return &repairing{Partitions: merged, merged: m}
 }
 
 // repairSplitBytes returns row.RepairDiff.SplitBytes. A mutation can exceed that by one cell, which may take 4/5 of the
@@ -247,13 +247,13 @@ func (c *Coordinator) repairSplitBytes() int {
 // were sent only at the end, a large read could collect a mutation that is too large to send.
 type repairing struct {
 	row.Partitions
-	o    *mergedPart
-	part repairingPart
+	merged *mergedPart
+	part   repairingPart
 }
 
 type repairingPart struct {
 	row.Partition
-	o *mergedPart
+	merged *mergedPart
 }
 
 // repairBytes is roughly how large one mutation of a read repair becomes.
@@ -265,14 +265,14 @@ func (r *repairing) Next() (row.Partition, error) {
 	if p == nil || err != nil {
 		return nil, err
 	}
-	r.part = repairingPart{p, r.o}
+	r.part = repairingPart{p, r.merged}
 	return &r.part, nil
 }
 
 // Next implements row.Partition.
 func (p *repairingPart) Next() (*row.Unfiltered, error) {
-	if d := p.o.diff; d.SizeBytes() > min(repairBytes, cmp.Or(d.SplitBytes, repairBytes)) {
-		p.o.repair()
+	if d := p.merged.diff; d.SizeBytes() > min(repairBytes, cmp.Or(d.SplitBytes, repairBytes)) {
+		p.merged.repair()
 	}
 	return p.Partition.Next()
 }
@@ -280,7 +280,7 @@ func (p *repairingPart) Next() (*row.Unfiltered, error) {
 // TakeDiff implements row.DiffSink.
 func (m *mergedPart) TakeDiff() error {
 	m.repair()
-	return m.x.repairError()
+	return m.read.repairError()
 }
 
 // repair sends the read repairs for the rows consumed so far. If mayWait is set, it blocks while too many repairs are
@@ -289,9 +289,9 @@ func (m *mergedPart) repair() {
 	if m.diff == nil {
 		return
 	}
-	m.x.sendRepairs(m)
+	m.read.sendRepairs(m)
 	if m.mayWait {
-		m.x.awaitRepairs()
+		m.read.awaitRepairs()
 	}
 }
 
@@ -318,7 +318,7 @@ func (m *mergedPart) closeAndRepair(whole bool) error {
 // replicaRows iterates over the partitions in one replica's response. If the response was truncated, it fetches more
 // when the reader gets there (short read protection), so the merged result never skips rows that a replica still has.
 type replicaRows struct {
-	o         *mergedPart
+	merged    *mergedPart
 	call      *replicaCall
 	command   *row.Command // the command that produced responses
 	responses response.Reader
@@ -340,17 +340,17 @@ func (m *mergedPart) addReplicaRows(from *replicaCall) {
 		m.sources[n] = new(replicaRows)
 	}
 	s := m.sources[n]
-	s.o = m
+	s.merged = m
 	s.call = from
-	s.command = &m.g.command
-	s.more = from.more && len(m.g.command.Keys) != 1
+	s.command = &m.part.command
+	s.more = from.more && len(m.part.command.Keys) != 1
 	s.last.Bytes = s.last.Bytes[:0]
-	s.responses.Reset(from.data, s.command, m.x.c.opts.Partitioner)
+	s.responses.Reset(from.data, s.command, m.read.coord.opts.Partitioner)
 }
 
 // Next implements row.Partitions.
 func (r *replicaRows) Next() (row.Partition, error) {
-	r.o.x.pace()
+	r.merged.read.pace()
 	for {
 		r.part.free()
 		p, err := r.responses.Next()
@@ -400,18 +400,18 @@ func (r *replicaRows) fetchMore() error {
 	r.free()
 	r.extra, r.command = g, &g.command
 	r.more = g.replicaCalls[0].more
-	r.responses.Reset(g.replicaCalls[0].data, r.command, r.o.x.c.opts.Partitioner)
+	r.responses.Reset(g.replicaCalls[0].data, r.command, r.merged.read.coord.opts.Partitioner)
 	return nil
 }
 
 // ask sends a follow-up read to the replica that r reads from.
 func (r *replicaRows) ask(c row.Command) (*partRead, error) {
-	g, err := r.o.x.readMore(c, r.o.mayWait, r.call)
+	g, err := r.merged.read.readMore(c, r.merged.mayWait, r.call)
 	if err != nil {
-		return nil, r.o.x.followUpError(r.call.node, err)
+		return nil, r.merged.read.followUpError(r.call.node, err)
 	}
-	if r == r.o.sources[0] { // the other sources read the same rows
-		r.o.x.countScanned(g)
+	if r == r.merged.sources[0] { // the other sources read the same rows
+		r.merged.read.countScanned(g)
 	}
 	return g, nil
 }
@@ -430,17 +430,17 @@ func (r *replicaRows) Close() error { return nil }
 // replicaRowsPart is one partition of a replicaRows. If the response ended in the middle of the partition, it fetches
 // the remaining rows as they are needed.
 type replicaRowsPart struct {
-	s     *replicaRows
-	first row.Partition    // the partition in the first response
-	at    row.Partition    // the current source of rows
-	from  *response.Reader // the response behind p.at; nil if p.at merges several responses
-	rows  response.Reader  // reads a follow-up response, after the first one was truncated
-	extra *partRead        // the follow-up read that owns the buffer of rows
-	tail  *mergedPart      // the follow-up read behind p.at, if several responses had to be merged
+	source *replicaRows
+	first  row.Partition    // the partition in the first response
+	at     row.Partition    // the current source of rows
+	from   *response.Reader // the response behind p.at; nil if p.at merges several responses
+	rows   response.Reader  // reads a follow-up response, after the first one was truncated
+	extra  *partRead        // the follow-up read that owns the buffer of rows
+	tail   *mergedPart      // the follow-up read behind p.at, if several responses had to be merged
 }
 
 func (p *replicaRowsPart) begin(s *replicaRows, first row.Partition) {
-	p.s = s
+	p.source = s
 	p.first = first
 	p.at = first
 	p.from = &s.responses
@@ -460,7 +460,7 @@ func (p *replicaRowsPart) Close() error { return nil }
 
 // Next implements row.Partition.
 func (p *replicaRowsPart) Next() (*row.Unfiltered, error) {
-	p.s.o.x.pace()
+	p.source.merged.read.pace()
 	for p.at != nil {
 		u, err := p.at.Next()
 		if u != nil || err != nil {
@@ -489,7 +489,7 @@ func (p *replicaRowsPart) Next() (*row.Unfiltered, error) {
 // If the digests did not match, each replica's rows are a separate input of the merge, and only this replica is asked
 // for more.
 func (p *replicaRowsPart) fetchMore() error {
-	s := p.s
+	s := p.source
 	k := p.first.Key()
 	c := *s.command
 	c.Keys = []row.Key{{Prefix: k.Prefix, Bytes: append([]byte(nil), k.Bytes...)}}
@@ -503,7 +503,7 @@ func (p *replicaRowsPart) fetchMore() error {
 	}
 
 	p.free()
-	o := s.o.x.mergeResponses(g, s.o.mayWait)
+	o := s.merged.read.mergeResponses(g, s.merged.mayWait)
 	if len(o.sources) > 1 {
 		p.tail, p.from = o, nil
 		p.at, err = o.ps.Next()
@@ -511,23 +511,23 @@ func (p *replicaRowsPart) fetchMore() error {
 	}
 
 	p.extra = g
-	p.rows.Reset(g.replicaCalls[o.of[0]].data, &g.command, s.o.x.c.opts.Partitioner)
+	p.rows.Reset(g.replicaCalls[o.of[0]].data, &g.command, s.merged.read.coord.opts.Partitioner)
 	p.from = &p.rows
 	p.at, err = p.rows.Next()
 	if p.at == nil || err != nil {
 		return err
 	}
-	return s.o.checkDeletion(p.at)
+	return s.merged.checkDeletion(p.at)
 }
 
 // readRest reads the further rows of a partition, from the replicas that replicaRowsPart.fetchMore describes.
 func (r *replicaRows) readRest(c row.Command) (*partRead, error) {
-	if digestsMatched := r.o.g.dataReplica >= 0 && r.o.g.contacts.blockFor > 1; digestsMatched {
-		g, err := r.o.x.readMore(c, r.o.mayWait, nil)
+	if digestsMatched := r.merged.part.dataReplica >= 0 && r.merged.part.contacts.blockFor > 1; digestsMatched {
+		g, err := r.merged.read.readMore(c, r.merged.mayWait, nil)
 		if err != nil {
 			return nil, err
 		}
-		r.o.x.countScanned(g)
+		r.merged.read.countScanned(g)
 		return g, nil
 	}
 
@@ -553,7 +553,7 @@ func (m *mergedPart) checkDeletion(rest row.Partition) error {
 	}
 	// Starting again need not help here. A replica that reads a single row through an index can skip the SSTable with
 	// an old deletion every time.
-	if m.g.command.RereadsRows() {
+	if m.part.command.RereadsRows() {
 		m.lateDeletion = true
 		return nil
 	}
@@ -563,7 +563,7 @@ func (m *mergedPart) checkDeletion(rest row.Partition) error {
 func (p *replicaRowsPart) free() {
 	if p.tail != nil {
 		_ = p.tail.close(true) // its sources are in memory, so closing cannot fail
-		p.tail.g.free()
+		p.tail.part.free()
 	}
 	if p.extra != nil {
 		p.extra.free()

@@ -24,8 +24,8 @@ import (
 // A partRead is pooled, which saves about 8 % of a QUORUM read's CPU time. It is reused once its owner has released it
 // and all its calls have completed.
 type partRead struct {
-	c        *Coordinator
-	x        *replicatedRead // the read that this is a part of; it is notified at the end
+	coord    *Coordinator
+	read     *replicatedRead // the read that this is a part of; it is notified at the end
 	command  row.Command
 	key      [1]row.Key // storage for the command's key, if it reads a single key
 	encoded  []byte
@@ -60,7 +60,7 @@ type partRead struct {
 
 // replicaCall is the request to one replica.
 type replicaCall struct {
-	g       *partRead
+	part    *partRead
 	node    *ring.Node
 	call    wire.Call
 	request replica.ReadRequest
@@ -83,7 +83,7 @@ func (c *Coordinator) newPartRead() *partRead {
 	if g, ok := c.partReadPool.Get().(*partRead); ok {
 		return g
 	}
-	return &partRead{c: c}
+	return &partRead{coord: c}
 }
 
 // prepare resets the state of a pooled partRead and encodes its command. The caller must first set command, contacts,
@@ -91,7 +91,7 @@ func (c *Coordinator) newPartRead() *partRead {
 func (r *partRead) prepare(x *replicatedRead, full bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.x = x
+	r.read = x
 	r.full = full
 	r.late = false
 	r.lostSpares = false
@@ -146,7 +146,7 @@ func (r *partRead) addReplicaLocked(data bool) *replicaCall {
 	i := len(r.responses)
 	r.responses = append(r.responses, replicaResponse{})
 	if i == len(r.replicaCalls) {
-		s := &replicaCall{g: r}
+		s := &replicaCall{part: r}
 		s.call.Owner = s
 		r.replicaCalls = append(r.replicaCalls, s)
 	}
@@ -161,7 +161,7 @@ func (r *partRead) prepareCallLocked(i int, data bool) *replicaCall {
 	r.openCalls++
 	s := r.replicaCalls[i]
 	s.err = nil
-	s.trace = r.x.r.Trace
+	s.trace = r.read.request.Trace
 	if data {
 		s.trace.Sent("Reading data from", s.node.Endpoint)
 	} else {
@@ -169,9 +169,9 @@ func (r *partRead) prepareCallLocked(i int, data bool) *replicaCall {
 	}
 	// In the first round, the replica that sends data is asked for a digest too. Otherwise its data would be accepted
 	// without being compared with the other replicas.
-	s.request = replica.ReadRequest{Epoch: r.x.r.State.Epoch, Data: data, Digest: !r.full && r.contacts.blockFor > 1,
-		Traced: s.trace != nil, BytesMax: cmp.Or(r.c.opts.ResponseBytes, r.bytesMax), Command: r.encoded,
-		AllTombstones: r.x.r.from != nil}
+	s.request = replica.ReadRequest{Epoch: r.read.request.State.Epoch, Data: data, Digest: !r.full && r.contacts.blockFor > 1,
+		Traced: s.trace != nil, BytesMax: cmp.Or(r.coord.opts.ResponseBytes, r.bytesMax), Command: r.encoded,
+		AllTombstones: r.read.request.from != nil}
 	s.sent = time.Now()
 	s.call.Verb = r.verb
 	s.call.Request = &s.request
@@ -185,28 +185,28 @@ func (r *partRead) prepareCallLocked(i int, data bool) *replicaCall {
 func (r *partRead) send(calls []*replicaCall) {
 	var local *replicaCall
 	for _, s := range calls {
-		if s.node.HostID == r.c.opts.Self {
+		if s.node.HostID == r.coord.opts.Self {
 			local = s
 			continue
 		}
-		r.c.opts.Wire.Call(target(s.node), &s.call)
+		r.coord.opts.Wire.Call(target(s.node), &s.call)
 	}
 	if local != nil {
-		r.c.opts.Wire.Call(target(local.node), &local.call)
+		r.coord.opts.Wire.Call(target(local.node), &local.call)
 	}
 }
 
 // CallDone implements wire.CallOwner.
 func (c *replicaCall) CallDone(call *wire.Call) {
-	g, took := c.g, time.Since(c.sent)
+	g, took := c.part, time.Since(c.sent)
 	if m, ok := call.Response.(*replica.ReadResponse); ok && m.Lost != nil {
 		call.Err = m.Lost
 	}
 	// Count a failure as a slow response. Otherwise a node that fails quickly would be ranked as the fastest.
 	if call.Err != nil {
-		took = max(took, g.c.timeouts().Read)
+		took = max(took, g.coord.timeouts().Read)
 	}
-	if p := g.c.opts.Proximity; p != nil {
+	if p := g.coord.opts.Proximity; p != nil {
 		p.Record(c.node.HostID, took)
 	}
 	if c.trace != nil {
@@ -229,7 +229,7 @@ type nextStep struct {
 func (r *partRead) runStep(n nextStep) {
 	switch {
 	case n.unused:
-		r.c.partReadPool.Put(r)
+		r.coord.partReadPool.Put(r)
 	case n.notify != nil:
 		n.notify.partEnded(r)
 	default:
@@ -238,7 +238,7 @@ func (r *partRead) runStep(n nextStep) {
 }
 
 func (c *replicaCall) note(call *wire.Call, took time.Duration, send []*replicaCall) nextStep {
-	g := c.g
+	g := c.part
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	assert.That(g.openCalls > 0, "coord: a partRead got more responses than it sent requests")
@@ -262,7 +262,7 @@ func (c *replicaCall) note(call *wire.Call, took time.Duration, send []*replicaC
 // claimLocked grows the read's Claim by a response, and reports whether the Claim pays for it. After an error the read
 // must start again.
 func (r *partRead) claimLocked(m *replica.ReadResponse) (claimed bool, err error) {
-	x := r.x
+	x := r.read
 	n := int64(len(m.Data))
 	if n > smallResponseBytes {
 		x.lat.rowBytes.Store(n / int64(max(m.Rows, 1)))
@@ -273,14 +273,14 @@ func (r *partRead) claimLocked(m *replica.ReadResponse) (claimed bool, err error
 		return false, budget.ErrNoMemory
 	}
 	claimed = r.command.Memory.Covers(total)
-	if limit := r.c.opts.Memory; claimed && !x.r.oneByOne && limit != nil && total > limit.Limit() {
+	if limit := r.coord.opts.Memory; claimed && !x.request.oneByOne && limit != nil && total > limit.Limit() {
 		return false, errBatchTooLarge
 	}
 	return claimed, nil
 }
 
 func (c *replicaCall) noteLocked(call *wire.Call, claimed bool) {
-	g := c.g
+	g := c.part
 	v := &g.responses[c.index()]
 	v.waiting = false
 	if call.Err != nil {
@@ -288,7 +288,7 @@ func (c *replicaCall) noteLocked(call *wire.Call, claimed bool) {
 		v.reason = replica.ReasonOf(call.Err)
 		v.overloaded = wire.KindOf(call.Err) == wire.Overloaded
 		c.err = call.Err
-		g.c.noteOutdated(v.reason, c.node, g.x.r.State)
+		g.coord.noteOutdated(v.reason, c.node, g.read.request.State)
 		return
 	}
 
@@ -305,9 +305,9 @@ func (c *replicaCall) noteLocked(call *wire.Call, claimed bool) {
 		return
 	}
 
-	if !claimed && g.c.opts.Memory != nil {
+	if !claimed && g.coord.opts.Memory != nil {
 		n := int64(len(m.Data))
-		if !g.c.opts.Memory.Charge(n) {
+		if !g.coord.opts.Memory.Charge(n) {
 			v.failed = true
 			v.overloaded = true
 			v.hasDigest = false
@@ -322,7 +322,7 @@ func (c *replicaCall) noteLocked(call *wire.Call, claimed bool) {
 }
 
 func (c *replicaCall) index() int {
-	for i, other := range c.g.replicaCalls {
+	for i, other := range c.part.replicaCalls {
 		if other == c {
 			return i
 		}
@@ -344,8 +344,8 @@ func (r *partRead) proceedLocked(send []*replicaCall) nextStep {
 			return r.endLocked(nil)
 		case differing:
 			r.full = true
-			r.c.stats.Mismatches.Add(1)
-			r.x.r.Trace.Event("Digest mismatch, reading data from all contacted replicas")
+			r.coord.stats.Mismatches.Add(1)
+			r.read.request.Trace.Event("Digest mismatch, reading data from all contacted replicas")
 			continue
 		case tooFew:
 			if !r.failedForAll() && len(r.responses) < len(r.contacts.nodes) {
@@ -426,7 +426,7 @@ func (r *partRead) failedForAll() bool {
 
 // fire runs at the speculative retry threshold and at the deadline.
 func (r *partRead) fire() {
-	defer r.c.opts.Panics.Contain("coord")
+	defer r.coord.opts.Panics.Contain("coord")
 	var buf [8]*replicaCall
 	r.runStep(r.timerFired(buf[:0]))
 }
@@ -453,9 +453,9 @@ func (r *partRead) timerFired(send []*replicaCall) nextStep {
 		return nextStep{}
 	}
 
-	r.c.stats.Speculative.Add(1)
-	r.x.lat.retries.Add(1)
-	r.x.r.Trace.Event("Speculating read retry on another replica")
+	r.coord.stats.Speculative.Add(1)
+	r.read.lat.retries.Add(1)
+	r.read.request.Trace.Event("Speculating read retry on another replica")
 	if !hasSpare {
 		return r.endLocked(errNoSpare)
 	}
@@ -486,13 +486,13 @@ func (r *partRead) endLocked(err error) nextStep {
 	if r.timer != nil {
 		r.timer.Stop()
 	}
-	return nextStep{notify: r.x}
+	return nextStep{notify: r.read}
 }
 
 // errNotEnough returns the error for a read that can no longer get enough responses.
 func (r *partRead) errNotEnough() error {
 	var received, failed, overloaded int
-	e := &helenus.Error{Code: helenus.CodeReadTimeout, Consistency: r.x.r.Consistency, Required: r.contacts.blockFor}
+	e := &helenus.Error{Code: helenus.CodeReadTimeout, Consistency: r.read.request.Consistency, Required: r.contacts.blockFor}
 	for i := range r.responses {
 		v := &r.responses[i]
 		switch {
@@ -552,8 +552,8 @@ func (r *partRead) beforeLastLoss() (_ token.Token, ok bool) {
 	}
 	var from uint64
 	for i := range r.responses {
-		if lost, ok := errors.AsType[*replica.LostError](r.replicaCalls[i].err); ok {
-			from = max(from, lost.From)
+		if lostErr, ok := errors.AsType[*replica.LostError](r.replicaCalls[i].err); ok {
+			from = max(from, lostErr.From)
 		}
 	}
 	// Each cut must leave a smaller part, or the read would never end.
@@ -649,11 +649,11 @@ func (r *partRead) release() (unused bool) {
 	assert.That(!r.released, "coord: partRead released twice")
 	r.released = true
 	if r.received > 0 {
-		r.x.received.Add(-r.received)
+		r.read.received.Add(-r.received)
 		r.received = 0
 	}
 	if r.charged > 0 {
-		r.c.opts.Memory.Release(r.charged)
+		r.coord.opts.Memory.Release(r.charged)
 		r.charged = 0
 	}
 	return r.clearLocked()
@@ -676,10 +676,10 @@ func (r *partRead) clearLocked() (unused bool) {
 		s.call.Request = nil
 		s.call.Response = nil
 	}
-	r.x = nil
+	r.read = nil
 	r.command = row.Command{}
 	r.key = [1]row.Key{}
-	r.merged.x = nil
+	r.merged.read = nil
 	r.merged.ps = nil
 	r.merged.diff = nil
 	return true

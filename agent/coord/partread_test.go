@@ -29,7 +29,7 @@ func TestStaleTimerIgnoresPreparedRead(t *testing.T) {
 			g.deadline = deadline
 			g.command = *c.command("ks", 1)
 			g.contacts = contacts{nodes: []*ring.Node{{}, {}, {}}, blockFor: 2}
-			g.prepare(&replicatedRead{r: &Read{State: c.state}}, false)
+			g.prepare(&replicatedRead{request: &Read{State: c.state}}, false)
 			if n := g.timerFired(nil); len(n.send) > 0 || n.notify != nil {
 				t.Errorf("a stale %s timer sent %d requests; ended the read: %t", name, len(n.send), g.ended)
 			}
@@ -93,8 +93,8 @@ func TestRowsLargerThanTheirShare(t *testing.T) {
 
 func TestBatchesShrinkAfterLargeRows(t *testing.T) {
 	x := &replicatedRead{lat: new(latencies), keys: make([]row.Key, 100)}
-	x.r = &Read{Command: &row.Command{Keys: x.keys}}
-	g := &partRead{c: new(Coordinator), x: x}
+	x.request = &Read{Command: &row.Command{Keys: x.keys}}
+	g := &partRead{coord: new(Coordinator), read: x}
 	if _, err := g.claimLocked(&replica.ReadResponse{Data: make([]byte, 8<<20), Rows: 1}); err != nil {
 		t.Fatal(err)
 	}
@@ -107,7 +107,7 @@ func TestBatchesShrinkAfterLargeRows(t *testing.T) {
 
 func TestWaitForMemoryIsCanceled(t *testing.T) {
 	for name, cancel := range map[string]func(*Read, *budget.Claim){
-		"shutdown":       func(r *Read, _ *budget.Claim) { r.c.cancel() },
+		"shutdown":       func(r *Read, _ *budget.Claim) { r.coord.cancel() },
 		"abandoned read": func(r *Read, other *budget.Claim) { r.Abandoned.Store(true); other.Close() },
 	} {
 		withLargeRows(t, func(c *nodes) {

@@ -11,10 +11,10 @@ import (
 // rangeParts splits a range read into parts in token order. Adjacent ranges of the ring are merged into one part as
 // long as enough replicas are common to all of them.
 type rangeParts struct {
-	c      *Coordinator
-	p      *ring.Placement
-	cl     helenus.Consistency
-	tokens []token.Token
+	coord     *Coordinator
+	placement *ring.Placement
+	cl        helenus.Consistency
+	tokens    []token.Token
 	// The index of the token that ends the current ring range. len(tokens) stands for the range after the last token.
 	at    int
 	last  int // the index of the ring range in which the read ends
@@ -33,8 +33,8 @@ type rangeParts struct {
 
 // splitRange resets the iterator, so that it yields the parts of the range between the two given bounds.
 func (r *rangeParts) splitRange(c *Coordinator, p *ring.Placement, cl helenus.Consistency, start, end row.Bound) {
-	r.c = c
-	r.p = p
+	r.coord = c
+	r.placement = p
 	r.cl = cl
 	r.start = start
 	r.end = end
@@ -47,7 +47,7 @@ func (r *rangeParts) splitRange(c *Coordinator, p *ring.Placement, cl helenus.Co
 // cutAt makes a part end at a token within the range. It must directly follow splitRange.
 func (r *rangeParts) cutAt(t token.Token) {
 	finalEnd := r.end
-	r.splitRange(r.c, r.p, r.cl, r.start, row.TokenBound(t, true))
+	r.splitRange(r.coord, r.placement, r.cl, r.start, row.TokenBound(t, true))
 	r.finalEnd = &finalEnd
 }
 
@@ -73,7 +73,7 @@ func (r *rangeParts) next(to *contacts) (start, end row.Bound, ok bool, err erro
 	for r.at < r.last {
 		// If the next range has too few live replicas, the read fails when it gets there.
 		if err := r.chooseContacts(&r.scratch[0], r.at+1); err != nil ||
-			!r.c.intersect(&r.scratch[1], to, &r.scratch[0], r.p, r.cl) {
+			!r.coord.intersect(&r.scratch[1], to, &r.scratch[0], r.placement, r.cl) {
 			break
 		}
 		if len(r.scratch[1].nodes) < max(len(to.nodes), len(r.scratch[0].nodes)) {
@@ -93,7 +93,7 @@ func (r *rangeParts) next(to *contacts) (start, end row.Bound, ok bool, err erro
 		end = r.end
 		r.done = true
 		if r.finalEnd != nil {
-			r.splitRange(r.c, r.p, r.cl, row.Bound{Key: end.Key}, *r.finalEnd)
+			r.splitRange(r.coord, r.placement, r.cl, row.Bound{Key: end.Key}, *r.finalEnd)
 		}
 		return start, end, true, nil
 	}
@@ -108,7 +108,7 @@ func (r *rangeParts) next(to *contacts) (start, end row.Bound, ok bool, err erro
 
 // chooseContacts selects the contacts for ring range i. The range after the last token belongs to the first token.
 func (r *rangeParts) chooseContacts(to *contacts, i int) error {
-	return r.c.chooseContacts(to, r.p, r.p.Replicas(r.tokens[i%len(r.tokens)]), r.cl)
+	return r.coord.chooseContacts(to, r.placement, r.placement.Replicas(r.tokens[i%len(r.tokens)]), r.cl)
 }
 
 // concurrencyMax limits how many parts of a read are asked for at once.

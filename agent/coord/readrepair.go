@@ -22,7 +22,7 @@ import (
 // (blocking read repair). If some replicas do not acknowledge in time, the same mutations are sent to additional
 // replicas.
 type readRepair struct {
-	c        *Coordinator
+	coord    *Coordinator
 	epoch    meta.Epoch
 	level    helenus.Consistency
 	blockFor int        // how many replicas the consistency level needs
@@ -30,7 +30,7 @@ type readRepair struct {
 	trace    *tracing.Trace
 
 	mu       checked.Mutex     // guards the fields below
-	x        *replicatedRead   // the read that waits for this repair; nil if none is waiting
+	read     *replicatedRead   // the read that waits for this repair; nil if none is waiting
 	outdated bool              // a replica refused because the replicas have changed
 	full     []helenus.Failure // the replicas that refused because their disks are full
 	need     int               // the number of acknowledgements that the read still needs
@@ -67,11 +67,11 @@ func (rr *replicatedRead) sendRepairs(o *mergedPart) {
 		return
 	}
 
-	r := &readRepair{c: rr.c, x: rr, epoch: rr.r.State.Epoch, level: rr.r.Consistency, blockFor: o.g.quorum,
-		trace: rr.r.Trace}
+	r := &readRepair{coord: rr.coord, read: rr, epoch: rr.request.State.Epoch, level: rr.request.Consistency, blockFor: o.part.quorum,
+		trace: rr.request.Trace}
 	for i := range o.sources {
 		if mutations := o.diff.TakeAll(i); len(mutations) > 0 {
-			r.calls = append(r.calls, r.newCall(target(o.g.replicaCalls[o.of[i]].node), mutations))
+			r.calls = append(r.calls, r.newCall(target(o.part.replicaCalls[o.of[i]].node), mutations))
 		}
 	}
 	calls := r.calls
@@ -81,17 +81,17 @@ func (rr *replicatedRead) sendRepairs(o *mergedPart) {
 
 	o.diff.ReleaseMemory()
 	r.left = len(calls)
-	r.need = r.acksNeeded(len(o.sources), o.g.command.Table)
+	r.need = r.acksNeeded(len(o.sources), o.part.command.Table)
 	if r.need > 0 {
-		rr.c.stats.BlockingRepairs.Add(1)
+		rr.coord.stats.BlockingRepairs.Add(1)
 		// The repair is counted before it is sent, because its acknowledgements may arrive before send returns.
 		rr.mu.Lock()
 		rr.repairs++
 		rr.mu.Unlock()
 		calls = append(calls, r.watch(o)...)
 	} else {
-		rr.c.stats.BackgroundRepairs.Add(1)
-		r.x = nil
+		rr.coord.stats.BackgroundRepairs.Add(1)
+		r.read = nil
 	}
 
 	r.send(calls)
@@ -142,7 +142,7 @@ func (c *repairCall) rows(t *schema.Table) (map[repairedRow]bool, error) {
 	rows := map[repairedRow]bool{}
 	var u row.Update
 	for _, update := range updates {
-		if err := u.Reset(update, t, c.repair.c.opts.Partitioner); err != nil {
+		if err := u.Reset(update, t, c.repair.coord.opts.Partitioner); err != nil {
 			return nil, err
 		}
 
@@ -179,7 +179,7 @@ func (r *readRepair) send(calls []*repairCall) {
 // the purging of tombstones relies on a read repair arriving within it or never; see docs/design/tombstones.md.
 func (c *repairCall) sendNext() (sent bool) {
 	r := c.repair
-	timeout := r.c.timeouts().Read
+	timeout := r.coord.timeouts().Read
 	if c.next > 0 {
 		timeout -= time.Since(c.sent)
 		if c.next == len(c.mutations) || timeout <= 0 {
@@ -191,15 +191,15 @@ func (c *repairCall) sendNext() (sent bool) {
 	c.mutation = replica.Mutation{Epoch: r.epoch, Priority: store.ServesRead, Bytes: c.mutations[c.next]}
 	c.call = wire.Call{Verb: replica.VerbMutation, Request: &c.mutation, Timeout: timeout, Owner: c}
 	c.next++
-	r.c.stats.Repairs.Add(1)
+	r.coord.stats.Repairs.Add(1)
 	r.trace.Sent("Sending read repair mutation to", c.node.Addr)
-	if c.node.ID == r.c.opts.Self {
+	if c.node.ID == r.coord.opts.Self {
 		c.expiry = time.AfterFunc(timeout, func() {
-			defer r.c.opts.Panics.Contain("coord")
+			defer r.coord.opts.Panics.Contain("coord")
 			c.proceed(errNoResponse)
 		})
 	}
-	r.c.opts.Wire.Call(c.node, &c.call)
+	r.coord.opts.Wire.Call(c.node, &c.call)
 	return true
 }
 
@@ -207,9 +207,9 @@ func (c *repairCall) sendNext() (sent bool) {
 // delay of the table's additional_write_policy. If that delay is zero, watch instead returns the calls to the spare
 // replicas, and the caller must send them.
 func (r *readRepair) watch(o *mergedPart) []*repairCall {
-	t := o.g.command.Table
-	r.lat = r.c.repairs.of(t, t.Options.AdditionalWritePolicy, r.x.r.State)
-	wait := r.lat.Wait(time.Now(), r.c.timeouts().Write)
+	t := o.part.command.Table
+	r.lat = r.coord.repairs.of(t, t.Options.AdditionalWritePolicy, r.read.request.State)
+	wait := r.lat.Wait(time.Now(), r.coord.timeouts().Write)
 	if wait < 0 {
 		return nil
 	}
@@ -218,8 +218,8 @@ func (r *readRepair) watch(o *mergedPart) []*repairCall {
 	defer r.mu.Unlock()
 	// A replica whose response was merged is already counted, and must not count again by acknowledging another
 	// replica's repair. All others are spares, even one that a speculative retry has contacted.
-	for _, n := range o.g.contacts.nodes {
-		isMerged := func(call int) bool { return o.g.replicaCalls[call].node.HostID == n.HostID }
+	for _, n := range o.part.contacts.nodes {
+		isMerged := func(call int) bool { return o.part.replicaCalls[call].node.HostID == n.HostID }
 		if !slices.ContainsFunc(o.of, isMerged) {
 			r.others = append(r.others, target(n))
 		}
@@ -232,7 +232,7 @@ func (r *readRepair) watch(o *mergedPart) []*repairCall {
 		return r.speculateLocked()
 	}
 	r.timer = time.AfterFunc(wait, func() {
-		defer r.c.opts.Panics.Contain("coord")
+		defer r.coord.opts.Panics.Contain("coord")
 		r.mu.Lock()
 		calls := r.speculateLocked()
 		r.mu.Unlock()
@@ -245,7 +245,7 @@ func (r *readRepair) watch(o *mergedPart) []*repairCall {
 // count in place of the missing ones. The spares get only the differences and not the whole result, because enough
 // replicas already have the data on which the responses agreed.
 func (r *readRepair) speculateLocked() (calls []*repairCall) {
-	if r.x == nil || len(r.others) == 0 {
+	if r.read == nil || len(r.others) == 0 {
 		return nil
 	}
 	var mutations [][]byte
@@ -276,7 +276,7 @@ func (c *repairCall) CallDone(call *wire.Call) {
 	if t := c.repair.trace; t != nil {
 		t.Responded(c.node.Addr, call.Served, call.Err, writeSteps(len(c.mutation.Bytes))...)
 	}
-	coord := c.repair.c
+	coord := c.repair.coord
 	if c.node.ID != coord.opts.Self || c.next == len(c.mutations) {
 		c.proceed(call.Err)
 		return
@@ -296,7 +296,7 @@ func (c *repairCall) proceed(failure error) {
 
 	r := c.repair
 	r.mu.Lock()
-	x := r.x
+	x := r.read
 	r.left--
 	// sendNext also stops when the time is up. A replica that has applied only some of its mutations is still out of
 	// date, and must not count.
@@ -336,7 +336,7 @@ func (c *repairCall) proceed(failure error) {
 		err = r.errUnacknowledgedLocked()
 	}
 
-	r.x = nil
+	r.read = nil
 	if r.timer != nil {
 		r.timer.Stop()
 	}

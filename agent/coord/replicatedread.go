@@ -59,9 +59,9 @@ var errFollowUpFailed = errors.New("coord: a replica has failed a follow-up requ
 // in this phase: the last response of a batch continues the read. Second, consume passes the merged rows to the owner.
 // If the owner wants more rows than were fetched, the second phase restarts on a goroutine that can block for them.
 type replicatedRead struct {
-	c          *Coordinator
-	r          *Read
-	p          *ring.Placement
+	coord      *Coordinator
+	request    *Read
+	placement  *ring.Placement
 	lat        *latencies // of the table's reads by key
 	scanLat    *latencies // of the parts of the table's range reads; nil unless this is one
 	keys       []row.Key  // keys that have not been requested yet
@@ -111,10 +111,10 @@ func (c *Coordinator) readReplicas(r *Read) {
 
 	x, ok := c.unsentReads.Get().(*replicatedRead)
 	if !ok {
-		x = &replicatedRead{c: c}
+		x = &replicatedRead{coord: c}
 		x.acked.L = &x.mu
 	}
-	x.r, x.p = r, p
+	x.request, x.placement = r, p
 
 	var err error
 	var here bool
@@ -148,15 +148,15 @@ func (c *Coordinator) readReplicas(r *Read) {
 // contacting other nodes.
 func (rr *replicatedRead) planKeys() (here bool, err error) {
 	defer assert.Recover(&err)
-	c, keys := rr.c, rr.r.Command.Keys
+	c, keys := rr.coord, rr.request.Command.Keys
 	rr.keys = keys
 	here = true
-	rr.small = rr.r.Command.SelectsFewRows()
+	rr.small = rr.request.Command.SelectsFewRows()
 	who := &rr.contacts
 	remote := false
 	for i := range keys {
-		replicas := rr.p.Replicas(c.opts.Partitioner.Token(keys[i].Bytes))
-		if err := c.chooseContacts(who, rr.p, replicas, rr.r.Consistency); err != nil {
+		replicas := rr.placement.Replicas(c.opts.Partitioner.Token(keys[i].Bytes))
+		if err := c.chooseContacts(who, rr.placement, replicas, rr.request.Consistency); err != nil {
 			c.stats.Unavailable.Add(1)
 			return false, err
 		}
@@ -165,7 +165,7 @@ func (rr *replicatedRead) planKeys() (here bool, err error) {
 		here = here && c.isOnlySelf(who) && !rr.wantsSpare(who)
 		remote = remote || !contains(replicas, c.opts.Self)
 	}
-	rr.r.Remote = remote
+	rr.request.Remote = remote
 	if remote {
 		c.stats.RemoteReads.Add(1)
 	}
@@ -175,21 +175,21 @@ func (rr *replicatedRead) planKeys() (here bool, err error) {
 // wantsSpare reports whether the read has a spare replica that it must not give up by reading locally: it has already
 // failed for lack of one, or its table has speculative_retry = ALWAYS.
 func (rr *replicatedRead) wantsSpare(who *contacts) bool {
-	return len(who.nodes) > who.blockFor && (rr.r.keepSpares || rr.r.Command.Table.Options.SpeculativeRetry == "ALWAYS")
+	return len(who.nodes) > who.blockFor && (rr.request.keepSpares || rr.request.Command.Table.Options.SpeculativeRetry == "ALWAYS")
 }
 
 // planRange prepares to split the range into parts. It reports whether this node can serve the whole range without
 // contacting other nodes.
 func (rr *replicatedRead) planRange() (here bool, err error) {
 	defer assert.Recover(&err)
-	c, cmd := rr.c, rr.r.Command
-	if len(rr.p.Topology.Tokens()) == 0 {
+	c, cmd := rr.coord, rr.request.Command
+	if len(rr.placement.Topology.Tokens()) == 0 {
 		c.stats.Unavailable.Add(1)
-		return false, helenus.Unavailable(rr.r.Consistency,
-			ring.BlockFor(rr.r.Consistency, rr.p.Strategy, c.opts.Datacenter), 0)
+		return false, helenus.Unavailable(rr.request.Consistency,
+			ring.BlockFor(rr.request.Consistency, rr.placement.Strategy, c.opts.Datacenter), 0)
 	}
-	rr.rangeParts.keepSpares = rr.r.keepSpares || cmd.Table.Options.SpeculativeRetry == "ALWAYS"
-	rr.rangeParts.splitRange(c, rr.p, rr.r.Consistency, cmd.Start, cmd.End)
+	rr.rangeParts.keepSpares = rr.request.keepSpares || cmd.Table.Options.SpeculativeRetry == "ALWAYS"
+	rr.rangeParts.splitRange(c, rr.placement, rr.request.Consistency, cmd.Start, cmd.End)
 	rr.small = false
 	who := &rr.contacts
 	if _, _, _, err = rr.rangeParts.next(who); err != nil {
@@ -202,7 +202,7 @@ func (rr *replicatedRead) planRange() (here bool, err error) {
 		return true, nil
 	}
 	// The check above has consumed the first part. Start over, or the read would skip its rows.
-	rr.rangeParts.splitRange(c, rr.p, rr.r.Consistency, cmd.Start, cmd.End)
+	rr.rangeParts.splitRange(c, rr.placement, rr.request.Consistency, cmd.Start, cmd.End)
 	return false, nil
 }
 
@@ -216,7 +216,7 @@ func (c *Coordinator) Close() {
 // readLocally reads from this node alone.
 func (c *Coordinator) readLocally(r *Read) {
 	l := c.reads.Get().(*localRead)
-	l.r = r
+	l.read = r
 	if r.Trace != nil {
 		r.Command.Sources = new(row.Sources)
 	}
@@ -225,10 +225,10 @@ func (c *Coordinator) readLocally(r *Read) {
 
 // partsLeft returns how many parts remain.
 func (rr *replicatedRead) partsLeft() int {
-	if rr.r.from != nil {
+	if rr.request.from != nil {
 		return 1 - rr.partsRead
 	}
-	if rr.r.Command.Keys != nil {
+	if rr.request.Command.Keys != nil {
 		return len(rr.keys)
 	}
 	return rr.rangeParts.partsLeft()
@@ -262,12 +262,12 @@ func (rr *replicatedRead) hasEnough() bool {
 	if rr.partsRead == 0 {
 		return false
 	}
-	wanted := rr.r.Command.Limits.Rows
+	wanted := rr.request.Command.Limits.Rows
 	bytes := 0
 	for _, g := range rr.partReads {
 		bytes += g.bytes()
 	}
-	return (wanted > 0 && rr.rows >= wanted) || bytes >= cmp.Or(rr.c.opts.RetainBytes, retainBytes)
+	return (wanted > 0 && rr.rows >= wanted) || bytes >= cmp.Or(rr.coord.opts.RetainBytes, retainBytes)
 }
 
 // failure returns the first error of the parts that have completed since the previous call. If there is none, it adds
@@ -286,7 +286,7 @@ func (rr *replicatedRead) failure() error {
 		if g.err != nil {
 			cut, ok := g.beforeLastLoss()
 			// startBatch does not check the deadline until a part has succeeded.
-			if !ok || rr.r.from != nil || rr.r.Canceled() != nil {
+			if !ok || rr.request.from != nil || rr.request.Canceled() != nil {
 				return g.err
 			}
 			rr.rewindTo(rr.partsCounted)
@@ -294,13 +294,13 @@ func (rr *replicatedRead) failure() error {
 			return nil
 		}
 
-		if rr.scanLat != nil && rr.r.from == nil {
+		if rr.scanLat != nil && rr.request.from == nil {
 			rr.scanLat.Record(g.took())
 		}
 		rr.rows += g.rows()
 		all, withinGrace := g.tombstones()
 		rr.tombstones += all
-		rr.r.Tombstones = max(rr.r.Tombstones, withinGrace)
+		rr.request.Tombstones = max(rr.request.Tombstones, withinGrace)
 		rr.countScanned(g)
 		rr.partsRead++
 		rr.partsCounted++
@@ -311,8 +311,8 @@ func (rr *replicatedRead) failure() error {
 // countScanned adds a part that has succeeded to Read.Scanned.
 func (rr *replicatedRead) countScanned(g *partRead) {
 	tombstones, _ := g.tombstones()
-	rr.r.Scanned.Tombstones += tombstones
-	rr.r.Scanned.Filtered += g.filtered()
+	rr.request.Scanned.Tombstones += tombstones
+	rr.request.Scanned.Filtered += g.filtered()
 }
 
 // noteSlow remembers the replicas that an ended part has gone around. Later parts keep their spares, so that they have
@@ -328,7 +328,7 @@ func (rr *replicatedRead) noteSlow(g *partRead) {
 // The parts after i go too, even if they have succeeded, because rows are returned in the order of the parts.
 func (rr *replicatedRead) rewindTo(i int) {
 	rr.rangeParts.keepSpares = true
-	rr.rangeParts.splitRange(rr.c, rr.p, rr.r.Consistency, rr.partReads[i].command.Start, rr.r.Command.End)
+	rr.rangeParts.splitRange(rr.coord, rr.placement, rr.request.Consistency, rr.partReads[i].command.Start, rr.request.Command.End)
 	for _, g := range rr.partReads[i:] {
 		g.free()
 	}
@@ -342,7 +342,7 @@ func (rr *replicatedRead) rewindTo(i int) {
 // returns: the result is then false, and the caller continues the read.
 func (rr *replicatedRead) startBatch(signal chan struct{}) (waits bool, err error) {
 	if rr.partsRead > 0 {
-		if err := rr.r.Canceled(); err != nil {
+		if err := rr.request.Canceled(); err != nil {
 			return false, err
 		}
 	}
@@ -351,7 +351,7 @@ func (rr *replicatedRead) startBatch(signal chan struct{}) (waits bool, err erro
 	for range n {
 		g, ok, err := rr.newPart(n)
 		if err != nil {
-			rr.c.stats.Unavailable.Add(1)
+			rr.coord.stats.Unavailable.Add(1)
 			rr.discardFrom(from)
 			return false, err
 		}
@@ -375,11 +375,11 @@ func (rr *replicatedRead) startBatch(signal chan struct{}) (waits bool, err erro
 // that not every page has to find out by errBatchTooLarge. Each batch halves the remembered size, so an occasional
 // large row slows down only a few batches.
 func (rr *replicatedRead) batchSize() int {
-	if rr.r.oneByOne {
+	if rr.request.oneByOne {
 		return 1
 	}
-	n := concurrency(rr.rows, rr.partsRead, rr.r.Command.Limits.Rows, rr.partsLeft())
-	if rr.r.Command.Keys != nil {
+	n := concurrency(rr.rows, rr.partsRead, rr.request.Command.Limits.Rows, rr.partsLeft())
+	if rr.request.Command.Keys != nil {
 		n = min(concurrencyMax, len(rr.keys))
 	}
 	if size := rr.lat.rowBytes.Load(); size > largeResponseBytes/concurrencyMax {
@@ -406,11 +406,11 @@ func (rr *replicatedRead) startPartRead(g *partRead) {
 
 	g.contacts.preferOthersTo(rr.slow)
 	g.quorum = g.contacts.blockFor
-	if rr.r.asksAll {
+	if rr.request.asksAll {
 		g.contacts.blockFor = len(g.contacts.nodes)
 	}
 
-	timeouts := rr.c.timeouts()
+	timeouts := rr.coord.timeouts()
 	if g.command.Keys != nil {
 		g.start(timeouts.Read, rr.lat.Wait(time.Now(), timeouts.Read))
 		return
@@ -426,10 +426,10 @@ func (rr *replicatedRead) startPartRead(g *partRead) {
 // size limit, so that a single read cannot use up the memory for responses.
 func (rr *replicatedRead) newPart(n int) (g *partRead, ok bool, err error) {
 	defer assert.Recover(&err)
-	g = rr.c.newPartRead()
-	g.command = *rr.r.Command
+	g = rr.coord.newPartRead()
+	g.command = *rr.request.Command
 
-	if from := rr.r.from; from != nil {
+	if from := rr.request.from; from != nil {
 		g.verb = replica.VerbReadLarge
 		g.bytesMax = smallResponseBytes
 		g.command.MultiReplica = len(from) > 1
@@ -439,8 +439,8 @@ func (rr *replicatedRead) newPart(n int) (g *partRead, ok bool, err error) {
 		return g, true, nil
 	}
 
-	if rr.r.Command.TestedLate() {
-		g.command = rr.r.Command.WithoutPredicates()
+	if rr.request.Command.TestedLate() {
+		g.command = rr.request.Command.WithoutPredicates()
 	}
 	g.verb = replica.VerbReadLarge
 	g.bytesMax = min(max(smallResponseBytes, 2*largeResponseBytes/n), largeResponseBytes)
@@ -448,26 +448,26 @@ func (rr *replicatedRead) newPart(n int) (g *partRead, ok bool, err error) {
 		g.verb, g.bytesMax = replica.VerbRead, smallResponseBytes
 	}
 
-	if rr.r.Command.Keys == nil {
+	if rr.request.Command.Keys == nil {
 		g.command.Start, g.command.End, ok, err = rr.rangeParts.next(&g.contacts)
 	} else if len(rr.keys) > 0 {
 		// The paging position applies to the first key of a command, and each part has a command of its own. Left set
 		// for a later key, it would skip rows of that partition too.
-		if !rr.r.Command.Continues(rr.keys[0]) {
+		if !rr.request.Command.Continues(rr.keys[0]) {
 			g.command.After, g.command.AfterValues = nil, nil
 		}
 		g.key[0], ok = rr.keys[0], true
 		g.command.Keys = g.key[:]
 		rr.keys = rr.keys[1:]
-		if len(rr.r.Command.Keys) == 1 { // planKeys has already chosen the contacts
+		if len(rr.request.Command.Keys) == 1 { // planKeys has already chosen the contacts
 			g.contacts.nodes = append(g.contacts.nodes[:0], rr.contacts.nodes...)
 			g.contacts.blockFor = rr.contacts.blockFor
 			g.command.MultiReplica = g.contacts.blockFor > 1
 			g.prepare(rr, false)
 			return g, true, nil
 		}
-		err = rr.c.chooseContacts(&g.contacts, rr.p, rr.p.Replicas(rr.c.opts.Partitioner.Token(g.key[0].Bytes)),
-			rr.r.Consistency)
+		err = rr.coord.chooseContacts(&g.contacts, rr.placement, rr.placement.Replicas(rr.coord.opts.Partitioner.Token(g.key[0].Bytes)),
+			rr.request.Consistency)
 	}
 	if err != nil || !ok {
 		g.discard()
@@ -524,7 +524,7 @@ func (rr *replicatedRead) proceed() {
 // consume passes the rows to the owner. The caller is a connection's reader goroutine, which must not be held up. So
 // consume starts a new goroutine if there are many rows or if it must wait for further responses.
 func (rr *replicatedRead) consume() {
-	if rr.r.Command.Keys != nil && len(rr.partReads) == 1 && rr.lat != nil && rr.r.from == nil {
+	if rr.request.Command.Keys != nil && len(rr.partReads) == 1 && rr.lat != nil && rr.request.from == nil {
 		rr.lat.Record(rr.partReads[0].took())
 	}
 	if rr.isLong() && rr.stream() {
@@ -547,12 +547,12 @@ func (rr *replicatedRead) isLong() bool {
 	for _, g := range rr.partReads {
 		work += row.Work(g.bytes())
 	}
-	return work > cmp.Or(rr.c.opts.InlineRows, row.InlineRows) || rr.r.Command.IsCostly()
+	return work > cmp.Or(rr.coord.opts.InlineRows, row.InlineRows) || rr.request.Command.IsCostly()
 }
 
 // stream passes the rows to the owner on a new goroutine. It returns false if too many such goroutines are running.
 func (rr *replicatedRead) stream() bool {
-	c := rr.c
+	c := rr.coord
 	if c.streams.Add(1) > streamsMax {
 		c.streams.Add(-1)
 		return false
@@ -580,7 +580,7 @@ func (rr *replicatedRead) pace() {
 // deliverRows passes the merged partitions to the owner.
 func (rr *replicatedRead) deliverRows(mayWait bool) error {
 	rr.reader.begin(rr, mayWait)
-	err := rr.r.passPartitions(&rr.reader)
+	err := rr.request.passPartitions(&rr.reader)
 	// The owner may stop in the middle of a part. The repairs of that part must start here, because finish waits only
 	// for repairs that have already started.
 	closeErr := rr.reader.end(!errors.Is(err, errMoreNeeded))
@@ -647,17 +647,17 @@ func (rr *replicatedRead) notifyOwnerAndUnlock() {
 		}
 	}
 	rr.partReads = nil
-	rr.c.readDone(rr.r, err)
+	rr.coord.readDone(rr.request, err)
 }
 
 // recycleUnsent returns a read to the pool that was only planned, so that local reads allocate nothing. Once a read has
 // sent requests, other goroutines refer to it, and it is left to the garbage collector.
 func (rr *replicatedRead) recycleUnsent() {
-	rr.r = nil
-	rr.p = nil
+	rr.request = nil
+	rr.placement = nil
 	rr.keys = nil
-	rr.rangeParts.c = nil
-	rr.rangeParts.p = nil
+	rr.rangeParts.coord = nil
+	rr.rangeParts.placement = nil
 	rr.rangeParts.tokens = nil
-	rr.c.unsentReads.Put(rr)
+	rr.coord.unsentReads.Put(rr)
 }

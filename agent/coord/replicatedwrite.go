@@ -26,11 +26,11 @@ import (
 //
 // The lock order is replicatedWrite.mu, deadlines.mu.
 type replicatedWrite struct {
-	c  *Coordinator
-	id uint64 // key in forwardedWrites; 0 if no copy is forwarded
+	coord *Coordinator
+	id    uint64 // key in forwardedWrites; 0 if no copy is forwarded
 
 	mu              checked.Mutex // guards the fields below
-	w               *Write        // nil once the owner has been notified
+	request         *Write        // nil once the owner has been notified
 	state           *meta.State
 	level           helenus.Consistency
 	reached         bool // the consistency level has been reached
@@ -106,8 +106,8 @@ const ownCopyWaitMax = 100 * time.Millisecond
 // writeToAll sends a write to all its replicas. The caller has checked that enough are alive.
 func (c *Coordinator) writeToAll(w *Write) {
 	op := &replicatedWrite{
-		c:               c,
-		w:               w,
+		coord:           c,
+		request:         w,
 		state:           w.State,
 		level:           w.Consistency,
 		waitsForOwnCopy: w.Consistency == helenus.One || w.Consistency == helenus.LocalOne,
@@ -158,7 +158,7 @@ func (c *Coordinator) writeToAll(w *Write) {
 
 // planCopies finds the replicas of every partition and what each of them gets.
 func (r *replicatedWrite) planCopies() error {
-	c, w := r.c, r.w
+	c, w := r.coord, r.request
 	r.firstTally[0].requirements = r.firstRequirement[:0]
 	r.copies, r.tallies = r.firstCopies[:0], r.firstTally[:]
 	if len(w.Targets) != 1 {
@@ -207,7 +207,7 @@ func (r *replicatedWrite) isReplicaOfAll() bool {
 // ownCopy returns this node's copy, or nil if it is no replica.
 func (r *replicatedWrite) ownCopy() *replicaCopy {
 	for i := range r.copies {
-		if x := &r.copies[i]; x.node.HostID == r.c.opts.Self {
+		if x := &r.copies[i]; x.node.HostID == r.coord.opts.Self {
 			return x
 		}
 	}
@@ -235,7 +235,7 @@ func (r *replicatedWrite) addReplica(n *ring.Node, part int32, set writeSets) {
 		}
 	}
 	if x == nil {
-		r.copies = append(r.copies, replicaCopy{op: r, node: n, alive: r.c.alive(n)})
+		r.copies = append(r.copies, replicaCopy{op: r, node: n, alive: r.coord.alive(n)})
 		x = &r.copies[len(r.copies)-1]
 		x.parts = x.firstPart[:0]
 	}
@@ -340,7 +340,7 @@ func (r *replicatedWrite) hintDead() {
 }
 
 func (r *replicatedWrite) hintCopy(x *replicaCopy) {
-	if h := r.c.opts.Hints; h != nil && r.origin.isHinted() {
+	if h := r.coord.opts.Hints; h != nil && r.origin.isHinted() {
 		if h.Store(x.node.HostID, r.state, x.payload, r.startTime()) && r.trace != nil {
 			r.trace.Event("Stored a hint for " + x.node.Endpoint.Addr().String())
 		}
@@ -352,26 +352,26 @@ func (r *replicatedWrite) startTime() meta.WriteStart {
 	if r.late.Millis != 0 {
 		return r.late
 	}
-	age := r.c.deadlines.now() - r.began
-	return r.state.WriteStartAt(r.c.opts.Clock.Now().Add(-age).UnixMilli())
+	age := r.coord.deadlines.now() - r.began
+	return r.state.WriteStartAt(r.coord.opts.Clock.Now().Add(-age).UnixMilli())
 }
 
 // hintForAny stores a hint for a write at ANY, where a durable hint counts as an acknowledgement.
 func (r *replicatedWrite) hintForAny(x *replicaCopy, err error) {
-	h := r.c.opts.Hints
+	h := r.coord.opts.Hints
 	if h == nil || !r.origin.isHinted() {
 		r.countAndComplete(x, err)
 		return
 	}
-	var stored error // the outcome once the hint is durable
-	if r.ofStatement && (r.c.isOutdated(err) || r.hasRetired(x)) {
-		stored = errOutdated // the client may have sent the write after a TRUNCATE, and the hint would be dropped
+	var storedErr error // the outcome once the hint is durable
+	if r.ofStatement && (r.coord.isOutdated(err) || r.hasRetired(x)) {
+		storedErr = errOutdated // the client may have sent the write after a TRUNCATE, and the hint would be dropped
 	} else if r.ofStatement && replica.ReasonOf(err) == replica.ReasonSchema {
-		stored = err // the write is too large for the replica
+		storedErr = err // the write is too large for the replica
 	}
 	h.StoreSynced(x.node.HostID, r.state, x.payload, r.startTime(), func(kept bool) {
 		if kept {
-			err = stored
+			err = storedErr
 		}
 		r.countAndComplete(x, err)
 	})
@@ -379,7 +379,7 @@ func (r *replicatedWrite) hintForAny(x *replicaCopy, err error) {
 
 // hasRetired reports whether this node has learned that a table of the copy is retired.
 func (r *replicatedWrite) hasRetired(x *replicaCopy) bool {
-	states := r.c.opts.States
+	states := r.coord.opts.States
 	return states != nil && hasRetired(states.State(), x.payload)
 }
 
@@ -389,7 +389,7 @@ func (r *replicatedWrite) sendCopies(timeout time.Duration) {
 	for i := range r.copies {
 		x := &r.copies[i]
 		switch {
-		case x.node.HostID == r.c.opts.Self:
+		case x.node.HostID == r.coord.opts.Self:
 			own = i
 		case x.alive && !x.forwarded:
 			r.sendCopy(x, timeout)
@@ -407,8 +407,8 @@ func (r *replicatedWrite) sendCopies(timeout time.Duration) {
 	r.mu.Unlock()
 	r.ownCopyWrite = ownCopyWrite{op: r, index: own, local: replica.LocalWrite{Owner: &r.ownCopyWrite,
 		Epoch: r.state.Epoch, Mutation: r.copies[own].payload, Began: r.late, Stamp: r.stamp,
-		Plain: r.plain, Priority: r.priority, SkipDropped: true, Deadline: r.c.deadlines.began.Add(r.end)}}
-	r.c.opts.Replica.Write(&r.ownCopyWrite.local)
+		Plain: r.plain, Priority: r.priority, SkipDropped: true, Deadline: r.coord.deadlines.began.Add(r.end)}}
+	r.coord.opts.Replica.Write(&r.ownCopyWrite.local)
 }
 
 // sendCopy sends one copy directly.
@@ -419,7 +419,7 @@ func (r *replicatedWrite) sendCopy(x *replicaCopy, timeout time.Duration) {
 	x.message.Plain = r.plain
 	x.message.Priority = r.priority
 	x.call = wire.Call{Verb: replica.VerbMutation, Request: &x.message, Timeout: timeout + replica.CallSlack, Owner: x}
-	r.c.opts.Wire.Call(target(x.node), &x.call)
+	r.coord.opts.Wire.Call(target(x.node), &x.call)
 }
 
 // CallDone implements wire.CallOwner.
@@ -441,7 +441,7 @@ func (c *replicaCopy) CallDone(call *wire.Call) {
 // WriteDone implements replica.WriteOwner. It counts this node's own copy.
 func (o *ownCopyWrite) WriteDone(*replica.LocalWrite) {
 	op, err := o.op, o.local.Err
-	op.c.opts.Panics.Note(err, "store")
+	op.coord.opts.Panics.Note(err, "store")
 	op.settleCopy(&op.copies[o.index], err)
 	op.mu.Lock()
 	op.writingOwnCopy = false
@@ -476,7 +476,7 @@ func (r *replicatedWrite) settleCopy(x *replicaCopy, err error) {
 
 // countAndComplete counts the outcome of a copy, and notifies the owner if that decides the write.
 func (r *replicatedWrite) countAndComplete(x *replicaCopy, err error) {
-	r.countCopy(x, err).finishOrRetry(r.c)
+	r.countCopy(x, err).finishOrRetry(r.coord)
 	r.endIfSettled()
 }
 
@@ -488,9 +488,9 @@ func (r *replicatedWrite) countCopy(x *replicaCopy, err error) *Write {
 	x.failed = err != nil
 	if x.failed {
 		x.reason, x.overloaded = replica.ReasonOf(err), wire.KindOf(err) == wire.Overloaded
-		r.c.noteOutdated(x.reason, x.node, r.state)
-		if r.w != nil {
-			r.w.laterBy = max(r.w.laterBy, replica.MustBeLaterBy(x.reason))
+		r.coord.noteOutdated(x.reason, x.node, r.state)
+		if r.request != nil {
+			r.request.laterBy = max(r.request.laterBy, replica.MustBeLaterBy(x.reason))
 		}
 	}
 	for _, part := range x.parts {
@@ -504,7 +504,7 @@ func (r *replicatedWrite) countCopy(x *replicaCopy, err error) *Write {
 
 	decided := r.outcomeLocked()
 	// The last copy removes the deadline, so nothing would notify the owner later.
-	assert.That(r.unsettled > 0 || r.w == nil, "coord: a write is undecided although all its copies are counted")
+	assert.That(r.unsettled > 0 || r.request == nil, "coord: a write is undecided although all its copies are counted")
 	return decided
 }
 
@@ -517,7 +517,7 @@ func (r *replicatedWrite) outcome() *Write {
 // outcomeLocked returns the write, with Err set, if its outcome is now decided, and otherwise nil. It returns the
 // write at most once.
 func (r *replicatedWrite) outcomeLocked() *Write {
-	w := r.w
+	w := r.request
 	if w == nil {
 		return nil
 	}
@@ -533,7 +533,7 @@ func (r *replicatedWrite) outcomeLocked() *Write {
 			continue
 		}
 		w.Err = err
-		r.w = nil
+		r.request = nil
 		return w
 	}
 
@@ -549,7 +549,7 @@ func (r *replicatedWrite) outcomeLocked() *Write {
 	}
 
 	w.Err = nil
-	r.w = nil
+	r.request = nil
 	r.reached = true
 	return w
 }
@@ -565,7 +565,7 @@ func (r *replicatedWrite) failureLocked(part int) error {
 		if x.failed && x.reason == replica.ReasonOutdated {
 			return errOutdated
 		}
-		isOutsideLevel := r.level.IsLocal() && x.node.Datacenter != r.c.opts.Datacenter
+		isOutsideLevel := r.level.IsLocal() && x.node.Datacenter != r.coord.opts.Datacenter
 		if !x.failed || !containsPart(x.parts, int32(part)) || isOutsideLevel {
 			continue
 		}
@@ -576,14 +576,14 @@ func (r *replicatedWrite) failureLocked(part int) error {
 		}
 	}
 
-	if r.w.laterBy > 0 {
+	if r.request.laterBy > 0 {
 		return errNotLater
 	}
 	t := &r.tallies[part]
 	if late || !replica.AnyReported(failures) {
-		return replica.WriteTimeout(r.level, r.w.Type, t.ackCount(), t.blockFor)
+		return replica.WriteTimeout(r.level, r.request.Type, t.ackCount(), t.blockFor)
 	}
-	err := writeFailure(r.level, r.w.Type, t.ackCount(), t.blockFor, failures)
+	err := writeFailure(r.level, r.request.Type, t.ackCount(), t.blockFor, failures)
 	if overloaded {
 		// The protocol has no failure reason for this. The error cannot be Overloaded either, which drivers take to
 		// mean that nothing was written: other replicas, or a hint, may still apply the write.
@@ -617,13 +617,13 @@ func (r *replicatedWrite) expired() {
 // become durable.
 func (r *replicatedWrite) endAtAny() {
 	r.mu.Lock()
-	answer := r.w
+	answer := r.request
 	if answer != nil {
 		answer.Err = replica.WriteTimeout(r.level, answer.Type, 0, 1)
-		r.w = nil
+		r.request = nil
 	}
 	r.mu.Unlock()
-	answer.finishOrRetry(r.c)
+	answer.finishOrRetry(r.coord)
 }
 
 // finishOrRetry notifies the owner, or resends the write if that can help. w may be nil.
@@ -656,8 +656,8 @@ func (r *replicatedWrite) endIfSettled() {
 	if !ends {
 		return
 	}
-	r.c.deadlines.remove(r)
-	r.c.forwardedWrites.remove(r)
+	r.coord.deadlines.remove(r)
+	r.coord.forwardedWrites.remove(r)
 	if r.settled != nil {
 		r.settled(reached)
 	}

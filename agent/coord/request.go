@@ -127,7 +127,7 @@ type Read struct {
 	Err  error
 	Took time.Duration // set at the end; 0: it was not measured
 
-	c          *Coordinator
+	coord      *Coordinator
 	began      time.Duration // start time, measured with deadlines.now
 	from       []*ring.Node  // see ReadFrom
 	keepSpares bool          // see rangeParts.keepSpares and replicatedRead.wantsSpare
@@ -146,15 +146,15 @@ type Scanned struct {
 // deadline returns when the read times out, on the time scale of deadlines.now.
 func (r *Read) deadline() time.Duration {
 	if r.Command.Keys == nil {
-		return r.began + r.c.timeouts().Range
+		return r.began + r.coord.timeouts().Range
 	}
-	return r.began + r.c.timeouts().Read
+	return r.began + r.coord.timeouts().Read
 }
 
 // Canceled implements row.Canceler. As in Cassandra, the timeout covers the whole request, however many rows an
 // aggregate or a filter has to read.
 func (r *Read) Canceled() error {
-	now := r.c.deadlines.now()
+	now := r.coord.deadlines.now()
 	deadline := r.deadline()
 	r.Slow = now-r.began > deadline-now
 	if now < deadline && (r.Abandoned == nil || !r.Abandoned.Load()) {
@@ -164,7 +164,7 @@ func (r *Read) Canceled() error {
 }
 
 // TimeLeft returns the time until the read times out. The local replica refuses a read that would wait for longer.
-func (r *Read) TimeLeft() time.Duration { return r.deadline() - r.c.deadlines.now() }
+func (r *Read) TimeLeft() time.Duration { return r.deadline() - r.coord.deadlines.now() }
 
 func (r *Read) errCanceled() error {
 	return &helenus.Error{Code: helenus.CodeReadTimeout, Consistency: r.Consistency, Required: 1,

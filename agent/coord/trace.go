@@ -41,7 +41,7 @@ func (r *replicatedWrite) traceCopies() {
 			r.trace.Event("Replica " + x.node.Endpoint.Addr().String() + " is down")
 		case x.forwarded:
 			r.trace.Sent("Sending mutation through another replica of its datacenter to", x.node.Endpoint)
-		case x.node.HostID == r.c.opts.Self:
+		case x.node.HostID == r.coord.opts.Self:
 			r.trace.Sent("Applying mutation locally at", x.node.Endpoint)
 		default:
 			r.trace.Sent("Sending mutation to", x.node.Endpoint)

@@ -126,9 +126,9 @@ func truncateTimeout(p *ring.Placement, done map[helenus.HostID]bool) error {
 
 // cause returns the text of a call's error without the node's name.
 func cause(err error) string {
-	var call *wire.Error
-	if errors.As(err, &call) {
-		return call.Reason
+	var callErr *wire.Error
+	if errors.As(err, &callErr) {
+		return callErr.Reason
 	}
 	return err.Error()
 }

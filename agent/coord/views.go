@@ -24,7 +24,7 @@ func (c *Coordinator) NewID() [16]byte {
 
 // viewUpdate is a materialized view update in progress.
 type viewUpdate struct {
-	c        *Coordinator
+	coord    *Coordinator
 	left     []replica.ViewBatch // not sent yet
 	began    time.Duration       // measured with deadlines.now
 	priority store.WritePriority
@@ -38,7 +38,7 @@ type viewUpdate struct {
 // batch after the other. Replicas that are down get hints. If a quorum is not reached, the
 // batch is sent again from system.batches.
 func (c *Coordinator) UpdateViews(u *replica.ViewUpdate) {
-	t := &viewUpdate{c: c, left: u.Batches, priority: u.Priority, done: u.Done, began: c.deadlines.now()}
+	t := &viewUpdate{coord: c, left: u.Batches, priority: u.Priority, done: u.Done, began: c.deadlines.now()}
 	t.timer = time.AfterFunc(viewWaitMax, func() {
 		defer c.opts.Panics.Contain("coord")
 		t.finish()
@@ -47,9 +47,9 @@ func (c *Coordinator) UpdateViews(u *replica.ViewUpdate) {
 }
 
 func (u *viewUpdate) sendNext() {
-	c := u.c
+	c := u.coord
 	b := u.left[0]
-	s := u.c.opts.States.State()
+	s := u.coord.opts.States.State()
 	u.left = u.left[1:]
 	if b.RelayTo != nil {
 		c.batchlog.Relay(b, u.sent)
@@ -86,9 +86,9 @@ func (u *viewUpdate) updatesOf(s *meta.State, b replica.ViewBatch) ([][]byte, er
 	if b.Mutation != nil {
 		return row.Updates(b.Mutation)
 	}
-	u.c.loadedViewBatch.Lock()
+	u.coord.loadedViewBatch.Lock()
 	u.loaded = true
-	return u.c.batchlog.Load(s, b.ID)
+	return u.coord.batchlog.Load(s, b.ID)
 }
 
 func (u *viewUpdate) finish() { u.once.Do(u.done) }
@@ -101,16 +101,16 @@ func (u *viewUpdate) WriteDone(w *Write) { u.sent(w.Err) }
 func (u *viewUpdate) sent(err error) {
 	if u.loaded {
 		u.loaded = false
-		u.c.loadedViewBatch.Unlock()
+		u.coord.loadedViewBatch.Unlock()
 	}
 	if len(u.left) == 0 || err != nil {
-		u.c.stats.Latencies.ViewWrites.Record(int64(u.c.deadlines.now() - u.began))
+		u.coord.stats.Latencies.ViewWrites.Record(int64(u.coord.deadlines.now() - u.began))
 		u.timer.Stop()
 		u.finish()
 		return
 	}
 	go func() { // WriteDone must not start a write
-		defer u.c.opts.Panics.Contain("coord")
+		defer u.coord.opts.Panics.Contain("coord")
 		u.sendNext()
 	}()
 }

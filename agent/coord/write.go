@@ -81,17 +81,17 @@ func (c *Coordinator) startWrite(w *Write) {
 // the client that nothing was written, so drivers would retry even a write that is not idempotent. Conditional writes
 // are left alone, because package lwt makes the same conversion.
 func (w *Write) afterAttempt(err error) error {
-	var coded *helenus.Error
-	if !w.sent || w.Type == helenus.WriteCAS || !errors.As(err, &coded) || coded.Code != helenus.CodeUnavailable {
+	var codedErr *helenus.Error
+	if !w.sent || w.Type == helenus.WriteCAS || !errors.As(err, &codedErr) || codedErr.Code != helenus.CodeUnavailable {
 		return err
 	}
-	return replica.WriteTimeout(w.Consistency, w.Type, coded.Alive, coded.Required)
+	return replica.WriteTimeout(w.Consistency, w.Type, codedErr.Alive, codedErr.Required)
 }
 
 // writeLocally writes a mutation that has no other replica than this node.
 func (c *Coordinator) writeLocally(w *Write) {
 	l := c.writes.Get().(*localWrite)
-	l.w = w
+	l.write = w
 	l.local.Epoch = w.State.Epoch
 	l.local.Mutation = w.Mutation
 	l.local.Began = w.late
@@ -104,18 +104,18 @@ func (c *Coordinator) writeLocally(w *Write) {
 
 // localWrite is a write that only this node applies.
 type localWrite struct {
-	c     *Coordinator
-	w     *Write
+	coord *Coordinator
+	write *Write
 	local replica.LocalWrite
 }
 
 // WriteDone implements replica.WriteOwner.
 func (l *localWrite) WriteDone(*replica.LocalWrite) {
-	c := l.c
-	w := l.w
+	c := l.coord
+	w := l.write
 	err := l.local.Err
 	// The pooled localWrite must not keep the request or its buffer alive.
-	l.w = nil
+	l.write = nil
 	l.local.Mutation = nil
 	l.local.Err = nil
 	c.writes.Put(l)

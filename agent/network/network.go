@@ -38,13 +38,13 @@ type Options struct {
 type Network struct {
 	Dialer *internode.Dialer
 
-	r    *platform.Resources
-	opts Options
+	resources *platform.Resources
+	opts      Options
 }
 
 // New returns a Network. It opens no connection.
 func New(r *platform.Resources, opts Options) *Network {
-	n := &Network{r: r, opts: opts}
+	n := &Network{resources: r, opts: opts}
 	var keys internode.Keys
 	if opts.Credentials.Identity != nil {
 		keys = opts.Credentials.Identity
@@ -64,7 +64,7 @@ func New(r *platform.Resources, opts Options) *Network {
 // dialPeer connects to another node. On a host with several addresses, the kernel might choose a source address that
 // the peer does not know as this node's, so the connection is bound to listen_address.
 func (n *Network) dialPeer(ctx context.Context, address string) (net.Conn, error) {
-	return n.r.Net.DialFrom(ctx, n.opts.Self.Listen.Addr(), address)
+	return n.resources.Net.DialFrom(ctx, n.opts.Self.Listen.Addr(), address)
 }
 
 // WireOptions returns the options of a wire, except those that need gossip or the clock.
@@ -77,34 +77,34 @@ func (n *Network) WireOptions(check wire.LineageCheck) wire.Options {
 
 	// A request is charged twice while it is received. With a smaller budget, a node could accept a cell that it cannot
 	// deliver to any other replica, not even by repair.
-	messageBytes := max(n.r.Config.InFlightBytesMax, 2*n.r.Config.MutationBytesMax)
+	messageBytes := max(n.resources.Config.InFlightBytesMax, 2*n.resources.Config.MutationBytesMax)
 	return wire.Options{
 		Self:             wire.Target{ID: n.opts.Self.HostID, Addr: n.opts.Self.Broadcast},
 		Identity:         identity,
 		CheckFeature:     func(subject string, level uint32) error { return meta.Level(level).CheckSupported(subject) },
 		Net:              n.Dialer,
-		Rand:             n.r.Rand,
-		Log:              n.r.Loggers.For(liveconfig.LogRing),
-		Panics:           n.r.Panics,
-		Budget:           n.r.Budget.Child("messages", messageBytes),
-		ResponseBytesMax: replica.ReplyBytesMax(n.r.RowBytesMax()),
-		ConnectTimeout:   n.r.Config.InternodeConnectTimeout,
+		Rand:             n.resources.Rand,
+		Log:              n.resources.Loggers.For(liveconfig.LogRing),
+		Panics:           n.resources.Panics,
+		Budget:           n.resources.Budget.Child("messages", messageBytes),
+		ResponseBytesMax: replica.ReplyBytesMax(n.resources.RowBytesMax()),
+		ConnectTimeout:   n.resources.Config.InternodeConnectTimeout,
 		Uncompressed:     n.uncompressed,
 		Streamed:         n.streamed,
-		StreamBudget:     n.r.Budget.Child("compression of messages", n.r.Config.MemoryLimitBytes/16),
+		StreamBudget:     n.resources.Budget.Child("compression of messages", n.resources.Config.MemoryLimitBytes/16),
 		TLS:              n.opts.Credentials.TLS.Inbound.ForServer(),
 		Gate:             n.Dialer.Gate(),
 		Refusals:         n,
 		LineageCheck:     check,
-		SmallConnections: liveconfig.PeerConnections(n.r.Cores),
-		IdleMax:          liveconfig.IdleMax(n.r.OpenFilesMax, n.r.Config.MemoryLimitBytes),
+		SmallConnections: liveconfig.PeerConnections(n.resources.Cores),
+		IdleMax:          liveconfig.IdleMax(n.resources.OpenFilesMax, n.resources.Config.MemoryLimitBytes),
 	}
 }
 
 // uncompressed reports whether internode_compression excludes the messages to and from a peer.
 func (n *Network) uncompressed(peer helenus.HostID) bool {
-	if n.r.Config.InternodeCompression != config.CompressDCs {
-		return n.r.Config.InternodeCompression == config.CompressNone
+	if n.resources.Config.InternodeCompression != config.CompressDCs {
+		return n.resources.Config.InternodeCompression == config.CompressNone
 	}
 	member := n.opts.Log.State().Node(peer) // nil while one of the two nodes is joining
 	return member != nil && member.Datacenter == n.opts.Self.Datacenter
@@ -114,7 +114,7 @@ func (n *Network) uncompressed(peer helenus.HostID) bool {
 func (n *Network) streamed(peer helenus.HostID) bool {
 	member := n.opts.Log.State().Node(peer)
 	self := &n.opts.Self
-	return n.r.Config.InternodeCompression == config.CompressZstd && member != nil &&
+	return n.resources.Config.InternodeCompression == config.CompressZstd && member != nil &&
 		(member.Datacenter != self.Datacenter || member.Rack != self.Rack)
 }
 
@@ -128,7 +128,7 @@ func (n *Network) PeerRefused(from netip.AddrPort, reason string) {
 // it already knows that it has left.
 func (n *Network) Removed() {
 	if s := n.opts.Log.State(); len(s.Nodes) == 0 || s.Node(n.opts.Log.Self()) != nil {
-		n.r.RequestExit(metalog.ErrRemoved)
+		n.resources.RequestExit(metalog.ErrRemoved)
 	}
 }
 
@@ -138,7 +138,7 @@ func (n *Network) PlaintextDenied(at helenus.Endpoint) { n.Dialer.RequireTLS(at)
 // WrongCluster stops this node if it has founded a cluster by mistake.
 func (n *Network) WrongCluster(expected helenus.HostID) {
 	if err := n.checkMistaken(expected); err != nil {
-		n.r.RequestExit(helenus.Misconfigured(err))
+		n.resources.RequestExit(helenus.Misconfigured(err))
 	}
 }
 

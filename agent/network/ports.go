@@ -55,22 +55,22 @@ func (n *Network) Listen(ctx context.Context, memberlist bool) (d Ports, err err
 		port     int
 		settings string
 	}{
-		{&d.Peers, "other nodes", n.r.Config.ListenAddress, n.r.Config.StoragePort, "listen_address, storage_port"},
-		{&d.Operators, "operators", n.r.Config.AdminAddress, n.r.Config.AdminPort, "admin_address, admin_port"},
-		{&clients, "clients", n.r.Config.RPCAddress, n.r.Config.NativePort, "rpc_address, native_transport_port"},
-		{&d.Metrics, "metrics", n.r.Config.MetricsAddress, n.r.Config.MetricsPort, "metrics_address, metrics_port"},
+		{&d.Peers, "other nodes", n.resources.Config.ListenAddress, n.resources.Config.StoragePort, "listen_address, storage_port"},
+		{&d.Operators, "operators", n.resources.Config.AdminAddress, n.resources.Config.AdminPort, "admin_address, admin_port"},
+		{&clients, "clients", n.resources.Config.RPCAddress, n.resources.Config.NativePort, "rpc_address, native_transport_port"},
+		{&d.Metrics, "metrics", n.resources.Config.MetricsAddress, n.resources.Config.MetricsPort, "metrics_address, metrics_port"},
 	} {
 		if l.host == "" {
 			continue
 		}
-		*l.to, err = n.r.Net.Listen(ctx, net.JoinHostPort(l.host, strconv.Itoa(l.port)))
+		*l.to, err = n.resources.Net.Listen(ctx, net.JoinHostPort(l.host, strconv.Itoa(l.port)))
 		if err != nil {
 			return d, fmt.Errorf("agent: listen for %s (%s): %w", l.who, l.settings, err)
 		}
 	}
 
-	if c := &n.r.Config; c.StartRPC {
-		thrift, err := n.r.Net.Listen(ctx, net.JoinHostPort(c.RPCAddress, strconv.Itoa(c.RPCPort)))
+	if c := &n.resources.Config; c.StartRPC {
+		thrift, err := n.resources.Net.Listen(ctx, net.JoinHostPort(c.RPCAddress, strconv.Itoa(c.RPCPort)))
 		if err != nil {
 			return d, fmt.Errorf("agent: listen for Thrift clients (rpc_address, rpc_port): %w", err)
 		}
@@ -84,8 +84,8 @@ func (n *Network) Listen(ctx context.Context, memberlist bool) (d Ports, err err
 	if !memberlist {
 		return d, nil
 	}
-	storage := net.JoinHostPort(n.r.Config.ListenAddress, strconv.Itoa(n.r.Config.StoragePort))
-	d.Packets, err = n.r.Net.ListenPacket(ctx, storage)
+	storage := net.JoinHostPort(n.resources.Config.ListenAddress, strconv.Itoa(n.resources.Config.StoragePort))
+	d.Packets, err = n.resources.Net.ListenPacket(ctx, storage)
 	if err != nil {
 		return d, fmt.Errorf("agent: listen for other nodes on UDP (listen_address, storage_port): %w", err)
 	}
@@ -101,24 +101,24 @@ func (n *Network) openLocal(ctx context.Context, d *Ports) (err error) {
 	if bound := port.Addr(); bound.IsValid() && !bound.IsLoopback() {
 		port = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), port.Port())
 		if !bound.IsUnspecified() {
-			d.Loopback, err = n.r.Net.Listen(ctx, port.String())
+			d.Loopback, err = n.resources.Net.Listen(ctx, port.String())
 			if err != nil {
 				return fmt.Errorf("agent: listen for operators on loopback (admin_port must differ between the nodes "+
 					"of one machine): %w", err)
 			}
 		}
 	}
-	path := n.r.Config.AdminSocket
-	if n.r.ListenSocket == nil || path == config.AdminSocketNone {
+	path := n.resources.Config.AdminSocket
+	if n.resources.ListenSocket == nil || path == config.AdminSocketNone {
 		return nil
 	}
 	if path == config.AdminSocketAuto {
 		path = adminsocket.Default(port)
 	}
-	d.Socket, err = n.r.ListenSocket(path)
+	d.Socket, err = n.resources.ListenSocket(path)
 	if err != nil {
 		return fmt.Errorf("agent: listen for operators (admin_socket): %w", err)
 	}
-	n.r.Log.Info("listening for local operators", "socket", path)
+	n.resources.Log.Info("listening for local operators", "socket", path)
 	return nil
 }

@@ -101,35 +101,35 @@ func (a *Acceptor) Verbs() []wire.Verb {
 
 // prepareOp is a prepare request in progress.
 type prepareOp struct {
-	a       *Acceptor
-	q       *wire.Request
-	m       *PrepareRequest
-	reader  row.CommandReader
-	readerW row.CommandReader
-	command *row.Command
-	written *row.Command // nil: none
-	ledger  *row.Command
-	at      *partition // the partition whose lock is held; nil for a read without a ballot
-	before  record
-	after   record
-	writer  int64 // see promises.writerPromise; it does not include this request's promise
-	future  bool  // some rows have timestamps above the request's horizon
-	answer  response.Response
-	memory  budget.Claim
-	reply   PrepareResponse
+	acceptor *Acceptor
+	request  *wire.Request
+	message  *PrepareRequest
+	reader   row.CommandReader
+	readerW  row.CommandReader
+	command  *row.Command
+	written  *row.Command // nil: none
+	ledger   *row.Command
+	at       *partition // the partition whose lock is held; nil for a read without a ballot
+	before   record
+	after    record
+	writer   int64 // see promises.writerPromise; it does not include this request's promise
+	future   bool  // some rows have timestamps above the request's horizon
+	answer   response.Response
+	memory   budget.Claim
+	reply    PrepareResponse
 }
 
 func (a *Acceptor) prepare(q *wire.Request) {
-	s := &prepareOp{a: a, q: q, m: q.Message.(*PrepareRequest)}
+	s := &prepareOp{acceptor: a, request: q, message: q.Message.(*PrepareRequest)}
 	s.memory.SetPool(a.opts.Replica.Responses())
 	if err := s.decode(); err != nil {
 		a.opts.Panics.Note(err, "paxos")
-		q.Fail(replica.Undecodable(a.opts.States.State(), s.m.Epoch, err))
+		q.Fail(replica.Undecodable(a.opts.States.State(), s.message.Epoch, err))
 		return
 	}
 	// A promise that is given from now on belongs to a write that was still running when this request was sent.
 	s.writer = a.promises.writerPromise(s.command.Table.ID, s.command.Keys[0].Bytes)
-	if s.m.Ballot == (Ballot{}) {
+	if s.message.Ballot == (Ballot{}) {
 		s.readAndRespond()
 		return
 	}
@@ -143,58 +143,58 @@ func (a *Acceptor) prepare(q *wire.Request) {
 
 func (po *prepareOp) decode() (err error) {
 	defer assert.Recover(&err)
-	state := po.a.opts.States.State()
-	by := po.a.opts.Partitioner
+	state := po.acceptor.opts.States.State()
+	by := po.acceptor.opts.Partitioner
 	find := func(id schema.TableID) *schema.Table { return state.Schema.Table(id) }
 
-	po.command, err = po.reader.Read(po.m.Command, find, by)
+	po.command, err = po.reader.Read(po.message.Command, find, by)
 	if err != nil {
 		return err
 	}
 	if len(po.command.Keys) != 1 {
 		return errors.New("paxos: a prepare request must read exactly one partition")
 	}
-	if len(po.m.Written) > 0 {
-		po.written, err = po.readerW.Read(po.m.Written, find, by)
+	if len(po.message.Written) > 0 {
+		po.written, err = po.readerW.Read(po.message.Written, find, by)
 		if err != nil {
 			return err
 		}
 	}
 
-	po.q.ReplyBytesMax = replica.ReplyBytesMax(po.command.RowBytesMax)
-	po.ledger = po.a.opts.Ledger.command(po.command.Table.ID, po.command.Keys[0].Bytes, by)
+	po.request.ReplyBytesMax = replica.ReplyBytesMax(po.command.RowBytesMax)
+	po.ledger = po.acceptor.opts.Ledger.command(po.command.Table.ID, po.command.Keys[0].Bytes, by)
 	return nil
 }
 
 // promise promises the requested ballot, unless a later one was promised.
 func (po *prepareOp) promise() {
-	if po.q.Expired() {
+	if po.request.Expired() {
 		po.abandon()
 		return
 	}
 
-	if earlier, ok := po.at.promise(po.m.Ballot); !ok {
+	if earlier, ok := po.at.promise(po.message.Ballot); !ok {
 		po.refuse(earlier)
 		return
 	}
-	if po.m.mayWrite() {
-		po.at.noteWriter(po.m.Ballot)
+	if po.message.mayWrite() {
+		po.at.noteWriter(po.message.Ballot)
 	}
 
 	// Advance the clock, so that plain writes that follow get a later timestamp than this round and are not rejected.
-	po.a.opts.Clock.Pass(po.m.Ballot.Micros())
+	po.acceptor.opts.Clock.Pass(po.message.Ballot.Micros())
 
 	// The bound on disk must cover the ballot before the response is sent. Otherwise this node could forget the promise
 	// in a restart and accept an earlier ballot, and two conflicting rounds would be decided.
-	if po.a.opts.Clock.Promise(po.m.Ballot.Micros()) && !po.mayBecomeSoleReplica() {
+	if po.acceptor.opts.Clock.Promise(po.message.Ballot.Micros()) && !po.mayBecomeSoleReplica() {
 		po.readAndRespond()
 		return
 	}
 
 	// A promise normally stays in memory. This one is written to system.paxos, either because the clock could not
 	// persist its bound on ballots, or because the partition may soon have a single replica.
-	promise := po.a.opts.Ledger.promise(po.command.Table.ID, po.command.Keys[0].Bytes, po.m.Ballot)
-	po.a.persist(replica.LocalWrite{Epoch: po.m.Epoch, Mutation: promise, Priority: store.ServesRead},
+	promise := po.acceptor.opts.Ledger.promise(po.command.Table.ID, po.command.Keys[0].Bytes, po.message.Ballot)
+	po.acceptor.persist(replica.LocalWrite{Epoch: po.message.Epoch, Mutation: promise, Priority: store.ServesRead},
 		func(err error) {
 			if err != nil {
 				po.end(err)
@@ -211,23 +211,23 @@ func (po *prepareOp) promise() {
 // other replicas once took part, and the stored promise provides that evidence. Without the records, an old round that
 // only another node accepted would look like the newest round when the partition later moves to that node.
 func (po *prepareOp) mayBecomeSoleReplica() bool {
-	p := po.a.opts.States.State().Placement(po.command.Table.Keyspace)
+	p := po.acceptor.opts.States.State().Placement(po.command.Table.Keyspace)
 	if p == nil || p.OtherRing() == nil {
 		return false
 	}
-	at := po.a.opts.Partitioner.Token(po.command.Keys[0].Bytes)
+	at := po.acceptor.opts.Partitioner.Token(po.command.Keys[0].Bytes)
 	return min(len(p.Replicas(at)), len(p.SecondWriteSet(at))) == 1
 }
 
 func (po *prepareOp) refuse(earlier Ballot) {
 	po.leave()
 	po.reply = PrepareResponse{Refused: true, Ballot: earlier}
-	po.q.Reply(&po.reply)
+	po.request.Reply(&po.reply)
 }
 
 // readAndRespond reads the partition's newest round and its rows, and sends the response.
 func (po *prepareOp) readAndRespond() {
-	po.a.opts.Replica.ReadSeveral(po.m.Epoch, po.command.Table.ID, po.command.Keys[0].Bytes, po.read, po.end)
+	po.acceptor.opts.Replica.ReadSeveral(po.message.Epoch, po.command.Table.ID, po.command.Keys[0].Bytes, po.read, po.end)
 }
 
 // readsMax limits how often read starts over because a round was applied concurrently.
@@ -237,8 +237,8 @@ const readsMax = 16
 // partition lock, so one can be applied between the two reads. read therefore reads system.paxos again after the data,
 // and starts over if that row has changed.
 func (po *prepareOp) read(mode store.ReadMode) error {
-	o := &po.a.opts
-	if err := po.a.checkMayVote(po.command.Table.ID, po.command.Keys[0].Bytes, po.m.Unanimous); err != nil {
+	o := &po.acceptor.opts
+	if err := po.acceptor.checkMayVote(po.command.Table.ID, po.command.Keys[0].Bytes, po.message.Unanimous); err != nil {
 		return err
 	}
 	if err := o.Ledger.read(o.Store, po.ledger, mode, &po.before); err != nil {
@@ -287,21 +287,21 @@ func (po *prepareOp) read(mode store.ReadMode) error {
 // the epoch of a DROP, so any later change of the schema counts.
 func (po *prepareOp) checkDrops() error {
 	// The store hides a column before the DROP is published.
-	applying := po.a.opts.States.Applying()
-	state := po.a.opts.States.State()
+	applying := po.acceptor.opts.States.Applying()
+	state := po.acceptor.opts.States.State()
 	if t := applying.Schema.Table(po.command.Table.ID); t != nil && applying.Epoch > state.Epoch {
 		if err := row.CheckColumnsKept(po.command.Table, t); err != nil {
 			return replica.Failed(replica.ReasonOutdated, "%s", err.Error())
 		}
 	}
-	if po.m.Epoch >= state.SchemaEpoch {
+	if po.message.Epoch >= state.SchemaEpoch {
 		return nil
 	}
 	if t := state.Schema.Table(po.command.Table.ID); t == nil || len(t.Dropped) == 0 {
 		return nil
 	}
 	return replica.Failed(replica.ReasonOutdated,
-		"the schema has changed in epoch %d, and the request was planned in epoch %d", state.SchemaEpoch, po.m.Epoch)
+		"the schema has changed in epoch %d, and the request was planned in epoch %d", state.SchemaEpoch, po.message.Epoch)
 }
 
 // refused reports whether the requested ballot must be refused, because an equal or later round has been accepted or
@@ -310,13 +310,13 @@ func (po *prepareOp) refused() bool {
 	if po.at == nil {
 		return false
 	}
-	latest := po.a.latest(po.command.Table.ID, po.command.Keys[0].Bytes, &po.before)
+	latest := po.acceptor.latest(po.command.Table.ID, po.command.Keys[0].Bytes, &po.before)
 	// A stored promise counts, because after a restart it may be the only record of that promise. The exception is the
 	// requested ballot, which this request may just have stored itself.
-	if po.before.promised.After(latest) && po.before.promised != po.m.Ballot {
+	if po.before.promised.After(latest) && po.before.promised != po.message.Ballot {
 		latest = po.before.promised
 	}
-	po.reply.Refused = !po.m.Ballot.After(latest)
+	po.reply.Refused = !po.message.Ballot.After(latest)
 	po.reply.Ballot = latest
 	return po.reply.Refused
 }
@@ -334,23 +334,23 @@ func (po *prepareOp) readRows(mode store.ReadMode) error {
 	}
 
 	c := po.command
-	policy := po.a.opts.States.State().PurgePolicy(c.Table)
+	policy := po.acceptor.opts.States.State().PurgePolicy(c.Table)
 	err := po.readTrackingNewest(c, mode, func(seen *row.Newest) error {
 		return po.answer.Write(seen, c, response.Options{
 			Data:            true,
-			MessageBytesMax: po.a.opts.Replica.MessageBytesMax(po.q),
-			BytesMax:        po.m.BytesMax,
+			MessageBytesMax: po.acceptor.opts.Replica.MessageBytesMax(po.request),
+			BytesMax:        po.message.BytesMax,
 			EndsAtMarkers:   true,
 			GCBefore:        policy.Horizon(c.Now),
 			PastGraceBefore: policy.PastGraceBefore(c.Now),
-			TombstonesMax:   po.a.opts.Replica.TombstonesMax(),
+			TombstonesMax:   po.acceptor.opts.Replica.TombstonesMax(),
 		})
 	})
 
 	if errors.Is(err, budget.ErrNoMemory) {
 		return err
 	}
-	po.a.opts.Store.NoteScan(c, po.answer.Rows, po.answer.TombstoneCount, err)
+	po.acceptor.opts.Store.NoteScan(c, po.answer.Rows, po.answer.TombstoneCount, err)
 	if err != nil {
 		return err
 	}
@@ -366,8 +366,8 @@ func (po *prepareOp) readRows(mode store.ReadMode) error {
 // in those rows, and sets po.future if any timestamp is beyond the horizon.
 func (po *prepareOp) readTrackingNewest(c *row.Command, mode store.ReadMode, consume func(*row.Newest) error) error {
 	c.Memory = &po.memory
-	c.AllTimestamps = po.m.Horizon != 0 // the statement may write columns that it does not select
-	ps, err := po.a.opts.Store.Read(c, mode)
+	c.AllTimestamps = po.message.Horizon != 0 // the statement may write columns that it does not select
+	ps, err := po.acceptor.opts.Store.Read(c, mode)
 	if err != nil {
 		return err
 	}
@@ -375,7 +375,7 @@ func (po *prepareOp) readTrackingNewest(c *row.Command, mode store.ReadMode, con
 	err = consume(seen)
 	po.reply.Newest = max(po.reply.Newest, seen.Timestamp)
 	po.future = po.future || seen.Future
-	closeErr := po.a.opts.Store.Finish(ps, err)
+	closeErr := po.acceptor.opts.Store.Finish(ps, err)
 	return cmp.Or(err, closeErr)
 }
 
@@ -387,15 +387,15 @@ func (po *prepareOp) end(err error) {
 		po.answer = response.Response{}
 		po.before = record{}
 		po.after = record{}
-		po.a.opts.Replica.AwaitMemory(po.q, &po.memory, po.readAndRespond, po.abandon)
+		po.acceptor.opts.Replica.AwaitMemory(po.request, &po.memory, po.readAndRespond, po.abandon)
 		return
 	}
 
-	po.q.Memory = po.memory.End()
+	po.request.Memory = po.memory.End()
 	if err != nil {
 		po.leave()
-		po.a.opts.Panics.Note(err, "paxos")
-		fail(po.q, err)
+		po.acceptor.opts.Panics.Note(err, "paxos")
+		fail(po.request, err)
 		return
 	}
 	if po.reply.Refused {
@@ -404,15 +404,15 @@ func (po *prepareOp) end(err error) {
 	}
 
 	if po.at != nil {
-		assert.That(po.at.promised == po.m.Ballot, "paxos: the promise has changed while the partition was locked")
-		assert.That(po.m.Ballot.After(po.before.ballot()), "paxos: a promised ballot is not after the newest round")
+		assert.That(po.at.promised == po.message.Ballot, "paxos: the promise has changed while the partition was locked")
+		assert.That(po.message.Ballot.After(po.before.ballot()), "paxos: a promised ballot is not after the newest round")
 	}
 
 	po.leave()
 	r := &po.before
 	id := po.command.Table.ID
 	key := po.command.Keys[0].Bytes
-	void := po.a.isVoid(id, r)
+	void := po.acceptor.isVoid(id, r)
 	po.reply = PrepareResponse{
 		Ballot:     r.ballot(),
 		Open:       r.open() && !void,
@@ -431,8 +431,8 @@ func (po *prepareOp) end(err error) {
 		po.reply.Newest = po.newestWith(r.newest)
 	}
 
-	po.a.applyRepairs(&po.reply, id, key, r)
-	po.reply.MayBeCopy = po.reply.Open && po.a.mayBeCopy(r)
+	po.acceptor.applyRepairs(&po.reply, id, key, r)
+	po.reply.MayBeCopy = po.reply.Open && po.acceptor.mayBeCopy(r)
 	po.reply.Reopened = po.reply.Open && r.reopened >= r.ballot().Micros()
 	// After a restart, a stored promise may be the only record of a promise to a writer, or it may have overwritten
 	// that record.
@@ -440,7 +440,7 @@ func (po *prepareOp) end(err error) {
 		po.reply.WriterPromise = promised
 	}
 
-	po.q.Reply(&po.reply)
+	po.request.Reply(&po.reply)
 }
 
 // mayBeCopy reports whether a movement may have copied a round that is not known to be decided. Copies can give a round
@@ -454,13 +454,13 @@ func (a *Acceptor) mayBeCopy(r *record) bool {
 // abandon ends a request whose coordinator no longer waits for it.
 func (po *prepareOp) abandon() {
 	po.leave()
-	po.q.Memory = po.memory.End()
-	po.q.Drop()
+	po.request.Memory = po.memory.End()
+	po.request.Drop()
 }
 
 func (po *prepareOp) leave() {
 	if po.at != nil {
-		po.a.promises.leave(po.at)
+		po.acceptor.promises.leave(po.at)
 	}
 }
 
@@ -493,17 +493,17 @@ func (a *Acceptor) persist(write replica.LocalWrite, done func(err error)) {
 
 // proposeOp is a proposal in progress.
 type proposeOp struct {
-	a      *Acceptor
-	q      *wire.Request
-	m      *Proposal
-	at     *partition
-	before record
-	reply  Vote
+	acceptor *Acceptor
+	request  *wire.Request
+	proposal *Proposal
+	at       *partition
+	before   record
+	reply    Vote
 }
 
 func (a *Acceptor) propose(q *wire.Request) {
-	s := &proposeOp{a: a, q: q, m: q.Message.(*Proposal)}
-	a.promises.enter(s.m.Table, s.m.Key, q.Deadline(), func(p *partition) {
+	s := &proposeOp{acceptor: a, request: q, proposal: q.Message.(*Proposal)}
+	a.promises.enter(s.proposal.Table, s.proposal.Key, q.Deadline(), func(p *partition) {
 		s.at = p
 		// The coordinator has timed out, and has already reported an unknown outcome to its client.
 		if q.Expired() {
@@ -513,23 +513,23 @@ func (a *Acceptor) propose(q *wire.Request) {
 		}
 		// The coordinator of a later ballot may already have this replica's rows, without this update. If the update
 		// were accepted now, both statements could succeed on the same old rows.
-		if later, ok := p.accepts(s.m.Ballot); !ok {
+		if later, ok := p.accepts(s.proposal.Ballot); !ok {
 			s.refuse(later)
 			return
 		}
 		// The PREPARE may not have reached this node. If it loses its commit log, only the clock's bound shows how late
 		// its rounds were. A failure to store the bound does not stop the vote, which the round itself records.
-		a.opts.Clock.Promise(s.m.Ballot.Micros())
-		a.opts.Replica.ReadSeveral(s.m.Epoch, s.m.Table, s.m.Key, s.read, s.accept)
+		a.opts.Clock.Promise(s.proposal.Ballot.Micros())
+		a.opts.Replica.ReadSeveral(s.proposal.Epoch, s.proposal.Table, s.proposal.Key, s.read, s.accept)
 	}, q.Drop)
 }
 
 func (p *proposeOp) read(mode store.ReadMode) error {
-	o := &p.a.opts
-	if err := p.a.checkMayVote(p.m.Table, p.m.Key, p.m.Unanimous); err != nil {
+	o := &p.acceptor.opts
+	if err := p.acceptor.checkMayVote(p.proposal.Table, p.proposal.Key, p.proposal.Unanimous); err != nil {
 		return err
 	}
-	return o.Ledger.read(o.Store, o.Ledger.command(p.m.Table, p.m.Key, o.Partitioner), mode, &p.before)
+	return o.Ledger.read(o.Store, o.Ledger.command(p.proposal.Table, p.proposal.Key, o.Partitioner), mode, &p.before)
 }
 
 // accept persists the round, unless a later one was accepted or applied.
@@ -540,8 +540,8 @@ func (p *proposeOp) accept(err error) {
 	}
 	// The round is synced before the vote is sent. Otherwise a restart could erase it from its majority, and a later
 	// read would miss an acknowledged write.
-	write := replica.LocalWrite{Epoch: p.m.Epoch, Mutation: p.mutation(), Priority: p.m.Priority, Check: p.checkBallot}
-	p.a.persist(write, p.end)
+	write := replica.LocalWrite{Epoch: p.proposal.Epoch, Mutation: p.mutation(), Priority: p.proposal.Priority, Check: p.checkBallot}
+	p.acceptor.persist(write, p.end)
 }
 
 // supersededError refuses a proposal whose ballot is not after later.
@@ -554,18 +554,18 @@ func (e *supersededError) Error() string { return "the ballot has been supersede
 func (p *proposeOp) checkBallot() error {
 	// The ballot must be later than the repair times as well as the stored round. A repair has to finish every round
 	// before its time, so one that is accepted afterwards could resurrect a row whose tombstone has been purged.
-	if latest := p.a.latest(p.m.Table, p.m.Key, &p.before); !p.m.Ballot.After(latest) {
+	if latest := p.acceptor.latest(p.proposal.Table, p.proposal.Key, &p.before); !p.proposal.Ballot.After(latest) {
 		return &supersededError{latest}
 	}
-	if p.before.promised.After(p.m.Ballot) {
+	if p.before.promised.After(p.proposal.Ballot) {
 		return &supersededError{p.before.promised}
 	}
-	if err := p.m.checkRepairs(p.a.opts.States.State()); err != nil {
+	if err := p.proposal.checkRepairs(p.acceptor.opts.States.State()); err != nil {
 		return err
 	}
 	// The timestamp is noted before the vote is sent. Otherwise a plain write that follows the acknowledged LWT could
 	// be accepted with a lower timestamp, and would lose to it.
-	p.a.note(p.m)
+	p.acceptor.note(p.proposal)
 	return nil
 }
 
@@ -594,38 +594,38 @@ func (a *Acceptor) note(m *Proposal) {
 // system.paxos. A sole replica applies the update at once, and records the round only if the partition already has a
 // row in system.paxos; see mayBecomeSoleReplica.
 func (p *proposeOp) mutation() []byte {
-	l := p.a.opts.Ledger
+	l := p.acceptor.opts.Ledger
 	switch {
-	case !p.m.Alone:
-		return l.accept(p.m)
+	case !p.proposal.Alone:
+		return l.accept(p.proposal)
 	case p.before.ballot() == Ballot{} && p.before.promised == Ballot{}:
-		return row.AppendMutation(nil, p.m.Update)
+		return row.AppendMutation(nil, p.proposal.Update)
 	}
-	return l.acceptAndCommit(p.m)
+	return l.acceptAndCommit(p.proposal)
 }
 
 func (p *proposeOp) refuse(later Ballot) {
-	p.a.promises.leave(p.at)
+	p.acceptor.promises.leave(p.at)
 	p.reply = Vote{Ballot: later}
-	p.q.Reply(&p.reply)
+	p.request.Reply(&p.reply)
 }
 
 func (p *proposeOp) end(err error) {
-	if superseded, ok := errors.AsType[*supersededError](err); ok {
-		p.refuse(superseded.later)
+	if supersededErr, ok := errors.AsType[*supersededError](err); ok {
+		p.refuse(supersededErr.later)
 		return
 	}
 	if err != nil {
-		p.a.promises.leave(p.at)
-		p.a.opts.Panics.Note(err, "paxos")
-		fail(p.q, err)
+		p.acceptor.promises.leave(p.at)
+		p.acceptor.opts.Panics.Note(err, "paxos")
+		fail(p.request, err)
 		return
 	}
 
-	assert.That(p.at.promised == p.m.Ballot, "paxos: another ballot was promised while a round was being accepted")
+	assert.That(p.at.promised == p.proposal.Ballot, "paxos: another ballot was promised while a round was being accepted")
 	// Only a stored round is noted. It stands for the promises to earlier writers, which writerPromise then omits.
-	p.at.noteAccepted(p.m.Ballot)
-	p.a.promises.leave(p.at)
+	p.at.noteAccepted(p.proposal.Ballot)
+	p.acceptor.promises.leave(p.at)
 	p.reply = Vote{Accepted: true}
-	p.q.Reply(&p.reply)
+	p.request.Reply(&p.reply)
 }

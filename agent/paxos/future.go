@@ -14,10 +14,10 @@ const futureBytesMax = 8 << 20
 
 // horizon returns the greatest timestamp that does not count as in the future.
 func (po *prepareOp) horizon() int64 {
-	if po.m.Horizon == 0 {
+	if po.message.Horizon == 0 {
 		return math.MaxInt64
 	}
-	return po.m.Horizon
+	return po.message.Horizon
 }
 
 // newestWith returns the greater of the response's Newest field and the given timestamp of the last Paxos round. It
@@ -53,7 +53,7 @@ func (po *prepareOp) readFuture(mode store.ReadMode) ([]byte, error) {
 			if p == nil || err != nil {
 				return err
 			}
-			update, err := row.AppendUpdate(nil, c.Table, &boundedFuture{Partition: row.FutureParts(p, po.m.Horizon)})
+			update, err := row.AppendUpdate(nil, c.Table, &boundedFuture{Partition: row.FutureParts(p, po.message.Horizon)})
 			updates = append(updates, update)
 			return err
 		})

@@ -52,7 +52,7 @@ const recordBytes = 100
 // Retained samples the SSTables of system.paxos, and returns the rounds of each table. It reads about a hundred
 // partitions, and the same ones for as long as the SSTables stay the same.
 func (a *Acceptor) Retained(ctx context.Context) (map[schema.TableID]RetainedRounds, error) {
-	c := &census{a: a, now: a.opts.Clock.Now(), byTable: map[schema.TableID]RetainedRounds{}}
+	c := &census{acceptor: a, now: a.opts.Clock.Now(), byTable: map[schema.TableID]RetainedRounds{}}
 	if err := a.opts.Store.SamplePartitions(ctx, a.opts.Ledger.Table.ID, c.addPartition); err != nil {
 		return nil, fmt.Errorf("paxos: measure the rounds of each table: %w", err)
 	}
@@ -61,9 +61,9 @@ func (a *Acceptor) Retained(ctx context.Context) (map[schema.TableID]RetainedRou
 
 // census is a call of Retained.
 type census struct {
-	a       *Acceptor
-	now     time.Time
-	byTable map[schema.TableID]RetainedRounds
+	acceptor *Acceptor
+	now      time.Time
+	byTable  map[schema.TableID]RetainedRounds
 }
 
 // addPartition divides the bytes that a partition stands for among its records, by their sizes.
@@ -76,7 +76,7 @@ func (c *census) addPartition(p row.Partition, bytes float64) error {
 
 	var records []sampled
 	var total float64
-	_, err := c.a.opts.Ledger.eachIn(p, new(record), func(table schema.TableID, _ []byte, r *record) (bool, error) {
+	_, err := c.acceptor.opts.Ledger.eachIn(p, new(record), func(table schema.TableID, _ []byte, r *record) (bool, error) {
 		size := float64(recordBytes + len(r.update))
 		records = append(records, sampled{table, max(r.ballot().Micros(), r.promised.Micros()), size})
 		total += size
@@ -86,9 +86,9 @@ func (c *census) addPartition(p row.Partition, bytes float64) error {
 		return err
 	}
 
-	s := c.a.opts.States.State()
+	s := c.acceptor.opts.States.State()
 	for _, r := range records {
-		if !s.Retired(r.table) && r.newest >= c.a.floor(s, r.table, p.Key().Bytes).Micros() {
+		if !s.Retired(r.table) && r.newest >= c.acceptor.floor(s, r.table, p.Key().Bytes).Micros() {
 			c.add(r.table, c.now.Sub(time.UnixMicro(r.newest)), int64(bytes*r.size/total))
 		}
 	}

@@ -18,7 +18,7 @@ import (
 // that purges by age, that would undo a plain delete that every replica had. The rest of the update stays, however old
 // it is, because this replica may be the only one to have applied it.
 func (po *prepareOp) markDeletedCells(mode store.ReadMode) error {
-	o := &po.a.opts
+	o := &po.acceptor.opts
 	r := &po.before
 	t, key := po.command.Table, po.command.Keys[0]
 	state := o.States.State()
@@ -29,13 +29,13 @@ func (po *prepareOp) markDeletedCells(mode store.ReadMode) error {
 	}
 	// The table of a new replica, or of one that has lost data, does not show what was deleted. Every majority of the
 	// current replicas has another one that has accepted the round.
-	if !po.a.isVoter(state, t.ID, key.Bytes) {
+	if !po.acceptor.isVoter(state, t.ID, key.Bytes) {
 		r.update = nil
 		return nil
 	}
 	// The response has no update up to the floor. A copy would lose the cells of columns that t does not have.
 	hasAllColumns := row.CheckReceived(r.update, t) == nil && !row.HasDataAfterDrop(r.update, t)
-	if !hasAllColumns || !r.accepted.After(po.a.floor(state, t.ID, key.Bytes)) {
+	if !hasAllColumns || !r.accepted.After(po.acceptor.floor(state, t.ID, key.Bytes)) {
 		return nil
 	}
 	var err error
@@ -50,7 +50,7 @@ func (po *prepareOp) withDeletedCells(update []byte, mode store.ReadMode, now in
 	if err != nil {
 		return nil, err
 	}
-	return replica.EditRows(update, po.command.Table, po.a.opts.Partitioner, func(written *row.Row) {
+	return replica.EditRows(update, po.command.Table, po.acceptor.opts.Partitioner, func(written *row.Row) {
 		have := rowIn(stored, written)
 		if written.Liveness.IsLive(now) && !have.Liveness.IsLive(now) {
 			written.Liveness = row.Liveness{Timestamp: written.Liveness.Timestamp, TTL: row.DeadTTL, LocalTime: now}
@@ -68,7 +68,7 @@ func (po *prepareOp) withDeletedCells(update []byte, mode store.ReadMode, now in
 
 // readRowsOf reads the rows of the table that an update writes.
 func (po *prepareOp) readRowsOf(update []byte, mode store.ReadMode) (_ *row.Buffered, err error) {
-	o := &po.a.opts
+	o := &po.acceptor.opts
 	t := po.command.Table
 	c := &row.Command{Table: t, Keys: po.command.Keys, Now: po.command.Now, Memory: &po.memory}
 	var u row.Update

@@ -47,7 +47,7 @@ func TestWithDeletedCells(t *testing.T) {
 				return only(b.Finish(nil))
 			}
 			mustApply(t, a, row.AppendMutation(nil, encode(c.stored)))
-			s := &prepareOp{a: a, command: &row.Command{Table: def, Keys: []row.Key{key}, Now: 100}}
+			s := &prepareOp{acceptor: a, command: &row.Command{Table: def, Keys: []row.Key{key}, Now: 100}}
 			got, err := s.withDeletedCells(encode(c.update), store.Blocking, 100)
 			if want := encode(c.want); err != nil || string(got) != string(want) {
 				t.Errorf("got %x, %v; want %x", got, err, want)

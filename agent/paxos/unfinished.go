@@ -31,7 +31,7 @@ type ScanResult struct {
 // It skips the partitions that system.paxos has lost. This node never proposes their rounds again, and another replica
 // has each round that may be decided.
 func (a *Acceptor) Unfinished(s Scan, visit func(table schema.TableID, key []byte) bool) (ScanResult, error) {
-	w := &ledgerScan{a: a, Scan: s, visit: visit}
+	w := &ledgerScan{acceptor: a, Scan: s, visit: visit}
 	ranges := a.withoutLost(s.Ranges...)
 	for i, r := range ranges {
 		if w.isFull {
@@ -57,7 +57,7 @@ func (a *Acceptor) withoutLost(ranges ...token.Range) []token.Range {
 // ledgerScan is a call of Unfinished.
 type ledgerScan struct {
 	Scan
-	a          *Acceptor
+	acceptor   *Acceptor
 	visit      func(schema.TableID, []byte) bool
 	partitions int
 	isFull     bool // the page ends at the next token
@@ -65,8 +65,8 @@ type ledgerScan struct {
 
 // scan visits the records of a range, and returns what the end of the page has left of it.
 func (ls *ledgerScan) scan(r token.Range) (rest []token.Range, err error) {
-	l := ls.a.opts.Ledger
-	reader, err := ls.a.opts.Store.ReadRanges(l.Table, []token.Range{r}, nil, 0)
+	l := ls.acceptor.opts.Ledger
+	reader, err := ls.acceptor.opts.Store.ReadRanges(l.Table, []token.Range{r}, nil, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -82,7 +82,7 @@ func (ls *ledgerScan) scan(r token.Range) (rest []token.Range, err error) {
 		}
 
 		// The next page begins after a token, so it would skip the other keys that have the same one.
-		at := ls.a.opts.Partitioner.Token(p.Key().Bytes)
+		at := ls.acceptor.opts.Partitioner.Token(p.Key().Bytes)
 		if ls.isFull && at != last {
 			return []token.Range{{Left: last, Right: r.Right}}, nil
 		}
@@ -245,11 +245,11 @@ func (r *record) mayPrecedePurge(s *meta.State, table schema.TableID, at token.T
 
 // record visits a partition if its round is unfinished and old.
 func (ls *ledgerScan) record(table schema.TableID, key []byte, r *record) (goOn bool, _ error) {
-	if !r.open() || ls.a.isVoid(table, r) {
+	if !r.open() || ls.acceptor.isVoid(table, r) {
 		return true, nil
 	}
-	s := ls.a.opts.States.State()
-	floor := ls.a.floor(s, table, key)
+	s := ls.acceptor.opts.States.State()
+	floor := ls.acceptor.floor(s, table, key)
 	if !r.ballot().After(floor) { // see applyRepairs
 		return true, nil
 	}

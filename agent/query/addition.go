@@ -66,7 +66,7 @@ func (c *addToColumn) apply(x *execution, m *modifyRun) error {
 			return expr.OperationFailed(term.sign, c.col.Type, c.col.Type, err)
 		}
 	}
-	if err := m.plan.checks.set(&m.x.Meter, c.col, sum, false); err != nil {
+	if err := m.plan.checks.set(&m.exec.Meter, c.col, sum, false); err != nil {
 		return err
 	}
 	m.cell(c.col, nil, sum)

@@ -47,14 +47,14 @@ func (ex *execution) admitCommand(kind accessKind, c *row.Command) error {
 func (m *modifyRun) admitMutation() error {
 	for i := range m.builder.Len() {
 		t, key := m.builder.Partition(i)
-		if err := m.x.checkDenied(accessWrite, t, key); err != nil {
+		if err := m.exec.checkDenied(accessWrite, t, key); err != nil {
 			return err
 		}
 	}
 	if !m.changesOnePartition() {
 		return nil
 	}
-	return m.x.passGate(m.builder.Partition(0))
+	return m.exec.passGate(m.builder.Partition(0))
 }
 
 // admit admits a Cells request to all its partitions, before the first of its writes.
@@ -65,16 +65,16 @@ func (r *cellsRun) admit() error {
 	}
 	for _, u := range r.Updates {
 		for i := range u.Changes {
-			if err := r.x.checkDenied(kind, u.Table, u.Changes[i].Key); err != nil {
+			if err := r.exec.checkDenied(kind, u.Table, u.Changes[i].Key); err != nil {
 				return err
 			}
 		}
 	}
 	switch {
 	case r.conditional():
-		return r.x.admitCommand(accessCAS, r.Command)
+		return r.exec.admitCommand(accessCAS, r.Command)
 	case r.Command != nil:
-		return r.x.admitCommand(accessRead, r.Command)
+		return r.exec.admitCommand(accessRead, r.Command)
 	}
 	return nil
 }

@@ -228,8 +228,8 @@ func (ex *execution) endAudit(err *helenus.Error) {
 // rejectedEntry describes a request that was not allowed to run. Its text is parsed again, so that requests need not
 // keep their syntax trees. Literals are hidden: a mistyped statement may have a secret anywhere.
 func (ex *execution) rejectedEntry() (e auditEntry) {
-	var caught error
-	defer assert.Recover(&caught) // the parser may be what has failed, and the client still needs its response
+	var panicErr error
+	defer assert.Recover(&panicErr) // the parser may be what has failed, and the client still needs its response
 	text, keyspace := ex.req.Text, ex.audit.keyspace
 	switch ex.req.Verb {
 	case VerbBatch:

@@ -156,14 +156,14 @@ func (ex *execution) batchItem(item *BatchItem) (*modifyPlan, error) {
 func (m *modifyRun) runBatch(kind BatchKind) {
 	costly := func(item modifyItem) bool { return item.plan.costly() }
 	if len(m.items) > row.InlineRows || slices.ContainsFunc(m.items, costly) {
-		m.x.runInBackground(func() { m.startBatch(kind) })
+		m.exec.runInBackground(func() { m.startBatch(kind) })
 		return
 	}
 	m.startBatch(kind)
 }
 
 func (m *modifyRun) startBatch(kind BatchKind) {
-	x := m.x
+	x := m.exec
 	if len(m.items) == 0 {
 		m.WriteDone(&Write{})
 		return

@@ -15,7 +15,7 @@ import (
 // casRun holds the state of a running conditional statement or conditional batch. It reads the partition and evaluates
 // the conditions. If they hold, its modifyRun builds the mutation.
 type casRun struct {
-	x      *execution // the enclosing execution
+	exec   *execution // the enclosing execution
 	modify *modifyRun // the statements
 	plan   *casPlan
 
@@ -31,9 +31,9 @@ type casRun struct {
 
 // startConditional starts a conditional statement or a conditional batch.
 func (m *modifyRun) startConditional(batch bool) error {
-	r := &m.x.casRun
+	r := &m.exec.casRun
 	m.conditional = r
-	r.x = m.x
+	r.exec = m.exec
 	r.modify = m
 	r.plan = m.items[0].plan.cas
 	if batch {
@@ -48,7 +48,7 @@ func (m *modifyRun) startConditional(batch bool) error {
 
 // start sends the statement to the coordinator, which calls Decide and Mutation.
 func (r *casRun) start() error {
-	x := r.x
+	x := r.exec
 	if !x.req.Memory.Cover(r.plan.refused.sizeBytes) {
 		return budget.ErrNoMemory
 	}
@@ -104,7 +104,7 @@ func checkCommitLevel(level helenus.Consistency, ks *schema.Keyspace) error {
 // If the conditions test only static columns, the command also selects the partition's first row. That row shows
 // whether the partition exists, even if it has no static values.
 func (r *casRun) planCommand() error {
-	x, items := r.x, r.modify.items
+	x, items := r.exec, r.modify.items
 	t := items[0].plan.table
 	var mixed mixedConditions
 	if len(items) > 1 {
@@ -218,7 +218,7 @@ func (r *casRun) writtenCommand() *row.Command {
 	if len(r.unreadSlices) == 0 {
 		return nil
 	}
-	c := &row.Command{Table: r.command.Table, Now: r.x.nowSeconds, Keys: r.keys}
+	c := &row.Command{Table: r.command.Table, Now: r.exec.nowSeconds, Keys: r.keys}
 	c.Filter.Slices = UnitedSlices(r.unreadSlices)
 	c.Filter.Statics, c.Filter.Regulars = row.NoColumns(c.Table)
 	return c
@@ -250,7 +250,7 @@ func sortedSlices(in []row.Slice) []row.Slice {
 
 // Decide implements coord.CASOwner. It evaluates the conditions, and writes the response.
 func (r *casRun) Decide(ps row.Partitions) (bool, error) {
-	x, m := r.x, r.modify
+	x, m := r.exec, r.modify
 	r.found = row.Buffered{PartitionKey: r.keys[0]}
 	p, err := row.Visible(ps, &r.command, true, nil).Next()
 	if err != nil {
@@ -277,14 +277,14 @@ func (r *casRun) Decide(ps row.Partitions) (bool, error) {
 func (r *casRun) Mutation(ballotMicros int64) ([]byte, error) {
 	m := r.modify
 	m.timestamp, r.listElements = ballotMicros, 0
-	mutation, err := m.build(r.x)
-	r.x.usage.Counts.Bytes = int64(len(mutation))
+	mutation, err := m.build(r.exec)
+	r.exec.usage.Counts.Bytes = int64(len(mutation))
 	return mutation, err
 }
 
 // holds evaluates the conditions of a statement. It returns true if there are none.
 func (r *casRun) holds(p *modifyPlan) (bool, error) {
-	x, view := r.x, &r.view
+	x, view := r.exec, &r.view
 	view.Row = nil
 	exists := view.Static != nil
 	if p.namesRow() && p.conditional() {
@@ -325,7 +325,7 @@ func (r *casRun) foundRow(order []byte) *row.Row {
 
 // writeResult writes the result: the column [applied] and, if that is false, the current values.
 func (r *casRun) writeResult(applied bool) error {
-	out := r.x.req.Out
+	out := r.exec.req.Out
 	rows := r.shownRows(applied)
 	if len(rows) == 0 {
 		out.Begin(r.plan.applied, false, false)
@@ -380,16 +380,16 @@ func (r *casRun) shownRows(applied bool) (rows []*row.Row) {
 // maskedValue returns a value of the current row as the session's role may see it.
 func (r *casRun) maskedValue(slot int) ([]byte, error) {
 	mask := r.modify.items[0].plan.masks[r.view.Of.Columns[slot]]
-	if !r.x.Masked || mask == nil {
+	if !r.exec.Masked || mask == nil {
 		return r.view.Values[slot], nil
 	}
-	v, err := mask.Eval(&r.x.Env, &expr.Row{Values: r.view.Values[slot : slot+1]})
+	v, err := mask.Eval(&r.exec.Env, &expr.Row{Values: r.view.Values[slot : slot+1]})
 	return v.Bytes, err
 }
 
 // CASDone implements coord.CASOwner.
 func (r *casRun) CASDone(c *CAS) {
-	x := r.x
+	x := r.exec
 	defer x.engine.rescue(x, x.generation)
 	x.took = 0 // the duration was not measured
 	x.usage.countConditional(c)

@@ -100,14 +100,14 @@ func (c *Cells) auditEntry(call string, t *schema.Table) auditEntry {
 // cellsRun is a Cells request in progress. It implements statement.
 type cellsRun struct {
 	*Cells
-	x     *execution
+	exec  *execution
 	plans []*modifyPlan // for each of Updates
 	scan  row.Scan
 }
 
 // cells serves VerbCells.
 func (ex *execution) cells() error {
-	r := &cellsRun{Cells: ex.req.Cells, x: ex}
+	r := &cellsRun{Cells: ex.req.Cells, exec: ex}
 	ex.state = r.State
 	ex.usage.setCells(ex.req.Text, r.Cells)
 	if len(r.Updates) == 0 {
@@ -135,16 +135,16 @@ func (ex *execution) cells() error {
 }
 
 func (r *cellsRun) audit(t *schema.Table) {
-	if a := &r.x.audit; a.on || a.logsQueries {
-		e := r.auditEntry(r.x.req.Text, t)
+	if a := &r.exec.audit; a.on || a.logsQueries {
+		e := r.auditEntry(r.exec.req.Text, t)
 		a.entries = append(a.entries, e)
-		r.x.noteForQueryLog(e.operation, e.keyspace, nil)
+		r.exec.noteForQueryLog(e.operation, e.keyspace, nil)
 	}
 }
 
 func (r *cellsRun) checkPermissions() error {
 	for _, u := range r.Updates {
-		if err := r.x.checkTablePermission(meta.MayModify, u.Table); err != nil {
+		if err := r.exec.checkTablePermission(meta.MayModify, u.Table); err != nil {
 			return err
 		}
 	}
@@ -152,10 +152,10 @@ func (r *cellsRun) checkPermissions() error {
 		return nil
 	}
 	t := r.Command.Table
-	if err := r.x.checkTablePermission(meta.MaySelect, t); err != nil || !t.HasMasks {
+	if err := r.exec.checkTablePermission(meta.MaySelect, t); err != nil || !t.HasMasks {
 		return err
 	}
-	return r.x.checkTablePermission(meta.MayUnmask, t) // the Reader sees the stored values
+	return r.exec.checkTablePermission(meta.MayUnmask, t) // the Reader sees the stored values
 }
 
 // guardrails returns the guardrails that the request would violate.
@@ -173,7 +173,7 @@ func (r *cellsRun) guardrails() (g guardrail.Set) {
 }
 
 func (r *cellsRun) guardLevels(p *guardrail.Settings) error {
-	x, params := r.x, &r.x.req.Params
+	x, params := r.exec, &r.exec.req.Params
 	write := func(l helenus.Consistency) error { return x.guardLevel("write", l, p.WritesWarned, p.WritesRefused) }
 	switch {
 	case r.conditional():
@@ -215,14 +215,14 @@ func (r *cellsRun) execute(x *execution) {
 
 func (r *cellsRun) end(err error) {
 	if err != nil {
-		r.x.fail(err)
+		r.exec.fail(err)
 		return
 	}
-	noOperation{}.execute(r.x)
+	noOperation{}.execute(r.exec)
 }
 
 func (r *cellsRun) startRead() error {
-	x, c := r.x, r.Command
+	x, c := r.exec, r.Command
 	if x.req.Params.Consistency == helenus.Any {
 		return helenus.Invalid("ANY ConsistencyLevel is only supported for writes")
 	}
@@ -240,7 +240,7 @@ func (r *cellsRun) startRead() error {
 
 // Partitions implements coord.ReadOwner.
 func (r *cellsRun) Partitions(ps row.Partitions) error {
-	_, fail := r.x.engine.opts.Tombstones()
+	_, fail := r.exec.engine.opts.Tombstones()
 	pastGrace := r.State.PurgePolicy(r.Command.Table).PastGraceBefore(r.Command.Now)
 	r.scan = row.Scan{TombstonesMax: fail, PastGraceBefore: pastGrace, Horizon: r}
 	return r.Reader.Read(ps, &r.scan)
@@ -253,7 +253,7 @@ func (r *cellsRun) GCBefore() token.Times {
 
 // ReadDone implements coord.ReadOwner.
 func (r *cellsRun) ReadDone(read *Read) {
-	x := r.x
+	x := r.exec
 	defer x.engine.rescue(x, x.generation)
 	x.took = read.Took
 	x.countRead(read, &r.scan)
@@ -270,11 +270,11 @@ func (r *cellsRun) ReadDone(read *Read) {
 // startWrite writes either the counter tables or the others. A mutation cannot have both, so counters come second: if
 // the first write fails, the client can repeat the request.
 func (r *cellsRun) startWrite(counters bool) {
-	m := r.x.modify(helenus.WriteUnloggedBatch)
-	mutation, err := r.build(counters, r.x.micros())
+	m := r.exec.modify(helenus.WriteUnloggedBatch)
+	mutation, err := r.build(counters, r.exec.micros())
 	switch {
 	case err != nil:
-		r.x.fail(err)
+		r.exec.fail(err)
 		return
 	case counters:
 		m.kind = helenus.WriteCounter
@@ -288,7 +288,7 @@ func (r *cellsRun) startWrite(counters bool) {
 
 // WriteDone implements coord.WriteOwner.
 func (r *cellsRun) WriteDone(w *Write) {
-	x := r.x
+	x := r.exec
 	defer x.engine.rescue(x, x.generation)
 	x.took += w.Took
 	x.usage.countWrite(w)
@@ -300,9 +300,9 @@ func (r *cellsRun) WriteDone(w *Write) {
 }
 
 func (r *cellsRun) startConditional() error {
-	x := r.x
+	x := r.exec
 	c := r.Command
-	p := &r.x.req.Params
+	p := &r.exec.req.Params
 	if err := checkCommitLevel(p.Consistency, x.state.Schema.Keyspaces[c.Table.Keyspace]); err != nil {
 		return err
 	}
@@ -336,17 +336,17 @@ func (r *cellsRun) Mutation(micros int64) ([]byte, error) { return r.build(false
 
 // CASDone implements coord.CASOwner.
 func (r *cellsRun) CASDone(c *CAS) {
-	defer r.x.engine.rescue(r.x, r.x.generation)
-	r.x.usage.countConditional(c)
+	defer r.exec.engine.rescue(r.exec, r.exec.generation)
+	r.exec.usage.countConditional(c)
 	r.end(c.Err)
 }
 
 // build returns the mutation of either the counter tables or the others. micros is the timestamp of the changes for
 // which the client cannot choose one.
 func (r *cellsRun) build(counters bool, micros int64) ([]byte, error) {
-	m := &r.x.modifyRun
+	m := &r.exec.modifyRun
 	m.builder.Reset()
-	m.now = r.x.nowSeconds
+	m.now = r.exec.nowSeconds
 	m.timestamp = micros
 	m.sentBytes = 0
 	for i, u := range r.Updates {
@@ -362,12 +362,12 @@ func (r *cellsRun) build(counters bool, micros int64) ([]byte, error) {
 					return nil, err
 				}
 			}
-			if err := cmp.Or(m.change(c), m.checkInput(r.x)); err != nil {
+			if err := cmp.Or(m.change(c), m.checkInput(r.exec)); err != nil {
 				return nil, err
 			}
 		}
 	}
-	return m.encode(r.x)
+	return m.encode(r.exec)
 }
 
 // change adds a Change of the current plan's table to the builder.
@@ -388,9 +388,9 @@ func (m *modifyRun) change(c *Change) error {
 func (m *modifyRun) changeCell(c *Change) error {
 	t := m.plan.table
 	if checks := m.plan.checks; checks != nil {
-		if err := cmp.Or(checks.testKey(&m.x.Meter, t.PartitionKey, types.SplitKey(nil, c.Key, len(t.PartitionKey))),
-			checks.testKey(&m.x.Meter, t.Clustering, c.Clustering),
-			checks.set(&m.x.Meter, c.Column, c.Value, c.Value == nil)); err != nil {
+		if err := cmp.Or(checks.testKey(&m.exec.Meter, t.PartitionKey, types.SplitKey(nil, c.Key, len(t.PartitionKey))),
+			checks.testKey(&m.exec.Meter, t.Clustering, c.Clustering),
+			checks.set(&m.exec.Meter, c.Column, c.Value, c.Value == nil)); err != nil {
 			return err
 		}
 	}
@@ -398,7 +398,7 @@ func (m *modifyRun) changeCell(c *Change) error {
 	cell := row.Cell{Flags: row.Tombstone, Timestamp: m.timestamp, LocalTime: m.now}
 	if c.Value != nil {
 		ttl := *cmp.Or(c.TTL, &t.Options.DefaultTTLSeconds)
-		if err := cmp.Or(m.setTTL(int64(ttl)), m.limitExpiry(m.x, m.plan, "ttl")); err != nil {
+		if err := cmp.Or(m.setTTL(int64(ttl)), m.limitExpiry(m.exec, m.plan, "ttl")); err != nil {
 			return err
 		}
 		cell = row.Cell{Timestamp: m.timestamp, LocalTime: row.NoDeletionTime, Value: c.Value}

@@ -238,8 +238,8 @@ func guardrailsOf(s statement) (g guardrail.Set) {
 // compileError returns the client's error for a statement that cannot be planned. The error does not recommend ALLOW
 // FILTERING if a guardrail forbids filtering.
 func (ex *execution) compileError(err error) error {
-	var coded *helenus.Error
-	if errors.As(err, &coded) && coded.Message == needsFiltering &&
+	var codedErr *helenus.Error
+	if errors.As(err, &codedErr) && codedErr.Message == needsFiltering &&
 		ex.protection().Flags&guardrail.NoAllowFiltering != 0 {
 		return helenus.Invalid("%s", mayNotFilter)
 	}

@@ -20,7 +20,7 @@ import (
 // modifyRun is an INSERT, UPDATE, DELETE or batch in progress. It first reads the lists that
 // are changed by index or value, and then writes all statements as one mutation.
 type modifyRun struct {
-	x         *execution // the enclosing execution
+	exec      *execution // the enclosing execution
 	items     []modifyItem
 	builder   row.Builder
 	targets   []Target
@@ -123,7 +123,7 @@ func (p *modifyPlan) start(x *execution) {
 func (ex *execution) modify(kind helenus.WriteType) *modifyRun {
 	m := &ex.modifyRun
 	clear(m.items)
-	m.x = ex
+	m.exec = ex
 	m.items = m.items[:0]
 	m.kind = kind
 	m.batchTimestamp = nil
@@ -138,15 +138,15 @@ func (ex *execution) modify(kind helenus.WriteType) *modifyRun {
 
 // bind switches expression evaluation to the i-th statement and its bound values, and returns that statement's plan.
 func (m *modifyRun) bind(i int) *modifyPlan {
-	m.x.Values, m.x.Statement = m.items[i].values, i
-	m.x.Release(0) // what remains of earlier statements is in the mutation, which has its own limit
+	m.exec.Values, m.exec.Statement = m.items[i].values, i
+	m.exec.Release(0) // what remains of earlier statements is in the mutation, which has its own limit
 	return m.items[i].plan
 }
 
 // readLists reads the lists that statements modify by index or value. Each call starts the read for one statement, and
 // readLists is called again after ReadDone. After the last read it starts the write.
 func (m *modifyRun) readLists() {
-	x := m.x
+	x := m.exec
 	for ; m.itemIndex < len(m.items); m.itemIndex++ {
 		item := &m.items[m.itemIndex]
 		if len(item.plan.readsColumns) == 0 {
@@ -176,11 +176,11 @@ func (m *modifyRun) readLists() {
 }
 
 // Partitions implements coord.ReadOwner.
-func (m *modifyRun) Partitions(ps row.Partitions) error { return m.consume(m.x, ps) }
+func (m *modifyRun) Partitions(ps row.Partitions) error { return m.consume(m.exec, ps) }
 
 // ReadDone implements coord.ReadOwner.
 func (m *modifyRun) ReadDone(r *Read) {
-	x := m.x
+	x := m.exec
 	defer x.engine.rescue(x, x.generation)
 	x.took += r.Took
 	if r.Err != nil {
@@ -194,7 +194,7 @@ func (m *modifyRun) ReadDone(r *Read) {
 
 // WriteDone implements coord.WriteOwner.
 func (m *modifyRun) WriteDone(w *Write) {
-	x := m.x
+	x := m.exec
 	defer x.engine.rescue(x, x.generation)
 	x.took += w.Took
 	x.usage.countWrite(w)
@@ -254,7 +254,7 @@ func (m *modifyRun) dropLists() {
 	n := len(m.lists)
 	for n > 0 && m.lists[n-1].item == m.itemIndex {
 		n--
-		m.x.Forget(listBytes(m.lists[n].cells))
+		m.exec.Forget(listBytes(m.lists[n].cells))
 	}
 	m.lists = m.lists[:n]
 }
@@ -271,8 +271,8 @@ func (m *modifyRun) keepLists(key row.Key, r *row.Row, kind schema.ColumnKind) e
 			continue
 		}
 		size := listBytes(cells)
-		if err := m.x.Retain(size); err != nil {
-			m.x.Forget(size)
+		if err := m.exec.Retain(size); err != nil {
+			m.exec.Forget(size)
 			return err
 		}
 		l := currentList{item: m.itemIndex, key: bytes.Clone(key.Bytes), col: col, cells: make([]row.Cell, len(cells))}
@@ -311,7 +311,7 @@ func (m *modifyRun) foundCells(col *schema.Column) []row.Cell {
 
 // writeOrReadOn continues after a read. It starts the next read or, if all lists have been read, the write.
 func (m *modifyRun) writeOrReadOn() {
-	x := m.x
+	x := m.exec
 	if m.itemIndex < len(m.items) && len(m.items[m.itemIndex].plan.readsColumns) > 0 {
 		m.itemIndex++
 		m.readLists()
@@ -339,7 +339,7 @@ func (m *modifyRun) writeOrReadOn() {
 
 // send passes the builder's mutation to the coordinator.
 func (m *modifyRun) send(mutation []byte, done coord.WriteOwner) {
-	x := m.x
+	x := m.exec
 	m.targets = m.targets[:0]
 	for i := range m.builder.Len() {
 		table, key := m.builder.Partition(i)
@@ -490,7 +490,7 @@ func (m *modifyRun) evaluate(x *execution, p *modifyPlan) error {
 
 	for _, k := range keys {
 		if p.checks != nil {
-			if err := p.checks.testKey(&m.x.Meter, p.table.PartitionKey,
+			if err := p.checks.testKey(&m.exec.Meter, p.table.PartitionKey,
 				types.SplitKey(nil, k.Bytes, len(p.table.PartitionKey))); err != nil {
 				return err
 			}
@@ -558,12 +558,12 @@ func (m *modifyRun) setTimestamp(micros int64) error {
 	if micros == row.NoTimestamp {
 		return helenus.Invalid("Out of bound timestamp, must be in [%d, %d]", row.NoTimestamp+1, int64(1<<63-1))
 	}
-	return m.x.guardTimestamp(m.plan.table.Name, micros)
+	return m.exec.guardTimestamp(m.plan.table.Name, micros)
 }
 
 // setTTL sets a TTL that the client has chosen.
 func (m *modifyRun) setTTL(ttl int64) error {
-	switch limit := m.x.engine.opts.Limits.MaxTTLSeconds; {
+	switch limit := m.exec.engine.opts.Limits.MaxTTLSeconds; {
 	case ttl < 0:
 		return helenus.Invalid("A TTL must be greater or equal to 0, but was %d", ttl)
 	case ttl > limit:
@@ -633,7 +633,7 @@ func (m *modifyRun) row(x *execution, p *modifyPlan, components [][]byte) error 
 	if max := x.engine.opts.Limits.KeyBytesMax; n > max {
 		return keyTooLong(n, max)
 	}
-	if err := p.checks.testKey(&m.x.Meter, p.table.Clustering, components); err != nil {
+	if err := p.checks.testKey(&m.exec.Meter, p.table.Clustering, components); err != nil {
 		return err
 	}
 

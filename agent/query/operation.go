@@ -32,7 +32,7 @@ func (c *setColumn) apply(x *execution, m *modifyRun) error {
 	}
 	x.usage.Counts.Nulls += count(v.Bytes == nil && m.plan.verb == verbInsert)
 	if !c.col.IsComplex() {
-		if err := m.plan.checks.set(&m.x.Meter, c.col, v.Bytes, c.removal); err != nil {
+		if err := m.plan.checks.set(&m.exec.Meter, c.col, v.Bytes, c.removal); err != nil {
 			return err
 		}
 		m.cell(c.col, nil, v.Bytes)

@@ -20,7 +20,7 @@ func (e *Engine) access(s *Session, state *meta.State) *sessionAccess {
 	g := e.opts.Auth
 	if a == nil || !a.rights.ValidFor(state.Roles) {
 		a = &sessionAccess{rights: g.Rights(state.Roles, s.User),
-			refused: g.Check(state.Roles, s.Principal, s.Client.Addr())}
+			refusedErr: g.Check(state.Roles, s.Principal, s.Client.Addr())}
 		if registry := e.opts.Statements; registry != nil {
 			a.role = registry.Role(s.User, uint64(s.Generation()))
 		}
@@ -38,12 +38,12 @@ func (ex *execution) checkAccess() error {
 	if ex.engine.opts.Auth == nil {
 		return nil
 	}
-	return ex.access().refused
+	return ex.access().refusedErr
 }
 
 // Admits reports whether a session's role may use this node from its address. If not, all its requests fail.
 func (e *Engine) Admits(s *Session, state *meta.State) bool {
-	return e.opts.Auth == nil || e.access(s, state).refused == nil
+	return e.opts.Auth == nil || e.access(s, state).refusedErr == nil
 }
 
 // checkLoginAndPermissions returns an error if the session's role may not run a statement.
@@ -58,8 +58,8 @@ func (ex *execution) checkLoginAndPermissions(s statement) error {
 		return nil
 	}
 	switch a := ex.access(); {
-	case a.refused != nil:
-		return a.refused
+	case a.refusedErr != nil:
+		return a.refusedErr
 	case showsStatements(s) && !a.rights.Superuser():
 		return unauthorized("Only superusers can read system.prepared_statements")
 	case g.Authorizes():

@@ -37,9 +37,9 @@ func (s *Session) SetPrincipal(p auth.Principal) {
 
 // sessionAccess caches what a session may do under one version of the roles.
 type sessionAccess struct {
-	rights  *auth.Rights
-	role    stats.Role
-	refused error // why the session may run no more statements, or nil
+	rights     *auth.Rights
+	role       stats.Role
+	refusedErr error // why the session may run no more statements, or nil
 }
 
 // Verb is what a request asks for.

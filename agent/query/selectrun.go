@@ -21,7 +21,7 @@ import (
 
 // selectRun is a SELECT in progress.
 type selectRun struct {
-	x          *execution // the enclosing execution
+	exec       *execution // the enclosing execution
 	plan       *selectPlan
 	command    row.Command
 	slices     []row.Slice     // buffer for the command's slices
@@ -190,7 +190,7 @@ func (r *selectRun) prepare(x *execution, p *selectPlan) error {
 // reset prepares the selectRun for another statement and keeps its buffers. It resets individual fields because the
 // struct is large, and startResult and the read overwrite most of it anyway.
 func (r *selectRun) reset(x *execution, p *selectPlan) {
-	r.x, r.plan = x, p
+	r.exec, r.plan = x, p
 	r.view = expr.Row{
 		Of:      &p.Selection,
 		Now:     x.nowSeconds,
@@ -207,11 +207,11 @@ func (r *selectRun) reset(x *execution, p *selectPlan) {
 }
 
 // Partitions implements coord.ReadOwner.
-func (r *selectRun) Partitions(ps row.Partitions) error { return r.consume(r.x, ps) }
+func (r *selectRun) Partitions(ps row.Partitions) error { return r.consume(r.exec, ps) }
 
 // ReadDone implements coord.ReadOwner.
 func (r *selectRun) ReadDone(read *Read) {
-	defer r.x.engine.rescue(r.x, r.x.generation)
+	defer r.exec.engine.rescue(r.exec, r.exec.generation)
 	if read.Err != nil && r.retriesTraceRead(read.Err) {
 		return
 	}
@@ -219,12 +219,12 @@ func (r *selectRun) ReadDone(read *Read) {
 		r.hasNextPage, read.Err = true, nil
 	}
 	r.traceLocalRead()
-	r.x.took = read.Took
-	if r.x.viewer == "" { // otherwise the counts would include other roles' rows; see readTrace
-		r.x.countRead(read, &r.scan)
-		r.x.usage.Counts.Indexed = count(r.plan.where.isIndexed())
+	r.exec.took = read.Took
+	if r.exec.viewer == "" { // otherwise the counts would include other roles' rows; see readTrace
+		r.exec.countRead(read, &r.scan)
+		r.exec.usage.Counts.Indexed = count(r.plan.where.isIndexed())
 	}
-	r.finish(r.x, read.Err)
+	r.finish(r.exec, read.Err)
 }
 
 // canEndPageEarly reports whether the rows so far form a page, after which the next one can continue.
@@ -240,7 +240,7 @@ func (r *selectRun) empty() bool {
 
 // setLimitsForReplicas tells the replicas how many rows are needed, if that is known.
 func (r *selectRun) setLimitsForReplicas() {
-	if r.x.viewer != "" { // they cannot tell which rows count; see limitToOwnPartitions
+	if r.exec.viewer != "" { // they cannot tell which rows count; see limitToOwnPartitions
 		return
 	}
 	l := &r.command.Limits
@@ -447,7 +447,7 @@ func (r *selectRun) consume(x *execution, ps row.Partitions) error {
 
 // GCBefore implements row.Horizon.
 func (r *selectRun) GCBefore() token.Times {
-	return r.x.state.PurgePolicy(r.command.Table).Horizon(r.command.Now)
+	return r.exec.state.PurgePolicy(r.command.Table).Horizon(r.command.Now)
 }
 
 // isFull reports whether the page must end. It is called before each further row.

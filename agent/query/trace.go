@@ -48,7 +48,7 @@ func (r *selectRun) limitToOwnPartitions(x *execution) {
 
 // ownRows returns the partitions that the session's role may see, and the command by which to filter them.
 func (r *selectRun) ownRows(ps row.Partitions) (row.Partitions, *row.Command) {
-	if r.x.viewer == "" {
+	if r.exec.viewer == "" {
 		return ps, &r.command
 	}
 	filtering := r.command
@@ -60,14 +60,14 @@ func (r *selectRun) ownRows(ps row.Partitions) (row.Partitions, *row.Command) {
 type ownPartitions struct {
 	row.Partitions
 
-	r *selectRun
+	run *selectRun
 }
 
 // Next implements row.Partitions.
 func (o *ownPartitions) Next() (row.Partition, error) {
 	for {
 		p, err := o.Partitions.Next()
-		if p == nil || err != nil || !o.r.x.hidesPartition(o.r.plan.Table, p.Key().Bytes) {
+		if p == nil || err != nil || !o.run.exec.hidesPartition(o.run.plan.Table, p.Key().Bytes) {
 			return p, err
 		}
 	}
@@ -96,13 +96,13 @@ func (ex *execution) readLevel(t *schema.Table) helenus.Consistency {
 // it did. The keyspace has two replicas in the whole cluster, so levels such as LOCAL_ONE and THREE could fail even
 // while all nodes are up.
 func (r *selectRun) retriesTraceRead(err error) bool {
-	var coded *helenus.Error
-	if r.plan.Table.Keyspace != tracing.Keyspace || r.level == helenus.One || !errors.As(err, &coded) ||
-		coded.Code != helenus.CodeUnavailable {
+	var codedErr *helenus.Error
+	if r.plan.Table.Keyspace != tracing.Keyspace || r.level == helenus.One || !errors.As(err, &codedErr) ||
+		codedErr.Code != helenus.CodeUnavailable {
 		return false
 	}
 	r.level = helenus.One
-	r.startRead(r.x)
+	r.startRead(r.exec)
 	return true
 }
 
@@ -110,6 +110,6 @@ func (r *selectRun) retriesTraceRead(err error) bool {
 // for each replica.
 func (r *selectRun) traceLocalRead() {
 	if r.command.Sources != nil {
-		r.x.req.Trace.Event(coord.ReadStep(r.scan.Rows, r.scan.Tombstones))
+		r.exec.req.Trace.Event(coord.ReadStep(r.scan.Rows, r.scan.Tombstones))
 	}
 }

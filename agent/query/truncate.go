@@ -50,10 +50,10 @@ func (t *truncation) current(state *meta.State) bool {
 // truncateError returns the client's error. An error that names a failed replica is passed on unchanged. So is a
 // refusal before the commit: as a truncate error, drivers would retry it, and Thrift would show a timeout without text.
 func truncateError(err error) error {
-	if coded, ok := errors.AsType[*helenus.Error](err); ok {
-		refused := coded.Code == helenus.CodeInvalid && errors.Unwrap(err) == nil // errors after the commit are wrapped
-		if refused || coded.Code == helenus.CodeTruncate {
-			return coded
+	if codedErr, ok := errors.AsType[*helenus.Error](err); ok {
+		refused := codedErr.Code == helenus.CodeInvalid && errors.Unwrap(err) == nil // errors after the commit are wrapped
+		if refused || codedErr.Code == helenus.CodeTruncate {
+			return codedErr
 		}
 	}
 	return helenus.Errorf(helenus.CodeTruncate, "Error during truncate: %s", err.Error())

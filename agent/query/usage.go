@@ -194,9 +194,9 @@ func (ex *execution) countRead(read *Read, scan *row.Scan) {
 const reasonTombstones = 1
 
 func exceedsTombstoneLimit(err error) bool {
-	coded, ok := errors.AsType[*helenus.Error](err)
+	codedErr, ok := errors.AsType[*helenus.Error](err)
 	return ok &&
-		slices.ContainsFunc(coded.Failures, func(f helenus.Failure) bool { return f.Reason == reasonTombstones })
+		slices.ContainsFunc(codedErr.Failures, func(f helenus.Failure) bool { return f.Reason == reasonTombstones })
 }
 
 // countWrite counts a finished write, also if it has failed.

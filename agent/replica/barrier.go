@@ -117,13 +117,13 @@ func (r *Replica) admit(planned meta.Epoch, changed func(*meta.State) meta.Epoch
 		return counter, nil
 	}
 	r.barrier.leave(counter)
-	if foreign, ok := errors.AsType[*notReplicaError](err); ok {
+	if notReplicaErr, ok := errors.AsType[*notReplicaError](err); ok {
 		// The end of a movement can take a token from this node without changing ReadersEpoch. A read from before that
 		// was routed correctly, so it must be planned again and not be reported as a bug.
 		if planned < s.WritersEpoch {
 			return counter, r.outdated(planned, s.WritersEpoch)
 		}
-		return counter, r.misrouted(s, foreign.table, foreign.token)
+		return counter, r.misrouted(s, notReplicaErr.table, notReplicaErr.token)
 	}
 	return counter, err
 }

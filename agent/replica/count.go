@@ -38,10 +38,10 @@ type Count struct {
 	// Counted is the resulting mutation with the node's new shards. It is idempotent.
 	Counted []byte
 
-	r      *Replica
-	queue  *LockQueue
-	update row.CounterUpdate
-	write  LocalWrite
+	replica *Replica
+	queue   *LockQueue
+	update  row.CounterUpdate
+	write   LocalWrite
 
 	followers []*Count           // the other updates of the group that this one leads
 	group     *row.CounterUpdate // the sum of the group; &update if there are no followers
@@ -66,7 +66,7 @@ var ErrTooLate = errors.New("replica: counter update timed out waiting for earli
 
 // Count starts a counter update. Updates of the same partition are serialized.
 func (r *Replica) Count(c *Count) {
-	c.r = r
+	c.replica = r
 	c.Err = nil
 	c.followers = nil
 	key, err := c.reset()
@@ -120,7 +120,7 @@ func (c *Count) startRead(locked bool) {
 		return
 	}
 	if command := c.group.Command(); command != nil {
-		c.r.Read(c.Planned, command, c)
+		c.replica.Read(c.Planned, command, c)
 		return
 	}
 	c.ReadDone(c.Partitions(nil))
@@ -136,7 +136,7 @@ func (c *Count) formGroup() (err error) {
 
 	now := time.Now()
 	sizeBytes := len(c.Mutation)
-	bytesMax := min(groupBytesMax, c.r.opts.Store.MutationBytesMax()/2)
+	bytesMax := min(groupBytesMax, c.replica.opts.Store.MutationBytesMax()/2)
 	behindDeletion := false
 	c.followers = c.queue.takeCounts(groupCountsMax-1, func(o *Count) bool {
 		if o.Table().ID != c.Table().ID || !bytes.Equal(o.Key().Bytes, c.Key().Bytes) {
@@ -168,7 +168,7 @@ func (c *Count) formGroup() (err error) {
 
 // Partitions implements ReadOwner.
 func (c *Count) Partitions(ps row.Partitions) error {
-	id := c.r.opts.Store.CounterID(c.Self, c.State.Partitioner.Token(c.Key().Bytes))
+	id := c.replica.opts.Store.CounterID(c.Self, c.State.Partitioner.Token(c.Key().Bytes))
 	// A new table and a TRUNCATE start new shards, because the import of a snapshot may bring back any version of the
 	// old ones.
 	table := c.Table().ID
@@ -205,7 +205,7 @@ func (c *Count) ReadDone(err error) {
 		}
 	}
 	c.write = LocalWrite{Epoch: c.Planned, Mutation: c.stored, Deadline: deadline, Owner: c}
-	c.r.Write(&c.write)
+	c.replica.Write(&c.write)
 }
 
 // WriteDone implements WriteOwner.
@@ -227,7 +227,7 @@ func (c *Count) finish(err error) {
 	if store.IsDropped(err) { // the error must keep its reason on the way to the coordinator
 		err = ForPeer(err)
 	}
-	c.queue.Leave(c.r.opts.Panics)
+	c.queue.Leave(c.replica.opts.Panics)
 	for _, o := range c.followers {
 		o.Err = err
 		o.Owner.CountDone(o)

@@ -210,7 +210,7 @@ func (r *Replica) writeVerbs() []wire.Verb {
 
 // servedWrite is a mutation from another node while the store applies it.
 type servedWrite struct {
-	r       *Replica
+	replica *Replica
 	request *wire.Request
 	write   LocalWrite
 }
@@ -223,7 +223,7 @@ func (r *Replica) mutate(q *wire.Request) {
 	}
 	s, _ := r.writePool.Get().(*servedWrite)
 	if s == nil {
-		s = &servedWrite{r: r}
+		s = &servedWrite{replica: r}
 	}
 	s.request = q
 	s.write.Epoch = r.plannedIn(m, q.From)
@@ -240,7 +240,7 @@ func (r *Replica) mutate(q *wire.Request) {
 
 // WriteDone implements WriteOwner.
 func (s *servedWrite) WriteDone(*LocalWrite) {
-	r := s.r
+	r := s.replica
 	q := s.request
 	err := s.write.Err
 	s.request = nil

@@ -236,7 +236,7 @@ func ReplyBytesMax(rowBytesMax int) int {
 
 // servedRead is a read for a coordinator, while the store runs it.
 type servedRead struct {
-	r       *Replica
+	replica *Replica
 	request *wire.Request
 	state   *meta.State
 	find    func(schema.TableID) *schema.Table // finds a table in state
@@ -251,7 +251,7 @@ func (r *Replica) newServedRead() *servedRead {
 	if s, ok := r.readPool.Get().(*servedRead); ok {
 		return s
 	}
-	s := &servedRead{r: r}
+	s := &servedRead{replica: r}
 	s.memory.SetPool(r.opts.Responses)
 	s.find = func(id schema.TableID) *schema.Table { return s.state.Schema.Table(id) }
 	return s
@@ -276,7 +276,7 @@ func (r *Replica) serveRead(q *wire.Request) {
 	s.start()
 }
 
-func (s *servedRead) start() { s.r.Read(s.request.Message.(*ReadRequest).Epoch, s.command, s) }
+func (s *servedRead) start() { s.replica.Read(s.request.Message.(*ReadRequest).Epoch, s.command, s) }
 
 func (s *servedRead) decode() (err error) {
 	defer assert.Recover(&err)
@@ -308,7 +308,7 @@ func (s *servedRead) Partitions(ps row.Partitions) error {
 	if bytesMax <= 0 {
 		bytesMax = responseBytesMax
 	}
-	tombstonesMax := s.r.TombstonesMax()
+	tombstonesMax := s.replica.TombstonesMax()
 	if m.AllTombstones {
 		tombstonesMax = 0
 	}
@@ -319,11 +319,11 @@ func (s *servedRead) Partitions(ps row.Partitions) error {
 		Digest:          m.Digest,
 		BytesMax:        bytesMax,
 		EndsAtMarkers:   true,
-		MessageBytesMax: s.r.MessageBytesMax(s.request),
+		MessageBytesMax: s.replica.MessageBytesMax(s.request),
 		GCBefore:        s.state.PurgePolicy(c.Table).Horizon(c.Now),
 		TombstonesMax:   tombstonesMax,
 		PastGraceBefore: s.state.PurgePolicy(c.Table).PastGraceBefore(c.Now),
-		ScannedRowsMax:  s.r.opts.ScannedRowsMax,
+		ScannedRowsMax:  s.replica.opts.ScannedRowsMax,
 	})
 }
 
@@ -352,14 +352,14 @@ func (r *Replica) NoteScan(c *row.Command, s *row.Scan, err error) {
 func (s *servedRead) ReadDone(err error) {
 	if errors.Is(err, budget.ErrNoMemory) {
 		s.answer = response.Response{} // nothing pays for it during the wait
-		s.r.AwaitMemory(s.request, &s.memory, s.start, func() { s.finish(errAbandoned) })
+		s.replica.AwaitMemory(s.request, &s.memory, s.start, func() { s.finish(errAbandoned) })
 		return
 	}
-	s.r.opts.Store.NoteScan(s.command, s.answer.Rows, s.answer.TombstoneCount, err)
+	s.replica.opts.Store.NoteScan(s.command, s.answer.Rows, s.answer.TombstoneCount, err)
 
-	if s.command.Keys == nil && store.IsUnreadable(err) && s.r.ctx.Err() == nil {
-		s.r.wg.Go(func() {
-			defer s.r.opts.Panics.Contain("replica")
+	if s.command.Keys == nil && store.IsUnreadable(err) && s.replica.ctx.Err() == nil {
+		s.replica.wg.Go(func() {
+			defer s.replica.opts.Panics.Contain("replica")
 			s.finish(s.locateDamage(err))
 		})
 		return
@@ -372,10 +372,10 @@ func (s *servedRead) ReadDone(err error) {
 // would leave no quorum. It returns the same error if the examination takes too long.
 func (s *servedRead) locateDamage(readErr error) error {
 	// The coordinator needs the other half of the time to ask another replica.
-	ctx, cancel := context.WithTimeout(s.r.ctx, s.request.TimeLeft()/2)
+	ctx, cancel := context.WithTimeout(s.replica.ctx, s.request.TimeLeft()/2)
 	defer cancel()
 
-	data := s.r.opts.Store
+	data := s.replica.opts.Store
 	_ = data.Examine(ctx, s.command.Table.ID, store.OnDemand) // the node's recovery repeats it, and reports its errors
 	return cmp.Or(data.CheckComplete(s.command), readErr)
 }
@@ -403,7 +403,7 @@ func (r *Replica) AwaitMemory(q *wire.Request, memory *budget.Claim, restart, ab
 }
 
 func (s *servedRead) finish(err error) {
-	q, r := s.request, s.r
+	q, r := s.request, s.replica
 	large := s.memory.Covers(responseKeepBytes) // the response's cells may point into a large row that it left out
 	q.Memory = s.memory.End()
 	var caught *assert.Panic
@@ -464,7 +464,7 @@ func (s *servedRead) fail(err error) {
 		return
 	}
 	if _, isLoss := errors.AsType[*store.LossError](err); isLoss && s.command.Keys == nil {
-		if from, ok := s.r.opts.Store.FirstLost(s.command); ok {
+		if from, ok := s.replica.opts.Store.FirstLost(s.command); ok {
 			s.request.Reply(&ReadResponse{Lost: &LostError{From: from}})
 			return
 		}

@@ -44,40 +44,40 @@ func Failed(reason uint16, format string, args ...any) *helenus.Error {
 // the code must have the error's reason.
 func ForPeer(err error) *helenus.Error {
 	reason := ReasonOf(err)
-	if coded, ok := errors.AsType[*helenus.Error](err); ok && ReasonOf(coded) == reason {
-		return coded
+	if codedErr, ok := errors.AsType[*helenus.Error](err); ok && ReasonOf(codedErr) == reason {
+		return codedErr
 	}
 	return Failed(reason, "%s", err.Error())
 }
 
 // ReasonOf classifies the error of a local or remote replica. It returns ReasonUnknown for errors that have no reason.
 func ReasonOf(err error) uint16 {
-	var coded *helenus.Error
-	var tombstones *row.TombstonesError
-	var large *row.TooLargeError
-	var call *wire.Error
+	var codedErr *helenus.Error
+	var tombstonesErr *row.TombstonesError
+	var tooLargeErr *row.TooLargeError
+	var callErr *wire.Error
 	code := helenus.ErrorCode(0)
 	switch {
 	case store.IsDropped(err):
 		return ReasonOutdated
-	case errors.As(err, &tombstones):
+	case errors.As(err, &tombstonesErr):
 		return ReasonTombstones
-	case errors.As(err, &large):
+	case errors.As(err, &tooLargeErr):
 		return ReasonReadSize
 	case errors.Is(err, store.ErrDeadline):
 		return ReasonTimeout
 	case vfs.DiskFull(err):
 		return ReasonDiskFull
-	case errors.As(err, &call):
-		switch call.Kind {
+	case errors.As(err, &callErr):
+		switch callErr.Kind {
 		case wire.Timeout:
 			return ReasonTimeout
 		case wire.Unreachable, wire.Refused:
 			return ReasonNodeDown
 		}
-		code = call.Code
-	case errors.As(err, &coded):
-		code = coded.Code
+		code = callErr.Code
+	case errors.As(err, &codedErr):
+		code = codedErr.Code
 	}
 
 	switch {

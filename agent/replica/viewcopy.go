@@ -76,7 +76,7 @@ func (v *viewedWrite) stageCopies() error {
 }
 
 func (v *viewedWrite) stagePage(c rowCopy) error {
-	r := v.r
+	r := v.replica
 	if err := r.copyMutex.LockContext(r.ctx); err != nil {
 		return err
 	}

@@ -39,16 +39,16 @@ func (r *Replica) viewsToUpdate(s *meta.State, base *schema.Table, key []byte) [
 func (v *viewedWrite) relayIfMoving(base *schema.Table, key, update []byte) {
 	// A hint for such a node was readdressed to all replicas, and a replayed batch goes to all of them.
 	// Repairs and streams come from a replica.
-	if v.w.isBackground() || v.isOldCommit(base, key, update) {
+	if v.write.isBackground() || v.isOldCommit(base, key, update) {
 		return
 	}
-	to := v.state.Placement(base.Keyspace).ReplicasWithout(v.r.opts.Self, v.state.Partitioner.Token(key))
+	to := v.state.Placement(base.Keyspace).ReplicasWithout(v.replica.opts.Self, v.state.Partitioner.Token(key))
 	if to != nil {
 		v.update.Batches = append(v.update.Batches, ViewBatch{
-			ID:       v.r.views.NewID(),
+			ID:       v.replica.views.NewID(),
 			Mutation: row.AppendMutation(nil, update),
 			RelayTo:  to,
-			Epoch:    v.w.Epoch,
+			Epoch:    v.write.Epoch,
 		})
 	}
 }
@@ -56,10 +56,10 @@ func (v *viewedWrite) relayIfMoving(base *schema.Table, key, update []byte) {
 // isOldCommit reports whether an update comes from a Paxos round with old data. Like a hint, a relay could deliver it
 // after its tombstones have been purged.
 func (v *viewedWrite) isOldCommit(base *schema.Table, key, update []byte) bool {
-	if !v.w.Stamp.PaxosCommit {
+	if !v.write.Stamp.PaxosCommit {
 		return false
 	}
-	return !ObsoleteCells(v.state, base.ID, key).IsRecent(OldestIn(v.state, base.ID, update), v.r.opts.Now().Unix())
+	return !ObsoleteCells(v.state, base.ID, key).IsRecent(OldestIn(v.state, base.ID, update), v.replica.opts.Now().Unix())
 }
 
 // ingestion is a set of streamed SSTables that is about to be added to a table with views.
@@ -155,13 +155,13 @@ func (r *Replica) writeConflicts(ctx context.Context, files *store.Received) err
 // readStreamed derives the view updates that the source of an ingestion would derive if it got this write, and then
 // continues with this node's own rows. In that order, SSTables that are ingested meanwhile cannot be missed.
 func (v *viewedWrite) readStreamed() {
-	in := v.r.ingestion.Load()
-	if in == nil || v.w.streamed || !slices.ContainsFunc(v.parts, in.affects) {
+	in := v.replica.ingestion.Load()
+	if in == nil || v.write.streamed || !slices.ContainsFunc(v.parts, in.affects) {
 		v.readNext()
 		return
 	}
 	go func() { // the read waits for the disk
-		defer v.r.opts.Panics.Contain("replica")
+		defer v.replica.opts.Panics.Contain("replica")
 		if err := v.deriveFrom(in); err != nil {
 			v.finish(err)
 			return
@@ -179,8 +179,8 @@ func (v *viewedWrite) deriveFrom(in *ingestion) (err error) {
 	defer assert.Recover(&err)
 	for i := 0; i < len(v.parts) && err == nil; i++ {
 		if p := &v.parts[i]; in.affects(*p) {
-			err = in.files.Read(v.r.ctx, p.feed.Command(), func(ps row.Partitions) (err error) {
-				p.sourceChanges, err = p.feed.Pieces(ps, v.r.ViewPieceBytes())
+			err = in.files.Read(v.replica.ctx, p.feed.Command(), func(ps row.Partitions) (err error) {
+				p.sourceChanges, err = p.feed.Pieces(ps, v.replica.ViewPieceBytes())
 				v.addCopies(&p.feed, in.files)
 				return err
 			})
@@ -238,12 +238,12 @@ func (adds *additions) before(parts []viewedUpdate) *addition {
 // derived earlier could stay for good, because they would replace its base row without a dead marker. The write waits
 // before it takes any locks, which it shares with other tables.
 func (v *viewedWrite) start() {
-	if v.r.additions.before(v.parts) == nil && meta.Epoch(v.r.storedEpoch.Load()) >= v.state.Epoch {
+	if v.replica.additions.before(v.parts) == nil && meta.Epoch(v.replica.storedEpoch.Load()) >= v.state.Epoch {
 		v.enterQueues(true)
 		return
 	}
 	go func() {
-		defer v.r.opts.Panics.Contain("replica")
+		defer v.replica.opts.Panics.Contain("replica")
 		if err := v.awaitEarlierChanges(); err != nil {
 			v.queues = nil // it holds no locks
 			v.finish(err)
@@ -255,7 +255,7 @@ func (v *viewedWrite) start() {
 
 // awaitEarlierChanges waits for what start requires, until the write's deadline.
 func (v *viewedWrite) awaitEarlierChanges() error {
-	r := v.r
+	r := v.replica
 	ctx, cancel := context.WithDeadline(r.ctx, v.deadline)
 	defer cancel()
 	for a := r.additions.before(v.parts); a != nil; a = r.additions.before(v.parts) {

@@ -54,17 +54,17 @@ type Views interface {
 
 // viewedWrite is a write to tables that have views.
 type viewedWrite struct {
-	r      *Replica
-	w      *LocalWrite
-	state  *meta.State
-	id     [16]byte // ID of the first batch
-	parts  []viewedUpdate
-	queues []int // indexes in partitionLocks.queues, sorted
-	at     int   // the index of the next lock in queues while locking, and then of the next update in parts
-	update ViewUpdate
-	copies []rowCopy
-	staged [][16]byte // its entries in Replica.staging
-	stored store.PendingWrite
+	replica *Replica
+	write   *LocalWrite
+	state   *meta.State
+	id      [16]byte // ID of the first batch
+	parts   []viewedUpdate
+	queues  []int // indexes in partitionLocks.queues, sorted
+	at      int   // the index of the next lock in queues while locking, and then of the next update in parts
+	update  ViewUpdate
+	copies  []rowCopy
+	staged  [][16]byte // its entries in Replica.staging
+	stored  store.PendingWrite
 
 	deadline time.Time // see LocalWrite.Deadline
 }
@@ -110,7 +110,7 @@ func (r *Replica) newViewedWrite(w *LocalWrite, deadline time.Time) (*viewedWrit
 		}
 
 		if v == nil {
-			v = &viewedWrite{r: r, w: w, state: s, id: r.views.NewID()}
+			v = &viewedWrite{replica: r, write: w, state: s, id: r.views.NewID()}
 		}
 		now := types.TimeUUIDMicros(v.id) / 1e6
 		v.parts = append(v.parts, viewedUpdate{views: views})
@@ -146,7 +146,7 @@ func (v *viewedWrite) enterQueues(locked bool) {
 		return
 	}
 	v.at++
-	v.r.partitionLocks.queues[v.queues[v.at-1]].Enter(v.deadline, v.r.opts.Panics, v.enterQueues)
+	v.replica.partitionLocks.queues[v.queues[v.at-1]].Enter(v.deadline, v.replica.opts.Panics, v.enterQueues)
 }
 
 // readNext reads the rows that the next update changes.
@@ -154,7 +154,7 @@ func (v *viewedWrite) readNext() {
 	for ; v.at < len(v.parts); v.at++ {
 		p := &v.parts[v.at]
 		if command := p.feed.Command(); command != nil {
-			v.r.readAdmitted(v.r.barrier.enter(), command, v)
+			v.replica.readAdmitted(v.replica.barrier.enter(), command, v)
 			return
 		}
 		if err := v.Partitions(nil); err != nil {
@@ -169,7 +169,7 @@ func (v *viewedWrite) readNext() {
 func (v *viewedWrite) Partitions(ps row.Partitions) (err error) {
 	defer assert.Recover(&err)
 	p := &v.parts[v.at]
-	p.changes, err = p.feed.Pieces(ps, v.r.ViewPieceBytes())
+	p.changes, err = p.feed.Pieces(ps, v.replica.ViewPieceBytes())
 	if err == nil {
 		v.addCopies(&p.feed, nil)
 	}
@@ -180,7 +180,7 @@ func (v *viewedWrite) Partitions(ps row.Partitions) (err error) {
 func (v *viewedWrite) ReadDone(err error) {
 	// A dropped table has no views to update. The store will skip its update, and apply the updates of the other
 	// tables.
-	skipped := err != nil && v.w.SkipDropped && !v.r.opts.Store.HasTable(v.parts[v.at].feed.Command().Table.ID)
+	skipped := err != nil && v.write.SkipDropped && !v.replica.opts.Store.HasTable(v.parts[v.at].feed.Command().Table.ID)
 	if err != nil && !skipped {
 		v.finish(err)
 		return
@@ -198,16 +198,16 @@ func (v *viewedWrite) applyAll() {
 		v.finish(err)
 		return
 	}
-	size := len(v.w.Mutation)
+	size := len(v.write.Mutation)
 	for _, b := range v.update.Batches {
 		size += 2*len(b.Mutation) + 128 // an upper bound: each update gets a cell of its own
 	}
-	if len(v.copies) == 0 && (len(v.update.Batches) == 0 || size <= v.r.opts.Store.MutationBytesMax()) {
+	if len(v.copies) == 0 && (len(v.update.Batches) == 0 || size <= v.replica.opts.Store.MutationBytesMax()) {
 		v.commit(false)
 		return
 	}
 	go func() { // Staging waits for the disk, so it needs a goroutine of its own.
-		defer v.r.opts.Panics.Contain("replica")
+		defer v.replica.opts.Panics.Contain("replica")
 		if err := v.stage(); err != nil {
 			v.finish(err)
 			return
@@ -224,14 +224,14 @@ func (v *viewedWrite) makeBatches() error {
 		changes = append(changes, v.parts[i].changes...)
 		changes = append(changes, v.parts[i].sourceChanges...)
 	}
-	mutations, err := row.PackMutations(changes, v.r.ViewPieceBytes())
+	mutations, err := row.PackMutations(changes, v.replica.ViewPieceBytes())
 	if err != nil {
 		return err
 	}
 	for _, mutation := range mutations {
 		b := ViewBatch{ID: v.id, Mutation: mutation}
 		if len(v.update.Batches) > 0 {
-			b.ID = v.r.views.NewID()
+			b.ID = v.replica.views.NewID()
 		}
 		v.update.Batches = append(v.update.Batches, b)
 	}
@@ -252,15 +252,15 @@ func (v *viewedWrite) stage() (err error) {
 
 func (v *viewedWrite) stageBatch(id [16]byte, mutation []byte) error {
 	v.staged = append(v.staged, id)
-	v.r.staging.Store(id, nil)
+	v.replica.staging.Store(id, nil)
 	t := v.state.Schema.Find("system", "batches")
 	done := make(stagedWrite, 1)
 	staged := appendBatchRow(nil, t, id, BatchStart(v.state, id).Epoch, mutation, false)
 	w := &store.PendingWrite{Mutation: staged, Owner: done, Deadline: time.Now().Add(writeWaitMax),
-		Priority: v.r.priorityOf(v.w)}
-	v.r.opts.Store.Apply(w)
+		Priority: v.replica.priorityOf(v.write)}
+	v.replica.opts.Store.Apply(w)
 	err := <-done
-	v.r.noteBatches(w)
+	v.replica.noteBatches(w)
 	return err
 }
 
@@ -279,17 +279,17 @@ func (s stagedWrite) WriteDone(w *store.PendingWrite) { s <- w.Err }
 // commit applies the base write and the batches in one mutation. If the batches have been staged, the mutation adds
 // only their versions.
 func (v *viewedWrite) commit(staged bool) {
-	v.stored.Mutation = v.w.Mutation
-	v.stored.Plain = v.w.isPlain() && len(v.update.Batches) == 0
-	v.stored.Priority = v.r.priorityOf(v.w)
+	v.stored.Mutation = v.write.Mutation
+	v.stored.Plain = v.write.isPlain() && len(v.update.Batches) == 0
+	v.stored.Priority = v.replica.priorityOf(v.write)
 	v.stored.Deadline = v.deadline
 	v.stored.Owner = v
 	// If the store skips an update, the write fails, and batchlog replay sends the view updates of the others.
-	v.stored.SkipDropped = v.w.SkipDropped
+	v.stored.SkipDropped = v.write.SkipDropped
 
 	if len(v.update.Batches) > 0 {
 		t := v.state.Schema.Find("system", "batches")
-		all := [][]byte{v.w.Mutation}
+		all := [][]byte{v.write.Mutation}
 		for _, b := range v.update.Batches {
 			if staged {
 				b.Mutation = nil
@@ -305,13 +305,13 @@ func (v *viewedWrite) commit(staged bool) {
 	}
 
 	// The write is counted before the check, so the writes to a view that it misses will wait for it.
-	v.w.storingCounter = v.r.storing.enter()
-	if s := v.r.opts.States.State(); v.viewsDifferIn(s) {
-		v.r.storing.leave(v.w.storingCounter)
+	v.write.storingCounter = v.replica.storing.enter()
+	if s := v.replica.opts.States.State(); v.viewsDifferIn(s) {
+		v.replica.storing.leave(v.write.storingCounter)
 		v.startOver(s)
 		return
 	}
-	v.r.opts.Store.Apply(&v.stored)
+	v.replica.opts.Store.Apply(&v.stored)
 }
 
 // viewsDifferIn reports whether the write would update other views, or other definitions of them, in a later State.
@@ -319,11 +319,11 @@ func (v *viewedWrite) viewsDifferIn(s *meta.State) (differ bool) {
 	if s.Epoch == v.state.Epoch {
 		return false
 	}
-	eachPartition(v.w.Mutation, func(id schema.TableID, key []byte) {
+	eachPartition(v.write.Mutation, func(id schema.TableID, key []byte) {
 		was := v.state.Schema.Table(id)
 		now := s.Schema.Table(id)
 		if was != nil && now != nil {
-			differ = differ || !slices.Equal(v.r.viewsToUpdate(v.state, was, key), v.r.viewsToUpdate(s, now, key))
+			differ = differ || !slices.Equal(v.replica.viewsToUpdate(v.state, was, key), v.replica.viewsToUpdate(s, now, key))
 		}
 	})
 	return differ
@@ -332,45 +332,45 @@ func (v *viewedWrite) viewsDifferIn(s *meta.State) (differ bool) {
 // startOver derives the view updates again. A later write may have overtaken this one, and sent a row to a new view or
 // a cell to a new column. These updates would leave that row without a dead marker, or replace it without that cell.
 func (v *viewedWrite) startOver(s *meta.State) {
-	if v.w.Epoch < s.WritersEpoch { // this node may have given up the partition, and would no longer relay the write
-		v.finish(v.r.outdated(v.w.Epoch, s.WritersEpoch))
+	if v.write.Epoch < s.WritersEpoch { // this node may have given up the partition, and would no longer relay the write
+		v.finish(v.replica.outdated(v.write.Epoch, s.WritersEpoch))
 		return
 	}
 	v.release()
-	v.r.storeWithViews(v.w, v.deadline)
+	v.replica.storeWithViews(v.write, v.deadline)
 }
 
 // WriteDone implements store.WriteOwner.
 func (v *viewedWrite) WriteDone(stored *store.PendingWrite) {
-	v.r.noteBatches(stored)
-	v.r.storing.leave(v.w.storingCounter)
+	v.replica.noteBatches(stored)
+	v.replica.storing.leave(v.write.storingCounter)
 	if stored.Err != nil || len(v.update.Batches) == 0 {
 		v.finish(stored.Err)
 		return
 	}
 	v.release()
-	v.r.barrier.leave(v.w.counter)
-	v.update.Done = func() { v.w.Owner.WriteDone(v.w) }
+	v.replica.barrier.leave(v.write.counter)
+	v.update.Done = func() { v.write.Owner.WriteDone(v.write) }
 	go func() { // WriteDone must not start a write: see store.WriteOwner
-		defer v.r.opts.Panics.Contain("replica")
-		v.r.views.UpdateViews(&v.update)
+		defer v.replica.opts.Panics.Contain("replica")
+		v.replica.views.UpdateViews(&v.update)
 	}()
 }
 
 func (v *viewedWrite) finish(err error) {
-	v.w.Err = err
+	v.write.Err = err
 	v.release()
-	v.r.barrier.leave(v.w.counter)
-	v.w.Owner.WriteDone(v.w)
+	v.replica.barrier.leave(v.write.counter)
+	v.write.Owner.WriteDone(v.write)
 }
 
 // release gives up the write's staged batches and partition locks, once it has been applied or never will be.
 func (v *viewedWrite) release() {
 	for _, id := range v.staged {
-		v.r.staging.Delete(id)
+		v.replica.staging.Delete(id)
 	}
 	for _, q := range v.queues {
-		v.r.partitionLocks.queues[q].Leave(v.r.opts.Panics)
+		v.replica.partitionLocks.queues[q].Leave(v.replica.opts.Panics)
 	}
 }
 

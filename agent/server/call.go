@@ -75,8 +75,8 @@ func (c *conn) start(e proto.Envelope) {
 // compileBytes returns the memory for parsing and planning the statements in a frame. It is charged together with the
 // body, because requests that waited for it separately would hold memory while they wait.
 func (s *Server) compileBytes(e proto.Envelope) (n int) {
-	var caught error
-	defer assert.Recover(&caught) // take reports errors, when it decodes the frame again
+	var panicErr error
+	defer assert.Recover(&panicErr) // take reports errors, when it decodes the frame again
 	k := s.calls.Get().(*call)
 	if k.decoded.Decode(e) != nil {
 		return 0
@@ -242,17 +242,17 @@ func (ca *call) encode(r *query.Request) (err error) {
 
 // failed sends an error response.
 func (ca *call) failed(err error) {
-	var told *helenus.Error
-	if !errors.As(err, &told) {
-		told = helenus.Errorf(helenus.CodeServer, "%s", err.Error())
-		var caught *assert.Panic
-		if errors.As(err, &caught) {
-			ca.conn.server.opts.Panics.Report(caught, "client", ca.conn.session.Client, "statement",
+	var codedErr *helenus.Error
+	if !errors.As(err, &codedErr) {
+		codedErr = helenus.Errorf(helenus.CodeServer, "%s", err.Error())
+		var panicErr *assert.Panic
+		if errors.As(err, &panicErr) {
+			ca.conn.server.opts.Panics.Report(panicErr, "client", ca.conn.session.Client, "statement",
 				parse.HidePassword(ca.request.Text))
 		}
 	}
 	ca.conn.server.stats.Errors.Add(1)
-	ca.response = proto.AppendError(ca.response[:0], ca.conn.version, told)
+	ca.response = proto.AppendError(ca.response[:0], ca.conn.version, codedErr)
 	ca.send(proto.OpError)
 }
 

@@ -40,7 +40,7 @@ func (s *Server) For(p Protocol, frameBytesMax int) *Server {
 
 // Link is a connection as its Handler sees it.
 type Link struct {
-	c       *conn
+	conn    *conn
 	handler Handler
 	memory  *budget.Claim
 	cost    int // for which the current request was admitted
@@ -48,17 +48,17 @@ type Link struct {
 }
 
 // Session returns the connection's session.
-func (l *Link) Session() *query.Session { return &l.c.session }
+func (l *Link) Session() *query.Session { return &l.conn.session }
 
 // Memory returns the Claim that pays for the current response.
 func (l *Link) Memory() *budget.Claim { return l.memory }
 
 // Charge takes memory for the current request that Handler.Cost could not foresee. It does not wait.
 func (l *Link) Charge(n int) error {
-	memory := l.c.server.opts.Budget
+	memory := l.conn.server.opts.Budget
 	switch {
 	case n == 0:
-	case int64(l.c.held+l.cost+l.charged+n) > memory.Limit():
+	case int64(l.conn.held+l.cost+l.charged+n) > memory.Limit():
 		return l.errTooBig()
 	case !memory.Charge(int64(n)):
 		return l.errNoMemory()
@@ -67,18 +67,18 @@ func (l *Link) Charge(n int) error {
 	return nil
 }
 
-func (l *Link) errTooBig() error { return errNeverFits(l.c.server.opts.Budget) }
+func (l *Link) errTooBig() error { return errNeverFits(l.conn.server.opts.Budget) }
 
 func (l *Link) errNoMemory() error {
-	return l.c.overloaded("Request breached limit on bytes in flight")
+	return l.conn.overloaded("Request breached limit on bytes in flight")
 }
 
 // LoggedIn reports whether the client has logged in, or does not have to.
-func (l *Link) LoggedIn() bool { return !l.c.unauthenticated }
+func (l *Link) LoggedIn() bool { return !l.conn.unauthenticated }
 
 // Login replaces the connection's login. A client that needs no password stays as it is.
 func (l *Link) Login(user, password string) error {
-	c, a := l.c, l.c.server.opts.Auth
+	c, a := l.conn, l.conn.server.opts.Auth
 	if a == nil || a.WantsCertificate(peerCertificate(c.nc)) {
 		return nil
 	}
@@ -86,8 +86,8 @@ func (l *Link) Login(user, password string) error {
 	c.user.Store(nil)
 	token := []byte("\x00" + user + "\x00" + password)
 	p, err := a.Login(c.running, c.session.Client.Addr(), token)
-	if refused := c.recordLogin("password", auth.ClaimedName(token), p, err); refused != nil {
-		return refused
+	if codedErr := c.recordLogin("password", auth.ClaimedName(token), p, err); codedErr != nil {
+		return codedErr
 	}
 	return nil
 }
@@ -100,16 +100,16 @@ func (c *conn) serveFramed() {
 	c.throwOnOverload = c.server.opts.ThrowOnOverload
 	c.slice.cost = framedCost
 
-	l := &Link{c: c}
+	l := &Link{conn: c}
 	l.handler = c.server.protocol.Open(l)
 	defer l.handler.Close()
 
 	for {
 		request, err := l.readFrame()
-		var refused *helenus.Error
-		if errors.As(err, &refused) { // the rest of the frame is unread, so the connection cannot continue
+		var codedErr *helenus.Error
+		if errors.As(err, &codedErr) { // the rest of the frame is unread, so the connection cannot continue
 			c.server.stats.Errors.Add(1)
-			response := l.handler.Refuse(request, refused)
+			response := l.handler.Refuse(request, codedErr)
 			c.chargeBuffers(0)
 			c.endOverdraft()
 			c.tooBig = true
@@ -137,7 +137,7 @@ const headBytes = 64
 
 // readFrame returns the next request. If the error is a *helenus.Error, it also returns the part read so far.
 func (l *Link) readFrame() (frame []byte, err error) {
-	c := l.c
+	c := l.conn
 	if frame, err = l.readTo(nil, 4); err != nil {
 		return nil, err
 	}
@@ -178,19 +178,19 @@ func (l *Link) readFrame() (frame []byte, err error) {
 func (l *Link) readTo(b []byte, size int) ([]byte, error) {
 	b = append(make([]byte, 0, size), b...)
 	for len(b) < size {
-		n, err := l.c.nc.Read(b[len(b):size])
+		n, err := l.conn.nc.Read(b[len(b):size])
 		if b = b[:len(b)+n]; err != nil && len(b) < size {
 			return nil, err
 		}
-		l.c.partial.Store(true)
-		l.c.activity.Add(1)
+		l.conn.partial.Store(true)
+		l.conn.activity.Add(1)
 	}
 	return b, nil
 }
 
 // welcome does for the first request what STARTUP does in CQL. The TLS handshake is complete by then.
 func (l *Link) welcome() *helenus.Error {
-	c, a := l.c, l.c.server.opts.Auth
+	c, a := l.conn, l.conn.server.opts.Auth
 	if c.driver.Load() != nil {
 		return nil
 	}
@@ -204,7 +204,7 @@ func (l *Link) welcome() *helenus.Error {
 
 // serve admits a request, runs it and writes its response.
 func (l *Link) serve(request []byte) error {
-	c := l.c
+	c := l.conn
 	c.arrive(c.server.now(), len(request))
 	c.setDraining()
 	defer c.flush()
@@ -225,7 +225,7 @@ func (l *Link) serve(request []byte) error {
 }
 
 func (l *Link) run(request []byte) (response []byte, failed bool) {
-	c := l.c
+	c := l.conn
 	defer func() {
 		if caught := assert.Caught(recover()); caught != nil {
 			c.server.opts.Panics.Report(caught, "client", c.session.Client)
@@ -237,10 +237,10 @@ func (l *Link) run(request []byte) (response []byte, failed bool) {
 		return l.handler.Serve(request)
 	}
 	l.cost = callBytes + len(request) + l.handler.Cost(request)
-	_, refused := c.enter(len(request), l.cost)
+	_, codedErr := c.enter(len(request), l.cost)
 	c.endOverdraft()
-	if refused != nil {
-		return l.handler.Refuse(request, refused), true
+	if codedErr != nil {
+		return l.handler.Refuse(request, codedErr), true
 	}
 	c.mu.Lock()
 	c.settleLocked()
@@ -250,7 +250,7 @@ func (l *Link) run(request []byte) (response []byte, failed bool) {
 
 // respond ends the request in flight, if there is one, and writes a response.
 func (l *Link) respond(response []byte) error {
-	c := l.c
+	c := l.conn
 	l.owe(len(response))
 	defer l.owe(0)
 	err := c.write(response)
@@ -260,7 +260,7 @@ func (l *Link) respond(response []byte) error {
 
 // owe makes n bytes of unwritten output all that the connection is charged for, apart from its read buffer.
 func (l *Link) owe(n int) {
-	c := l.c
+	c := l.conn
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.inFlight = 0

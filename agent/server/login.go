@@ -92,14 +92,14 @@ func (c *conn) recordLogin(method, claimed string, p auth.Principal, err error) 
 		}
 	}
 	if err != nil {
-		var told *helenus.Error
-		if !errors.As(err, &told) {
+		var codedErr *helenus.Error
+		if !errors.As(err, &codedErr) {
 			c.server.opts.Log.Error("cannot verify password", "error", err)
-			told = helenus.Errorf(helenus.CodeServer, "internal error while verifying the password")
+			codedErr = helenus.Errorf(helenus.CodeServer, "internal error while verifying the password")
 		}
-		record.Type, record.Error = audit.LoginError, told.Message
+		record.Type, record.Error = audit.LoginError, codedErr.Message
 		c.server.opts.Audit.Record(record)
-		return told
+		return codedErr
 	}
 	c.server.opts.Audit.Record(record)
 	c.session.SetPrincipal(p)

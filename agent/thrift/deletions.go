@@ -10,7 +10,7 @@ import (
 // One from before a column was declared has no counterpart in the static row, but must still hide older writes.
 type undeclaredDeletions struct {
 	row.Partition
-	r      *reader
+	reader *reader
 	open   row.Deletion
 	newest []int64 // timestamps, for the elements of r.statics that the read has passed
 }
@@ -28,12 +28,12 @@ func (d *undeclaredDeletions) Next() (*row.Unfiltered, error) {
 	case u.Marker != nil:
 		d.advance(u.Marker.Bound.Order)
 		d.open = u.Marker.After
-		if d.r.reversed {
+		if d.reader.reversed {
 			d.open = u.Marker.Before
 		}
 	case d.advance(u.Row.Clustering.Order):
 		newest := max(d.open.Timestamp, u.Row.Deletion.Timestamp)
-		if cells := u.Row.Cells; len(cells) > 0 && !cells[0].IsLive(d.r.command.Now) {
+		if cells := u.Row.Cells; len(cells) > 0 && !cells[0].IsLive(d.reader.command.Now) {
 			newest = max(newest, cells[0].Timestamp)
 		}
 		d.newest = append(d.newest, newest)
@@ -43,8 +43,8 @@ func (d *undeclaredDeletions) Next() (*row.Unfiltered, error) {
 
 // advance passes the declared columns before a position, and reports whether the next one is at that position.
 func (d *undeclaredDeletions) advance(order []byte) bool {
-	for _, c := range d.r.statics[len(d.newest):] {
-		if side := bytes.Compare(c.order, order); side == 0 || (side > 0) != d.r.reversed {
+	for _, c := range d.reader.statics[len(d.newest):] {
+		if side := bytes.Compare(c.order, order); side == 0 || (side > 0) != d.reader.reversed {
 			return side == 0
 		}
 		d.newest = append(d.newest, d.open.Timestamp)

@@ -15,7 +15,7 @@ import (
 // writer translates the mutations of one column family.
 type writer struct {
 	*family
-	s       *session
+	session *session
 	key     []byte // of the current row
 	changes []query.Change
 }
@@ -25,7 +25,7 @@ func (s *session) newWriter(name string, key []byte) (*writer, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &writer{family: f, s: s, key: key}, f.checkKey(key)
+	return &writer{family: f, session: s, key: key}, f.checkKey(key)
 }
 
 func (w *writer) update() query.Update { return query.Update{Table: w.Table, Changes: w.changes} }
@@ -250,7 +250,7 @@ func (w *writer) deleteSpan(s span, timestamp int64) error {
 	for _, d := range declared {
 		w.changes = append(w.changes, query.Change{Key: w.key, Timestamp: timestamp, Column: d.Column})
 	}
-	return w.s.link.Charge(len(declared) * elementBytes)
+	return w.session.link.Charge(len(declared) * elementBytes)
 }
 
 // cas writes the columns in set if the columns in expect have the expected values. If expect is empty, it writes them

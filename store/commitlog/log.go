@@ -46,7 +46,7 @@ type Log struct {
 	stats    Stats
 	scratch  [frameSize + dataOverhead]byte
 	frame    [frameSize + markerSize]byte
-	stalled  error // set while a new segment cannot be created; appends fail
+	stallErr error // set while a new segment cannot be created; appends fail
 	retryAt  time.Time
 
 	wake      chan struct{} // capacity 1; wakes the syncer
@@ -233,8 +233,8 @@ func (l *Log) usableLocked() error {
 	switch {
 	case l.err != nil:
 		return l.err
-	case l.stalled != nil:
-		return l.stalled
+	case l.stallErr != nil:
+		return l.stallErr
 	case l.closing:
 		return ErrClosed
 	case !l.replayed:
@@ -478,7 +478,7 @@ func (l *Log) Err() error {
 func (l *Log) Stalled() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.stalled
+	return l.stallErr
 }
 
 // Stats returns a snapshot of the counters.
@@ -528,7 +528,7 @@ func (l *Log) Close() error {
 func (l *Log) closeLocked() {
 	l.closing = true
 	l.sealLocked()
-	for l.err == nil && l.stalled == nil && l.live[len(l.live)-1].groups > 0 {
+	for l.err == nil && l.stallErr == nil && l.live[len(l.live)-1].groups > 0 {
 		if g := l.newGroupLocked(); g != nil {
 			l.filling = g
 			l.putBodyLocked(g, []byte{kindClosed})

@@ -22,8 +22,8 @@ func (e *StalledError) Error() string {
 func (e *StalledError) Unwrap() error { return e.Err }
 
 func isStalled(err error) bool {
-	var stalled *StalledError
-	return errors.As(err, &stalled)
+	var stalledErr *StalledError
+	return errors.As(err, &stalledErr)
 }
 
 func stalledBy(err error) error {
@@ -49,6 +49,6 @@ func (l *Log) stallLocked(g *group, err error) {
 	a := &l.archive
 	a.markDue, a.gap = true, a.gap || a.gapAt.Compare(l.synced) > 0 || l.opts.Mode == Periodic
 	l.stats.Stalls++
-	l.stalled, l.retryAt = err, time.Now().Add(stallPause)
+	l.stallErr, l.retryAt = err, time.Now().Add(stallPause)
 	l.space.Broadcast()
 }

@@ -42,9 +42,9 @@ func (l *Log) nextGroup() (g *group, wait time.Duration, stop bool) {
 	if l.err != nil {
 		return nil, 0, true
 	}
-	if l.stalled != nil {
+	if l.stallErr != nil {
 		if l.drained {
-			l.err = l.stalled
+			l.err = l.stallErr
 			return nil, 0, true
 		}
 		if wait := time.Until(l.retryAt); wait > 0 {
@@ -123,7 +123,7 @@ func (l *Log) finish(g *group, err error) {
 		l.failLocked(err)
 	} else {
 		if len(l.queue) == 0 {
-			l.stalled = nil
+			l.stallErr = nil
 		}
 		l.synced = g.last
 		g.seg.durable = g.start + uint32(len(g.buf))

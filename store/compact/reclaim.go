@@ -95,7 +95,7 @@ func PickReclaim(tables []Info, s State, o Options) (*Task, Obstacle) {
 		return nil, CompactionDisabled
 	}
 
-	r := &reclaimer{s: s, o: o}
+	r := &reclaimer{state: s, opts: o}
 	for _, group := range groups(tables, o) {
 		r.addRewrites(group)
 		r.addMerges(group)
@@ -122,8 +122,8 @@ func PickReclaim(tables []Info, s State, o Options) (*Task, Obstacle) {
 
 // reclaimer is a call of PickReclaim.
 type reclaimer struct {
-	s        State
-	o        Options
+	state    State
+	opts     Options
 	steps    []*step
 	obstacle Obstacle
 }
@@ -154,19 +154,19 @@ func (r *reclaimer) addRewrites(group []Info) {
 // rewrite makes an SSTable smaller, so their number would otherwise grow for ever. Leveled compaction joins them by
 // itself, when it merges the level above into their level.
 func (r *reclaimer) withNeighbors(x *step) *step {
-	if x.merges || x.reason != ReasonGarbage || r.o.Strategy == Leveled {
+	if x.merges || x.reason != ReasonGarbage || r.opts.Strategy == Leveled {
 		return x
 	}
 
 	// Joining must not keep the step from fitting on the disk.
-	outputBytes := min(cmp.Or(r.o.ShardBytes, int64(r.o.Unified.TargetBytes)), r.s.FreeBytes/4)
+	outputBytes := min(cmp.Or(r.opts.ShardBytes, int64(r.opts.Unified.TargetBytes)), r.state.FreeBytes/4)
 	for _, t := range r.neighborsOf(x.inputs[0], x.group) {
 		wider := &step{reason: x.reason, inputs: slices.Clone(x.inputs), gain: x.gain}
 		wider.add(t, t.Estimate.Alone)
 		if wider.gain.Written > outputBytes {
 			break
 		}
-		if wider.frees(r.s.gainMin(), r.s) && !t.isPinned() {
+		if wider.frees(r.state.gainMin(), r.state) && !t.isPinned() {
 			x = wider
 		}
 	}
@@ -184,7 +184,7 @@ func (r *reclaimer) neighborsOf(center *Info, group []Info) (neighbors []*Info) 
 	for i := range group {
 		t := &group[i]
 		isBeside := parent.first <= t.First.Prefix && t.Last.Prefix <= parent.last
-		isOtherWindow := r.o.Strategy == TimeWindow && r.o.window(t) != r.o.window(center)
+		isOtherWindow := r.opts.Strategy == TimeWindow && r.opts.window(t) != r.opts.window(center)
 		if t == center || t.Busy || isOtherWindow {
 			continue
 		}
@@ -201,13 +201,13 @@ func (r *reclaimer) neighborsOf(center *Info, group []Info) (neighbors []*Info) 
 // reasonFor returns why a step is due for the garbage of one of its inputs, or "" if it is not.
 func (r *reclaimer) reasonFor(x *step, t *Info) string {
 	switch {
-	case !x.frees(r.s.gainMin(), r.s):
+	case !x.frees(r.state.gainMin(), r.state):
 		return ""
 	case t.OverBudget:
 		return ReasonGarbage
 	case r.isExpiredWindow(t):
 		return reasonExpired
-	case r.hasManyTombstones(t) && x.frees(r.o.TombstoneThreshold, r.s):
+	case r.hasManyTombstones(t) && x.frees(r.opts.TombstoneThreshold, r.state):
 		return reasonTombstones
 	}
 	return ""
@@ -215,10 +215,10 @@ func (r *reclaimer) reasonFor(x *step, t *Info) string {
 
 // hasManyTombstones applies the options tombstone_threshold and tombstone_compaction_interval.
 func (r *reclaimer) hasManyTombstones(t *Info) bool {
-	if r.o.Strategy == TimeWindow && !r.o.WindowTombstones {
+	if r.opts.Strategy == TimeWindow && !r.opts.WindowTombstones {
 		return false
 	}
-	return r.s.Now-t.Created > r.o.TombstoneInterval && t.Droppable > r.o.TombstoneThreshold && t.mayPurge(r.o)
+	return r.state.Now-t.Created > r.opts.TombstoneInterval && t.Droppable > r.opts.TombstoneThreshold && t.mayPurge(r.opts)
 }
 
 // purgesAlone reports whether a rewrite would purge many tombstones, however little space they take.
@@ -227,7 +227,7 @@ func (r *reclaimer) purgesAlone(t *Info) bool {
 		return false
 	}
 	e := t.Estimate
-	return r.o.Unchecked || (e.Garbage > 0 && t.Droppable*e.Alone/e.Garbage > r.o.TombstoneThreshold)
+	return r.opts.Unchecked || (e.Garbage > 0 && t.Droppable*e.Alone/e.Garbage > r.opts.TombstoneThreshold)
 }
 
 const (
@@ -241,12 +241,12 @@ const (
 // removes its values once all have expired, and the second its tombstones once all are purgeable. Without the
 // conditions, each further twentieth that expires or becomes purgeable would cause another rewrite.
 func (r *reclaimer) isExpiredWindow(t *Info) bool {
-	if r.o.Strategy != TimeWindow || len(t.DropTimes) == 0 || t.Estimate.live() > expiredLiveMax {
+	if r.opts.Strategy != TimeWindow || len(t.DropTimes) == 0 || t.Estimate.live() > expiredLiveMax {
 		return false
 	}
 
 	lastExpiry := min(t.DropTimes[len(t.DropTimes)-1].LocalTime, t.MaxLocalTime)
-	if lastExpiry > r.s.Now {
+	if lastExpiry > r.state.Now {
 		return false
 	}
 	return t.Created < lastExpiry || t.Estimate.Tombstones < negligible
@@ -299,7 +299,7 @@ func (r *reclaimer) seeds(group []Info) (seeds []*Info) {
 // garbage within the span of center counts, because the merge has all versions of only those keys.
 func (r *reclaimer) mergeAround(center, seed *Info, group []Info) *step {
 	members := r.membersAround(center, seed, group)
-	if r.o.Strategy == TimeWindow && r.mixesWindows(members) {
+	if r.opts.Strategy == TimeWindow && r.mixesWindows(members) {
 		r.obstacle = max(r.obstacle, GarbageBlocked)
 		return nil
 	}
@@ -308,7 +308,7 @@ func (r *reclaimer) mergeAround(center, seed *Info, group []Info) *step {
 	for _, t := range members {
 		// A newer SSTable can be left out, because it holds back no tombstone of the seed. Leveled outputs must not
 		// overlap what is left in their level.
-		isOptional := t.MinTimestamp > seed.MaxTimestamp && (r.o.Strategy != Leveled || t.Level == 0)
+		isOptional := t.MinTimestamp > seed.MaxTimestamp && (r.opts.Strategy != Leveled || t.Level == 0)
 		switch {
 		case !t.Busy:
 			x.add(t, t.Estimate.Garbage*t.span().shareIn(center.span()))
@@ -326,12 +326,12 @@ func (r *reclaimer) mergeAround(center, seed *Info, group []Info) *step {
 func (r *reclaimer) membersAround(center, seed *Info, group []Info) (members []*Info) {
 	for i := range group {
 		t := &group[i]
-		isLaterWindow := r.o.Strategy == TimeWindow && r.o.window(t) > r.o.window(seed)
+		isLaterWindow := r.opts.Strategy == TimeWindow && r.opts.window(t) > r.opts.window(seed)
 		if t.span().overlaps(center.span()) && !isLaterWindow {
 			members = append(members, t)
 		}
 	}
-	if r.o.Strategy != Leveled {
+	if r.opts.Strategy != Leveled {
 		return members
 	}
 
@@ -360,7 +360,7 @@ func (r *reclaimer) mixesWindows(tables []*Info) bool {
 	windows := map[int64]bool{}
 	for _, t := range tables {
 		if t.Estimate.Garbage < 1-negligible {
-			windows[r.o.window(t)] = true
+			windows[r.opts.window(t)] = true
 		}
 	}
 	return len(windows) > 1
@@ -373,16 +373,16 @@ func (r *reclaimer) task(x *step) *Task {
 	}
 
 	t := &Task{Reason: x.reason, Inputs: ids(inputs)}
-	switch r.o.Strategy {
+	switch r.opts.Strategy {
 	case UnifiedStrategy:
-		t = r.o.sharded(x.reason, inputs, ownedRangesOf(r.s))
+		t = r.opts.sharded(x.reason, inputs, ownedRangesOf(r.state))
 	case Leveled:
 		t.Level = int32(highestLevel(x.inputs))
 		if t.Level > 0 {
-			t.MaxBytes = r.o.TableBytes
+			t.MaxBytes = r.opts.TableBytes
 		}
 	}
-	t.cutAtGaps(inputs, r.s, r.o)
+	t.cutAtGaps(inputs, r.state, r.opts)
 
 	t.Reclaims = true
 	t.Gain = x.gain

@@ -452,24 +452,24 @@ func (c *cancellable) Next() (row.Partition, error) {
 	if p == nil || err != nil {
 		return nil, err
 	}
-	c.one = cancellablePartition{Partition: p, c: c}
+	c.one = cancellablePartition{Partition: p, parent: c}
 	return &c.one, nil
 }
 
 type cancellablePartition struct {
 	row.Partition
-	c    *cancellable
-	rows int
+	parent *cancellable
+	rows   int
 }
 
 // Next implements row.Partition.
 func (p *cancellablePartition) Next() (*row.Unfiltered, error) {
 	p.rows++
 	if p.rows%rowsPerCancelCheck == 0 {
-		if err := p.c.ctx.Err(); err != nil {
+		if err := p.parent.ctx.Err(); err != nil {
 			return nil, err
 		}
-		p.c.progress.report()
+		p.parent.progress.report()
 	}
 	return p.Partition.Next()
 }

@@ -21,11 +21,11 @@ import (
 // use. It also cuts the entries into runs, sorts each run by token, and writes it to a temporary file. A bucket is the
 // merge of some of these runs, so the writer holds one whole run, or one block of each, at a time.
 type bucketWriter struct {
-	s     *Storage
-	x     *Index
-	terms row.Partitions
-	term  rankedTerm
-	count int64 // entries so far
+	storage *Storage
+	index   *Index
+	terms   row.Partitions
+	term    rankedTerm
+	count   int64 // entries so far
 	// hasBuckets is false if no read needs them. The entries then get only their ranks.
 	hasBuckets bool
 
@@ -53,9 +53,9 @@ func (w *bucketWriter) Next() (row.Partition, error) {
 	if w.level > w.levels() {
 		return nil, nil
 	}
-	size := w.s.shape.bucketEntries(w.level)
+	size := w.storage.shape.bucketEntries(w.level)
 	b := &w.bucket
-	b.x = w.x
+	b.index = w.index
 	b.key = Key(bucketKey(w.level, w.first/size))
 	b.first = w.first
 	for _, run := range w.runs { // run is a copy, because each level reads it from its start
@@ -76,7 +76,7 @@ func (w *bucketWriter) levels() int {
 	if !w.hasBuckets {
 		return 0
 	}
-	return w.s.shape.levelFor(w.count)
+	return w.storage.shape.levelFor(w.count)
 }
 
 func (w *bucketWriter) nextTerm() (row.Partition, error) {
@@ -89,11 +89,11 @@ func (w *bucketWriter) nextTerm() (row.Partition, error) {
 		if w.levels() > 0 {
 			err = w.writeRun()
 		}
-		p = newOneRow(w.x, endTerm, Entry{}, nil)
+		p = newOneRow(w.index, endTerm, Entry{}, nil)
 		w.buffer = nil
 		w.arena = row.Arena{}
 	}
-	w.term = rankedTerm{Partition: p, w: w, rank: w.count}
+	w.term = rankedTerm{Partition: p, writer: w, rank: w.count}
 	return &w.term, err
 }
 
@@ -101,7 +101,7 @@ func (w *bucketWriter) nextTerm() (row.Partition, error) {
 func (w *bucketWriter) Close() error {
 	err := w.terms.Close()
 	if w.file != nil {
-		err = errors.Join(err, w.file.Close(), w.s.opts.FS.Remove(w.name))
+		err = errors.Join(err, w.file.Close(), w.storage.opts.FS.Remove(w.name))
 	}
 	return err
 }
@@ -115,7 +115,7 @@ func (w *bucketWriter) add(e Entry) error {
 	}
 	w.buffer = append(w.buffer, rankedEntry{e.cloneIn(&w.arena), rank})
 	w.bufferedBytes += int64(len(e.Key.Bytes) + len(e.Order))
-	if w.count%w.s.shape.bucketEntries(1) == 0 || w.bufferedBytes > w.s.opts.SortBytes/4 {
+	if w.count%w.storage.shape.bucketEntries(1) == 0 || w.bufferedBytes > w.storage.opts.SortBytes/4 {
 		return w.writeRun()
 	}
 	return nil
@@ -129,13 +129,13 @@ func (w *bucketWriter) writeRun() (err error) {
 		return nil
 	}
 	if w.file == nil {
-		w.file, err = w.s.opts.FS.Create(w.name)
+		w.file, err = w.storage.opts.FS.Create(w.name)
 		if err != nil {
 			return err
 		}
 	}
 
-	run := runReader{file: w.file, by: w.s.opts.Partitioner, first: w.buffer[0].rank}
+	run := runReader{file: w.file, by: w.storage.opts.Partitioner, first: w.buffer[0].rank}
 	if len(w.runs) > 0 {
 		run.offset = w.runs[len(w.runs)-1].end
 	}
@@ -164,10 +164,10 @@ func (w *bucketWriter) writeRun() (err error) {
 // rankedTerm is the partition of a term on its way through a bucketWriter.
 type rankedTerm struct {
 	row.Partition
-	w    *bucketWriter
-	rank int64
-	row  row.Row
-	u    row.Unfiltered
+	writer *bucketWriter
+	rank   int64
+	row    row.Row
+	item   row.Unfiltered
 }
 
 // Next implements row.Partition.
@@ -176,14 +176,14 @@ func (t *rankedTerm) Next() (*row.Unfiltered, error) {
 	if u == nil {
 		return nil, err
 	}
-	if e, ok := t.w.x.Read(u.Row); ok && t.w.level == 0 {
-		if err := t.w.add(e); err != nil {
+	if e, ok := t.writer.index.Read(u.Row); ok && t.writer.level == 0 {
+		if err := t.writer.add(e); err != nil {
 			return nil, err
 		}
 	}
-	t.row, t.u.Row = *u.Row, &t.row
+	t.row, t.item.Row = *u.Row, &t.row
 	t.row.Liveness.Timestamp = entryTimestamp + t.rank
-	return &t.u, nil
+	return &t.item, nil
 }
 
 // runReader iterates over a run in the temporary file.
@@ -234,7 +234,7 @@ func (r *runReader) readBlock() error {
 // bucketBlocks is the partition of a bucket that is being written.
 type bucketBlocks struct {
 	entriesOnly
-	x     *Index
+	index *Index
 	key   row.Key
 	first int64 // the lowest rank in the bucket
 	runs  pqueue.Queue[*runReader]
@@ -268,7 +268,7 @@ func (b *bucketBlocks) Next() (*row.Unfiltered, error) {
 			b.runs.Pop()
 		}
 	}
-	return b.out.set(b.x, b.last, b.block), nil
+	return b.out.set(b.index, b.last, b.block), nil
 }
 
 // Close implements row.Partition.

@@ -147,7 +147,7 @@ func (se *Set) indexFile(ctx context.Context, m missingEntries, kind elastic.Kin
 			err = se.writeSegments(ctx, x, f)
 			return
 		}
-		b := &entryBuilder{t: se, x: x, f: f}
+		b := &entryBuilder{set: se, index: x, file: f}
 		err = b.build(ctx)
 	})
 	if err != nil {

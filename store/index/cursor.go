@@ -35,11 +35,11 @@ type Source struct {
 // If a memtable or SSTable has no entries, the Cursor scans its rows instead. Entries can be stale, so the caller must
 // read the rows and apply the predicates.
 type Cursor struct {
-	t    *Set
-	from Source
-	x    *Index           // the index whose entries are read
-	used []*entryFinder   // for that index, and for the indexes that are intersected with it
-	sets []*sstable.Table // SSTables of entries; a reference is held on each
+	set   *Set
+	from  Source
+	index *Index           // the index whose entries are read
+	used  []*entryFinder   // for that index, and for the indexes that are intersected with it
+	sets  []*sstable.Table // SSTables of entries; a reference is held on each
 	// firstOrder is a lower bound for the Clustering.Order of the rows in the first partition. It may be empty.
 	firstOrder []byte
 
@@ -53,8 +53,8 @@ type Cursor struct {
 // Open positions an unused Cursor before the first candidate of a range read. choices must be the result of t.For, and
 // not nil. The Cursor must be closed even if Open fails.
 func (cursor *Cursor) Open(t *Set, choices Choices, from Source) error {
-	assert.That(cursor.t == nil, "index: Cursor is opened twice")
-	cursor.t = t
+	assert.That(cursor.set == nil, "index: Cursor is opened twice")
+	cursor.set = t
 	cursor.from = from
 	cursor.firstOrder = from.Command.After
 	return cursor.start(choices)
@@ -77,7 +77,7 @@ func (cursor *Cursor) allRows() *row.Filter {
 // entryFinder finds the entries of one index that match a predicate, or both bounds of a range.
 type entryFinder struct {
 	choice
-	r      *Cursor
+	cursor *Cursor
 	spans  []Span     // the ranges of terms to look for
 	filter row.Filter // see filterFor
 	cost   cost       // see estimate
@@ -87,7 +87,7 @@ type entryFinder struct {
 // although they have no matching row here. Another replica may have missed the deletion and still return a deleted row.
 // If the coordinator does not read that row again from all replicas, it learns of the deletion only from this response.
 func (f *entryFinder) needsDeletions() bool {
-	return f.x.OfClustering() && f.r.from.Command.MultiReplica && !f.r.from.Command.RereadsRows()
+	return f.index.OfClustering() && f.cursor.from.Command.MultiReplica && !f.cursor.from.Command.RereadsRows()
 }
 
 // findEntries returns the entries in the order of tokens, or nil if there are none.
@@ -97,7 +97,7 @@ func (f *entryFinder) findEntries() (entryIterator, error) { return mergeEntries
 // order. A memtable or SSTable that has no entries for the index is represented by a scan of its rows. The caller must
 // close the iterators, even after an error.
 func (f *entryFinder) entrySources() (parts []entryIterator, err error) {
-	from := &f.r.from
+	from := &f.cursor.from
 	for _, g := range from.Memtables {
 		if parts, err = f.appendMemtable(parts, g); err != nil {
 			return parts, err
@@ -106,7 +106,7 @@ func (f *entryFinder) entrySources() (parts []entryIterator, err error) {
 	runs := from.Files.Between(from.Command.Start, from.Command.End)
 	if !f.hasExactTerms() {
 		for _, run := range runs {
-			parts = append(parts, &runEntries{f: f, rest: run})
+			parts = append(parts, &runEntries{finder: f, rest: run})
 		}
 		return parts, nil
 	}
@@ -120,16 +120,16 @@ func (f *entryFinder) entrySources() (parts []entryIterator, err error) {
 }
 
 func (f *entryFinder) appendMemtable(parts []entryIterator, g *Memtable) (_ []entryIterator, err error) {
-	entries := g.entries[f.x.Name]
+	entries := g.entries[f.index.Name]
 	switch {
 	case g.rows.IsEmpty():
 		return parts, nil
 	case entries == nil:
-		return f.appendScan(parts, memtableSource{g.rows, f.r.from.Command.Table}, f.r.from.Meter), nil
+		return f.appendScan(parts, memtableSource{g.rows, f.cursor.from.Command.Table}, f.cursor.from.Meter), nil
 	}
 	for i := 0; i < len(f.spans) && err == nil; i++ {
 		if s := f.spans[i]; s.Exact() {
-			parts, err = f.appendTerm(parts, memtableSource{entries, f.x.Table}, s.From)
+			parts, err = f.appendTerm(parts, memtableSource{entries, f.index.Table}, s.From)
 		} else {
 			parts, err = f.appendMemtableRange(parts, g, entries, s)
 		}
@@ -140,8 +140,8 @@ func (f *entryFinder) appendMemtable(parts []entryIterator, g *Memtable) (_ []en
 // openEntries returns the entries of an SSTable, which stay open until the Cursor is closed. ok is false if it has
 // none.
 func (f *entryFinder) openEntries(file *sstable.Table) (_ fileSource, ok bool) {
-	r := f.r
-	set := r.t.Entries(file, f.x)
+	r := f.cursor
+	set := r.set.Entries(file, f.index)
 	if set == nil {
 		return fileSource{}, false
 	}
@@ -162,7 +162,7 @@ func (f *entryFinder) appendFile(parts []entryIterator, file *sstable.Table) ([]
 func (f *entryFinder) sourcesOfFile(file *sstable.Table) (parts []entryIterator, err error) {
 	entries, ok := f.openEntries(file)
 	if !ok {
-		return f.appendScan(nil, fileSource{file, f.r.from.Options}, f.r.from.Meter), nil
+		return f.appendScan(nil, fileSource{file, f.cursor.from.Options}, f.cursor.from.Meter), nil
 	}
 	for i := 0; i < len(f.spans) && err == nil; i++ {
 		if s := f.spans[i]; s.Exact() {
@@ -181,40 +181,40 @@ type source interface {
 }
 
 type memtableSource struct {
-	m *memtable.Memtable
-	t *schema.Table
+	memtable *memtable.Memtable
+	table    *schema.Table
 }
 
 func (s memtableSource) get(k row.Key, f *row.Filter) (row.Partition, error) {
-	return s.m.Get(s.t, k, *f)
+	return s.memtable.Get(s.table, k, *f)
 }
 
 func (s memtableSource) scan(start, end row.Bound, f *row.Filter) row.Partitions {
-	return s.m.Range(s.t, start, end, *f)
+	return s.memtable.Range(s.table, start, end, *f)
 }
 
 type fileSource struct {
 	file *sstable.Table
-	o    sstable.ReadOptions
+	opts sstable.ReadOptions
 }
 
 func (s fileSource) get(k row.Key, f *row.Filter) (row.Partition, error) {
-	return s.file.Get(k, f, s.o)
+	return s.file.Get(k, f, s.opts)
 }
 
 func (s fileSource) scan(start, end row.Bound, f *row.Filter) row.Partitions {
-	return s.file.Range(start, end, f, s.o)
+	return s.file.Range(start, end, f, s.opts)
 }
 
 // filterFor returns the filter that selects the entries of a span from the start of the read.
 func (f *entryFinder) filterFor(s Span) *row.Filter {
-	c := f.r.from.Command
+	c := f.cursor.from.Command
 	if bytes.Equal(s.From, deletedTerm) {
 		// These entries refer to whole partitions, so they sort before the row at which the read resumes.
-		return &row.Filter{Slices: []row.Slice{f.x.From(c.Start, nil)}, Meter: f.r.from.Meter}
+		return &row.Filter{Slices: []row.Slice{f.index.From(c.Start, nil)}, Meter: f.cursor.from.Meter}
 	}
 	if f.filter.Slices == nil {
-		f.filter = row.Filter{Slices: []row.Slice{f.x.From(c.Start, f.r.firstOrder)}, Meter: f.r.from.Meter}
+		f.filter = row.Filter{Slices: []row.Slice{f.index.From(c.Start, f.cursor.firstOrder)}, Meter: f.cursor.from.Meter}
 	}
 	return &f.filter
 }
@@ -227,23 +227,23 @@ func (f *entryFinder) appendTerm(parts []entryIterator, from source, term []byte
 	}
 	if s, ok := p.(sstable.Skipper); ok {
 		// Skip the entries before the start of the read. The filter would drop them too, but more slowly.
-		s.SkipBelow(f.r.firstToken())
+		s.SkipBelow(f.cursor.firstToken())
 	}
-	return append(parts, &termEntries{x: f.x, rows: p}), nil
+	return append(parts, &termEntries{index: f.index, rows: p}), nil
 }
 
 // appendScan appends the entries that a scan of rows finds. If the read resumes inside a partition, that partition gets
 // a scan of its own, which skips the rows of earlier pages.
 func (f *entryFinder) appendScan(parts []entryIterator, rows source, meter *row.Meter) []entryIterator {
-	c := f.r.from.Command
-	start, col := c.Start, c.Table.ColumnByID(f.x.column)
+	c := f.cursor.from.Command
+	start, col := c.Start, c.Table.ColumnByID(f.index.column)
 	if len(c.After) > 0 && start.HasKey && start.Inclusive && !f.needsDeletions() {
 		rest := columnFilter(c.Table, col, row.SlicesAfter(nil, c.Filter.Slices, c.After, false), meter)
-		parts = append(parts, &rowScan{f: f, ps: scanWhole(rows, start, start, c.Table, rest)})
+		parts = append(parts, &rowScan{finder: f, ps: scanWhole(rows, start, start, c.Table, rest)})
 		start.Inclusive = false
 	}
 	all := columnFilter(c.Table, col, c.Filter.Slices, meter)
-	return append(parts, &rowScan{f: f, ps: scanWhole(rows, start, c.End, c.Table, all)})
+	return append(parts, &rowScan{finder: f, ps: scanWhole(rows, start, c.End, c.Table, all)})
 }
 
 // readEntry reads the next distinct entry into nextEntry.
@@ -255,10 +255,10 @@ func (cursor *Cursor) readEntry() error {
 			return err
 		}
 		isDuplicate := hadEntry && e.compare(cursor.nextEntry) == 0
-		if isDuplicate || !cursor.from.Command.Start.AfterStart(e.Key, cursor.t.storage.opts.Partitioner) {
+		if isDuplicate || !cursor.from.Command.Start.AfterStart(e.Key, cursor.set.storage.opts.Partitioner) {
 			continue
 		}
-		if !cursor.from.Command.End.BeforeEnd(e.Key, cursor.t.storage.opts.Partitioner) {
+		if !cursor.from.Command.End.BeforeEnd(e.Key, cursor.set.storage.opts.Partitioner) {
 			return nil
 		}
 		cursor.nextEntry.copyFrom(*e)
@@ -284,7 +284,7 @@ func (cursor *Cursor) Next(filter *row.Filter) (k row.Key, ok bool, err error) {
 		if err := cursor.filterPartition(k, filter); err != nil {
 			return k, false, err
 		}
-		if len(filter.Slices) > 0 || cursor.x.OfPartitions() {
+		if len(filter.Slices) > 0 || cursor.index.OfPartitions() {
 			return k, true, nil
 		}
 	}
@@ -296,7 +296,7 @@ func (cursor *Cursor) Next(filter *row.Filter) (k row.Key, ok bool, err error) {
 func (cursor *Cursor) filterPartition(k row.Key, filter *row.Filter) error {
 	c, followed := cursor.from.Command, cursor.from.Followed
 	followed.begin(cursor.used)
-	if cursor.x.OfPartitions() || len(c.Table.Clustering) == 0 {
+	if cursor.index.OfPartitions() || len(c.Table.Clustering) == 0 {
 		followed.expect(row.Slice{}, &cursor.nextEntry)
 		return nil
 	}
@@ -337,7 +337,7 @@ func (cursor *Cursor) filterPartition(k row.Key, filter *row.Filter) error {
 func (cursor *Cursor) pointReadRows() int {
 	// The row after a page shows whether there is another page.
 	page := cmp.Or(cursor.from.Command.Limits.Rows, pointReadRowsMax) + 1
-	return cmp.Or(cursor.t.storage.opts.PointReadRows, min(max(page, pointReadRowsMin), pointReadRowsMax))
+	return cmp.Or(cursor.set.storage.opts.PointReadRows, min(max(page, pointReadRowsMin), pointReadRowsMax))
 }
 
 // isBeyond reports whether a row sorts after all slices.
@@ -372,7 +372,7 @@ func (cursor *Cursor) Close() (err error) {
 	}
 	for _, set := range cursor.sets {
 		if err := set.Unref(); err != nil {
-			cursor.t.storage.opts.Log.Warn("cannot close index entries", "file", set.Path(), "error", err)
+			cursor.set.storage.opts.Log.Warn("cannot close index entries", "file", set.Path(), "error", err)
 		}
 	}
 	return err

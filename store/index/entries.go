@@ -55,7 +55,7 @@ func (se *Set) writeEntrySet(x *Index, base *sstable.Table, terms int64, ps row.
 	}
 
 	if x.Vectors == nil {
-		ps = &bucketWriter{s: s, x: x, terms: ps, name: to + "/" + SortingPrefix + d.String() + ".runs",
+		ps = &bucketWriter{storage: s, index: x, terms: ps, name: to + "/" + SortingPrefix + d.String() + ".runs",
 			hasBuckets: x.servesRanges() && terms > s.shape.fanout}
 	}
 	_, err = sstable.Write(sstable.WriterOptions{

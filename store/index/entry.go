@@ -81,7 +81,7 @@ type entryRow struct {
 	buf    []byte
 	cell   [1]row.Cell
 	row    row.Row
-	u      row.Unfiltered
+	item   row.Unfiltered
 }
 
 // set returns the row of an entry, which is valid until the next call. block is the value of its column, or nil.
@@ -97,8 +97,8 @@ func (r *entryRow) set(x *Index, e Entry, block []byte) *row.Unfiltered {
 		r.cell[0] = row.Cell{Timestamp: entryTimestamp, LocalTime: row.NoDeletionTime, Value: block}
 		r.row.Cells = r.cell[:]
 	}
-	r.u.Row = &r.row
-	return &r.u
+	r.item.Row = &r.row
+	return &r.item
 }
 
 // oneRow is a partition of the index's table that has a single row.

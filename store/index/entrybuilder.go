@@ -17,24 +17,24 @@ const SortingPrefix = "sorting-"
 // entryBuilder builds the entries of one index for one SSTable. It sorts them in memory, and falls back to an external
 // merge sort if they exceed Options.SortBytes.
 type entryBuilder struct {
-	t               *Set
-	x               *Index
-	f               *sstable.Table
+	set             *Set
+	index           *Index
+	file            *sstable.Table
 	dir             string // the temporary directory that holds the sorted runs
-	m               *memtable.Memtable
+	memtable        *memtable.Memtable
 	runs            []*sstable.Table // sorted entries that did not fit into memory
 	spills, written int              // how many runs were written from memory, and how many in all
 }
 
 func (b *entryBuilder) build(ctx context.Context) (err error) {
-	fsys := b.t.storage.opts.FS
-	b.dir = entriesDir(b.f.Dir(), b.x) + "/" + SortingPrefix + b.f.Descriptor().String()
+	fsys := b.set.storage.opts.FS
+	b.dir = entriesDir(b.file.Dir(), b.index) + "/" + SortingPrefix + b.file.Descriptor().String()
 	if err := vfs.RemoveAll(fsys, b.dir); err != nil {
 		return err
 	}
 	b.resetMemtable()
 	defer func() {
-		b.m.Unref()
+		b.memtable.Unref()
 		if b.written == 0 {
 			return
 		}
@@ -47,13 +47,13 @@ func (b *entryBuilder) build(ctx context.Context) (err error) {
 		return err
 	}
 	if len(b.runs) == 0 {
-		return b.t.writeEntries(b.x, b.f, b.m)
+		return b.set.writeEntries(b.index, b.file, b.memtable)
 	}
 	if err := b.spill(); err != nil {
 		return err
 	}
 	terms, merged := mergeRuns(b.runs)
-	return b.t.writeEntrySet(b.x, b.f, terms, merged)
+	return b.set.writeEntrySet(b.index, b.file, terms, merged)
 }
 
 // mergeRuns returns the merge of some runs, and an upper bound on its number of terms.
@@ -67,25 +67,25 @@ func mergeRuns(runs []*sstable.Table) (terms int64, merged row.Partitions) {
 }
 
 func (b *entryBuilder) resetMemtable() {
-	if b.m != nil {
-		b.m.Unref()
+	if b.memtable != nil {
+		b.memtable.Unref()
 	}
-	b.m = memtable.New(memtable.Options{Partitioner: Partitioner{}, Shards: 1})
+	b.memtable = memtable.New(memtable.Options{Partitioner: Partitioner{}, Shards: 1})
 }
 
 // feed reads the rows of the SSTable and adds their entries.
 func (b *entryBuilder) feed(ctx context.Context) error {
-	t := b.t.def.Load()
-	ps := b.f.Scan(columnFilter(t, t.ColumnByID(b.x.column), row.AllRows(), nil),
+	t := b.set.def.Load()
+	ps := b.file.Scan(columnFilter(t, t.ColumnByID(b.index.column), row.AllRows(), nil),
 		sstable.ReadOptions{Sequential: true, Table: t})
 	feed := new(Feed)
-	feed.Begin(b.x, func(u *row.Update) error {
-		if b.m.Bytes() > b.t.storage.opts.SortBytes {
+	feed.Begin(b.index, func(u *row.Update) error {
+		if b.memtable.Bytes() > b.set.storage.opts.SortBytes {
 			if err := b.spill(); err != nil {
 				return err
 			}
 		}
-		return b.m.Apply(u)
+		return b.memtable.Apply(u)
 	})
 	for {
 		p, err := ps.Next()
@@ -103,20 +103,20 @@ func (b *entryBuilder) feed(ctx context.Context) error {
 // spill writes the entries in memory to disk as another run. Each open run takes memory and file descriptors, so
 // whenever there are enough runs of one size, spill merges them into a larger one.
 func (b *entryBuilder) spill() error {
-	if err := b.t.storage.opts.FS.MkdirAll(b.dir); err != nil {
+	if err := b.set.storage.opts.FS.MkdirAll(b.dir); err != nil {
 		return err
 	}
-	err := b.addRun(int64(b.m.Partitions()), b.m.All(b.x.Table))
+	err := b.addRun(int64(b.memtable.Partitions()), b.memtable.All(b.index.Table))
 	b.resetMemtable()
 	b.spills++
-	fanIn := 2 * int(b.t.storage.shape.fanout)
+	fanIn := 2 * int(b.set.storage.shape.fanout)
 	for n := b.spills; n%fanIn == 0 && err == nil; n /= fanIn {
 		small := slices.Clone(b.runs[len(b.runs)-fanIn:])
 		b.runs = b.runs[:len(b.runs)-fanIn]
 		err = b.addRun(mergeRuns(small))
 		for _, f := range small {
 			err = errors.Join(err, f.Unref(),
-				b.t.removeEntrySets(b.dir, func(d sstable.Descriptor) bool { return d == f.Descriptor() }))
+				b.set.removeEntrySets(b.dir, func(d sstable.Descriptor) bool { return d == f.Descriptor() }))
 		}
 	}
 	return err
@@ -124,13 +124,13 @@ func (b *entryBuilder) spill() error {
 
 // addRun writes and opens a run.
 func (b *entryBuilder) addRun(terms int64, entries row.Partitions) error {
-	s := b.t.storage
+	s := b.set.storage
 	b.written++
 	d := sstable.Descriptor{Version: sstable.VersionFor(0), ID: sstable.SequenceID(uint64(b.written))}
 	if _, err := sstable.Write(sstable.WriterOptions{
 		FS:          s.opts.FS,
 		Dir:         b.dir,
-		Table:       b.x.Table,
+		Table:       b.index.Table,
 		Partitioner: Partitioner{},
 		Descriptor:  d,
 		Keys:        terms,
@@ -144,7 +144,7 @@ func (b *entryBuilder) addRun(terms int64, entries row.Partitions) error {
 		FS:          s.opts.FS,
 		Dir:         b.dir,
 		Descriptor:  d,
-		Table:       b.x.Table,
+		Table:       b.index.Table,
 		Partitioner: Partitioner{},
 		Cache:       s.opts.Cache,
 		Limits:      s.opts.Limits,

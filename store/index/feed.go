@@ -23,7 +23,7 @@ const feedMax = 512
 // Feed derives the index entries from rows of the indexed table. It emits them as updates of the hidden table that
 // stores the entries (Index.Table). A Feed can be reused.
 type Feed struct {
-	x       *Index
+	index   *Index
 	to      func(u *row.Update) error
 	builder row.Builder
 	arena   row.Arena
@@ -32,14 +32,14 @@ type Feed struct {
 	update  row.Update
 	term    []byte
 	bytes   []byte
-	n       int
+	pending int
 }
 
 // Begin resets the Feed for index x. The Feed passes each update to the given callback.
 func (f *Feed) Begin(x *Index, to func(u *row.Update) error) {
-	f.x = x
+	f.index = x
 	f.to = to
-	f.n = 0
+	f.pending = 0
 	f.builder.Reset()
 	f.arena.Reset()
 }
@@ -50,14 +50,14 @@ func (f *Feed) Partition(t *schema.Table, p row.Partition) error {
 	binary.BigEndian.PutUint64(f.token[:], k.Prefix)
 	f.key = append(f.key[:0], k.Bytes...)
 
-	switch f.x.kind {
+	switch f.index.kind {
 	case schema.Static:
 		if err := f.row(t, p.StaticRow(), nil); err != nil {
 			return err
 		}
 		return f.End()
 	case schema.PartitionKey:
-		f.term, _ = f.x.EachOfKey(t, f.key, f.term, func(term []byte) error {
+		f.term, _ = f.index.EachOfKey(t, f.key, f.term, func(term []byte) error {
 			f.add(term, f.token[:], f.key, nil)
 			return nil
 		})
@@ -81,14 +81,14 @@ func (f *Feed) Partition(t *schema.Table, p row.Partition) error {
 		if err := f.row(t, u.Row, u.Row.Clustering.Order); err != nil {
 			return err
 		}
-		if f.n >= feedMax {
+		if f.pending >= feedMax {
 			if err := f.End(); err != nil {
 				return err
 			}
 		}
 	}
 
-	if deleted && f.x.OfClustering() {
+	if deleted && f.index.OfClustering() {
 		f.add(deletedTerm, f.token[:], f.key, nil)
 	}
 	return f.End()
@@ -96,7 +96,7 @@ func (f *Feed) Partition(t *schema.Table, p row.Partition) error {
 
 // row adds the entries of r, which may be nil or have Pieces.
 func (f *Feed) row(t *schema.Table, r *row.Row, order []byte) (err error) {
-	if r != nil && r.Pieces != nil && !f.x.OfClustering() {
+	if r != nil && r.Pieces != nil && !f.index.OfClustering() {
 		return r.EachPiece(func(cells []row.Cell) error {
 			if err := f.row(t, &row.Row{Static: r.Static, Cells: cells}, order); err != nil {
 				return err
@@ -104,7 +104,7 @@ func (f *Feed) row(t *schema.Table, r *row.Row, order []byte) (err error) {
 			return f.End()
 		})
 	}
-	f.term, err = f.x.Each(t, r, f.term, func(term []byte) error {
+	f.term, err = f.index.Each(t, r, f.term, func(term []byte) error {
 		f.add(term, f.token[:], f.key, f.arena.Bytes(order))
 		return nil
 	})
@@ -115,11 +115,11 @@ func (f *Feed) add(term, token, key, order []byte) {
 	if order == nil {
 		order = []byte{}
 	}
-	f.builder.Begin(f.x.Table, f.arena.Bytes(term))
+	f.builder.Begin(f.index.Table, f.arena.Bytes(term))
 	f.builder.BeginRow(token, key, order)
 	f.builder.Liveness(row.Liveness{Timestamp: entryTimestamp, LocalTime: row.NoDeletionTime})
 	f.builder.EndRow()
-	f.n++
+	f.pending++
 }
 
 // Deleted returns the span that selects deletedTerm, whose entries list the partitions that have a partition or range
@@ -134,7 +134,7 @@ func (f *Feed) Mark() error {
 
 // End emits the buffered entries.
 func (f *Feed) End() error {
-	if f.n == 0 {
+	if f.pending == 0 {
 		return nil
 	}
 	f.bytes = f.builder.Finish(f.bytes[:0])
@@ -143,14 +143,14 @@ func (f *Feed) End() error {
 		if !ok {
 			break
 		}
-		if err := f.update.Reset(b, f.x.Table, Partitioner{}); err != nil {
+		if err := f.update.Reset(b, f.index.Table, Partitioner{}); err != nil {
 			return err
 		}
 		if err := f.to(&f.update); err != nil {
 			return err
 		}
 	}
-	f.n = 0
+	f.pending = 0
 	f.builder.Reset()
 	f.arena.Reset()
 	return nil

@@ -60,8 +60,8 @@ func (f *Followed) Watch(p row.Partition, inMemtable bool) row.Partition {
 	case p == nil:
 		f.judgeRest(false)
 		return nil
-	case f.finders[0].x.OfPartitions():
-		f.judgeRest(f.finders[0].x.OfKeys() || f.isFound(p.StaticRow()))
+	case f.finders[0].index.OfPartitions():
+		f.judgeRest(f.finders[0].index.OfKeys() || f.isFound(p.StaticRow()))
 		return p
 	}
 	return f

@@ -18,16 +18,16 @@ func (cursor *Cursor) findEntries(choices Choices, tokensSuffice bool) (entryIte
 	if err != nil {
 		return nil, err
 	}
-	cursor.x = used[0].x
+	cursor.index = used[0].index
 	cursor.used = used
 	for _, f := range used {
-		cursor.from.Command.Sources.AddIndex(f.x.Declared.Name)
+		cursor.from.Command.Sources.AddIndex(f.index.Declared.Name)
 	}
 	tokensSuffice = tokensSuffice && used[0].hasExactTerms()
 	if len(used) == 1 && !tokensSuffice {
 		return used[0].findEntries()
 	}
-	out := &intersection{r: cursor, lastToken: cursor.lastToken()}
+	out := &intersection{cursor: cursor, lastToken: cursor.lastToken()}
 	for _, f := range used {
 		list, err := f.entryList()
 		out.lists = append(out.lists, list)
@@ -69,7 +69,7 @@ func (cursor *Cursor) isPastEnd(e Entry) bool {
 	if !c.End.HasKey {
 		return false
 	}
-	order := row.CompareKeys(e.Key, c.End.Key, cursor.t.storage.opts.Partitioner.CompareTie)
+	order := row.CompareKeys(e.Key, c.End.Key, cursor.set.storage.opts.Partitioner.CompareTie)
 	return order > 0 || (order == 0 && isBeyond(c.Filter.Slices, e.Order))
 }
 
@@ -166,7 +166,7 @@ func (l entryList) close() (err error) {
 // intersection returns the entries that several indexes have in common. It first seeks to a token that occurs in every
 // index, which SSTables can do without decoding entries. Only then does it compare whole entries.
 type intersection struct {
-	r         *Cursor
+	cursor    *Cursor
 	lists     []entryList
 	token     uint64 // lower bound for the next entry's token
 	least     Entry  // lower bound for the next entry; owns its memory
@@ -180,7 +180,7 @@ func (isect *intersection) next() (*Entry, error) {
 		}
 		for i, list := range isect.lists {
 			first, err := list.seekOrder(isect.least)
-			if first == nil || isect.r.isPastEnd(*first.head) {
+			if first == nil || isect.cursor.isPastEnd(*first.head) {
 				return nil, err
 			}
 			differs := (i > 0 && first.head.compare(isect.least) != 0) || first.token != isect.token

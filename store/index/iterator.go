@@ -17,7 +17,7 @@ type entryIterator interface {
 
 // termEntries iterates over the partition of one term.
 type termEntries struct {
-	x     *Index
+	index *Index
 	rows  row.Partition
 	entry Entry
 }
@@ -29,7 +29,7 @@ func (t *termEntries) next() (*Entry, error) {
 			return nil, err
 		}
 		if u.Row != nil {
-			t.entry, ok = t.x.Read(u.Row)
+			t.entry, ok = t.index.Read(u.Row)
 		}
 	}
 	return &t.entry, nil

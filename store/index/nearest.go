@@ -29,11 +29,11 @@ const (
 // the row of each candidate, because the vector may have been overwritten, or the row may be deleted or fail the other
 // predicates. It ends when no candidate is left that could beat the worst of the rows it has kept.
 type nearestSearch struct {
-	t          *Set
+	set        *Set
 	from       Source
 	read       func(*row.Command) (row.Partitions, error)
-	c          *row.Command
-	x          *Index
+	command    *row.Command
+	index      *Index
 	similarity vector.Similarity
 	filter     *rowFilter // nil if no index serves the predicates
 
@@ -56,12 +56,12 @@ func byScore(a, b ranked) int { return cmp.Compare(b.score, a.score) }
 // verify them. After an error there is nothing to close.
 func (cursor *Cursor) OpenNearest(t *Set, from Source, read func(*row.Command) (row.Partitions, error)) (err error) {
 	c := from.Command
-	n := &nearestSearch{t: t, from: from, read: read, c: c, x: t.vectorIndex(c.Nearest.Column), seen: map[string]bool{}}
-	n.similarity, err = vector.ParseSimilarity(n.x.Vectors.Similarity)
+	n := &nearestSearch{set: t, from: from, read: read, command: c, index: t.vectorIndex(c.Nearest.Column), seen: map[string]bool{}}
+	n.similarity, err = vector.ParseSimilarity(n.index.Vectors.Similarity)
 	if err != nil {
 		return err
 	}
-	c.Sources.AddIndex(n.x.Declared.Name)
+	c.Sources.AddIndex(n.index.Declared.Name)
 	if err := n.findNearest(); err != nil {
 		return err
 	}
@@ -69,8 +69,8 @@ func (cursor *Cursor) OpenNearest(t *Set, from Source, read func(*row.Command) (
 	for _, b := range n.best {
 		found = append(found, b.entry)
 	}
-	cursor.t = t
-	cursor.x = n.x
+	cursor.set = t
+	cursor.index = n.index
 	cursor.from = from
 	cursor.entries = newSortedEntries(found)
 	return cursor.readEntry()
@@ -89,10 +89,10 @@ func (se *Set) vectorIndex(col *schema.Column) *Index {
 
 // findNearest fills n.best.
 func (n *nearestSearch) findNearest() (err error) {
-	all := *n.c
+	all := *n.command
 	all.Nearest, all.Limits = nil, row.Limits{}
-	if choices := n.t.For(&all); choices != nil {
-		n.filter = &rowFilter{ofPartitions: n.x.OfPartitions()}
+	if choices := n.set.For(&all); choices != nil {
+		n.filter = &rowFilter{ofPartitions: n.index.OfPartitions()}
 		defer func() { err = errors.Join(err, n.filter.cursor.Close()) }()
 		if done, err := n.rankFewMatches(choices, &all); done || err != nil {
 			return err
@@ -100,7 +100,7 @@ func (n *nearestSearch) findNearest() (err error) {
 	}
 	unindexed, err := n.searchSegments()
 	for _, g := range n.from.Memtables {
-		unindexed = append(unindexed, memtableSource{g.rows, n.c.Table})
+		unindexed = append(unindexed, memtableSource{g.rows, n.command.Table})
 	}
 	for i := 0; i < len(unindexed) && err == nil; i++ {
 		err = n.compareAll(unindexed[i])
@@ -116,10 +116,10 @@ func (n *nearestSearch) rankFewMatches(choices Choices, c *row.Command) (done bo
 		rows += f.Meta().Rows
 	}
 	from.Command = c
-	if err := n.filter.open(n.t, choices, from); err != nil {
+	if err := n.filter.open(n.set, choices, from); err != nil {
 		return false, err
 	}
-	few := max(cmp.Or(n.t.storage.opts.ExhaustiveRows, exhaustiveRowsMax), int(rows/codesPerRowRead))
+	few := max(cmp.Or(n.set.storage.opts.ExhaustiveRows, exhaustiveRowsMax), int(rows/codesPerRowRead))
 	if err := n.filter.load(few + 1); err != nil || !n.filter.complete() {
 		return false, err
 	}
@@ -128,22 +128,22 @@ func (n *nearestSearch) rankFewMatches(choices Choices, c *row.Command) (done bo
 
 // searchSegments ranks the candidates from all SSTables that have segments, and returns the other SSTables.
 func (n *nearestSearch) searchSegments() (unindexed []source, err error) {
-	search := vector.NewSearch(n.similarity, n.x.Vectors.Dimension, n.c.Nearest.To)
+	search := vector.NewSearch(n.similarity, n.index.Vectors.Dimension, n.command.Nearest.To)
 	if search == nil {
 		return nil, nil
 	}
-	if !n.c.Start.Open {
-		search.TagMin = tagOf(Entry{Key: n.c.Start.Key})
+	if !n.command.Start.Open {
+		search.TagMin = tagOf(Entry{Key: n.command.Start.Key})
 	}
-	if !n.c.End.Open {
-		search.TagMax = tagOf(Entry{Key: n.c.End.Key}) | (1<<tagRowBits - 1)
+	if !n.command.End.Open {
+		search.TagMax = tagOf(Entry{Key: n.command.End.Key}) | (1<<tagRowBits - 1)
 	}
 
 	reader := &segmentReader{filter: &row.Filter{Slices: row.AllRows(), Meter: n.from.Meter}}
 	defer func() { err = errors.Join(err, reader.close()) }()
-	for _, f := range slices.Concat(n.from.Files.Between(n.c.Start, n.c.End)...) {
-		if set := n.t.Entries(f, n.x); set == nil {
-			unindexed = append(unindexed, fileSource{f, sstable.ReadOptions{Table: n.c.Table}})
+	for _, f := range slices.Concat(n.from.Files.Between(n.command.Start, n.command.End)...) {
+		if set := n.set.Entries(f, n.index); set == nil {
+			unindexed = append(unindexed, fileSource{f, sstable.ReadOptions{Table: n.command.Table}})
 		} else if err := reader.addAll(search, set); err != nil {
 			return nil, err
 		}
@@ -162,7 +162,7 @@ func (n *nearestSearch) searchSegments() (unindexed []source, err error) {
 		if err != nil {
 			return nil, err
 		}
-		e, _ := n.x.Read(block)
+		e, _ := n.index.Read(block)
 		if err := n.rankCandidate(e); err != nil {
 			return nil, err
 		}
@@ -171,10 +171,10 @@ func (n *nearestSearch) searchSegments() (unindexed []source, err error) {
 
 // compareAll ranks the vectors of a memtable, or of an SSTable without segments.
 func (n *nearestSearch) compareAll(from source) (err error) {
-	filter := columnFilter(n.c.Table, n.c.Nearest.Column, row.AllRows(), n.from.Meter)
-	ps := scanWhole(from, n.c.Start, n.c.End, n.c.Table, filter)
+	filter := columnFilter(n.command.Table, n.command.Nearest.Column, row.AllRows(), n.from.Meter)
+	ps := scanWhole(from, n.command.Start, n.command.End, n.command.Table, filter)
 	defer func() { err = errors.Join(err, ps.Close()) }()
-	rows := vectorRows{ps: ps, table: n.c.Table, column: n.c.Nearest.Column}
+	rows := vectorRows{ps: ps, table: n.command.Table, column: n.command.Nearest.Column}
 	var batch []ranked
 	var arena row.Arena
 	for !rows.ended {
@@ -182,7 +182,7 @@ func (n *nearestSearch) compareAll(from source) (err error) {
 		if err != nil {
 			return err
 		}
-		if score, ok := n.similarity.Score(value, n.c.Nearest.To); ok && score > n.floor() {
+		if score, ok := n.similarity.Score(value, n.command.Nearest.To); ok && score > n.floor() {
 			batch = append(batch, ranked{rows.entry.cloneIn(&arena), score})
 		}
 		if len(batch) < batchMax && !rows.ended {
@@ -201,7 +201,7 @@ func (n *nearestSearch) compareAll(from source) (err error) {
 
 // floor returns the score that a row must exceed to be among the best.
 func (n *nearestSearch) floor() float32 {
-	if len(n.best) < n.c.Nearest.Rows {
+	if len(n.best) < n.command.Nearest.Rows {
 		return float32(math.Inf(-1))
 	}
 	return n.best[len(n.best)-1].score
@@ -209,9 +209,9 @@ func (n *nearestSearch) floor() float32 {
 
 // rankCandidate ranks a candidate's row, unless it is known not to match.
 func (n *nearestSearch) rankCandidate(e Entry) error {
-	by := n.t.storage.opts.Partitioner
+	by := n.set.storage.opts.Partitioner
 	kept := len(n.seen)
-	inRange := n.c.Start.AfterStart(e.Key, by) && n.c.End.BeforeEnd(e.Key, by)
+	inRange := n.command.Start.AfterStart(e.Key, by) && n.command.End.BeforeEnd(e.Key, by)
 	filtered := n.filter != nil && n.filter.complete()
 	if !inRange || (filtered && !n.filter.accepts(tagOf(e))) {
 		return nil
@@ -224,7 +224,7 @@ func (n *nearestSearch) rankCandidate(e Entry) error {
 
 // rankRow reads one candidate row and keeps it if it is among the best.
 func (n *nearestSearch) rankRow(e Entry) error {
-	one := *n.c
+	one := *n.command
 	one.Nearest = nil
 	one.Limits = row.Limits{}
 	one.After = nil
@@ -233,11 +233,11 @@ func (n *nearestSearch) rankRow(e Entry) error {
 	one.Start = row.Bound{}
 	one.End = row.Bound{}
 	if len(e.Order) > 0 {
-		if !slices.ContainsFunc(n.c.FilterFor(e.Key, nil).Slices,
+		if !slices.ContainsFunc(n.command.FilterFor(e.Key, nil).Slices,
 			func(s row.Slice) bool { return s.Contains(e.Order) }) {
 			return nil
 		}
-		one.Filter.Slices = []row.Slice{row.RowSlice(n.c.Table, row.Clustering{Order: e.Order})}
+		one.Filter.Slices = []row.Slice{row.RowSlice(n.command.Table, row.Clustering{Order: e.Order})}
 	}
 	_, err := n.rankRows(&one, 0)
 	return err
@@ -276,7 +276,7 @@ func (n *nearestSearch) rankRows(c *row.Command, rowsMax int) (whole bool, err e
 
 // considerRow keeps a row if it is among the best.
 func (n *nearestSearch) considerRow(p row.Partition, r *row.Row) {
-	likeness, ok := n.similarity.Score(VectorOf(n.c.Table, n.c.Nearest.Column, p, r, n.c.Now), n.c.Nearest.To)
+	likeness, ok := n.similarity.Score(VectorOf(n.command.Table, n.command.Nearest.Column, p, r, n.command.Now), n.command.Nearest.To)
 	if !ok || likeness <= n.floor() {
 		return
 	}
@@ -291,8 +291,8 @@ func (n *nearestSearch) considerRow(p row.Partition, r *row.Row) {
 	fresh := ranked{Entry{Key: k, Order: bytes.Clone(r.Clustering.Order)}, likeness}
 	at, _ := slices.BinarySearchFunc(n.best, fresh, byScore)
 	n.best = slices.Insert(n.best, at, fresh)
-	if len(n.best) > n.c.Nearest.Rows {
-		n.best = n.best[:n.c.Nearest.Rows]
+	if len(n.best) > n.command.Nearest.Rows {
+		n.best = n.best[:n.command.Nearest.Rows]
 	}
 }
 
@@ -328,18 +328,18 @@ func VectorOf(t *schema.Table, col *schema.Column, p row.Partition, r *row.Row, 
 
 // vectorRows iterates over the rows that have a vector.
 type vectorRows struct {
-	ps     row.Partitions
-	table  *schema.Table
-	column *schema.Column
-	p      row.Partition
-	entry  Entry // the last row returned
-	ended  bool
+	ps        row.Partitions
+	table     *schema.Table
+	column    *schema.Column
+	partition row.Partition
+	entry     Entry // the last row returned
+	ended     bool
 }
 
 // next returns the vector of the next row, or nil at the end.
 func (r *vectorRows) next() ([]byte, error) {
 	for !r.ended {
-		if r.p == nil {
+		if r.partition == nil {
 			p, err := r.ps.Next()
 			if p == nil || err != nil {
 				r.ended = true
@@ -352,17 +352,17 @@ func (r *vectorRows) next() ([]byte, error) {
 				}
 				continue
 			}
-			r.p = p
+			r.partition = p
 		}
 
-		u, err := r.p.Next()
+		u, err := r.partition.Next()
 		switch {
 		case err != nil:
 			return nil, err
 		case u == nil:
-			r.p = nil
+			r.partition = nil
 		case u.Row != nil:
-			if v := VectorOf(r.table, r.column, r.p, u.Row, 0); v != nil {
+			if v := VectorOf(r.table, r.column, r.partition, u.Row, 0); v != nil {
 				r.entry.Order = u.Row.Clustering.Order
 				return v, nil
 			}

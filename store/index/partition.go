@@ -28,7 +28,7 @@ func (se *Set) Narrow(choices Choices, from Source, k row.Key, filter *row.Filte
 		return file.ExtentFor(filter).Misses(filter.Slices) || !file.MayHave(hash)
 	})
 	// Finding candidates without entries would scan far ahead of the page, and past the limit on scanned rows.
-	choices = slices.DeleteFunc(slices.Clone(choices), func(c choice) bool { return !se.hasEntries(files, c.x) })
+	choices = slices.DeleteFunc(slices.Clone(choices), func(c choice) bool { return !se.hasEntries(files, c.index) })
 	if len(choices) == 0 {
 		return nil
 	}
@@ -46,7 +46,7 @@ func (se *Set) Narrow(choices Choices, from Source, k row.Key, filter *row.Filte
 	from.Command = &one
 	from.Files = sstable.NewRuns(files)
 
-	r := Cursor{t: se, from: from, firstOrder: filter.Slices[0].Start}
+	r := Cursor{set: se, from: from, firstOrder: filter.Slices[0].Start}
 	defer func() { err = errors.Join(err, r.Close()) }()
 	if err := r.start(choices); err != nil {
 		return err

@@ -31,7 +31,7 @@ const (
 type Choices []choice
 
 type choice struct {
-	x         *Index
+	index     *Index
 	predicate int // its position in the command
 }
 
@@ -69,10 +69,10 @@ func (se *Set) indexFor(c *row.Command, i int) *Index {
 // finders returns a finder for each choice, except that the two bounds of a range share one.
 func (cursor *Cursor) finders(choices Choices) (all []*entryFinder) {
 	for _, c := range choices {
-		spans := c.x.Spans(cursor.from.Command.Predicates, c.predicate)
-		isSame := func(f *entryFinder) bool { return f.x == c.x && slices.EqualFunc(f.spans, spans, Span.equal) }
+		spans := c.index.Spans(cursor.from.Command.Predicates, c.predicate)
+		isSame := func(f *entryFinder) bool { return f.index == c.index && slices.EqualFunc(f.spans, spans, Span.equal) }
 		if !slices.ContainsFunc(all, isSame) {
-			all = append(all, &entryFinder{r: cursor, choice: c, spans: spans})
+			all = append(all, &entryFinder{cursor: cursor, choice: c, spans: spans})
 		}
 	}
 	for _, f := range all {
@@ -92,12 +92,12 @@ func (se *Set) Leading(from Source) (predicate int, err error) {
 		Start: row.Bound{Open: true}, End: row.Bound{Open: true}, Filter: row.Filter{Slices: row.AllRows()}}
 	from.Command = &whole
 	choices := slices.DeleteFunc(se.For(&whole), func(c choice) bool {
-		return c.x.kind != schema.Regular && c.x.kind != schema.Static
+		return c.index.kind != schema.Regular && c.index.kind != schema.Static
 	})
 	if len(choices) == 0 {
 		return 0, nil
 	}
-	r := Cursor{t: se, from: from}
+	r := Cursor{set: se, from: from}
 	defer func() { err = errors.Join(err, r.Close()) }()
 	used, err := chooseIndexes(r.finders(choices))
 	if err != nil {
@@ -123,7 +123,7 @@ func chooseIndexes(all []*entryFinder) ([]*entryFinder, error) {
 	used := []*entryFinder{lead}
 	for _, f := range all[1:] {
 		// An entry for a whole partition equals no entry for a row.
-		canIntersect := !lead.x.OfPartitions() && !f.x.OfPartitions() && !f.needsDeletions()
+		canIntersect := !lead.index.OfPartitions() && !f.index.OfPartitions() && !f.needsDeletions()
 		if canIntersect && len(used) < indexesPerReadMax && f.cost.work < lead.cost.rows*rowReadCost {
 			used = append(used, f)
 		}
@@ -148,7 +148,7 @@ func scanCost(rows float64) cost { return cost{rows: rows, work: rows * rowScanC
 // estimate sets f.cost. Of the SSTables that do not overlap, the first stands for all, so that the estimate does not
 // cost more than the first page of the read.
 func (f *entryFinder) estimate() error {
-	from := &f.r.from
+	from := &f.cursor.from
 	for _, g := range from.Memtables {
 		c, err := f.estimateMemtable(g)
 		if err != nil {
@@ -208,7 +208,7 @@ func (f *entryFinder) estimateMemtable(g *Memtable) (cost, error) {
 	stats := g.rows.Stats()
 	rows := float64(max(stats.Rows, int64(stats.Partitions)))
 	rowsPerPartition := rows / float64(stats.Partitions)
-	terms := g.entries[f.x.Name]
+	terms := g.entries[f.index.Name]
 	if terms == nil {
 		return scanCost(rows), nil
 	}
@@ -216,7 +216,7 @@ func (f *entryFinder) estimateMemtable(g *Memtable) (cost, error) {
 	entries, complete := 0.0, true
 	for i := 0; i < len(f.spans) && complete; i++ {
 		var err error
-		complete, err = f.visitEntries(memtableSource{terms, f.x.Table}, f.spans[i], sampleWork-int(entries),
+		complete, err = f.visitEntries(memtableSource{terms, f.index.Table}, f.spans[i], sampleWork-int(entries),
 			func(Entry) { entries++ })
 		if err != nil {
 			return cost{}, err
@@ -227,7 +227,7 @@ func (f *entryFinder) estimateMemtable(g *Memtable) (cost, error) {
 		return c, nil
 	}
 
-	matches, _ := f.sampleRows(memtableSource{g.rows, f.r.from.Command.Table}, sampleWork)
+	matches, _ := f.sampleRows(memtableSource{g.rows, f.cursor.from.Command.Table}, sampleWork)
 	c.rows = max(c.rows, rows*float64(matches)/sampleWork)
 	c.work = c.rows
 	if !f.hasExactTerms() {
@@ -238,7 +238,7 @@ func (f *entryFinder) estimateMemtable(g *Memtable) (cost, error) {
 
 func (f *entryFinder) costOf(entries, rowsPerPartition float64) cost {
 	c := cost{rows: entries, work: entries}
-	if f.x.OfPartitions() {
+	if f.index.OfPartitions() {
 		c.rows *= rowsPerPartition
 	}
 	if !f.hasExactTerms() {

@@ -36,7 +36,7 @@ func (s Span) bounds() (start, end row.Bound) {
 func (f *entryFinder) appendMemtableRange(
 	parts []entryIterator, g *Memtable, entries *memtable.Memtable, s Span,
 ) ([]entryIterator, error) {
-	terms, rows := memtableSource{entries, f.x.Table}, memtableSource{g.rows, f.r.from.Command.Table}
+	terms, rows := memtableSource{entries, f.index.Table}, memtableSource{g.rows, f.cursor.from.Command.Table}
 	sorted, err := f.sortEntries(terms, s, f.inlineRows())
 	if sorted == nil && err == nil {
 		sorted, err = f.sortEntries(terms, s, min(f.estimateScan(rows), memtableSortMax))
@@ -45,7 +45,7 @@ func (f *entryFinder) appendMemtableRange(
 	case err != nil:
 		return parts, err
 	case sorted == nil:
-		return f.appendScan(parts, rows, f.r.from.Meter), nil
+		return f.appendScan(parts, rows, f.cursor.from.Meter), nil
 	}
 	return append(parts, sorted), nil
 }
@@ -56,11 +56,11 @@ func (f *entryFinder) estimateScan(rows memtableSource) int {
 	if complete {
 		return 0
 	}
-	c := f.r.from.Command
+	c := f.cursor.from.Command
 	page := min(cmp.Or(c.Limits.Rows, memtableSortMax), memtableSortMax)
 	scanned := page * f.inlineRows() / (matches + 1)
 	if c.Start.HasKey && c.End.HasKey && bytes.Equal(c.Start.Key.Bytes, c.End.Key.Bytes) {
-		stats := rows.m.Stats()
+		stats := rows.memtable.Stats()
 		return min(scanned, int(stats.Rows)/max(stats.Partitions, 1)) // the scan ends with the partition
 	}
 	return scanned
@@ -70,7 +70,7 @@ func (f *entryFinder) estimateScan(rows memtableSource) int {
 // read.
 func (f *entryFinder) sampleRows(rows memtableSource, size int) (matches int, complete bool) {
 	var sample row.Meter
-	sample.Start(f.r.from.Command, true)
+	sample.Start(f.cursor.from.Command, true)
 	sample.Lower(size)
 	scan := &mergedEntries{parts: f.appendScan(nil, rows, &sample)}
 	// The meter ends the sample with an error. Any other error will occur again in the read itself.
@@ -81,11 +81,13 @@ func (f *entryFinder) sampleRows(rows memtableSource, size int) (matches int, co
 	return matches, !sample.Long()
 }
 
-func (f *entryFinder) inlineRows() int { return cmp.Or(f.r.t.storage.opts.InlineRows, row.InlineRows) }
+func (f *entryFinder) inlineRows() int {
+	return cmp.Or(f.cursor.set.storage.opts.InlineRows, row.InlineRows)
+}
 
 // appendFileRange appends the entries that an SSTable of entries has in a range of terms; see bucketShape.
 func (f *entryFinder) appendFileRange(parts []entryIterator, set fileSource, s Span) ([]entryIterator, error) {
-	shape := f.r.t.storage.shape
+	shape := f.cursor.set.storage.shape
 	if terms := set.file.Keys() - 1; terms <= shape.fanout { // endTerm does not count
 		return f.appendEachTerm(parts, set, s)
 	}
@@ -115,7 +117,7 @@ func (f *entryFinder) appendFileRange(parts []entryIterator, set fileSource, s S
 			return parts, cmp.Or(err, errors.New("index: read a range of terms: a bucket is missing"))
 		}
 		parts = append(parts, &bucketReader{
-			by:     f.r.t.storage.opts.Partitioner,
+			by:     f.cursor.set.storage.opts.Partitioner,
 			blocks: p,
 			from:   from - first,
 			upTo:   upTo - first,
@@ -127,8 +129,8 @@ func (f *entryFinder) appendFileRange(parts []entryIterator, set fileSource, s S
 // levelFor returns the level of buckets from which a range with some matches is read, or 0 if they are sorted. A sort
 // costs the same for any page, so a small page prefers a bucket, in which it reads only as far as it needs.
 func (f *entryFinder) levelFor(set fileSource, matches int64) (int, error) {
-	shape := f.r.t.storage.shape
-	page := int64(f.r.from.Command.Limits.Rows)
+	shape := f.cursor.set.storage.shape
+	page := int64(f.cursor.from.Command.Limits.Rows)
 	if level := shape.levelFor(matches); level > 0 || page == 0 {
 		return level, nil
 	}
@@ -142,7 +144,7 @@ func (f *entryFinder) levelFor(set fileSource, matches int64) (int, error) {
 // appendEachTerm appends an iterator for each term in a range.
 func (f *entryFinder) appendEachTerm(parts []entryIterator, from source, s Span) ([]entryIterator, error) {
 	start, end := s.bounds()
-	terms := from.scan(start, end, f.r.allRows())
+	terms := from.scan(start, end, f.cursor.allRows())
 	for {
 		p, err := terms.Next()
 		if err == nil && p != nil {
@@ -170,7 +172,7 @@ func (f *entryFinder) ranksOf(set fileSource, s Span) (from, upTo int64, err err
 
 // rankAt returns the number of entries that precede a position among the terms.
 func (f *entryFinder) rankAt(set fileSource, at row.Bound) (rank int64, err error) {
-	terms := set.scan(at, row.Bound{Open: true}, f.r.allRows())
+	terms := set.scan(at, row.Bound{Open: true}, f.cursor.allRows())
 	defer func() { err = errors.Join(err, terms.Close()) }()
 	var u *row.Unfiltered
 	p, err := terms.Next()
@@ -214,7 +216,7 @@ func (f *entryFinder) visitEntries(from source, s Span, workMax int, visit func(
 		}
 		if u == nil {
 			term = nil
-		} else if e, ok := f.x.Read(u.Row); ok {
+		} else if e, ok := f.index.Read(u.Row); ok {
 			visit(e)
 		}
 	}
@@ -241,9 +243,9 @@ func (s *sortedEntries) close() error { return nil }
 // runEntries iterates over the entries of SSTables that are in token order and do not overlap. It opens one at a time,
 // so that a page does not pay for the SSTables beyond its end.
 type runEntries struct {
-	f    *entryFinder
-	rest []*sstable.Table
-	open entryIterator
+	finder *entryFinder
+	rest   []*sstable.Table
+	open   entryIterator
 }
 
 func (r *runEntries) next() (e *Entry, err error) {
@@ -256,7 +258,7 @@ func (r *runEntries) next() (e *Entry, err error) {
 		if err := r.close(); err != nil || len(r.rest) == 0 {
 			return nil, err
 		}
-		r.open, err = mergeEntries(r.f.appendFile(nil, r.rest[0]))
+		r.open, err = mergeEntries(r.finder.appendFile(nil, r.rest[0]))
 		if err != nil {
 			return nil, err
 		}

@@ -30,7 +30,7 @@ func (f *rowFilter) complete() bool { return f.starts != nil }
 // caller must close f.cursor, even after an error.
 func (f *rowFilter) open(t *Set, choices Choices, from Source) (err error) {
 	r := &f.cursor
-	r.t = t
+	r.set = t
 	r.from = from
 	r.firstOrder = from.Command.After
 	tokensSuffice := f.ofPartitions || len(from.Command.Table.Clustering) == 0

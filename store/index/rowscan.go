@@ -10,32 +10,32 @@ import (
 // rowScan computes matching entries on the fly by scanning the rows of a memtable or SSTable that has no index entries,
 // or too many matching ones to sort.
 type rowScan struct {
-	f     *entryFinder
-	ps    row.Partitions
-	p     row.Partition
-	out   Entry
-	term  []byte
-	whole bool // the whole current partition matches
-	ended bool
+	finder    *entryFinder
+	ps        row.Partitions
+	partition row.Partition
+	out       Entry
+	term      []byte
+	whole     bool // the whole current partition matches
+	ended     bool
 }
 
 func (s *rowScan) close() error { return s.ps.Close() }
 
 func (s *rowScan) next() (*Entry, error) {
 	for !s.ended {
-		if s.p == nil {
+		if s.partition == nil {
 			p, err := s.ps.Next()
 			if p == nil || err != nil {
 				s.ended = err == nil
 				return nil, err
 			}
-			if s.f.x.OfPartitions() {
+			if s.finder.index.OfPartitions() {
 				if s.matchesPartition(p) {
 					return s.entry(p.Key(), nil), nil
 				}
 				continue
 			}
-			s.p = p
+			s.partition = p
 		}
 
 		order, err := s.nextMatch()
@@ -43,11 +43,11 @@ func (s *rowScan) next() (*Entry, error) {
 			return nil, err
 		}
 		if order != nil {
-			return s.entry(s.p.Key(), order), nil
+			return s.entry(s.partition.Key(), order), nil
 		}
 
-		p := s.p
-		s.p = nil
+		p := s.partition
+		s.partition = nil
 		if s.whole {
 			s.whole = false
 			return s.entry(p.Key(), nil), nil
@@ -60,17 +60,17 @@ func (s *rowScan) next() (*Entry, error) {
 // the read must also return deletions (see needsDeletions), nextMatch always returns nil. It then sets s.whole if the
 // partition has a matching row or a deletion, so that one entry is produced for the whole partition.
 func (s *rowScan) nextMatch() ([]byte, error) {
-	counts := s.f.needsDeletions()
-	s.whole = counts && !s.p.Deletion().IsLive()
+	counts := s.finder.needsDeletions()
+	s.whole = counts && !s.partition.Deletion().IsLive()
 	for !s.whole {
-		u, err := s.p.Next()
+		u, err := s.partition.Next()
 		if u == nil || err != nil {
 			return nil, err
 		}
 		switch {
 		case u.Row == nil:
 			s.whole = counts
-		case !s.f.matches(u.Row, &s.term):
+		case !s.finder.matches(u.Row, &s.term):
 		case counts:
 			s.whole = true
 		default:
@@ -81,11 +81,11 @@ func (s *rowScan) nextMatch() ([]byte, error) {
 }
 
 func (s *rowScan) matchesPartition(p row.Partition) (yes bool) {
-	if !s.f.x.OfKeys() {
-		return s.f.matches(p.StaticRow(), &s.term)
+	if !s.finder.index.OfKeys() {
+		return s.finder.matches(p.StaticRow(), &s.term)
 	}
-	s.term, _ = s.f.x.EachOfKey(s.f.r.from.Command.Table, p.Key().Bytes, s.term, func(term []byte) error {
-		yes = yes || s.f.isWanted(term)
+	s.term, _ = s.finder.index.EachOfKey(s.finder.cursor.from.Command.Table, p.Key().Bytes, s.term, func(term []byte) error {
+		yes = yes || s.finder.isWanted(term)
 		return nil
 	})
 	return yes
@@ -93,7 +93,7 @@ func (s *rowScan) matchesPartition(p row.Partition) (yes bool) {
 
 // matches reports whether a row, which may be nil, has one of the terms. scratch is a buffer for them.
 func (f *entryFinder) matches(r *row.Row, scratch *[]byte) (yes bool) {
-	*scratch, _ = f.x.Each(f.r.from.Command.Table, r, *scratch, func(term []byte) error {
+	*scratch, _ = f.index.Each(f.cursor.from.Command.Table, r, *scratch, func(term []byte) error {
 		yes = yes || f.isWanted(term)
 		return nil
 	})

@@ -34,7 +34,7 @@ func tagOf(e Entry) vector.Tag {
 // one segment at a time, of as many vectors as fit into bytesMax.
 type segmentWriter struct {
 	ctx      context.Context
-	x        *Index
+	index    *Index
 	rows     vectorRows
 	bytesMax int64
 
@@ -53,9 +53,9 @@ func (se *Set) writeSegments(ctx context.Context, x *Index, f *sstable.Table) er
 	ps := scanWhole(fileSource{f, sstable.ReadOptions{Sequential: true, Table: def}}, open, open, def,
 		columnFilter(def, col, row.AllRows(), nil))
 	w := &segmentWriter{
-		ctx:  ctx,
-		x:    x,
-		rows: vectorRows{ps: ps, table: def, column: col},
+		ctx:   ctx,
+		index: x,
+		rows:  vectorRows{ps: ps, table: def, column: col},
 		// Larger segments have fewer centroids per vector, and every search reads all centroids.
 		bytesMax: 2 * se.storage.opts.SortBytes,
 	}
@@ -69,7 +69,7 @@ func (se *Set) writeSegments(ctx context.Context, x *Index, f *sstable.Table) er
 func (w *segmentWriter) Next() (row.Partition, error) {
 	if !w.marked {
 		w.marked = true
-		return newOneRow(w.x, placeholderTerm, Entry{}, nil), nil
+		return newOneRow(w.index, placeholderTerm, Entry{}, nil), nil
 	}
 	if w.next == w.blocks {
 		if err := w.buildSegment(); err != nil || w.blocks == 0 {
@@ -83,16 +83,16 @@ func (w *segmentWriter) Next() (row.Partition, error) {
 	if added >= 0 {
 		e = w.entries[added]
 	}
-	return newOneRow(w.x, key, e, block), nil
+	return newOneRow(w.index, key, e, block), nil
 }
 
 // buildSegment builds the next segment, which has no blocks if no vectors are left.
 func (w *segmentWriter) buildSegment() error {
-	similarity, err := vector.ParseSimilarity(w.x.Vectors.Similarity)
+	similarity, err := vector.ParseSimilarity(w.index.Vectors.Similarity)
 	if err != nil {
 		return err
 	}
-	w.builder = vector.NewBuilder(similarity, w.x.Vectors.Dimension)
+	w.builder = vector.NewBuilder(similarity, w.index.Vectors.Dimension)
 	w.entries = nil
 	w.segment, w.next = w.segment+1, 0
 	var arena row.Arena
@@ -129,7 +129,7 @@ type segmentReader struct {
 
 // segment implements vector.Blocks.
 type segment struct {
-	r      *segmentReader
+	reader *segmentReader
 	set    *sstable.Table
 	number uint32
 }
@@ -158,12 +158,12 @@ func (s segment) Block(number uint32) ([]byte, error) {
 
 // row returns the row of a block, which is valid until the next block is read.
 func (s segment) row(number uint32) (block *row.Row, err error) {
-	if err := s.r.unpin(); err != nil {
+	if err := s.reader.unpin(); err != nil {
 		return nil, err
 	}
-	s.r.open, err = s.set.Get(Key(blockKey(s.number, number)), s.r.filter, sstable.ReadOptions{})
-	if s.r.open != nil {
-		block, err = nextBlock(s.r.open)
+	s.reader.open, err = s.set.Get(Key(blockKey(s.number, number)), s.reader.filter, sstable.ReadOptions{})
+	if s.reader.open != nil {
+		block, err = nextBlock(s.reader.open)
 	}
 	if block == nil && err == nil {
 		err = fmt.Errorf("index: read %s: block %d of segment %d is missing", s.set.Path(), number, s.number)

@@ -10,9 +10,9 @@ import (
 
 // largeWriter applies updates to large partitions. The caller must hold the shard's lock.
 type largeWriter struct {
-	s        *shard
+	shard    *shard
 	record   []byte
-	e        row.Encoding
+	encoding row.Encoding
 	sequence uint64
 	rows     list
 	marks    list
@@ -32,7 +32,7 @@ type largeWriter struct {
 
 // newLarge returns an empty large record.
 func (w *largeWriter) newLarge(key []byte, base, local int64) (ref, []byte) {
-	a := &w.s.arena
+	a := &w.shard.arena
 	r, b := a.alloc(largeKey + len(key))
 	b[0] = kindLarge
 	binary.LittleEndian.PutUint16(b[recordKeyLen:], uint16(len(key)))
@@ -49,7 +49,7 @@ func (w *largeWriter) newLarge(key []byte, base, local int64) (ref, []byte) {
 // resetLists gives a large record new, empty lists of rows and markers and an empty static row. Reads in progress keep
 // using the old ones.
 func (w *largeWriter) resetLists(record []byte) {
-	a := &w.s.arena
+	a := &w.shard.arena
 	setI64(record, largeRows, int64(newList(a).head))
 	setI64(record, largeMarkers, int64(newList(a).head))
 	setI64(record, largeStatic, int64(newNode(a, 0, row.Clustering{}, 0, false)))
@@ -60,13 +60,13 @@ func (w *largeWriter) resetLists(record []byte) {
 // number, which readers ignore until apply stores that number in the record's header. Readers therefore see the whole
 // update or none of it.
 func (w *largeWriter) apply(record []byte, e row.Encoding, p row.Partition, st *Stats) error {
-	w.record, w.e = record, e
-	w.e.Timestamp = i64(record, recordBase)
-	w.e.LocalTime = i64(record, recordLocal)
-	w.e.Form = row.Bare
+	w.record, w.encoding = record, e
+	w.encoding.Timestamp = i64(record, recordBase)
+	w.encoding.LocalTime = i64(record, recordLocal)
+	w.encoding.Form = row.Bare
 	w.sequence = uint64(i64(record, largeSequence)) + 1
 
-	a := &w.s.arena
+	a := &w.shard.arena
 	if d := p.Deletion(); d.Supersedes(getDeletion(record[largeDeletion:])) {
 		if i64(record, largeGreatest) < d.Timestamp {
 			w.resetLists(record) // the deletion shadows everything in the partition
@@ -117,11 +117,11 @@ func (w *largeWriter) apply(record []byte, e row.Encoding, p row.Partition, st *
 // height returns a random skiplist node height, with a probability of 1/4 for each extra level. It uses Marsaglia's
 // xorshift, since the quality of the randomness affects only speed.
 func (w *largeWriter) height() int {
-	x := w.s.random
+	x := w.shard.random
 	x ^= x << 13
 	x ^= x >> 7
 	x ^= x << 17
-	w.s.random = x
+	w.shard.random = x
 	h := 1
 	for ; x&3 == 0 && h < heightMax; x >>= 2 {
 		h++
@@ -143,17 +143,17 @@ var rowSeed = maphash.MakeSeed()
 // findRow is like list.findForInsert, but sets w.preds only if the row is not found.
 func (w *largeWriter) findRow(order []byte) ref {
 	key := rowKey{w.rows.head, maphash.Bytes(rowSeed, order)}
-	known := w.s.updated[key]
+	known := w.shard.updated[key]
 	if known != 0 && bytes.Equal(w.rows.order(known), order) {
 		return known
 	}
 	n := w.rows.findForInsert(order, &w.preds)
 	if n != 0 && known == 0 {
-		if w.s.updated == nil {
-			w.s.updated = map[rowKey]ref{}
+		if w.shard.updated == nil {
+			w.shard.updated = map[rowKey]ref{}
 		}
-		w.s.updated[key] = n
-		w.s.arena.charge(rowKeyBytes)
+		w.shard.updated[key] = n
+		w.shard.arena.charge(rowKeyBytes)
 	}
 	return n
 }
@@ -163,7 +163,7 @@ func (w *largeWriter) putRow(r *row.Row) error {
 	if n != 0 {
 		return w.row(n, r)
 	}
-	n = newNode(w.rows.a, w.height(), r.Clustering, 0, false)
+	n = newNode(w.rows.arena, w.height(), r.Clustering, 0, false)
 	if err := w.row(n, r); err != nil {
 		return err
 	}
@@ -176,15 +176,15 @@ func (w *largeWriter) putRow(r *row.Row) error {
 // versions for as long as they are at most twice its size. Both the length of a chain and the number of times that a
 // byte is copied are then logarithmic in the size of the row.
 func (w *largeWriter) row(n ref, r *row.Row) error {
-	w.data = w.e.AppendRow(w.data[:0], r)
-	base := w.rows.a.load(n)
+	w.data = w.encoding.AppendRow(w.data[:0], r)
+	base := w.rows.arena.load(n)
 	merger := 0
 	for base != 0 && len(w.rows.data(base)) <= 2*len(w.data) {
 		below := w.rows.data(base)
 		if len(below) > w.pieceBytes {
 			return w.mergeInPieces(n, base)
 		}
-		u, _, err := w.e.Read(below, &w.scratch)
+		u, _, err := w.encoding.Read(below, &w.scratch)
 		if err != nil {
 			return err
 		}
@@ -192,8 +192,8 @@ func (w *largeWriter) row(n ref, r *row.Row) error {
 		w.group = [2]*row.Row{u.Row, r}
 		r = w.merges[merger].Merge(w.group[:], row.Live())
 		merger ^= 1
-		w.data = w.e.AppendRow(w.data[:0], r)
-		w.s.stats.Wasted += int64(len(below) + versionData)
+		w.data = w.encoding.AppendRow(w.data[:0], r)
+		w.shard.stats.Wasted += int64(len(below) + versionData)
 		base = w.rows.base(base)
 	}
 	w.rows.push(n, w.sequence, base, w.data)
@@ -209,18 +209,18 @@ func (w *largeWriter) mergeInPieces(n, base ref) error {
 		below := w.rows.data(base)
 		versions = append(versions, below)
 		size = size + len(below)
-		w.s.stats.Wasted += int64(len(below) + versionData)
+		w.shard.stats.Wasted += int64(len(below) + versionData)
 	}
 	rows := make([]*row.Row, len(versions))
 	for i, b := range versions {
-		u, _, err := w.e.Read(b, &row.Scratch{PieceBytes: w.pieceBytes})
+		u, _, err := w.encoding.Read(b, &row.Scratch{PieceBytes: w.pieceBytes})
 		if err != nil {
 			return err
 		}
 		rows[i] = u.Row
 	}
 	merged := new(row.RowMerger).Merge(rows, row.Live())
-	data, err := w.e.AppendPieces(make([]byte, 0, size+size/8), merged)
+	data, err := w.encoding.AppendPieces(make([]byte, 0, size+size/8), merged)
 	if err == nil {
 		w.rows.push(n, w.sequence, base, data)
 	}
@@ -234,7 +234,7 @@ func (w *largeWriter) markAt(n ref) (before, after row.Deletion, ok bool) {
 	if v == 0 || len(w.marks.data(v)) == 0 {
 		return row.Live(), row.Live(), false
 	}
-	u, _, err := w.e.Read(w.marks.data(v), &w.scratch)
+	u, _, err := w.encoding.Read(w.marks.data(v), &w.scratch)
 	if err != nil {
 		return row.Live(), row.Live(), false
 	}
@@ -300,7 +300,7 @@ func (w *largeWriter) mark(n ref, at *row.Marker, before, after row.Deletion) {
 	w.data = w.data[:0]
 	if before != after {
 		w.marker = row.Marker{Before: before, After: after}
-		w.data = w.e.AppendMarker(w.data, &w.marker)
+		w.data = w.encoding.AppendMarker(w.data, &w.marker)
 	}
 	if n != 0 {
 		if _, _, was := w.markAt(n); was && before == after {
@@ -313,7 +313,7 @@ func (w *largeWriter) mark(n ref, at *row.Marker, before, after row.Deletion) {
 	}
 	w.count(1, 0)
 	w.marks.find(at.Bound.Order, &w.preds)
-	n = newNode(w.marks.a, w.height(), at.Bound, at.Size, at.AfterPrefix)
+	n = newNode(w.marks.arena, w.height(), at.Bound, at.Size, at.AfterPrefix)
 	w.marks.push(n, w.sequence, 0, w.data)
 	w.marks.link(n, &w.preds)
 }
@@ -337,12 +337,12 @@ func (w *largeWriter) compactMarks() {
 		return
 	}
 	old := w.marks
-	w.marks = newList(old.a)
+	w.marks = newList(old.arena)
 	binary.LittleEndian.PutUint64(w.record[largeLiveMarks:], 0)
 	for n := old.next(old.head, 0); n != 0; n = old.next(n, 0) {
 		v := old.newest(n, w.sequence)
-		w.s.stats.Wasted += versionData + nodeNext
-		u, _, err := w.e.Read(old.data(v), &w.scratch)
+		w.shard.stats.Wasted += versionData + nodeNext
+		u, _, err := w.encoding.Read(old.data(v), &w.scratch)
 		if len(old.data(v)) == 0 || err != nil {
 			continue
 		}

@@ -12,7 +12,7 @@ import (
 // number that the record had when the read began. It interleaves the record's lists of rows and markers, and omits the
 // data that deletions cover.
 type largeReader struct {
-	e        row.Encoding
+	encoding row.Encoding
 	key      row.Key
 	sequence uint64
 	deletion row.Deletion
@@ -39,12 +39,12 @@ type largeReader struct {
 	statics   row.RowMerger
 	staticCut row.RowMerger
 	marker    row.Marker
-	u         row.Unfiltered
+	item      row.Unfiltered
 }
 
 // snapshot copies a record's header; the caller holds the shard's lock.
 func (r *largeReader) snapshot(a *arena, record []byte, t *schema.Table, prefix uint64, f row.Filter) (static ref) {
-	r.e = row.Encoding{
+	r.encoding = row.Encoding{
 		Table:     t,
 		Timestamp: i64(record, recordBase),
 		LocalTime: i64(record, recordLocal),
@@ -97,7 +97,7 @@ func (r *largeReader) read(n ref, m *row.RowMerger, versions *[]row.Scratch) (*r
 		data := r.rows.data(v)
 		scratch := &(*versions)[len(r.group)]
 		scratch.Meter, scratch.PieceBytes = r.meter, r.piece
-		u, rest, err := r.e.Read(data, scratch)
+		u, rest, err := r.encoding.Read(data, scratch)
 		if err == nil && u.Row.Pieces == nil {
 			err = r.meter.Spend(row.Work(len(data) - len(rest)))
 		}
@@ -182,7 +182,7 @@ func (r *largeReader) Next() (*row.Unfiltered, error) {
 		}
 
 		r.row = r.step(r.rows, n)
-		r.rows.a.prefetch(r.row)
+		r.rows.arena.prefetch(r.row)
 		out, err := r.read(n, &r.merge, &r.versions)
 		if err != nil {
 			return nil, err
@@ -194,8 +194,8 @@ func (r *largeReader) Next() (*row.Unfiltered, error) {
 			out = r.under.Under(out, active)
 		}
 		if out != nil {
-			r.u = row.Unfiltered{Row: out}
-			return &r.u, nil
+			r.item = row.Unfiltered{Row: out}
+			return &r.item, nil
 		}
 	}
 }
@@ -297,7 +297,7 @@ func (r *largeReader) applyMarker(n ref) (*row.Unfiltered, error) {
 		return nil, nil
 	}
 	r.scratchOne()
-	u, _, err := r.e.Read(r.marks.data(r.marks.newest(n, r.sequence)), &r.versions[0])
+	u, _, err := r.encoding.Read(r.marks.data(r.marks.newest(n, r.sequence)), &r.versions[0])
 	if err != nil {
 		return nil, err
 	}
@@ -332,8 +332,8 @@ func (r *largeReader) change(n ref, next row.Deletion) *row.Unfiltered {
 		r.marker.Before, r.marker.After = next, r.open
 	}
 	r.open = next
-	r.u = row.Unfiltered{Marker: &r.marker}
-	return &r.u
+	r.item = row.Unfiltered{Marker: &r.marker}
+	return &r.item
 }
 
 // closeOpenDeletion is called after a slice. If a range deletion is still open, it returns a marker that closes it. The

@@ -23,8 +23,8 @@ import (
 // base, if set, is a version that must be merged with this one, so that a small change to a large row does not copy the
 // row.
 type list struct {
-	a    *arena
-	head ref
+	arena *arena
+	head  ref
 }
 
 const (
@@ -72,7 +72,7 @@ func newNode(a *arena, height int, c row.Clustering, size int, after bool) ref {
 }
 
 func (l list) clustering(n ref) row.Clustering {
-	b := l.a.from(n)
+	b := l.arena.from(n)
 	at := nodeNext + 8*int(b[nodeHeight])
 	v := at + int(binary.LittleEndian.Uint32(b[nodeValues:]))
 	o := v + int(binary.LittleEndian.Uint32(b[nodeOrder:]))
@@ -83,15 +83,15 @@ func (l list) order(n ref) []byte { return l.clustering(n).Order }
 
 // side returns a marker's component count and whether it sorts after its prefix.
 func (l list) side(n ref) (size int, after bool) {
-	b := l.a.from(n)
+	b := l.arena.from(n)
 	return int(binary.LittleEndian.Uint16(b[nodeSize:])), b[nodeAfter] != 0
 }
 
-func (l list) next(n ref, level int) ref { return l.a.load(n + nodeNext + ref(8*level)) }
+func (l list) next(n ref, level int) ref { return l.arena.load(n + nodeNext + ref(8*level)) }
 
 // prev returns the node before n, or 0 if n is the first.
 func (l list) prev(n ref) ref {
-	if p := l.a.load(n + nodePrev); p != l.head {
+	if p := l.arena.load(n + nodePrev); p != l.head {
 		return p
 	}
 	return 0
@@ -122,7 +122,7 @@ func (l list) find(order []byte, p *preds) ref {
 // findForInsert is like find, but may be called only by the writer. If the previous insertion was at the end of the
 // list and order sorts after it, it takes the predecessors from the head node instead of searching.
 func (l list) findForInsert(order []byte, p *preds) ref {
-	head := l.a.from(l.head)
+	head := l.arena.from(l.head)
 	last := ref(binary.LittleEndian.Uint64(head[nodeLast:]))
 	if head[nodeAfter] == 0 || last == l.head || bytes.Compare(l.order(last), order) >= 0 {
 		head[nodeAfter] = 0
@@ -167,21 +167,21 @@ func (l list) last() ref {
 
 // link inserts n, which must already have a version, after the predecessors p.
 func (l list) link(n ref, p *preds) {
-	height := int(l.a.from(n)[nodeHeight])
-	l.a.store(n+nodePrev, p[0])
+	height := int(l.arena.from(n)[nodeHeight])
+	l.arena.store(n+nodePrev, p[0])
 	for level := range height {
-		l.a.store(n+nodeNext+ref(8*level), l.next(p[level], level))
+		l.arena.store(n+nodeNext+ref(8*level), l.next(p[level], level))
 	}
 	after := l.next(p[0], 0)
-	head := l.a.from(l.head)
+	head := l.arena.from(l.head)
 	for level := range height {
 		if l.next(p[level], level) == 0 {
 			binary.LittleEndian.PutUint64(head[nodeLast+8*level:], uint64(n))
 		}
-		l.a.store(p[level]+nodeNext+ref(8*level), n)
+		l.arena.store(p[level]+nodeNext+ref(8*level), n)
 	}
 	if after != 0 {
-		l.a.store(after+nodePrev, n)
+		l.arena.store(after+nodePrev, n)
 	} else {
 		head[nodeAfter] = 1
 	}
@@ -189,29 +189,29 @@ func (l list) link(n ref, p *preds) {
 
 // push makes data the newest version of n.
 func (l list) push(n ref, sequence uint64, base ref, data []byte) {
-	r, b := l.a.alloc(versionData + len(data))
+	r, b := l.arena.alloc(versionData + len(data))
 	binary.LittleEndian.PutUint64(b, sequence)
-	binary.LittleEndian.PutUint64(b[versionOlder:], uint64(l.a.load(n)))
+	binary.LittleEndian.PutUint64(b[versionOlder:], uint64(l.arena.load(n)))
 	binary.LittleEndian.PutUint64(b[versionBase:], uint64(base))
 	binary.LittleEndian.PutUint32(b[versionLen:], uint32(len(data)))
 	copy(b[versionData:], data)
-	l.a.store(n, r)
+	l.arena.store(n, r)
 }
 
 // newest returns the version of n that is visible at sequence, or 0 if n was created later.
 func (l list) newest(n ref, sequence uint64) ref {
-	v := l.a.load(n)
-	for v != 0 && binary.LittleEndian.Uint64(l.a.from(v)) > sequence {
-		v = ref(binary.LittleEndian.Uint64(l.a.from(v)[versionOlder:]))
+	v := l.arena.load(n)
+	for v != 0 && binary.LittleEndian.Uint64(l.arena.from(v)) > sequence {
+		v = ref(binary.LittleEndian.Uint64(l.arena.from(v)[versionOlder:]))
 	}
 	return v
 }
 
-func (l list) base(v ref) ref { return ref(binary.LittleEndian.Uint64(l.a.from(v)[versionBase:])) }
+func (l list) base(v ref) ref { return ref(binary.LittleEndian.Uint64(l.arena.from(v)[versionBase:])) }
 
 // data returns a version's bytes. For a marker, no bytes means that it was removed.
 func (l list) data(v ref) []byte {
-	b := l.a.from(v)
+	b := l.arena.from(v)
 	n := versionData + int(binary.LittleEndian.Uint32(b[versionLen:]))
 	return b[versionData:n:n]
 }

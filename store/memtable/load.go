@@ -65,8 +65,8 @@ func (s *shard) load(m *Memtable, u *row.Update) error {
 		return s.applyLocked(m, u)
 	}
 	*recent = prefix
-	s.loading.add(s, entry{prefix, s.copyRecord(s.w.record, s.w.st.MinTimestamp)})
-	s.stats.add(&s.w.st)
+	s.loading.add(s, entry{prefix, s.copyRecord(s.writer.record, s.writer.st.MinTimestamp)})
+	s.stats.add(&s.writer.st)
 	return nil
 }
 
@@ -226,7 +226,7 @@ func (s *shard) mergeAll(m *Memtable, t *schema.Table, l *unsorted, group []entr
 
 // merge merges two or more records, of which only the first may be large.
 func (s *shard) merge(m *Memtable, t *schema.Table, l *unsorted, group []entry) (ref, error) {
-	w := s.w
+	w := s.writer
 	first := s.arena.from(group[0].r)
 	prefix, key := group[0].prefix, recordKey(first)
 	base, local := i64(first, recordBase), i64(first, recordLocal)

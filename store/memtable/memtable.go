@@ -174,7 +174,7 @@ func (m *Memtable) Get(t *schema.Table, k row.Key, f row.Filter) (row.Partition,
 		return nil, err
 	}
 	m.Ref()
-	return &pinned{Partition: p, m: m, reader: rd}, nil
+	return &pinned{Partition: p, memtable: m, reader: rd}, nil
 }
 
 // putReader returns a reader to the pool.
@@ -216,8 +216,8 @@ func (rd *reader) open(s *shard, t *schema.Table, prefix uint64, r ref, f row.Fi
 // wraps a pooled reader, but is not pooled itself. Closing it twice therefore cannot affect the reader's next user.
 type pinned struct {
 	row.Partition
-	m      *Memtable
-	reader *reader
+	memtable *Memtable
+	reader   *reader
 }
 
 // Close implements row.Partition.
@@ -226,8 +226,8 @@ func (p *pinned) Close() error {
 		return nil
 	}
 	p.Partition = nil
-	p.m.putReader(p.reader)
-	p.m.Unref()
+	p.memtable.putReader(p.reader)
+	p.memtable.Unref()
 	return nil
 }
 

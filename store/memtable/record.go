@@ -141,7 +141,7 @@ func (r *RecordReader) Open(record []byte, t *schema.Table, prefix uint64, f row
 
 // smallReader presents a small record as a Partition.
 type smallReader struct {
-	e        row.Encoding
+	encoding row.Encoding
 	key      row.Key
 	deletion row.Deletion
 	static   *row.Row
@@ -155,7 +155,7 @@ type smallReader struct {
 }
 
 func (s *smallReader) reset(record []byte, t *schema.Table, prefix uint64, f row.Filter) error {
-	s.e = row.Encoding{
+	s.encoding = row.Encoding{
 		Table:     t,
 		Timestamp: i64(record, recordBase),
 		LocalTime: i64(record, recordLocal),
@@ -173,7 +173,7 @@ func (s *smallReader) reset(record []byte, t *schema.Table, prefix uint64, f row
 		s.body = s.body[16:]
 	}
 	if record[1]&flagStatic != 0 {
-		u, rest, err := s.e.Read(s.body, &s.staticScratch)
+		u, rest, err := s.encoding.Read(s.body, &s.staticScratch)
 		if err != nil {
 			return err
 		}
@@ -192,7 +192,7 @@ func (s *smallReader) reset(record []byte, t *schema.Table, prefix uint64, f row
 		for rest := s.body; len(rest) > 0; {
 			s.offsets = append(s.offsets, uint32(len(s.body)-len(rest)))
 			var err error
-			if _, rest, err = s.e.Read(rest, &s.scratch); err != nil {
+			if _, rest, err = s.encoding.Read(rest, &s.scratch); err != nil {
 				return err
 			}
 		}
@@ -216,7 +216,7 @@ func (s *smallReader) Next() (*row.Unfiltered, error) {
 		} else if len(s.rest) == 0 {
 			return nil, nil
 		}
-		u, rest, err := s.e.Read(s.rest, &s.scratch)
+		u, rest, err := s.encoding.Read(s.rest, &s.scratch)
 		if err == nil {
 			err = s.filter.Meter.Spend(row.Work(len(s.rest) - len(rest)))
 		}

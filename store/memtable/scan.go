@@ -11,10 +11,10 @@ const scanBatch = 64
 // scan iterates over the partitions between two bounds. Each partition is a consistent snapshot, but the scan as a
 // whole is not.
 type scan struct {
-	m          *Memtable
-	t          *schema.Table
+	memtable   *Memtable
+	table      *schema.Table
 	start, end row.Bound
-	f          row.Filter
+	filter     row.Filter
 
 	shard    int
 	endShard int // the first shard that is not scanned
@@ -30,7 +30,7 @@ type scan struct {
 // Range returns the partitions between two bounds in key order, each with the semantics of Get.
 func (m *Memtable) Range(t *schema.Table, start, end row.Bound, f row.Filter) row.Partitions {
 	m.Ref()
-	s := &scan{m: m, t: t, start: start, end: end, f: f, endShard: len(m.shards)}
+	s := &scan{memtable: m, table: t, start: start, end: end, filter: f, endShard: len(m.shards)}
 	if !start.Open {
 		s.shard = m.ShardOf(start.Key.Prefix)
 	}
@@ -67,14 +67,14 @@ func (s *scan) Next() (row.Partition, error) {
 
 		i := s.next
 		s.next++
-		sh := &s.m.shards[s.shard]
+		sh := &s.memtable.shards[s.shard]
 		k := row.Key{Prefix: s.prefixes[i], Bytes: recordKey(sh.arena.from(s.refs[i]))}
 
-		if !s.begun && !s.start.AfterStart(k, s.m.partitioner) {
+		if !s.begun && !s.start.AfterStart(k, s.memtable.partitioner) {
 			s.last = k
 			continue
 		}
-		if !s.end.BeforeEnd(k, s.m.partitioner) {
+		if !s.end.BeforeEnd(k, s.memtable.partitioner) {
 			s.shard = s.endShard
 			s.n = 0
 			s.next = 0
@@ -82,11 +82,11 @@ func (s *scan) Next() (row.Partition, error) {
 		}
 
 		s.begun, s.last = true, k
-		if err := s.f.Meter.Spend(1); err != nil {
+		if err := s.filter.Meter.Spend(1); err != nil {
 			return nil, err
 		}
 		sh.mu.RLock()
-		p, err := s.reader.open(sh, s.t, k.Prefix, s.refs[i], s.f)
+		p, err := s.reader.open(sh, s.table, k.Prefix, s.refs[i], s.filter)
 		if err != nil {
 			return nil, err
 		}
@@ -97,7 +97,7 @@ func (s *scan) Next() (row.Partition, error) {
 // fill fetches the next batch of records. It returns false if there are none.
 func (s *scan) fill() bool {
 	for ; s.shard < s.endShard; s.shard++ {
-		sh := &s.m.shards[s.shard]
+		sh := &s.memtable.shards[s.shard]
 		sh.mu.RLock()
 		var at position
 		switch {
@@ -105,11 +105,11 @@ func (s *scan) fill() bool {
 			// The scan resumes by key, not by position. Partitions that were inserted while the lock was released shift
 			// the positions, so it would return some keys twice.
 			var found bool
-			if at, found = sh.seek(s.m.partitioner, s.last); found {
+			if at, found = sh.seek(s.memtable.partitioner, s.last); found {
 				at = sh.index.next(at)
 			}
 		case !s.begun && !s.start.Open && s.start.HasKey:
-			at, _ = sh.seek(s.m.partitioner, s.start.Key)
+			at, _ = sh.seek(s.memtable.partitioner, s.start.Key)
 		case !s.begun && !s.start.Open:
 			// Start at the first key with this prefix. Next checks each key against the bound.
 			at, _ = sh.index.search(s.start.Key.Prefix, func(ref) int { return -1 })
@@ -136,6 +136,6 @@ func (s *scan) Close() error {
 		return nil
 	}
 	s.closed = true
-	s.m.Unref()
+	s.memtable.Unref()
 	return nil
 }

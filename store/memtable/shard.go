@@ -11,11 +11,11 @@ import (
 
 // shard holds the partitions whose token prefixes lie in one range.
 type shard struct {
-	mu    checked.RWMutex // guards the fields below, but not reads of the arena; see list
-	index index
-	arena arena
-	stats Stats
-	w     *writer // set while mu is held for writing; see lock
+	mu     checked.RWMutex // guards the fields below, but not reads of the arena; see list
+	index  index
+	arena  arena
+	stats  Stats
+	writer *writer // set while mu is held for writing; see lock
 
 	random uint64 // generator state for skiplist node heights
 	// updated finds the rows of large partitions that were written more than once, without a search of their lists.
@@ -39,13 +39,13 @@ type writer struct {
 // lock locks the shard for writing and attaches a writer from the pool.
 func (s *shard) lock(m *Memtable) {
 	s.mu.Lock()
-	s.w = m.pools.writers.Get().(*writer)
-	s.w.large.s, s.w.large.pieceBytes = s, m.pieceBytes
+	s.writer = m.pools.writers.Get().(*writer)
+	s.writer.large.shard, s.writer.large.pieceBytes = s, m.pieceBytes
 }
 
 func (s *shard) unlock(m *Memtable) {
-	w := s.w
-	s.w, w.large.s = nil, nil
+	w := s.writer
+	s.writer, w.large.shard = nil, nil
 	m.pools.writers.Put(w)
 	s.mu.Unlock()
 }
@@ -72,7 +72,7 @@ func (s *shard) apply(m *Memtable, u *row.Update) error {
 }
 
 func (s *shard) applyLocked(m *Memtable, u *row.Update) error {
-	w := s.w
+	w := s.writer
 	t := u.Table()
 	u.Rewind()
 	at, found := s.seek(m.partitioner, u.Key())
@@ -96,7 +96,7 @@ func (s *shard) applyLocked(m *Memtable, u *row.Update) error {
 
 // add inserts the first update of a key.
 func (s *shard) add(m *Memtable, t *schema.Table, u *row.Update, at position) error {
-	w := s.w
+	w := s.writer
 	fits, err := s.encode(m, t, u)
 	if err != nil {
 		return err
@@ -119,7 +119,7 @@ func (s *shard) add(m *Memtable, t *schema.Table, u *row.Update, at position) er
 
 // encode encodes an update as a small record in w.record and collects its statistics.
 func (s *shard) encode(m *Memtable, t *schema.Table, u *row.Update) (fits bool, err error) {
-	w := s.w
+	w := s.writer
 	base, local := u.Bases()
 	w.counted.reset(u, &w.st)
 	w.record, fits, err = appendSmall(w.record[:0], t, &w.counted, u, base, local, m.smallMax)
@@ -144,7 +144,7 @@ func (s *shard) insert(m *Memtable, at position, prefix uint64, r ref) {
 
 // replace merges an update with a small record, and replaces it with a new small or large record.
 func (s *shard) replace(m *Memtable, t *schema.Table, u *row.Update, at position, record []byte) error {
-	w := s.w
+	w := s.writer
 	key := u.Key()
 	all := row.Filter{Slices: m.all}
 	if err := w.old.reset(record, t, key.Prefix, all); err != nil {
@@ -199,7 +199,7 @@ func (s *shard) applyToLarge(t *schema.Table, u *row.Update, record []byte) erro
 	if err := u.Check(); err != nil {
 		return err
 	}
-	w := s.w
+	w := s.writer
 	w.counted.reset(u, &w.st)
 	return w.large.apply(record, row.Encoding{Table: t}, &w.counted, &w.st)
 }

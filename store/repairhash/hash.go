@@ -193,11 +193,11 @@ func ReadLargePartition(r *field.Reader) LargePartition {
 // flushed memtables.
 func (ha *Hasher) Hash(ctx context.Context, t Table, q *Request) (*Hashes, error) {
 	h := &hashing{
-		Hasher: ha,
-		dir:    ha.dirOf(t.Dir),
-		q:      q,
-		out:    &Hashes{},
-		hasher: row.Hasher{BlockBytes: q.BlockBytes},
+		Hasher:  ha,
+		dir:     ha.dirOf(t.Dir),
+		request: q,
+		out:     &Hashes{},
+		hasher:  row.Hasher{BlockBytes: q.BlockBytes},
 	}
 
 	h.buf, _ = ha.buffers.Get().(*buffers)
@@ -213,12 +213,12 @@ func (ha *Hasher) Hash(ctx context.Context, t Table, q *Request) (*Hashes, error
 		h.buf.details = h.buf.details[:0]
 
 		var err error
-		h.v, err = t.Version()
+		h.version, err = t.Version()
 		if err != nil {
 			return nil, err
 		}
 		err = func() error {
-			defer h.v.Release()
+			defer h.version.Release()
 			return h.hashGrid(ctx, &q.Grids[i])
 		}()
 		if err == nil && isThrottled && h.out.ReadBytes > throttled {
@@ -235,21 +235,21 @@ func (ha *Hasher) Hash(ctx context.Context, t Table, q *Request) (*Hashes, error
 // hashing is the state of one Request.
 type hashing struct {
 	*Hasher
-	dir    *hashDir
-	q      *Request
-	out    *Hashes
-	hasher row.Hasher
-	buf    *buffers
-	v      Version // version for the current grid
+	dir     *hashDir
+	request *Request
+	out     *Hashes
+	hasher  row.Hasher
+	buf     *buffers
+	version Version // version for the current grid
 
 	blocksBytes int // see Request.BlocksBytesMax
 }
 
 // withinLimit returns a list with p, or nil if p would exceed Request.BlocksBytesMax.
 func (h *hashing) withinLimit(p LargePartition) []LargePartition {
-	if h.q.BlocksBytesMax > 0 {
+	if h.request.BlocksBytesMax > 0 {
 		h.blocksBytes += len(p.AppendTo(nil))
-		if h.blocksBytes > h.q.BlocksBytesMax {
+		if h.blocksBytes > h.request.BlocksBytesMax {
 			return nil
 		}
 	}
@@ -277,9 +277,9 @@ func (h *hashing) hashGrid(ctx context.Context, g *Grid) error {
 	first := len(h.out.Leaves)
 	h.out.Leaves = append(h.out.Leaves, make([]byte, 8*max(1, g.Leaves))...)
 	leaves, width := h.out.Leaves[first:], g.width()
-	if h.q.BlocksBytesMax > 0 || !h.isWorthSaving(g.Range) {
+	if h.request.BlocksBytesMax > 0 || !h.isWorthSaving(g.Range) {
 		h.removeIfShrunk(g.Range)
-		return h.read(ctx, []token.Range{g.Range}, h.v.Files, func(k row.Key, p *partitionHash) {
+		return h.read(ctx, []token.Range{g.Range}, h.version.Files, func(k row.Key, p *partitionHash) {
 			addToLeaf(leaves, g.leaf(k, width, h.Partitioner), p.sum)
 			h.out.add(p)
 		})
@@ -318,8 +318,8 @@ func addToLeaf(leaves []byte, leaf int, sum uint64) {
 func (h *hashing) read(
 	ctx context.Context, ranges []token.Range, files *sstable.Runs, visit func(row.Key, *partitionHash),
 ) (err error) {
-	q := h.q
-	all := h.v.Read(q.Table, ranges, q.Now, files)
+	q := h.request
+	all := h.version.Read(q.Table, ranges, q.Now, files)
 	purged := row.PurgePartitions(all, &row.Purger{Table: q.Table, Now: q.Now, GCBefore: q.GCBefore})
 	defer func() { err = cmp.Or(err, purged.Close()) }()
 

@@ -123,7 +123,7 @@ func (h *hashing) isWorthSaving(r token.Range) bool {
 	if _, prefixIsToken := h.Partitioner.(token.Murmur3Partitioner); !prefixIsToken || r.Left.Prefix >= spanOf(r).last {
 		return false
 	}
-	if slices.ContainsFunc(h.v.Files.Tables(), func(f *sstable.Table) bool { return f.Corruption() != nil }) {
+	if slices.ContainsFunc(h.version.Files.Tables(), func(f *sstable.Table) bool { return f.Corruption() != nil }) {
 		return false
 	}
 
@@ -152,7 +152,7 @@ func (h *hashing) removeIfShrunk(r token.Range) {
 
 // sizeOf estimates the partitions and the uncompressed bytes that the SSTables have in a range.
 func (h *hashing) sizeOf(r token.Range) (partitions, bytes int64) {
-	for _, f := range h.v.Files.Tables() {
+	for _, f := range h.version.Files.Tables() {
 		if f.Overlaps(r) {
 			n := f.EstimateKeys(r)
 			partitions, bytes = partitions+n, bytes+n*(f.DataBytes()/max(1, f.Keys()))
@@ -166,14 +166,14 @@ func (h *hashing) updateSaved(ctx context.Context, s span) (*savedHashes, error)
 	next := &savedHashes{
 		span:       s,
 		details:    &h.buf.details,
-		now:        h.q.Now,
-		gcBefore:   h.q.GCBefore.MostBetween(s.first, s.last),
-		definition: fingerprint(append(columnLines(h.q.Table), fmt.Sprint(h.q.BlockBytes))),
+		now:        h.request.Now,
+		gcBefore:   h.request.GCBefore.MostBetween(s.first, s.last),
+		definition: fingerprint(append(columnLines(h.request.Table), fmt.Sprint(h.request.BlockBytes))),
 	}
 
 	var files []*sstable.Table
 	// List the oldest SSTables first. They change least often, so most keep their index and thus their fileBit.
-	for _, f := range slices.Backward(h.v.Files.Tables()) {
+	for _, f := range slices.Backward(h.version.Files.Tables()) {
 		if f.Overlaps(s.tokens()) {
 			files, next.files = append(files, f), append(next.files, f.Fingerprint())
 		}
@@ -227,8 +227,8 @@ func (h *hashing) usablePieces(old []*savedHashes, next *savedHashes) (out []*sa
 		}
 		both := span{max(o.first, rest.first), min(o.last, rest.last)}
 		// A hash omits expired and purgeable data, so it is not valid for an earlier time.
-		if h.q.Full || o.definition != next.definition || o.now > next.now ||
-			o.gcBefore > h.q.GCBefore.LeastBetween(both.first, both.last) {
+		if h.request.Full || o.definition != next.definition || o.now > next.now ||
+			o.gcBefore > h.request.GCBefore.LeastBetween(both.first, both.last) {
 			continue
 		}
 		if both.first > rest.first {
@@ -320,8 +320,8 @@ func (h *hashing) carryOver(piece *savedHashes, files []*sstable.Table) ([]saved
 // isStillValid reports whether an entry with details is still valid: nothing in it has expired or may be purged.
 func (h *hashing) isStillValid(e *savedHash) bool {
 	p := &h.buf.details[e.detail-1]
-	expired := p.expires != 0 && p.expires <= h.q.Now
-	purgeable := p.deleted != 0 && p.deleted < h.q.GCBefore.AtPrefix(e.prefix)
+	expired := p.expires != 0 && p.expires <= h.request.Now
+	purgeable := p.deleted != 0 && p.deleted < h.request.GCBefore.AtPrefix(e.prefix)
 	return !expired && !purgeable
 }
 
@@ -330,8 +330,8 @@ type tokenSources struct{ prefix, sources uint64 }
 
 // inMemtables returns the tokens in a span that occur in any memtable, in ascending order.
 func (h *hashing) inMemtables(s span) (out []tokenSources, err error) {
-	for _, m := range h.v.Memtables {
-		prefixes, err := prefixesIn(m, h.q.Table, s.tokens())
+	for _, m := range h.version.Memtables {
+		prefixes, err := prefixesIn(m, h.request.Table, s.tokens())
 		if err != nil {
 			return nil, err
 		}

@@ -14,17 +14,17 @@ import (
 // Reader decodes the Data of a Response. It implements row.Partitions. The rows that it returns alias the input and
 // the reader's buffers. The input comes from another node, so it is validated.
 type Reader struct {
-	c     *row.Command
-	p     token.Partitioner
-	rest  []byte
-	at    partition
-	begun bool
-	keys  int
+	command     *row.Command
+	partitioner token.Partitioner
+	rest        []byte
+	at          partition
+	begun       bool
+	keys        int
 }
 
 // partition is the current partition of a Reader.
 type partition struct {
-	e        row.Encoding
+	encoding row.Encoding
 	reversed bool
 	flat     bool // the table has no clustering columns, so there is at most one row
 	key      row.Key
@@ -45,8 +45,8 @@ type partition struct {
 
 // Reset starts reading b, a replica's response to c.
 func (r *Reader) Reset(b []byte, c *row.Command, p token.Partitioner) {
-	r.c = c
-	r.p = p
+	r.command = c
+	r.partitioner = p
 	r.rest = b
 	r.begun = false
 	r.keys = 0
@@ -63,13 +63,13 @@ func (r *Reader) Next() (row.Partition, error) {
 		return nil, nil
 	}
 	last := r.at.key
-	if err := r.at.begin(r.rest, r.c, r.p); err != nil {
-		return nil, decodeError(r.c.Table, err)
+	if err := r.at.begin(r.rest, r.command, r.partitioner); err != nil {
+		return nil, decodeError(r.command.Table, err)
 	}
 	// The merge relies on the order of the keys. A partition that is out of order would not meet the other replicas'
 	// versions, and so would escape their tombstones.
 	if !r.expected(last) {
-		return nil, decodeError(r.c.Table, errors.New("partition was not requested or is out of order"))
+		return nil, decodeError(r.command.Table, errors.New("partition was not requested or is out of order"))
 	}
 	r.begun = true
 	return &r.at, nil
@@ -90,16 +90,16 @@ func (r *Reader) skipPartition() error {
 func (r *Reader) expected(last row.Key) bool {
 	k, first := r.at.key, r.keys == 0
 	r.keys++
-	if r.c.Keys != nil {
-		for ; r.keys <= len(r.c.Keys); r.keys++ {
-			if bytes.Equal(r.c.Keys[r.keys-1].Bytes, k.Bytes) {
+	if r.command.Keys != nil {
+		for ; r.keys <= len(r.command.Keys); r.keys++ {
+			if bytes.Equal(r.command.Keys[r.keys-1].Bytes, k.Bytes) {
 				return true
 			}
 		}
 		return false
 	}
-	return (first || row.CompareKeys(last, k, r.p.CompareTie) < 0) && r.c.Start.AfterStart(k, r.p) &&
-		r.c.End.BeforeEnd(k, r.p)
+	return (first || row.CompareKeys(last, k, r.partitioner.CompareTie) < 0) && r.command.Start.AfterStart(k, r.partitioner) &&
+		r.command.End.BeforeEnd(k, r.partitioner)
 }
 
 // Close implements row.Partitions.
@@ -146,7 +146,7 @@ func (p *partition) begin(b []byte, c *row.Command, by token.Partitioner) error 
 	}
 
 	timestamp, localTime := cur.Vint(), cur.Vint()
-	p.e = row.ReplicaEncoding(c.Table, timestamp, localTime)
+	p.encoding = row.ReplicaEncoding(c.Table, timestamp, localTime)
 	p.deletion = row.Live()
 	p.static = nil
 	p.open = row.Live()
@@ -160,10 +160,10 @@ func (p *partition) begin(b []byte, c *row.Command, by token.Partitioner) error 
 	p.err = nil
 
 	if flags&flagDeletion != 0 {
-		p.deletion = p.e.ReadDeletion(&cur)
+		p.deletion = p.encoding.ReadDeletion(&cur)
 	}
 	if flags&flagStatic != 0 && cur.OK() {
-		u, rest, err := p.e.Read(cur.Peek(), &p.statics)
+		u, rest, err := p.encoding.Read(cur.Peek(), &p.statics)
 		switch {
 		case err != nil:
 			return err
@@ -218,13 +218,13 @@ func (p *partition) Next() (*row.Unfiltered, error) {
 		}
 	}
 	if p.err != nil {
-		return nil, decodeError(p.e.Table, p.err)
+		return nil, decodeError(p.encoding.Table, p.err)
 	}
 	return nil, nil
 }
 
 func (p *partition) next() (*row.Unfiltered, error) {
-	u, rest, err := p.e.ReadTrimmed(p.rest, &p.scratch)
+	u, rest, err := p.encoding.ReadTrimmed(p.rest, &p.scratch)
 	if err != nil {
 		return nil, err
 	}
@@ -252,7 +252,7 @@ func (p *partition) checkOrder(u *row.Unfiltered) error {
 	p.rows++
 	if u.Row != nil {
 		p.values = u.Row.Clustering.Values
-		p.size = len(p.e.Table.Clustering)
+		p.size = len(p.encoding.Table.Clustering)
 	}
 	if m := u.Marker; m != nil {
 		p.values, p.size = m.Bound.Values, m.Size

@@ -59,19 +59,19 @@ type Response struct {
 	Filtered int  // rows that were left out because of the predicates; see Scan.Filtered
 	row.TombstoneCount
 
-	c              *row.Command
-	o              Options
+	command        *row.Command
+	opts           Options
 	selection      row.Selection
 	simpleColumns  bool // only simple regular columns are requested; see plan
 	singleRow      bool // simpleColumns is set and exactly one row is requested
 	regularsWanted int  // number of regular columns requested; used only if singleRow is set
 	parts          int  // partitions with live data
 
-	e      row.Encoding // encoding of Data
-	hashed []byte       // input of Digest
-	he     row.Encoding
-	data   scratchRow // scratch row for Data
-	form   scratchRow // scratch row for Digest
+	encoding row.Encoding // encoding of Data
+	hashed   []byte       // input of Digest
+	he       row.Encoding
+	data     scratchRow // scratch row for Data
+	form     scratchRow // scratch row for Digest
 
 	// State of the current partition.
 	slices      []row.Slice
@@ -98,7 +98,7 @@ func (re *Response) Reset() {
 	re.Rows = 0
 	re.TombstoneCount = row.TombstoneCount{}
 	re.Filtered = 0
-	re.c = nil
+	re.command = nil
 	re.parts = 0
 	re.selection.Clear()
 }
@@ -110,7 +110,7 @@ func (re *Response) Capacity() int { return cap(re.Data) + cap(re.hashed) }
 // o.TombstonesMax is exceeded, and a *TooLargeError or budget.ErrNoMemory if c.Memory cannot cover the response.
 func (re *Response) Write(ps row.Partitions, c *row.Command, o Options) error {
 	re.Reset()
-	re.c, re.o = c, o
+	re.command, re.opts = c, o
 	re.selection.Reset(ps, c, row.SelectionOptions{
 		GCBefore:        o.GCBefore,
 		TombstonesMax:   o.TombstonesMax,
@@ -143,7 +143,7 @@ func (re *Response) Write(ps row.Partitions, c *row.Command, o Options) error {
 // seal finishes the response and computes its digest.
 func (re *Response) seal() {
 	re.Filtered = re.selection.Filtered()
-	if !re.o.Digest {
+	if !re.opts.Digest {
 		return
 	}
 	// More is part of the digest, so that a truncated response cannot match a complete one with the same rows.
@@ -158,7 +158,7 @@ func (re *Response) seal() {
 }
 
 func (re *Response) full() bool {
-	l := &re.c.Limits
+	l := &re.command.Limits
 	return (l.Rows > 0 && re.Rows >= l.Rows) || (l.Partitions > 0 && re.parts >= l.Partitions) || re.overLimit()
 }
 
@@ -167,10 +167,10 @@ func (re *Response) overLimit() bool {
 		return true
 	}
 	n := len(re.Data)
-	if re.o.Digest {
+	if re.opts.Digest {
 		n = len(re.hashed) // so that data and digest responses end at the same row
 	}
-	return re.o.BytesMax > 0 && n >= re.o.BytesMax
+	return re.opts.BytesMax > 0 && n >= re.opts.BytesMax
 }
 
 // plan determines whether the command reads a single row and only simple regular columns. The store may serve such a
@@ -180,7 +180,7 @@ func (re *Response) overLimit() bool {
 // the row has a live marker and all requested columns, the digest therefore omits all deletions. Otherwise it includes
 // only the newest of the row, range and partition deletions.
 func (re *Response) plan() {
-	t, f := re.c.Table, &re.c.Filter
+	t, f := re.command.Table, &re.command.Filter
 	re.simpleColumns, re.regularsWanted = true, 0
 	for i := range t.Statics {
 		if row.IsRequested(f.Statics, i) {
@@ -203,7 +203,7 @@ func (re *Response) plan() {
 
 func (re *Response) partition(p row.Partition) error {
 	dataFrom, hashFrom := len(re.Data), len(re.hashed)
-	if err := re.coverRow(p.StaticRow(), re.c.Filter.Statics); err != nil {
+	if err := re.coverRow(p.StaticRow(), re.command.Filter.Statics); err != nil {
 		return err
 	}
 
@@ -218,7 +218,7 @@ func (re *Response) partition(p row.Partition) error {
 			break
 		}
 
-		if err := re.coverRow(u.Row, re.c.Filter.Regulars); err != nil {
+		if err := re.coverRow(u.Row, re.command.Filter.Regulars); err != nil {
 			return err
 		}
 		more = re.emit(u, hashFrom)
@@ -227,7 +227,7 @@ func (re *Response) partition(p row.Partition) error {
 		}
 		// The response cannot end early for lack of memory, because all replicas must end their responses at the same
 		// row.
-		if !re.c.Memory.Cover(len(re.Data) + len(re.hashed)) {
+		if !re.command.Memory.Cover(len(re.Data) + len(re.hashed)) {
 			return budget.ErrNoMemory
 		}
 	}
@@ -256,10 +256,10 @@ func (re *Response) partition(p row.Partition) error {
 	if re.cut {
 		end = endCut
 	}
-	if re.o.Data {
+	if re.opts.Data {
 		re.Data = append(re.Data, end)
 	}
-	if re.o.Digest {
+	if re.opts.Digest {
 		if d := re.digestDeletion(); !d.IsLive() {
 			re.hashed = re.he.AppendDeletion(re.hashed, d)
 		}
@@ -279,21 +279,21 @@ func (re *Response) coverRow(r *row.Row, mask []bool) error {
 	if size < row.LargeBytes {
 		return nil
 	}
-	if re.o.Data {
+	if re.opts.Data {
 		if err := re.checkMessage(len(re.Data) + size); err != nil {
 			return err
 		}
-		if re.o.Digest {
+		if re.opts.Digest {
 			size *= 2
 		}
 	}
-	return re.c.CoverRow(len(re.Data)+len(re.hashed), size)
+	return re.command.CoverRow(len(re.Data)+len(re.hashed), size)
 }
 
 // checkMessage returns an error if Data of the given size could not be sent.
 func (re *Response) checkMessage(size int) error {
-	if limit := max(re.o.MessageBytesMax, re.c.RowBytesMax); re.o.MessageBytesMax > 0 && size > limit {
-		return &row.TooLargeError{Table: re.c.Table.QualifiedName(), Bytes: size, LimitBytes: limit}
+	if limit := max(re.opts.MessageBytesMax, re.command.RowBytesMax); re.opts.MessageBytesMax > 0 && size > limit {
+		return &row.TooLargeError{Table: re.command.Table.QualifiedName(), Bytes: size, LimitBytes: limit}
 	}
 	return nil
 }
@@ -312,7 +312,7 @@ func (re *Response) digestDeletion() row.Deletion {
 
 // begin writes the partition header and the static row.
 func (re *Response) begin(p row.Partition) {
-	f := re.c.FilterFor(p.Key(), re.slices)
+	f := re.command.FilterFor(p.Key(), re.slices)
 	// The slices may be the command's own. They are copied, because normalizeBounds changes them.
 	re.slices = append(re.slices[:0], f.Slices...)
 	re.normalizeBounds(f.Reversed)
@@ -335,12 +335,12 @@ func (re *Response) begin(p row.Partition) {
 	// rows that it covers.
 	re.nonEmpty = !re.deletion.IsLive() || static != nil
 
-	re.e, re.he = row.Encoding{Table: re.c.Table}, row.Encoding{Table: re.c.Table}
-	if re.o.Data {
-		re.e.Timestamp, re.e.LocalTime = re.selection.Bases(p)
+	re.encoding, re.he = row.Encoding{Table: re.command.Table}, row.Encoding{Table: re.command.Table}
+	if re.opts.Data {
+		re.encoding.Timestamp, re.encoding.LocalTime = re.selection.Bases(p)
 		re.header(p.Key(), static)
 	}
-	if re.o.Digest {
+	if re.opts.Digest {
 		re.hashed = field.AppendBlock(re.hashed, p.Key().Bytes)
 	}
 
@@ -350,11 +350,11 @@ func (re *Response) begin(p row.Partition) {
 	if re.selection.CountRow(static) {
 		re.parts++
 	}
-	if re.o.Data {
-		re.Data = re.e.AppendRow(re.Data, re.data.withoutValues(static, re.c.Filter.Statics))
+	if re.opts.Data {
+		re.Data = re.encoding.AppendRow(re.Data, re.data.withoutValues(static, re.command.Filter.Statics))
 	}
-	if re.o.Digest {
-		re.hashed = re.he.AppendRow(re.hashed, re.form.digested(static, re.c.Filter.Statics, re.c.Now))
+	if re.opts.Digest {
+		re.hashed = re.he.AppendRow(re.hashed, re.form.digested(static, re.command.Filter.Statics, re.command.Now))
 	}
 }
 
@@ -385,9 +385,9 @@ func (re *Response) header(k row.Key, static *row.Row) {
 		flags |= flagStatic
 	}
 	re.Data = field.AppendBlock(append(re.Data, flags), k.Bytes)
-	re.Data = types.AppendVInt(types.AppendVInt(re.Data, re.e.Timestamp), re.e.LocalTime)
+	re.Data = types.AppendVInt(types.AppendVInt(re.Data, re.encoding.Timestamp), re.encoding.LocalTime)
 	if flags&flagDeletion != 0 {
-		re.Data = re.e.AppendDeletion(re.Data, re.deletion)
+		re.Data = re.encoding.AppendDeletion(re.Data, re.deletion)
 	}
 }
 
@@ -396,7 +396,7 @@ func (re *Response) inSlices() bool { return re.at >= 0 && re.at < len(re.slices
 // emit emits a row or marker if it is inside the slices. It returns false once u is past the last slice.
 func (re *Response) emit(u *row.Unfiltered, hashFrom int) bool {
 	order := u.Order()
-	reversed := re.c.Filter.Reversed
+	reversed := re.command.Filter.Reversed
 	for re.inSlices() && re.pastSlice(order) {
 		re.leaveSlice()
 	}
@@ -437,7 +437,7 @@ func (re *Response) emitMarker(m *row.Marker) {
 	next := re.open
 	// The reader learns where to resume from the last marker, so that must close a range deletion and have clustering
 	// values. The next page opens the following range deletion at the same position.
-	canEnd := re.o.EndsAtMarkers && !re.emitted.IsLive() && m.HasValues() && m.Size > 0
+	canEnd := re.opts.EndsAtMarkers && !re.emitted.IsLive() && m.HasValues() && m.Size > 0
 	if canEnd && re.overLimit() {
 		next = row.Live()
 		re.cut = true
@@ -448,7 +448,7 @@ func (re *Response) emitMarker(m *row.Marker) {
 // pastSlice reports whether order is past the current slice, in the direction of the read.
 func (re *Response) pastSlice(order []byte) bool {
 	s := &re.slices[re.at]
-	if re.c.Filter.Reversed {
+	if re.command.Filter.Reversed {
 		return len(s.Start) > 0 && bytes.Compare(order, s.Start) <= 0
 	}
 	return len(s.End) > 0 && bytes.Compare(order, s.End) >= 0
@@ -462,7 +462,7 @@ func (re *Response) enterSlice() {
 	}
 	re.entered = true
 	s := &re.slices[re.at]
-	if re.c.Filter.Reversed {
+	if re.command.Filter.Reversed {
 		re.emitBoundMarker(s.End, s.EndValues, s.EndSize, re.open)
 	} else {
 		re.emitBoundMarker(s.Start, s.StartValues, s.StartSize, re.open)
@@ -475,7 +475,7 @@ func (re *Response) leaveSlice() {
 	re.enterSlice()
 	s := &re.slices[re.at]
 	re.entered = false
-	if re.c.Filter.Reversed {
+	if re.command.Filter.Reversed {
 		re.emitBoundMarker(s.Start, s.StartValues, s.StartSize, row.Live())
 		re.at--
 	} else {
@@ -497,7 +497,7 @@ func (re *Response) emitBoundMarker(order, values []byte, size int, now row.Dele
 		// The slice has no bound on this side, so the marker goes at the end of the partition. It cannot belong at the
 		// start, because no range deletion is open there.
 		bound.Order, size = []byte{row.OrderAfter}, 0
-		if re.c.Filter.Reversed {
+		if re.command.Filter.Reversed {
 			bound.Order = []byte{row.OrderBefore}
 		}
 	}
@@ -511,19 +511,19 @@ func (re *Response) change(at row.Clustering, size int, after bool, next row.Del
 		return
 	}
 	re.marker = row.Marker{Bound: at, Size: size, AfterPrefix: after, Before: re.emitted, After: next}
-	if re.c.Filter.Reversed {
+	if re.command.Filter.Reversed {
 		re.marker.Before, re.marker.After = next, re.emitted
 	}
 	re.emitted, re.nonEmpty = next, true
 	re.selection.CountMarker(&re.marker)
-	if re.o.Data {
-		re.Data = re.e.AppendTrimmedMarker(re.Data, &re.marker)
+	if re.opts.Data {
+		re.Data = re.encoding.AppendTrimmedMarker(re.Data, &re.marker)
 	}
 	if re.singleRow {
 		if next.Supersedes(re.cover) {
 			re.cover = next
 		}
-	} else if re.o.Digest {
+	} else if re.opts.Digest {
 		re.hashed = re.he.AppendTrimmedMarker(re.hashed, &re.marker)
 	}
 }
@@ -532,16 +532,16 @@ func (re *Response) change(at row.Clustering, size int, after bool, next row.Del
 func (re *Response) emitRow(r *row.Row, hashFrom int) {
 	re.nonEmpty = true
 	live := re.selection.CountRow(r)
-	f := &re.c.Filter
-	if re.o.Data {
-		re.Data = re.e.AppendRow(re.Data, re.data.withoutValues(r, f.Regulars))
+	f := &re.command.Filter
+	if re.opts.Data {
+		re.Data = re.encoding.AppendRow(re.Data, re.data.withoutValues(r, f.Regulars))
 	}
 
-	alone := len(re.c.Table.Clustering) == 0 || onlyRow(re.slices, r.Clustering.Order)
-	if re.o.Digest {
-		out := re.form.digested(r, f.Regulars, re.c.Now)
+	alone := len(re.command.Table.Clustering) == 0 || onlyRow(re.slices, r.Clustering.Order)
+	if re.opts.Digest {
+		out := re.form.digested(r, f.Regulars, re.command.Now)
 		re.deleted = re.singleRow && !out.Deletion.IsLive()
-		if re.singleRow && isComplete(out, f.Regulars, re.regularsWanted, re.c.Now) {
+		if re.singleRow && isComplete(out, f.Regulars, re.regularsWanted, re.command.Now) {
 			key := binaryBlock(re.hashed[hashFrom:])
 			re.hashed = re.hashed[:hashFrom+key]
 			re.form.out.Deletion = row.Live()
@@ -561,7 +561,7 @@ func (re *Response) emitRow(r *row.Row, hashFrom int) {
 	if alone {
 		return
 	}
-	perPartition := re.c.Limits.PerPartition
+	perPartition := re.command.Limits.PerPartition
 	isFull := live && re.full()
 	atPartitionLimit := perPartition > 0 && re.rows >= perPartition
 	if !isFull && !atPartitionLimit && !re.overLimit() {
@@ -578,7 +578,7 @@ func (re *Response) emitRow(r *row.Row, hashFrom int) {
 	}
 	re.change(
 		row.Clustering{Order: at, Values: r.Clustering.Values},
-		len(re.c.Table.Clustering),
+		len(re.command.Table.Clustering),
 		!f.Reversed,
 		row.Live(),
 	)

@@ -36,30 +36,30 @@ func Buffer(p Partition) (*Buffered, error) {
 
 // Partition returns an iterator over b in the given direction.
 func (b *Buffered) Partition(reversed bool) Partition {
-	return &bufferedPartition{k: b, reversed: reversed}
+	return &bufferedPartition{buffered: b, reversed: reversed}
 }
 
 type bufferedPartition struct {
-	k        *Buffered
+	buffered *Buffered
 	reversed bool
 	next     int
 }
 
-func (p *bufferedPartition) Key() Key           { return p.k.PartitionKey }
-func (p *bufferedPartition) Deletion() Deletion { return p.k.Deleted }
-func (p *bufferedPartition) StaticRow() *Row    { return p.k.Static }
+func (p *bufferedPartition) Key() Key           { return p.buffered.PartitionKey }
+func (p *bufferedPartition) Deletion() Deletion { return p.buffered.Deleted }
+func (p *bufferedPartition) StaticRow() *Row    { return p.buffered.Static }
 func (p *bufferedPartition) Close() error       { return nil }
 
 func (p *bufferedPartition) Next() (*Unfiltered, error) {
-	if p.next >= len(p.k.Rows) {
+	if p.next >= len(p.buffered.Rows) {
 		return nil, nil
 	}
 	i := p.next
 	p.next++
 	if p.reversed {
-		i = len(p.k.Rows) - 1 - i
+		i = len(p.buffered.Rows) - 1 - i
 	}
-	return &p.k.Rows[i], nil
+	return &p.buffered.Rows[i], nil
 }
 
 // BufferedPartitions returns an iterator over ks, which must be sorted by key.

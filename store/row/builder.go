@@ -296,7 +296,7 @@ func (b *Builder) Finish(dst []byte) []byte {
 	b.sort()
 	dst = types.AppendUnsignedVInt(dst, uint64(len(b.parts)))
 	v := &b.view
-	v.b = b
+	v.builder = b
 	v.rowTo = 0
 	v.rangeTo = 0
 	for i := range b.parts {

@@ -6,7 +6,7 @@ import "bytes"
 // sorted. builtPartition merges writes to the same row, turns overlapping range deletions into disjoint range
 // tombstones, and drops the data that any of the deletions covers.
 type builtPartition struct {
-	b            *Builder
+	builder      *Builder
 	part         *builtPart
 	row, rowTo   int // remaining rows, as indexes into b.rows
 	rng, rangeTo int // ranges that have not started, as indexes into b.ranges
@@ -17,12 +17,12 @@ type builtPartition struct {
 	active []int32
 	open   Deletion
 
-	u      Unfiltered
+	item   Unfiltered
 	marker Marker
 }
 
 func (p *builtPartition) reset(part int32) {
-	b := p.b
+	b := p.builder
 	p.part = &b.parts[part]
 	p.row, p.rng = p.rowTo, p.rangeTo
 	for p.rowTo < len(b.rows) && b.rows[p.rowTo].part == part {
@@ -41,7 +41,7 @@ func (p *builtPartition) reset(part int32) {
 
 // mergeGroup merges the next run of rows with the same clustering.
 func (p *builtPartition) mergeGroup(m *RowMerger, active Deletion) *Row {
-	b := p.b
+	b := p.builder
 	from := p.row
 	for p.row < p.rowTo && b.rows[p.row].static == b.rows[from].static &&
 		bytes.Equal(b.rows[p.row].clustering.Order, b.rows[from].clustering.Order) {
@@ -79,14 +79,14 @@ func (p *builtPartition) Next() (*Unfiltered, error) {
 	for {
 		bound := p.nextBound()
 		if p.row < p.rowTo && (bound == nil ||
-			bytes.Compare(p.b.rows[p.row].clustering.Order, bound.clustering.Order) < 0) {
+			bytes.Compare(p.builder.rows[p.row].clustering.Order, bound.clustering.Order) < 0) {
 			active := p.part.deletion
 			if p.open.Supersedes(active) {
 				active = p.open
 			}
-			if r := p.mergeGroup(&p.b.merge, active); r != nil {
-				p.u = Unfiltered{Row: r}
-				return &p.u, nil
+			if r := p.mergeGroup(&p.builder.merge, active); r != nil {
+				p.item = Unfiltered{Row: r}
+				return &p.item, nil
 			}
 			continue
 		}
@@ -94,8 +94,8 @@ func (p *builtPartition) Next() (*Unfiltered, error) {
 			return nil, nil
 		}
 		if p.applyBound(bound) {
-			p.u = Unfiltered{Marker: &p.marker}
-			return &p.u, nil
+			p.item = Unfiltered{Marker: &p.marker}
+			return &p.item, nil
 		}
 	}
 }
@@ -105,10 +105,10 @@ func (p *builtPartition) Next() (*Unfiltered, error) {
 func (p *builtPartition) nextBound() *builtBound {
 	var next *builtBound
 	if len(p.active) > 0 {
-		next = &p.b.ranges[p.active[0]].end
+		next = &p.builder.ranges[p.active[0]].end
 	}
 	if p.rng < p.rangeTo {
-		if s := &p.b.ranges[p.rng].start; next == nil || bytes.Compare(s.clustering.Order, next.clustering.Order) <= 0 {
+		if s := &p.builder.ranges[p.rng].start; next == nil || bytes.Compare(s.clustering.Order, next.clustering.Order) <= 0 {
 			next = s
 		}
 	}
@@ -117,16 +117,16 @@ func (p *builtPartition) nextBound() *builtBound {
 
 // applyBound advances past a bound. If the open deletion changes there, it sets p.marker and returns true.
 func (p *builtPartition) applyBound(at *builtBound) bool {
-	for p.rng < p.rangeTo && bytes.Equal(p.b.ranges[p.rng].start.clustering.Order, at.clustering.Order) {
+	for p.rng < p.rangeTo && bytes.Equal(p.builder.ranges[p.rng].start.clustering.Order, at.clustering.Order) {
 		p.active = pushHeap(p.active, int32(p.rng), p.wins)
 		p.rng++
 	}
-	for len(p.active) > 0 && bytes.Compare(p.b.ranges[p.active[0]].end.clustering.Order, at.clustering.Order) <= 0 {
+	for len(p.active) > 0 && bytes.Compare(p.builder.ranges[p.active[0]].end.clustering.Order, at.clustering.Order) <= 0 {
 		p.active = popHeap(p.active, p.wins)
 	}
 	now := Live()
 	if len(p.active) > 0 {
-		if d := p.b.ranges[p.active[0]].deletion; d.Supersedes(p.part.deletion) {
+		if d := p.builder.ranges[p.active[0]].deletion; d.Supersedes(p.part.deletion) {
 			now = d
 		}
 	}
@@ -139,5 +139,5 @@ func (p *builtPartition) applyBound(at *builtBound) bool {
 }
 
 func (p *builtPartition) wins(a, b int32) bool {
-	return p.b.ranges[a].deletion.Supersedes(p.b.ranges[b].deletion)
+	return p.builder.ranges[a].deletion.Supersedes(p.builder.ranges[b].deletion)
 }

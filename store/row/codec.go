@@ -70,7 +70,7 @@ type Scratch struct {
 	PieceBytes int
 	Meter      *Meter
 
-	u          Unfiltered
+	item       Unfiltered
 	row        Row
 	marker     Marker
 	bytes      []byte
@@ -294,20 +294,20 @@ func (e *Encoding) Read(b []byte, s *Scratch) (u *Unfiltered, rest []byte, err e
 	s.bytes = s.bytes[:0]
 	if flags := c.Byte(); flags&flagMarker != 0 {
 		e.readMarker(&c, flags, s)
-		s.u = Unfiltered{Marker: &s.marker}
+		s.item = Unfiltered{Marker: &s.marker}
 	} else {
 		e.readRow(&c, flags, s)
-		s.u = Unfiltered{Row: &s.row}
+		s.item = Unfiltered{Row: &s.row}
 	}
 	if !c.OK() {
 		return nil, nil, c.Err()
 	}
 	if e.received && e.Table.HasUserTypes() {
-		if err := checkFields(e.Table, &s.u); err != nil {
+		if err := checkFields(e.Table, &s.item); err != nil {
 			return nil, nil, err
 		}
 	}
-	return &s.u, c.Peek(), nil
+	return &s.item, c.Peek(), nil
 }
 
 func (e *Encoding) readMarker(c *field.Reader, flags byte, s *Scratch) {
@@ -399,7 +399,7 @@ func (e *Encoding) readRow(c *field.Reader, flags byte, s *Scratch) {
 	maySplit := size > 0 && n > 1 && c.OK()
 	if maySplit && (n > uint64(PieceCells(size)) || c.Len() > 2*size) {
 		first := cellPosition{in: *c, left: n, last: last}
-		r.setPieces(&encodedPieces{e: *e, first: first, row: Row{Static: r.Static}, meter: s.Meter, pieceBytes: size})
+		r.setPieces(&encodedPieces{encoding: *e, first: first, row: Row{Static: r.Static}, meter: s.Meter, pieceBytes: size})
 		c.Skip(c.Len())
 		return
 	}
@@ -408,7 +408,7 @@ func (e *Encoding) readRow(c *field.Reader, flags byte, s *Scratch) {
 
 // encodedPieces decodes the cells of a large row a few at a time.
 type encodedPieces struct {
-	e          Encoding
+	encoding   Encoding
 	first, at  cellPosition
 	row        Row // has the current piece
 	scratch    Scratch
@@ -436,7 +436,7 @@ func (p *encodedPieces) Next() ([]Cell, error) {
 		if n := len(p.row.Cells); n == cellsMax || (n > 0 && from-at.in.Len() >= p.pieceBytes) {
 			break
 		}
-		p.e.readCells(&at.in, &p.row, 1, &at.last, &p.scratch)
+		p.encoding.readCells(&at.in, &p.row, 1, &at.last, &p.scratch)
 		p.err = at.in.Err()
 	}
 	if p.err == nil {

@@ -31,12 +31,12 @@ var ErrUndecided = errors.New("row: the sampled elements of a row do not show wh
 // Command.SampleSize. Other rows pass unchanged. A reused Collector does not allocate for rows without Pieces.
 type Collector struct {
 	Partition
-	c      *Command
-	meter  *Meter
-	static *Row
+	command *Command
+	meter   *Meter
+	static  *Row
 
 	statics, rows collectedRow
-	u             Unfiltered
+	item          Unfiltered
 
 	live, dead sample // of the current column
 }
@@ -66,7 +66,7 @@ type sampledCell struct {
 func (co *Collector) Reset(p Partition, c *Command, meter *Meter) (_ Partition, err error) {
 	co.Release()
 	co.Partition = p
-	co.c = c
+	co.command = c
 	co.meter = meter
 	co.static = p.StaticRow()
 	if co.static != nil && co.changes(co.static) {
@@ -80,7 +80,7 @@ func (co *Collector) Release() {
 	co.release(&co.statics)
 	co.release(&co.rows)
 	co.Partition = nil
-	co.c = nil
+	co.command = nil
 	co.meter = nil
 }
 
@@ -103,16 +103,16 @@ func (co *Collector) Next() (*Unfiltered, error) {
 	if u == nil || err != nil || u.Row == nil || !co.changes(u.Row) {
 		return u, err
 	}
-	co.u.Row, err = co.collect(&co.rows, u.Row)
+	co.item.Row, err = co.collect(&co.rows, u.Row)
 	if err != nil {
 		return nil, err
 	}
-	return &co.u, nil
+	return &co.item, nil
 }
 
 // changes reports whether r must be collected.
 func (co *Collector) changes(r *Row) bool {
-	n, f := co.c.SampleSize, &co.c.Filter
+	n, f := co.command.SampleSize, &co.command.Filter
 	return r.Pieces != nil || len(f.Elements) > 0 || (n > 0 && len(r.Cells) > n && f.hasUnselected(r, n+1))
 }
 
@@ -136,17 +136,17 @@ func (co *Collector) collect(to *collectedRow, r *Row) (*Row, error) {
 				from = len(to.row.Cells)
 			}
 
-			isSelected := co.c.Filter.selectsCell(r.Static, &c)
+			isSelected := co.command.Filter.selectsCell(r.Static, &c)
 			if !isSelected && c.Value != nil {
 				c.Value = []byte{}
 			}
 
 			arrival++
-			if !isSelected && co.c.SampleSize > 0 && c.Path != nil {
-				if c.IsLive(co.c.Now) {
-					to.bytes += co.live.add(&c, arrival, co.c.SampleSize)
+			if !isSelected && co.command.SampleSize > 0 && c.Path != nil {
+				if c.IsLive(co.command.Now) {
+					to.bytes += co.live.add(&c, arrival, co.command.SampleSize)
 				} else {
-					to.bytes += co.dead.add(&c, arrival, co.c.deadSampleSize())
+					to.bytes += co.dead.add(&c, arrival, co.command.deadSampleSize())
 				}
 				if err := co.charge(to); err != nil {
 					return err
@@ -238,29 +238,29 @@ func (co *Collector) endSample(to *collectedRow, from int) {
 
 // Collect applies a Collector to every partition of ps.
 func Collect(ps Partitions, c *Command, meter *Meter) Partitions {
-	return &collectedPartitions{Partitions: ps, c: c, meter: meter}
+	return &collectedPartitions{Partitions: ps, command: c, meter: meter}
 }
 
 type collectedPartitions struct {
 	Partitions
-	c     *Command
-	meter *Meter
-	x     Collector
+	command   *Command
+	meter     *Meter
+	collector Collector
 }
 
 // Next implements Partitions.
 func (c *collectedPartitions) Next() (Partition, error) {
-	c.x.Release()
+	c.collector.Release()
 	p, err := c.Partitions.Next()
 	if p == nil || err != nil {
 		return nil, err
 	}
-	return c.x.Reset(p, c.c, c.meter)
+	return c.collector.Reset(p, c.command, c.meter)
 }
 
 // Close implements Partitions.
 func (c *collectedPartitions) Close() error {
-	c.x.Release()
+	c.collector.Release()
 	return c.Partitions.Close()
 }
 
@@ -278,7 +278,7 @@ func CheckSamples(ps Partitions, c *Command) Partitions {
 	if c.SampleSize == 0 {
 		return ps
 	}
-	return &checkedSamples{Partitions: ps, part: checkedPartition{c: c}}
+	return &checkedSamples{Partitions: ps, part: checkedPartition{command: c}}
 }
 
 type checkedSamples struct {
@@ -301,7 +301,7 @@ func (s *checkedSamples) Next() (Partition, error) {
 
 type checkedPartition struct {
 	Partition
-	c *Command
+	command *Command
 }
 
 // Next implements Partition.
@@ -314,15 +314,15 @@ func (p *checkedPartition) Next() (*Unfiltered, error) {
 }
 
 func (p *checkedPartition) isUndecided(r *Row) bool {
-	if r == nil || !p.c.Filter.hasUnselected(r, p.c.SampleSize) {
+	if r == nil || !p.command.Filter.hasUnselected(r, p.command.SampleSize) {
 		return false
 	}
-	if r.Liveness.IsLive(p.c.Now) {
+	if r.Liveness.IsLive(p.command.Now) {
 		return false
 	}
 	for cells := r.Cells; len(cells) > 0; {
 		n := firstColumnLen(cells)
-		if p.c.provesLive(r.Static, cells[:n]) {
+		if p.command.provesLive(r.Static, cells[:n]) {
 			return false
 		}
 		cells = cells[n:]

@@ -65,9 +65,9 @@ type counterCell struct {
 
 // existingRows iterates over the rows as they were before the update, in step with the rows of the update.
 type existingRows struct {
-	p   Partition
-	row *Row
-	end bool
+	partition Partition
+	row       *Row
+	end       bool
 }
 
 // Reset starts converting the encoded update b of table t. now is the time of the read, in seconds.
@@ -202,16 +202,16 @@ func (u *CounterUpdate) Append(dst []byte, ps Partitions, id helenus.HostID, clo
 		if err != nil {
 			return dst, err
 		}
-		u.now.p = p
+		u.now.partition = p
 	}
-	u.now.end = u.now.p == nil
+	u.now.end = u.now.partition == nil
 	u.cells = u.cells[:0]
 	counted := (*countedPartition)(u)
 	u.staticOut = u.update.StaticRow()
 	if u.staticOut != nil && hasIncrement(u.staticOut) {
 		var before *Row
-		if u.now.p != nil {
-			before = u.now.p.StaticRow() // valid until Next
+		if u.now.partition != nil {
+			before = u.now.partition.StaticRow() // valid until Next
 		}
 		u.static = *u.staticOut
 		u.static.Cells = counted.applyIncrements(u.staticOut, before)
@@ -255,7 +255,7 @@ func (p *countedPartition) Next() (*Unfiltered, error) {
 func (r *existingRows) at(order []byte) (*Row, error) {
 	for !r.end {
 		if r.row == nil {
-			un, err := r.p.Next()
+			un, err := r.partition.Next()
 			if err != nil {
 				return nil, err
 			}

@@ -106,7 +106,7 @@ func Supersede(update, existing *Buffered) (Partition, error) {
 	if existing.Static != nil {
 		missed.Static = tombstonesForNewer(update.Static, update.Deleted, existing.Static)
 	}
-	at := bufferedCursor{k: update, open: Live()}
+	at := bufferedCursor{buffered: update, open: Live()}
 	for _, u := range existing.Rows {
 		if u.Row == nil {
 			continue
@@ -117,7 +117,7 @@ func Supersede(update, existing *Buffered) (Partition, error) {
 		}
 	}
 	ok := update.Static == nil || update.Static.raiseAbove(existing.Static, existing.Deleted)
-	at = bufferedCursor{k: existing, open: Live()}
+	at = bufferedCursor{buffered: existing, open: Live()}
 	for _, u := range update.Rows {
 		if u.Row != nil {
 			ok = u.Row.raiseAbove(at.seek(u.Row.Clustering.Order)) && ok
@@ -131,19 +131,19 @@ func Supersede(update, existing *Buffered) (Partition, error) {
 
 // bufferedCursor finds rows of a partition in ascending order.
 type bufferedCursor struct {
-	k    *Buffered
-	next int
-	open Deletion
+	buffered *Buffered
+	next     int
+	open     Deletion
 }
 
 // seek advances to the given Clustering.Order. It returns the row there, or nil if there is none, and the newest
 // partition or range deletion that covers the position.
 func (c *bufferedCursor) seek(order []byte) (*Row, Deletion) {
-	for ; c.next < len(c.k.Rows); c.next++ {
-		u := &c.k.Rows[c.next]
+	for ; c.next < len(c.buffered.Rows); c.next++ {
+		u := &c.buffered.Rows[c.next]
 		d := bytes.Compare(u.Order(), order)
 		if d == 0 && u.Row != nil {
-			return u.Row, laterDeletion(c.k.Deleted, c.open)
+			return u.Row, laterDeletion(c.buffered.Deleted, c.open)
 		}
 		if d > 0 {
 			break
@@ -152,7 +152,7 @@ func (c *bufferedCursor) seek(order []byte) (*Row, Deletion) {
 			c.open = u.Marker.After
 		}
 	}
-	return nil, laterDeletion(c.k.Deleted, c.open)
+	return nil, laterDeletion(c.buffered.Deleted, c.open)
 }
 
 func laterDeletion(a, b Deletion) Deletion {

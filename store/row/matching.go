@@ -89,7 +89,7 @@ const scannedRowsMax = 100_000
 // then end at that row, and the next request resumes after it.
 type predicateFilter struct {
 	ps       *purgedPartitions
-	c        *Command
+	command  *Command
 	test     evaluator
 	own      []Predicate       // backs test.predicates
 	rows     bool              // yield only matching rows, and no markers
@@ -99,17 +99,17 @@ type predicateFilter struct {
 
 	tombstonesMax, scannedMax int
 
-	p      Partition
-	peeked peekedPartition
-	open   Deletion
-	none   bool // no row of the partition can match
-	out    Row
-	u      Unfiltered
+	partition Partition
+	peeked    peekedPartition
+	open      Deletion
+	none      bool // no row of the partition can match
+	out       Row
+	item      Unfiltered
 }
 
 func (f *predicateFilter) reset(ps *purgedPartitions, c *Command, o *SelectionOptions, counter *tombstoneCounter) {
 	f.ps = ps
-	f.c = c
+	f.command = c
 	f.scanned = 0
 	f.counter = counter
 	f.filtered = 0
@@ -120,7 +120,9 @@ func (f *predicateFilter) reset(ps *purgedPartitions, c *Command, o *SelectionOp
 }
 
 // scanLimitReached reports whether the response must end because too many rows were scanned.
-func (f *predicateFilter) scanLimitReached() bool { return f.c != nil && f.scanned >= f.scannedMax }
+func (f *predicateFilter) scanLimitReached() bool {
+	return f.command != nil && f.scanned >= f.scannedMax
+}
 
 // Next implements Partitions.
 func (f *predicateFilter) Next() (Partition, error) {
@@ -133,8 +135,8 @@ func (f *predicateFilter) Next() (Partition, error) {
 			return nil, err
 		}
 		f.scanned++
-		f.p = p
-		f.counter.gcBefore = f.ps.x.gcBefore
+		f.partition = p
+		f.counter.gcBefore = f.ps.purger.gcBefore
 		f.open = Live()
 		f.none = !f.test.partition(p.Key(), p.StaticRow())
 		if f.none {
@@ -160,7 +162,7 @@ func (f *predicateFilter) Close() error { return f.ps.Close() }
 // next returns the next row or marker of the partition that passes the filter.
 func (f *predicateFilter) next() (*Unfiltered, error) {
 	for !f.none {
-		u, err := f.p.Next()
+		u, err := f.partition.Next()
 		if u == nil || err != nil {
 			return nil, err
 		}
@@ -176,7 +178,7 @@ func (f *predicateFilter) next() (*Unfiltered, error) {
 				return u, nil
 			}
 			f.open = u.Marker.After
-			if f.c.Filter.Reversed {
+			if f.command.Filter.Reversed {
 				f.open = u.Marker.Before
 			}
 			f.counter.addMarker(u.Marker)
@@ -189,7 +191,7 @@ func (f *predicateFilter) next() (*Unfiltered, error) {
 			}
 		}
 
-		if err := f.counter.count.check(f.c.Table, f.tombstonesMax); err != nil {
+		if err := f.counter.count.check(f.command.Table, f.tombstonesMax); err != nil {
 			return nil, err
 		}
 	}
@@ -204,15 +206,15 @@ func (f *predicateFilter) withOpenDeletion(u *Unfiltered) *Unfiltered {
 	}
 	f.out = *u.Row
 	f.out.Deletion = f.open
-	f.u = Unfiltered{Row: &f.out}
-	return &f.u
+	f.item = Unfiltered{Row: &f.out}
+	return &f.item
 }
 
 // matchedPartition presents the predicateFilter's current partition as a Partition.
 type matchedPartition predicateFilter
 
-func (p *matchedPartition) Key() Key                   { return p.p.Key() }
-func (p *matchedPartition) Deletion() Deletion         { return p.p.Deletion() }
-func (p *matchedPartition) StaticRow() *Row            { return p.p.StaticRow() }
+func (p *matchedPartition) Key() Key                   { return p.partition.Key() }
+func (p *matchedPartition) Deletion() Deletion         { return p.partition.Deletion() }
+func (p *matchedPartition) StaticRow() *Row            { return p.partition.StaticRow() }
 func (p *matchedPartition) Next() (*Unfiltered, error) { return (*predicateFilter)(p).next() }
-func (p *matchedPartition) Close() error               { return p.p.Close() }
+func (p *matchedPartition) Close() error               { return p.partition.Close() }

@@ -61,7 +61,7 @@ type Merger struct {
 	static RowMerger
 	rows   RowMerger
 	group  []*Row
-	u      Unfiltered
+	item   Unfiltered
 	marker Marker
 	from   []Partition
 	diff   *RepairDiff // records what each source is missing; may be nil
@@ -69,10 +69,10 @@ type Merger struct {
 
 // input is one source of a Merger.
 type input struct {
-	p     Partition
-	u     *Unfiltered
-	order []byte
-	open  Deletion
+	partition Partition
+	item      *Unfiltered
+	order     []byte
+	open      Deletion
 	// deferred is set while the input is in the heap by its Deferred.Bound, and has no current item.
 	deferred bool
 }
@@ -109,7 +109,7 @@ func (m *Merger) begin(reversed bool, sources []Partition) {
 			m.group = append(m.group, s)
 		}
 
-		m.inputs = append(m.inputs, input{p: p, open: Live()})
+		m.inputs = append(m.inputs, input{partition: p, open: Live()})
 		if d, ok := p.(Deferred); ok {
 			m.inputs[i].order = d.Bound()
 			m.inputs[i].deferred = true
@@ -143,10 +143,10 @@ func (m *Merger) StaticRow() *Row {
 
 // Close implements Partition.
 func (m *Merger) Close() error {
-	var first error
+	var firstErr error
 	for _, p := range m.from {
-		if err := p.Close(); err != nil && first == nil {
-			first = err
+		if err := p.Close(); err != nil && firstErr == nil {
+			firstErr = err
 		}
 	}
 	clear(m.from)
@@ -155,7 +155,7 @@ func (m *Merger) Close() error {
 	m.inputs = m.inputs[:0]
 	m.heap = m.heap[:0]
 	m.consumed = m.consumed[:0]
-	return first
+	return firstErr
 }
 
 // Next implements Partition.
@@ -195,11 +195,11 @@ func (m *Merger) Next() (*Unfiltered, error) {
 			continue
 		}
 		m.popGroup()
-		first := m.inputs[m.consumed[0]].u
+		first := m.inputs[m.consumed[0]].item
 		if first.Marker != nil {
 			if m.applyMarkers() {
-				m.u = Unfiltered{Marker: &m.marker}
-				return &m.u, nil
+				m.item = Unfiltered{Marker: &m.marker}
+				return &m.item, nil
 			}
 			continue
 		}
@@ -217,7 +217,7 @@ func (m *Merger) Next() (*Unfiltered, error) {
 		}
 		m.group = m.group[:0]
 		for _, i := range m.consumed {
-			m.group = append(m.group, m.inputs[i].u.Row)
+			m.group = append(m.group, m.inputs[i].item.Row)
 		}
 		r := m.rows.Merge(m.group, active)
 		if m.diff != nil {
@@ -227,8 +227,8 @@ func (m *Merger) Next() (*Unfiltered, error) {
 			}
 		}
 		if r != nil {
-			m.u = Unfiltered{Row: r}
-			return &m.u, nil
+			m.item = Unfiltered{Row: r}
+			return &m.item, nil
 		}
 	}
 }
@@ -236,7 +236,7 @@ func (m *Merger) Next() (*Unfiltered, error) {
 // isDeletedBy reports whether the input is a Seeker whose data is all older than a deletion. The comparison is strict,
 // because a deletion of its own with the same timestamp could supersede that one.
 func (in *input) isDeletedBy(d Deletion) bool {
-	return !d.IsLive() && MaxTimestampOf(in.p) < d.Timestamp
+	return !d.IsLive() && MaxTimestampOf(in.partition) < d.Timestamp
 }
 
 // firstNotDeletedBy returns the input that sorts first among the inputs that the active deletion does not cover
@@ -263,7 +263,7 @@ func (m *Merger) seekTop(order []byte) (err error) {
 
 	// A range tombstone that starts among the skipped items may outlast the active deletion. Without it, the rows that
 	// it covers in other sources would come back.
-	top.open, err = top.p.(Seeker).SeekTo(order)
+	top.open, err = top.partition.(Seeker).SeekTo(order)
 	return err
 }
 
@@ -272,7 +272,7 @@ func (m *Merger) advance() error {
 	for len(m.consumed) > 0 {
 		i := m.consumed[len(m.consumed)-1]
 		in := &m.inputs[i]
-		u, err := in.p.Next()
+		u, err := in.partition.Next()
 		if err != nil {
 			return err
 		}
@@ -280,10 +280,10 @@ func (m *Merger) advance() error {
 		if u == nil {
 			// in.open is kept. A source may end with a range tombstone open, and that still covers the rows of the
 			// other sources.
-			in.u = nil
+			in.item = nil
 			continue
 		}
-		in.u, in.order = u, u.Order()
+		in.item, in.order = u, u.Order()
 		m.heap = pushHeap(m.heap, i, m.less)
 	}
 	return nil
@@ -302,10 +302,10 @@ func (m *Merger) popGroup() {
 // position. If that changes the newest open deletion over all inputs, it stores a marker for the change in m.marker and
 // returns true.
 func (m *Merger) applyMarkers() bool {
-	at := m.inputs[m.consumed[0]].u.Marker
+	at := m.inputs[m.consumed[0]].item.Marker
 	for _, i := range m.consumed {
 		in := &m.inputs[i]
-		mk := in.u.Marker
+		mk := in.item.Marker
 		in.open = mk.After
 		if m.reversed {
 			in.open = mk.Before

@@ -59,14 +59,14 @@ type Meter struct {
 	spent    int
 	inline   bool
 	long     bool
-	c        *Command // nil if Start was not called
+	command  *Command // nil if Start was not called
 	buffered int      // see Buffer
 	large    bool
 }
 
 // Start resets the meter for a command.
 func (m *Meter) Start(c *Command, inline bool) {
-	*m = Meter{left: InlineRows, inline: inline, c: c}
+	*m = Meter{left: InlineRows, inline: inline, command: c}
 }
 
 // Lower replaces InlineRows for a meter that has just been started, unless rows is zero. Only tests configure that.
@@ -101,8 +101,8 @@ func (m *Meter) Buffer(moreBytes int) error {
 	if err := m.canceled(); err != nil {
 		return err
 	}
-	if m.c != nil {
-		if err := m.c.CoverRow(0, m.buffered+moreBytes); err != nil {
+	if m.command != nil {
+		if err := m.command.CoverRow(0, m.buffered+moreBytes); err != nil {
 			return err
 		}
 	}
@@ -125,7 +125,7 @@ func (m *Meter) check(last int) error {
 	if m.inline {
 		return ErrWouldBlock
 	}
-	if m.c != nil && !m.c.Memory.Cover(last<<10) { // before the reader copies the row
+	if m.command != nil && !m.command.Memory.Cover(last<<10) { // before the reader copies the row
 		return budget.ErrNoMemory
 	}
 	m.left = YieldRows
@@ -135,17 +135,17 @@ func (m *Meter) check(last int) error {
 
 // Task returns the command's Task, or nil.
 func (m *Meter) Task() *elastic.Task {
-	if m == nil || m.c == nil {
+	if m == nil || m.command == nil {
 		return nil
 	}
-	return m.c.Task
+	return m.command.Task
 }
 
 func (m *Meter) canceled() error {
-	if m.c == nil || m.c.Cancel == nil {
+	if m.command == nil || m.command.Cancel == nil {
 		return nil
 	}
-	return m.c.Cancel.Canceled()
+	return m.command.Cancel.Canceled()
 }
 
 // Spent returns the work of the read so far.

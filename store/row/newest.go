@@ -50,7 +50,7 @@ func (n *Newest) row(r *Row) {
 
 type newestPartition struct {
 	Partition
-	n *Newest
+	newest *Newest
 }
 
 // Next implements Partition.
@@ -60,10 +60,10 @@ func (p *newestPartition) Next() (*Unfiltered, error) {
 		return u, err
 	}
 	if u.Row != nil {
-		p.n.row(u.Row)
+		p.newest.row(u.Row)
 	} else {
-		p.n.saw(u.Marker.Before.Timestamp)
-		p.n.saw(u.Marker.After.Timestamp)
+		p.newest.saw(u.Marker.Before.Timestamp)
+		p.newest.saw(u.Marker.After.Timestamp)
 	}
 	return u, nil
 }

@@ -148,16 +148,16 @@ func (m *partitionsMerger) finish() {
 
 func (m *partitionsMerger) Close() error {
 	m.finish()
-	var first error
+	var firstErr error
 	for _, p := range m.from {
-		if err := p.Close(); err != nil && first == nil {
-			first = err
+		if err := p.Close(); err != nil && firstErr == nil {
+			firstErr = err
 		}
 	}
 	m.from = nil
 	m.heap = nil
 	m.consumed = nil
-	return first
+	return firstErr
 }
 
 func (m *partitionsMerger) less(i, j int32) bool {
@@ -180,23 +180,23 @@ func (m *partitionsMerger) pop() {
 // replica returned it. A row that some replica left out may have a newer version there that does not match, so the
 // coordinator must read it again.
 type Candidates struct {
-	m    partitionsMerger
-	test evaluator // of the predicates that the replicas evaluate
-	all  bool
+	merger partitionsMerger
+	test   evaluator // of the predicates that the replicas evaluate
+	all    bool
 }
 
 // MergeCandidates merges two or more responses to c, like Resolve. diff may be nil.
 func MergeCandidates(c *Command, tie func(a, b []byte) int, diff *RepairDiff, sources ...Partitions) *Candidates {
 	return &Candidates{
-		m:    *mergePartitions(tie, c.Filter.Reversed, diff, sources),
-		test: evaluator{t: c.Table, now: c.Now, predicates: c.appendReplicaPredicates(nil)},
+		merger: *mergePartitions(tie, c.Filter.Reversed, diff, sources),
+		test:   evaluator{table: c.Table, now: c.Now, predicates: c.appendReplicaPredicates(nil)},
 	}
 }
 
 // Next implements Partitions.
 func (c *Candidates) Next() (Partition, error) {
-	p, err := c.m.Next()
-	c.all = len(c.m.consumed) == len(c.m.from)
+	p, err := c.merger.Next()
+	c.all = len(c.merger.consumed) == len(c.merger.from)
 	return p, err
 }
 
@@ -204,14 +204,14 @@ func (c *Candidates) Next() (Partition, error) {
 // the predicates. Only then has every replica looked at the partition's rows. A replica also returns a partition that
 // does not match, without its rows, to mark where its scan has stopped.
 func (c *Candidates) MatchesInAllSources() bool {
-	return c.all && !slices.ContainsFunc(c.m.current,
+	return c.all && !slices.ContainsFunc(c.merger.current,
 		func(p Partition) bool { return !c.test.partition(p.Key(), p.StaticRow()) })
 }
 
 // RowInAllSources reports whether every source has the current row.
 func (c *Candidates) RowInAllSources() bool {
-	return c.all && len(c.m.merger.consumed) == len(c.m.from)
+	return c.all && len(c.merger.merger.consumed) == len(c.merger.from)
 }
 
 // Close implements Partitions.
-func (c *Candidates) Close() error { return c.m.Close() }
+func (c *Candidates) Close() error { return c.merger.Close() }

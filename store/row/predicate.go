@@ -253,7 +253,7 @@ func orEmpty(b []byte) []byte {
 
 // evaluator evaluates predicates. For each partition, call partition and then row.
 type evaluator struct {
-	t          *schema.Table
+	table      *schema.Table
 	now        int64
 	predicates []Predicate
 	parts      [][]byte // components of the partition key or clustering
@@ -262,7 +262,7 @@ type evaluator struct {
 
 // reset prepares the evaluator for some of a command's predicates, and keeps its buffer.
 func (e *evaluator) reset(c *Command, predicates []Predicate) {
-	*e = evaluator{t: c.Table, now: c.Now, predicates: predicates, parts: e.parts}
+	*e = evaluator{table: c.Table, now: c.Now, predicates: predicates, parts: e.parts}
 	if c.hasCostlyPredicates() {
 		e.cancel = c.Cancel
 	}
@@ -285,7 +285,7 @@ func (e *evaluator) partition(k Key, static *Row) bool {
 		switch p.Column.Kind {
 		case schema.PartitionKey:
 			if !split {
-				e.parts = types.SplitKey(e.parts[:0], k.Bytes, len(e.t.PartitionKey))
+				e.parts = types.SplitKey(e.parts[:0], k.Bytes, len(e.table.PartitionKey))
 				split = true
 			}
 			if p.Column.Position >= len(e.parts) || !p.value(e.parts[p.Column.Position]) {
@@ -328,7 +328,7 @@ func (e *evaluator) row(r *Row) bool {
 
 func (e *evaluator) split(r *Row) {
 	e.parts = e.parts[:0]
-	it := ReadValues(e.t.ClusteringTypes(), len(e.t.Clustering), r.Clustering.Values)
+	it := ReadValues(e.table.ClusteringTypes(), len(e.table.Clustering), r.Clustering.Values)
 	for v, ok := it.Next(); ok; v, ok = it.Next() {
 		e.parts = append(e.parts, v)
 	}

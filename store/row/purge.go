@@ -30,7 +30,7 @@ type Purger struct {
 	// Forced lists partition keys to which GCBefore does not apply: their tombstones may be purged at any age.
 	Forced [][]byte
 
-	p         Partition
+	partition Partition
 	gcBefore  int64 // GCBefore for the token of p
 	asked     bool
 	limit     int64
@@ -39,7 +39,7 @@ type Purger struct {
 	static    purgedRow
 	staticRow *Row
 	rows      purgedRow
-	u         Unfiltered
+	item      Unfiltered
 	marker    Marker
 	guard     undeclaredGuard
 
@@ -56,7 +56,7 @@ type purgedRow struct {
 
 // Reset returns a view of p without its purgeable data. The view may be empty, and is valid until the next Reset.
 func (purger *Purger) Reset(p Partition) Partition {
-	purger.p = p
+	purger.partition = p
 	// The limit from MaxPurgeable holds for one key only. Reusing the previous partition's limit could purge a
 	// tombstone that still shadows data in another SSTable.
 	purger.asked = false
@@ -104,7 +104,7 @@ func (purger *Purger) purgeable(timestamp, localTime int64) bool {
 	if !purger.asked {
 		purger.asked, purger.limit = true, math.MaxInt64
 		if purger.MaxPurgeable != nil {
-			purger.limit = purger.MaxPurgeable(purger.p.Key())
+			purger.limit = purger.MaxPurgeable(purger.partition.Key())
 		}
 	}
 	// The comparison is strict, because a tombstone also deletes data with its own timestamp. Purging it would
@@ -180,7 +180,7 @@ func (purger *Purger) row(r *Row, buf *purgedRow) *Row {
 	buf.cells = purger.appendCells(buf.cells[:0], r.Static, r.Cells)
 	buf.out.Complex, buf.out.Cells = buf.complex, buf.cells
 	if r.Pieces != nil {
-		buf.out.setPieces(&purgedPieces{Pieces: r.Pieces, x: purger, static: r.Static})
+		buf.out.setPieces(&purgedPieces{Pieces: r.Pieces, purger: purger, static: r.Static})
 	}
 
 	if buf.out.IsEmpty() {
@@ -225,7 +225,7 @@ func (purger *Purger) appendCells(dst []Cell, static bool, cells []Cell) []Cell 
 // asks for its limits only once per partition.
 type purgedPieces struct {
 	Pieces
-	x      *Purger
+	purger *Purger
 	static bool
 	cells  []Cell
 }
@@ -237,7 +237,7 @@ func (p *purgedPieces) Next() ([]Cell, error) {
 		if len(cells) == 0 || err != nil {
 			return nil, err
 		}
-		p.cells = p.x.appendCells(p.cells[:0], p.static, cells)
+		p.cells = p.purger.appendCells(p.cells[:0], p.static, cells)
 		if len(p.cells) > 0 {
 			return p.cells, nil
 		}
@@ -259,7 +259,7 @@ func leastValue(t *types.Type, v []byte) []byte {
 var emptyCollection = make([]byte, 4) // an element count of zero
 
 // Key implements Partition.
-func (purger *Purger) Key() Key { return purger.p.Key() }
+func (purger *Purger) Key() Key { return purger.partition.Key() }
 
 // Deletion implements Partition.
 func (purger *Purger) Deletion() Deletion { return purger.deletion }
@@ -276,7 +276,7 @@ func (purger *Purger) Next() (u *Unfiltered, err error) {
 		if guarded {
 			u, err = purger.guard.next(purger)
 		} else {
-			u, err = purger.p.Next()
+			u, err = purger.partition.Next()
 		}
 		if u == nil || err != nil {
 			return nil, err
@@ -290,8 +290,8 @@ func (purger *Purger) Next() (u *Unfiltered, err error) {
 			if purger.marker.Before == purger.marker.After {
 				continue
 			}
-			purger.u = Unfiltered{Marker: &purger.marker}
-			return &purger.u, nil
+			purger.item = Unfiltered{Marker: &purger.marker}
+			return &purger.item, nil
 		}
 
 		gcBefore := purger.gcBefore
@@ -307,21 +307,23 @@ func (purger *Purger) Next() (u *Unfiltered, err error) {
 			return u, nil
 		}
 		if r != nil {
-			purger.u = Unfiltered{Row: r}
-			return &purger.u, nil
+			purger.item = Unfiltered{Row: r}
+			return &purger.item, nil
 		}
 	}
 }
 
 // Close implements Partition.
-func (purger *Purger) Close() error { return purger.p.Close() }
+func (purger *Purger) Close() error { return purger.partition.Close() }
 
 // PurgePartitions applies x to every partition of ps and skips the partitions that become empty.
-func PurgePartitions(ps Partitions, x *Purger) Partitions { return &purgedPartitions{ps: ps, x: x} }
+func PurgePartitions(ps Partitions, x *Purger) Partitions {
+	return &purgedPartitions{ps: ps, purger: x}
+}
 
 type purgedPartitions struct {
 	ps     Partitions
-	x      *Purger
+	purger *Purger
 	peeked peekedPartition
 }
 
@@ -331,7 +333,7 @@ func (p *purgedPartitions) Next() (Partition, error) {
 		if from == nil || err != nil {
 			return nil, err
 		}
-		full, err := p.peeked.reset(p.x.Reset(from))
+		full, err := p.peeked.reset(p.purger.Reset(from))
 		if err != nil {
 			return nil, err
 		}

@@ -40,8 +40,8 @@ type RepairDiff struct {
 	last    Marker
 	lastBuf []byte // backs last
 
-	evidence deletionEvidence
-	refused  error
+	evidence   deletionEvidence
+	refusedErr error
 }
 
 // DiffSink empties a RepairDiff.
@@ -54,10 +54,10 @@ type DiffSink interface {
 type sourceDiff struct {
 	split [][]byte // finished mutations that end inside a row
 
-	b    Builder
-	some bool
-	size int
-	rows int // rows, range deletions and partition deletions
+	builder Builder
+	some    bool
+	size    int
+	rows    int // rows, range deletions and partition deletions
 
 	begun bool     // b has begun the current partition
 	inRow bool     // b has begun the current row
@@ -72,7 +72,7 @@ func (rd *RepairDiff) Reset(t *schema.Table, f *Filter, n int) {
 	rd.filter = f
 	rd.missingOpen = 0
 	rd.err = nil
-	rd.refused = nil
+	rd.refusedErr = nil
 	rd.arena.Reset()
 	for len(rd.sources) < n {
 		rd.sources = append(rd.sources, sourceDiff{})
@@ -80,7 +80,7 @@ func (rd *RepairDiff) Reset(t *schema.Table, f *Filter, n int) {
 	rd.sources = rd.sources[:n]
 	rd.versions = append(rd.versions[:0], make([]*Row, n)...)
 	for i := range rd.sources {
-		rd.sources[i].b.Reset()
+		rd.sources[i].builder.Reset()
 		rd.sources[i].some = false
 		rd.sources[i].size = 0
 		rd.sources[i].rows = 0
@@ -98,12 +98,12 @@ func (rd *RepairDiff) SizeBytes() (n int) {
 
 // Refused returns an error if a deletion was left out of the diff, because it lies outside the filter's slices or no
 // source has it. That takes a bug. The sources are then not in sync after the repair, so the caller must fail.
-func (rd *RepairDiff) Refused() error { return rd.refused }
+func (rd *RepairDiff) Refused() error { return rd.refusedErr }
 
 // allows reports whether a deletion may be added to the diff, given the result of its check.
 func (rd *RepairDiff) allows(violation error) bool {
-	if violation != nil && rd.refused == nil {
-		rd.refused = rd.Refusals.Check(assert.RepairDeletion, violation, "table", rd.table.QualifiedName())
+	if violation != nil && rd.refusedErr == nil {
+		rd.refusedErr = rd.Refusals.Check(assert.RepairDeletion, violation, "table", rd.table.QualifiedName())
 	}
 	return violation == nil
 }
@@ -117,8 +117,8 @@ func (rd *RepairDiff) Take(dst []byte, i int) (mutation []byte, some bool) {
 	if !s.some {
 		return dst, false
 	}
-	dst = s.b.Finish(slices.Grow(dst, s.size))
-	s.b.Reset()
+	dst = s.builder.Finish(slices.Grow(dst, s.size))
+	s.builder.Reset()
 	s.some = false
 	s.begun = false
 	s.size = 0
@@ -138,9 +138,9 @@ func (rd *RepairDiff) TakeAll(i int) (mutations [][]byte) {
 
 // splitRow finishes the mutation inside a row. The next cell begins the row again.
 func (s *sourceDiff) splitRow() {
-	s.b.EndRow()
-	s.split = append(s.split, s.b.Finish(make([]byte, 0, s.size)))
-	s.b.Reset()
+	s.builder.EndRow()
+	s.split = append(s.split, s.builder.Finish(make([]byte, 0, s.size)))
+	s.builder.Reset()
 	s.begun = false
 	s.inRow = false
 	s.size = 0
@@ -167,7 +167,7 @@ func (rd *RepairDiff) partition(m *Merger) {
 		lacksDeletion := !m.deletion.IsLive() && m.from[i].Deletion() != m.deletion
 		if lacksDeletion && rd.allows(checkPartitionDeletion(m.from, rd.key.Bytes, m.deletion)) {
 			rd.begin(s)
-			s.b.DeletePartition(m.deletion)
+			s.builder.DeletePartition(m.deletion)
 			s.rows++
 		}
 		rd.versions[i] = m.from[i].StaticRow()
@@ -182,7 +182,7 @@ func (rd *RepairDiff) begin(s *sourceDiff) {
 		return
 	}
 	s.begun, s.some = true, true
-	s.b.Begin(rd.table, rd.key.Bytes)
+	s.builder.Begin(rd.table, rd.key.Bytes)
 	s.size += len(rd.key.Bytes) + 32
 }
 
@@ -201,7 +201,7 @@ func (rd *RepairDiff) row(m *Merger, at, merged *Row) {
 	}
 	clear(rd.versions)
 	for _, i := range m.consumed {
-		rd.versions[i] = m.inputs[i].u.Row
+		rd.versions[i] = m.inputs[i].item.Row
 	}
 	rd.diffVersions(merged)
 }
@@ -324,7 +324,7 @@ func (rd *RepairDiff) resolveStarts(values []byte, after bool) {
 func (rd *RepairDiff) applyMarkers(m *Merger, at *Marker, now Deletion) {
 	rd.evidence.moveTo(at.Bound.Order)
 	for _, i := range m.consumed {
-		rd.evidence.passMarker(int(i), m.inputs[i].u.Marker)
+		rd.evidence.passMarker(int(i), m.inputs[i].item.Marker)
 	}
 
 	// The markers that are copied below have no Order, so their Size alone must indicate whether they have values.
@@ -405,7 +405,7 @@ func (rd *RepairDiff) close(s *sourceDiff, reversed bool, at *Marker) {
 	}
 
 	rd.begin(s)
-	s.b.DeleteRange(start, !from.AfterPrefix, end, to.AfterPrefix, d)
+	s.builder.DeleteRange(start, !from.AfterPrefix, end, to.AfterPrefix, d)
 	s.rows++
 	s.size += len(from.Bound.Values) + len(to.Bound.Values) + 32
 }
@@ -443,12 +443,12 @@ func (rd *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
 	columns := ColumnsOf(rd.table, merged.Static)
 	if !merged.Liveness.IsEmpty() && merged.Liveness != version.Liveness {
 		rd.beginRow(s, merged)
-		s.b.Liveness(merged.Liveness)
+		s.builder.Liveness(merged.Liveness)
 	}
 	lacksDeletion := !merged.Deletion.IsLive() && merged.Deletion != version.Deletion
 	if lacksDeletion && rd.allows(checkRowDeletion(rd.versions, rd.filter.Slices, merged)) {
 		rd.beginRow(s, merged)
-		s.b.DeleteRow(merged.Deletion)
+		s.builder.DeleteRow(merged.Deletion)
 	}
 
 	at := 0
@@ -461,7 +461,7 @@ func (rd *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
 			continue
 		}
 		rd.beginRow(s, merged)
-		s.b.DeleteComplex(columns[d.Column], d.Deletion)
+		s.builder.DeleteComplex(columns[d.Column], d.Deletion)
 	}
 
 	at = 0
@@ -483,12 +483,12 @@ func (rd *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
 		rd.beginRow(s, merged)
 		cell := *c
 		cell.Path, cell.Value = rd.arena.Bytes(c.Path), rd.arena.Bytes(c.Value)
-		s.b.Cell(columns[c.Column], cell)
+		s.builder.Cell(columns[c.Column], cell)
 		s.size += len(c.Path) + len(c.Value) + 16
 	}
 
 	if s.inRow {
-		s.b.EndRow()
+		s.builder.EndRow()
 	}
 }
 
@@ -500,17 +500,17 @@ func (rd *RepairDiff) beginRow(s *sourceDiff, r *Row) {
 	s.inRow = true
 	s.rows++
 	if r.Static {
-		s.b.BeginStatic()
+		s.builder.BeginStatic()
 		return
 	}
 	vs := ReadValues(rd.table.ClusteringTypes(), len(rd.table.Clustering), rd.arena.Bytes(r.Clustering.Values))
 	var err error
 	rd.values, err = vs.All(rd.values[:0])
 	assert.That(err == nil, "row: %v", err)
-	s.b.BeginRow(rd.values...)
+	s.builder.BeginRow(rd.values...)
 	if r.Whole {
 		// In a table that needs markers, cells count only together with their row marker; see Row.Whole.
-		s.b.Liveness(r.Liveness)
+		s.builder.Liveness(r.Liveness)
 	}
 	s.size += len(r.Clustering.Values) + 16
 }

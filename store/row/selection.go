@@ -27,16 +27,16 @@ type Selection struct {
 // Reset starts to select from ps, the partitions that were read for c. Tombstones are added to count.
 func (s *Selection) Reset(ps Partitions, c *Command, o SelectionOptions, count *TombstoneCount) {
 	s.options = o
-	s.counter = tombstoneCounter{c: c, count: count, pastGraceBefore: o.PastGraceBefore}
+	s.counter = tombstoneCounter{command: c, count: count, pastGraceBefore: o.PastGraceBefore}
 
 	s.purger.Table = c.Table
 	s.purger.Now = c.Now
 	s.purger.GCBefore = o.GCBefore
 	s.purger.sampled = c
 	s.purged.ps = ps
-	s.purged.x = &s.purger
+	s.purged.purger = &s.purger
 
-	s.match.c = nil
+	s.match.command = nil
 	s.match.filtered = 0
 	if len(c.Predicates) > 0 {
 		s.match.reset(&s.purged, c, &s.options, &s.counter)
@@ -46,22 +46,22 @@ func (s *Selection) Reset(ps Partitions, c *Command, o SelectionOptions, count *
 // Clear drops the references to the command and its input, and keeps the buffers.
 func (s *Selection) Clear() {
 	s.counter = tombstoneCounter{}
-	s.purger.p = nil
+	s.purger.partition = nil
 	s.purger.sampled = nil
 	s.purged.ps = nil
 	s.purged.peeked = peekedPartition{}
 
 	s.match.ps = nil
-	s.match.c = nil
+	s.match.command = nil
 	s.match.test.cancel = nil
-	s.match.p = nil
+	s.match.partition = nil
 	s.match.peeked = peekedPartition{}
 	clear(s.match.own)
 }
 
 // Next returns the next partition, or nil after the last one.
 func (s *Selection) Next() (Partition, error) {
-	if s.match.c != nil {
+	if s.match.command != nil {
 		return s.match.Next()
 	}
 
@@ -89,5 +89,5 @@ func (s *Selection) CountMarker(m *Marker) { s.counter.addMarker(m) }
 
 // CheckTombstones returns a *TombstonesError if more than TombstonesMax tombstones have been counted.
 func (s *Selection) CheckTombstones() error {
-	return s.counter.count.check(s.counter.c.Table, s.options.TombstonesMax)
+	return s.counter.count.check(s.counter.command.Table, s.options.TombstonesMax)
 }

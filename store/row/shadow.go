@@ -19,7 +19,7 @@ type Shadow struct {
 	static    RowMerger
 	staticRow *Row
 	rows      RowMerger
-	u         Unfiltered
+	item      Unfiltered
 }
 
 // Reset returns p without the data that other shadows. Both must be in clustering order. The result is valid until the
@@ -50,9 +50,9 @@ func (s *Shadow) Next() (*Unfiltered, error) {
 		if err != nil {
 			return nil, err
 		}
-		s.u.Row = s.under(&s.rows, u.Row, same)
-		if s.u.Row != nil {
-			return &s.u, nil
+		s.item.Row = s.under(&s.rows, u.Row, same)
+		if s.item.Row != nil {
+			return &s.item, nil
 		}
 	}
 }

@@ -38,8 +38,8 @@ func (c *TombstoneCount) check(t *schema.Table, limit int) error {
 
 // tombstoneCounter adds the tombstones of one partition to a TombstoneCount, according to their age.
 type tombstoneCounter struct {
-	c     *Command
-	count *TombstoneCount
+	command *Command
+	count   *TombstoneCount
 	// Tombstones from before gcBefore may be purged, and tombstones from before pastGraceBefore are past their grace
 	// period.
 	gcBefore, pastGraceBefore int64
@@ -76,15 +76,15 @@ func (t *tombstoneCounter) addMarker(m *Marker) {
 // addRow counts the dead cells of r, or one tombstone for a deleted or expired row that has none. It reports whether r
 // is live.
 func (t *tombstoneCounter) addRow(r *Row) (live bool) {
-	now, counted := t.c.Now, false
+	now, counted := t.command.Now, false
 	for i := range r.Cells {
 		if c := &r.Cells[i]; c.IsLive(now) {
 			live = true
-		} else if t.add(tombstoneTime(t.c.Table, c.LocalTime-int64(c.WrittenTTL()), c.LocalTime)) {
+		} else if t.add(tombstoneTime(t.command.Table, c.LocalTime-int64(c.WrittenTTL()), c.LocalTime)) {
 			counted = true
 		}
 	}
-	live = r.Liveness.IsLive(now) || (live && (r.Static || !t.c.Table.NeedsMarkers()))
+	live = r.Liveness.IsLive(now) || (live && (r.Static || !t.command.Table.NeedsMarkers()))
 	hasTombstone := !r.Deletion.IsLive() || len(r.Complex) > 0 || !r.Liveness.IsEmpty()
 	if !live && !counted && hasTombstone {
 		t.add(t.diedAt(r))
@@ -107,7 +107,7 @@ func (t *tombstoneCounter) diedAt(r *Row) int64 {
 		at = max(at, deletedAt(d.Deletion))
 	}
 	if !r.Liveness.IsEmpty() {
-		at = max(at, tombstoneTime(t.c.Table, r.Liveness.writtenAt(), r.Liveness.LocalTime))
+		at = max(at, tombstoneTime(t.command.Table, r.Liveness.writtenAt(), r.Liveness.LocalTime))
 	}
 	return at
 }

@@ -74,6 +74,6 @@ func (e *Encoding) ReadTrimmed(b []byte, s *Scratch) (u *Unfiltered, rest []byte
 	}
 
 	m.AfterPrefix = m.Bound.Order[len(m.Bound.Order)-1] == OrderAfter
-	s.u = Unfiltered{Marker: m}
-	return &s.u, c.Peek(), nil
+	s.item = Unfiltered{Marker: m}
+	return &s.item, c.Peek(), nil
 }

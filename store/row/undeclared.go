@@ -63,7 +63,7 @@ func (g *undeclaredGuard) keeps(r *Row) bool {
 func (g *undeclaredGuard) next(x *Purger) (u *Unfiltered, err error) {
 	u, g.ahead = g.ahead, nil
 	if u == nil {
-		if u, err = x.p.Next(); u == nil || err != nil {
+		if u, err = x.partition.Next(); u == nil || err != nil {
 			return nil, err
 		}
 	}

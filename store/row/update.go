@@ -107,7 +107,7 @@ func (r *Row) bases() (timestamp, localTime int64) {
 // Update decodes an encoded update. It implements Partition. A reused Update does not allocate. The rows that it
 // returns alias the input and its own buffers.
 type Update struct {
-	e         Encoding
+	encoding  Encoding
 	key       Key
 	deletion  Deletion
 	hasStatic bool
@@ -193,12 +193,12 @@ func (u *Update) reset(b []byte, e Encoding, prefix uint64) error {
 	if c.OK() && id != t.ID {
 		c.Failf("update belongs to another table (%s)", id)
 	}
-	u.e = e
-	u.e.Timestamp, u.e.LocalTime = c.Vint(), c.Vint()
+	u.encoding = e
+	u.encoding.Timestamp, u.encoding.LocalTime = c.Vint(), c.Vint()
 	u.deletion = Live()
 	u.hasStatic = flags&updateStatic != 0
 	if flags&updateDeletion != 0 {
-		u.deletion = u.e.ReadDeletion(&c)
+		u.deletion = u.encoding.ReadDeletion(&c)
 	}
 	if u.hasStatic {
 		u.readStatic(&c)
@@ -213,7 +213,7 @@ func (u *Update) reset(b []byte, e Encoding, prefix uint64) error {
 }
 
 func (u *Update) readStatic(c *field.Reader) {
-	un, rest, err := u.e.Read(c.Peek(), &u.static)
+	un, rest, err := u.encoding.Read(c.Peek(), &u.static)
 	if err != nil {
 		c.Fail(err)
 		return
@@ -303,10 +303,12 @@ func (r *Row) onlyDeletes() bool {
 func (u *Update) Size() int { return len(u.body) }
 
 // Table returns the table that was passed to Reset.
-func (u *Update) Table() *schema.Table { return u.e.Table }
+func (u *Update) Table() *schema.Table { return u.encoding.Table }
 
 // Bases returns the bases of the update's delta encoding.
-func (u *Update) Bases() (timestamp, localTime int64) { return u.e.Timestamp, u.e.LocalTime }
+func (u *Update) Bases() (timestamp, localTime int64) {
+	return u.encoding.Timestamp, u.encoding.LocalTime
+}
 
 // Key implements Partition.
 func (u *Update) Key() Key { return u.key }
@@ -327,16 +329,16 @@ func (u *Update) Next() (*Unfiltered, error) {
 	for {
 		if len(u.rest) == 0 {
 			if !u.open.IsLive() {
-				return nil, wrap("decode update", u.e.Table, errors.New("unclosed range tombstone"))
+				return nil, wrap("decode update", u.encoding.Table, errors.New("unclosed range tombstone"))
 			}
 			return nil, nil
 		}
-		un, rest, err := u.e.Read(u.rest, &u.scratch)
+		un, rest, err := u.encoding.Read(u.rest, &u.scratch)
 		if err == nil {
 			err = u.checkOrder(un)
 		}
 		if err != nil {
-			return nil, wrap("decode update", u.e.Table, err)
+			return nil, wrap("decode update", u.encoding.Table, err)
 		}
 		u.read, u.rest = u.rest, rest
 		if un.Row == nil || !un.Row.IsEmpty() {
@@ -348,7 +350,7 @@ func (u *Update) Next() (*Unfiltered, error) {
 // AppendRow appends the row that Next returned last, encoded in the given form and relative to the update's Bases. It
 // is cheaper than Encoding.AppendRow, because it can usually copy the bytes that it has just decoded.
 func (u *Update) AppendRow(dst []byte, form Form) []byte {
-	e := u.e
+	e := u.encoding
 	e.Form = form
 	return e.appendRead(dst, u.read, u.rest, &u.scratch)
 }

@@ -31,28 +31,28 @@ type Horizon interface{ GCBefore() token.Times }
 // that are in the slices, satisfy the predicates and are within the limits, each with only its live cells of the
 // selected columns. It skips partitions without live data. VisibleRows implements Partitions.
 type VisibleRows struct {
-	c            *Command
+	command      *Command
 	staticCounts bool
 	scan         *Scan
 
 	test evaluator
 
-	ps       Partitions
-	p        Partition
-	slices   []Slice
-	buf      []Slice
-	slice    int
-	returned int // rows returned from this partition
-	rows     int // rows returned in total
-	parts    int
-	done     bool
-	ahead    *Row
-	static   visibleRow
+	ps        Partitions
+	partition Partition
+	slices    []Slice
+	buf       []Slice
+	slice     int
+	returned  int // rows returned from this partition
+	rows      int // rows returned in total
+	parts     int
+	done      bool
+	ahead     *Row
+	static    visibleRow
 	// hasStatic is true if the partition has a live static row.
 	hasStatic bool
 	counter   tombstoneCounter // use it through tombstones
 	row       visibleRow
-	u         Unfiltered
+	item      Unfiltered
 }
 
 type visibleRow struct {
@@ -75,7 +75,7 @@ func (v *VisibleRows) Reset(ps Partitions, c *Command, staticCounts bool, scan *
 	}
 	// Reset only the fields that are used throughout the read; the others are set for each partition or row. A
 	// VisibleRows is large, so clearing all of it would slow down small reads.
-	v.c = c
+	v.command = c
 	v.staticCounts = staticCounts
 	v.scan = scan
 	v.ps = ps
@@ -93,10 +93,10 @@ func (v *VisibleRows) Capacity() int { return cap(v.row.cells) + cap(v.static.ce
 // Next implements Partitions. The Partition's own Next yields rows only.
 func (v *VisibleRows) Next() (Partition, error) {
 	for !v.done {
-		if n := v.c.Limits.Partitions; n > 0 && v.parts >= n {
+		if n := v.command.Limits.Partitions; n > 0 && v.parts >= n {
 			break
 		}
-		if n := v.c.Limits.Rows; n > 0 && v.rows >= n {
+		if n := v.command.Limits.Rows; n > 0 && v.rows >= n {
 			break
 		}
 		p, err := v.ps.Next()
@@ -122,14 +122,14 @@ func (v *VisibleRows) Close() error { return v.ps.Close() }
 
 // begin finds the first live row of p and reports whether p is visible.
 func (v *VisibleRows) begin(p Partition) (bool, error) {
-	f := v.c.FilterFor(p.Key(), v.buf)
+	f := v.command.FilterFor(p.Key(), v.buf)
 	// Only the slices of a resumed partition are in v.buf. The slices of any other partition are the command's own, and
 	// using them as the buffer would overwrite them.
-	if v.c.Continues(p.Key()) {
+	if v.command.Continues(p.Key()) {
 		v.buf = f.Slices
 	}
 
-	v.p = p
+	v.partition = p
 	v.slices = f.Slices
 	v.returned = 0
 	v.ahead = nil
@@ -139,15 +139,15 @@ func (v *VisibleRows) begin(p Partition) (bool, error) {
 	}
 
 	v.hasStatic = false
-	v.counter.c = nil
+	v.counter.command = nil
 	if s := p.StaticRow(); s != nil {
-		v.hasStatic = v.visiblePart(s, &v.static, v.c.Filter.Statics) != nil
+		v.hasStatic = v.visiblePart(s, &v.static, v.command.Filter.Statics) != nil
 	}
 
 	if err := v.test.canceled(); err != nil {
 		return false, err
 	}
-	if len(v.c.Predicates) > 0 && !v.test.partition(p.Key(), p.StaticRow()) {
+	if len(v.command.Predicates) > 0 && !v.test.partition(p.Key(), p.StaticRow()) {
 		v.scan.Filtered++
 		return false, v.checkTombstoneLimit()
 	}
@@ -162,8 +162,8 @@ func (v *VisibleRows) begin(p Partition) (bool, error) {
 
 	// A resumed partition has returned rows on an earlier page. If none remain, its static row must not appear as an
 	// extra row with null columns.
-	staticIsRow := v.hasStatic && v.staticCounts && !v.c.Continues(p.Key())
-	if staticIsRow && (len(v.c.Predicates) == 0 || v.test.row(nil)) {
+	staticIsRow := v.hasStatic && v.staticCounts && !v.command.Continues(p.Key())
+	if staticIsRow && (len(v.command.Predicates) == 0 || v.test.row(nil)) {
 		v.scan.Rows++
 		v.scan.Matched++
 		v.rows++
@@ -173,14 +173,14 @@ func (v *VisibleRows) begin(p Partition) (bool, error) {
 }
 
 func (v *VisibleRows) checkTombstoneLimit() error {
-	return v.scan.check(v.c.Table, v.scan.TombstonesMax)
+	return v.scan.check(v.command.Table, v.scan.TombstonesMax)
 }
 
 func (v *VisibleRows) nextLive() (*Row, error) {
-	if n := v.c.Limits.PerPartition; n > 0 && v.returned >= n {
+	if n := v.command.Limits.PerPartition; n > 0 && v.returned >= n {
 		return nil, nil
 	}
-	if n := v.c.Limits.Rows; n > 0 && v.rows >= n {
+	if n := v.command.Limits.Rows; n > 0 && v.rows >= n {
 		return nil, nil
 	}
 
@@ -192,7 +192,7 @@ func (v *VisibleRows) nextLive() (*Row, error) {
 			return nil, nil
 		}
 
-		u, err := v.p.Next()
+		u, err := v.partition.Next()
 		if u == nil || err != nil {
 			return nil, err
 		}
@@ -204,13 +204,13 @@ func (v *VisibleRows) nextLive() (*Row, error) {
 		if !v.inSlice(u.Row.Clustering.Order) {
 			continue
 		}
-		if r := v.visiblePart(u.Row, &v.row, v.c.Filter.Regulars); r != nil {
+		if r := v.visiblePart(u.Row, &v.row, v.command.Filter.Regulars); r != nil {
 			if err := v.test.canceled(); err != nil {
 				return nil, err
 			}
 			// All predicates are tested on the merged row. A replica may have tested only some of them, and on a
 			// version that has since lost the merge.
-			if len(v.c.Predicates) > 0 && !v.test.row(u.Row) {
+			if len(v.command.Predicates) > 0 && !v.test.row(u.Row) {
 				v.scan.Rows++ // scanned, though not returned
 				v.scan.Filtered++
 				continue
@@ -227,11 +227,11 @@ func (v *VisibleRows) nextLive() (*Row, error) {
 
 // tombstones returns the counter for the current partition. Most partitions have no tombstone, and need none.
 func (v *VisibleRows) tombstones() *tombstoneCounter {
-	if v.counter.c == nil {
-		v.counter = tombstoneCounter{c: v.c, count: &v.scan.TombstoneCount, gcBefore: math.MinInt64,
+	if v.counter.command == nil {
+		v.counter = tombstoneCounter{command: v.command, count: &v.scan.TombstoneCount, gcBefore: math.MinInt64,
 			pastGraceBefore: v.scan.PastGraceBefore}
 		if v.scan.Horizon != nil {
-			v.counter.gcBefore = v.scan.Horizon.GCBefore().AtPrefix(v.p.Key().Prefix)
+			v.counter.gcBefore = v.scan.Horizon.GCBefore().AtPrefix(v.partition.Key().Prefix)
 		}
 	}
 	return &v.counter
@@ -239,7 +239,7 @@ func (v *VisibleRows) tombstones() *tombstoneCounter {
 
 // inSlice advances the current slice to a row and reports whether the row is in it.
 func (v *VisibleRows) inSlice(order []byte) bool {
-	if v.c.Filter.Reversed {
+	if v.command.Filter.Reversed {
 		for v.slice >= 0 && len(v.slices[v.slice].Start) > 0 && bytes.Compare(order, v.slices[v.slice].Start) <= 0 {
 			v.slice--
 		}
@@ -258,7 +258,7 @@ func (v *VisibleRows) visiblePart(r *Row, buf *visibleRow, selected []bool) *Row
 		return v.visiblePieces(r, buf, selected)
 	}
 
-	now := v.c.Now
+	now := v.command.Now
 	live := 0
 	keep := 0
 	for i := range r.Cells {
@@ -272,7 +272,7 @@ func (v *VisibleRows) visiblePart(r *Row, buf *visibleRow, selected []bool) *Row
 		}
 	}
 
-	isDead := (live == 0 || v.c.Table.NeedsMarkers()) && !r.Liveness.IsLive(now)
+	isDead := (live == 0 || v.command.Table.NeedsMarkers()) && !r.Liveness.IsLive(now)
 	if isDead || live < len(r.Cells) {
 		v.tombstones().addRow(r)
 	}
@@ -306,14 +306,14 @@ func (v *VisibleRows) visiblePart(r *Row, buf *visibleRow, selected []bool) *Row
 
 // visiblePieces is visiblePart for a row with Pieces, in a read of everything. It counts no tombstones.
 func (v *VisibleRows) visiblePieces(r *Row, buf *visibleRow, selected []bool) *Row {
-	assert.That(selected == nil && len(v.c.Predicates) == 0, "row: a read that filters needs a Collector")
+	assert.That(selected == nil && len(v.command.Predicates) == 0, "row: a read that filters needs a Collector")
 	buf.out = Row{Static: r.Static, Whole: r.Whole, Clustering: r.Clustering, Liveness: NoLiveness(), Deletion: Live()}
-	if r.Liveness.IsLive(v.c.Now) {
+	if r.Liveness.IsLive(v.command.Now) {
 		buf.out.Liveness = r.Liveness
-	} else if v.c.Table.NeedsMarkers() {
+	} else if v.command.Table.NeedsMarkers() {
 		return nil
 	}
-	buf.out.setPieces(&livePieces{Pieces: r.Pieces, now: v.c.Now})
+	buf.out.setPieces(&livePieces{Pieces: r.Pieces, now: v.command.Now})
 	if buf.out.IsEmpty() {
 		return nil
 	}
@@ -342,9 +342,9 @@ func (p *livePieces) Next() ([]Cell, error) {
 // visiblePartition is the current partition of a VisibleRows.
 type visiblePartition VisibleRows
 
-func (p *visiblePartition) Key() Key           { return p.p.Key() }
+func (p *visiblePartition) Key() Key           { return p.partition.Key() }
 func (p *visiblePartition) Deletion() Deletion { return Live() }
-func (p *visiblePartition) Close() error       { return p.p.Close() }
+func (p *visiblePartition) Close() error       { return p.partition.Close() }
 
 func (p *visiblePartition) StaticRow() *Row {
 	if !p.hasStatic {
@@ -363,6 +363,6 @@ func (p *visiblePartition) Next() (*Unfiltered, error) {
 			return nil, err
 		}
 	}
-	v.u = Unfiltered{Row: r}
-	return &v.u, nil
+	v.item = Unfiltered{Row: r}
+	return &v.item, nil
 }

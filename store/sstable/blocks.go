@@ -287,14 +287,14 @@ func (e *readError) Unwrap() error { return e.cause }
 // returns a slice of the current block if possible, and a copy if the requested bytes span several blocks. The slice is
 // valid until the next call of any method other than skip.
 type window struct {
-	f       *blockFile
+	file    *blockFile
 	buf     []byte
 	pos     int64 // file position of buf[0]
 	handle  cache.Handle
 	joined  []byte
 	meter   *row.Meter // is asked before joined grows beyond joinedKeepBytes; may be nil
 	metered int        // what meter has been charged for joined
-	o       ReadOptions
+	opts    ReadOptions
 	ahead   readAhead
 	run     blockRun
 }
@@ -316,10 +316,10 @@ const readAheadBytes = 256 << 10
 func (r *readAhead) limit(end, piece int64) { r.end, r.piece = end, piece }
 
 func (w *window) open(f *blockFile, o ReadOptions) {
-	w.f = f
+	w.file = f
 	w.buf = nil
 	w.pos = 0
-	w.o = o
+	w.opts = o
 	w.ahead.raw, w.ahead.index = w.ahead.raw[:0], -1
 	w.ahead.limit(0, readAheadBytes)
 }
@@ -331,7 +331,7 @@ func (w *window) close() {
 	w.handle.Release()
 	w.dropJoined()
 	w.buf = nil
-	w.o = ReadOptions{}
+	w.opts = ReadOptions{}
 	w.meter = nil
 	w.run = blockRun{}
 }
@@ -358,7 +358,7 @@ func (w *window) seek(pos int64) {
 func (w *window) skip(n int) { w.buf, w.pos = w.buf[n:], w.pos+int64(n) }
 
 // left returns the number of bytes up to the end of the file.
-func (w *window) left() int64 { return w.f.size - w.pos }
+func (w *window) left() int64 { return w.file.size - w.pos }
 
 // peek returns at least n bytes at the current position, or errShort at the end of the file.
 func (w *window) peek(n int) ([]byte, error) {
@@ -366,15 +366,15 @@ func (w *window) peek(n int) ([]byte, error) {
 		return w.buf, nil
 	}
 	if int64(n) > w.left() {
-		return nil, w.f.corrupt(w.pos, errShort)
+		return nil, w.file.corrupt(w.pos, errShort)
 	}
 
 	if len(w.buf) == 0 {
-		block, err := w.load(w.pos / w.f.blockSize)
+		block, err := w.load(w.pos / w.file.blockSize)
 		if err != nil {
 			return nil, err
 		}
-		w.buf = block[w.pos%w.f.blockSize:]
+		w.buf = block[w.pos%w.file.blockSize:]
 		if len(w.buf) >= n {
 			return w.buf, nil
 		}
@@ -383,7 +383,7 @@ func (w *window) peek(n int) ([]byte, error) {
 	// The bytes span blocks, so collect them in joined. buf may point into joined itself or into a block; append
 	// handles both cases.
 	if n > max(cap(w.joined), joinedKeepBytes) {
-		if err := w.f.checkValue(w.pos, int64(n)); err != nil {
+		if err := w.file.checkValue(w.pos, int64(n)); err != nil {
 			return nil, err
 		}
 		size := max(n, cap(w.joined)+cap(w.joined)/4)
@@ -397,12 +397,12 @@ func (w *window) peek(n int) ([]byte, error) {
 	w.joined = append(w.joined[:0], w.buf...)
 	for len(w.joined) < n {
 		at := w.pos + int64(len(w.joined))
-		block, err := w.load(at / w.f.blockSize)
+		block, err := w.load(at / w.file.blockSize)
 		if err != nil {
 			w.buf = nil
 			return nil, err
 		}
-		block = block[at%w.f.blockSize:]
+		block = block[at%w.file.blockSize:]
 		w.joined = append(w.joined, block[:min(len(block), n-len(w.joined))]...)
 	}
 	w.buf = w.joined
@@ -423,11 +423,11 @@ func (w *window) more() (b []byte, ok bool, err error) {
 
 // load returns block i, which stays pinned until the next call.
 func (w *window) load(i int64) ([]byte, error) {
-	if w.f.prefetcher != nil && !w.o.NonBlocking && w.o.Only == nil {
-		w.f.prefetch(w.run.visit(i, w.f.blockSize))
+	if w.file.prefetcher != nil && !w.opts.NonBlocking && w.opts.Only == nil {
+		w.file.prefetch(w.run.visit(i, w.file.blockSize))
 	}
-	if w.o.Sequential && w.f.resident == nil {
-		return w.ahead.load(w.f, i, w.o.Only != nil)
+	if w.opts.Sequential && w.file.resident == nil {
+		return w.ahead.load(w.file, i, w.opts.Only != nil)
 	}
 	h, err := w.get(i)
 	if err != nil {
@@ -442,12 +442,12 @@ func (w *window) load(i int64) ([]byte, error) {
 func (w *window) get(i int64) (cache.Handle, error) {
 	if task := w.meter.Task(); task.HasSlot() {
 		pages := 1
-		if h, err := w.f.get(i, &ReadOptions{NonBlocking: true, Pages: &pages}); !errors.Is(err, ErrWouldBlock) {
+		if h, err := w.file.get(i, &ReadOptions{NonBlocking: true, Pages: &pages}); !errors.Is(err, ErrWouldBlock) {
 			return h, err
 		}
 		task.Pause()
 	}
-	return w.f.get(i, &w.o)
+	return w.file.get(i, &w.opts)
 }
 
 // load returns block i. If the argument once is true, the read bypasses the page cache; see readOnce.

@@ -59,19 +59,19 @@ func (bo *bookmarks) add(b bookmark) {
 	bo.recent = append(bo.recent, b)
 }
 
-// resume completes d.row with Pieces that start with the first piece that has a cell beyond after.
+// resume completes decoder.row with Pieces that start with the first piece that has a cell beyond after.
 func (l *largeRow) resume(d *rowDecoder, after *row.Cell) error {
-	b, known := l.w.f.bookmarks.find(l.start, d.table, after)
+	b, known := l.window.file.bookmarks.find(l.start, d.table, after)
 	if known {
 		l.first = b.at
 		l.Rewind()
 	}
 	for {
-		b.at = cellOffset{l.w.pos, l.column, l.left}
+		b.at = cellOffset{l.window.pos, l.column, l.left}
 		if err := l.readPiece(); err != nil {
 			return err
 		}
-		if cells := l.d.row.Cells; len(cells) == 0 || len(row.CellsAfter(cells, after)) > 0 {
+		if cells := l.decoder.row.Cells; len(cells) == 0 || len(row.CellsAfter(cells, after)) > 0 {
 			break
 		}
 	}
@@ -79,10 +79,10 @@ func (l *largeRow) resume(d *rowDecoder, after *row.Cell) error {
 		if err := l.skipToLastDeletion(); err != nil {
 			return err
 		}
-		b.complex = slices.Clone(l.d.row.Complex)
+		b.complex = slices.Clone(l.decoder.row.Complex)
 	}
 	b.after = row.Cell{Column: after.Column, PathOrder: bytes.Clone(after.PathOrder)}
-	l.w.f.bookmarks.add(b)
+	l.window.file.bookmarks.add(b)
 	l.first, l.pieces = b.at, 0
 	d.row.Complex = append(d.row.Complex, b.complex...)
 	d.row.Pieces = l

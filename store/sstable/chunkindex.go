@@ -119,7 +119,7 @@ var errUseIndex = errors.New("the lookup needs Index.db")
 // cheaper way, or the only one.
 func (t *Table) findInChunk(p *partition, segment int, want pointLookup) (bool, error) {
 	// In a corrupt SSTable, Index.db proves that a key is absent even if its chunk cannot be read.
-	chunks, nonBlocking := &t.summary.chunks, p.w.o.NonBlocking
+	chunks, nonBlocking := &t.summary.chunks, p.window.opts.NonBlocking
 	if chunks.count == 0 || t.Corruption() != nil || t.isIndexInPageCache(segment, nonBlocking) {
 		return false, errUseIndex
 	}
@@ -191,10 +191,10 @@ func (t *Table) isRescannedOften(offset int64, nonBlocking bool) bool {
 
 // search returns the offset of a key's partition, if the partition starts in [from, end).
 func (p *partition) search(from, end int64, key row.Key) (start int64, found bool, err error) {
-	partitioner := p.t.o.Partitioner
-	p.w.seek(from)
-	for p.w.pos < end {
-		start = p.w.pos
+	partitioner := p.table.opts.Partitioner
+	p.window.seek(from)
+	for p.window.pos < end {
+		start = p.window.pos
 		other, err := p.readKey()
 		if err != nil {
 			return 0, false, err
@@ -218,26 +218,26 @@ func (p *partition) skipPartition() error {
 	}
 
 	for {
-		if err := p.peekHead(&p.d, &p.head, 0); err != nil {
+		if err := p.peekHead(&p.decoder, &p.head, 0); err != nil {
 			return err
 		}
 		if p.head.end {
-			p.w.seek(p.w.pos + 1)
+			p.window.seek(p.window.pos + 1)
 			return nil
 		}
-		p.w.seek(p.w.pos + int64(p.head.total))
+		p.window.seek(p.window.pos + int64(p.head.total))
 	}
 }
 
 // chunkIndexChecker verifies that each entry of a chunk index is the start of a partition with that token prefix.
 type chunkIndexChecker struct {
-	t       *Table
+	table   *Table
 	matched int
 }
 
 // visit is called for each partition, in order.
 func (c *chunkIndexChecker) visit(prefix uint64, offset int64) error {
-	chunks := &c.t.summary.chunks
+	chunks := &c.table.summary.chunks
 	if c.matched == chunks.count {
 		return nil
 	}
@@ -254,8 +254,8 @@ func (c *chunkIndexChecker) visit(prefix uint64, offset int64) error {
 }
 
 func (c *chunkIndexChecker) finish() error {
-	if want := c.t.summary.chunks.count; c.matched != want {
-		return c.t.files.corrupt(Summary, -1, fmt.Errorf("only %d of %d chunks match the index", c.matched, want))
+	if want := c.table.summary.chunks.count; c.matched != want {
+		return c.table.files.corrupt(Summary, -1, fmt.Errorf("only %d of %d chunks match the index", c.matched, want))
 	}
 	return nil
 }

@@ -18,7 +18,7 @@ import (
 // componentSet is the files of one SSTable with their checksums. It opens, reads and verifies them as bytes, and knows
 // nothing about rows. It changes only while the SSTable is being opened.
 type componentSet struct {
-	o                *OpenOptions
+	opts             *OpenOptions
 	sums             checksums
 	bytes            int64 // total size of all components
 	opened           []*blockFile
@@ -28,7 +28,7 @@ type componentSet struct {
 	sizeErr          error     // set if Data has the wrong length
 }
 
-func (cs *componentSet) path(c Component) string { return path(cs.o.Dir, cs.o.Descriptor, c) }
+func (cs *componentSet) path(c Component) string { return path(cs.opts.Dir, cs.opts.Descriptor, c) }
 
 // newCacheKey returns the cache key of the first of up to 2^48 blocks.
 func (cs *componentSet) newCacheKey() cache.Key {
@@ -37,12 +37,12 @@ func (cs *componentSet) newCacheKey() cache.Key {
 }
 
 func (cs *componentSet) corrupt(c Component, offset int64, err error) error {
-	return &corruptError{cs.o.Descriptor.File(c), offset, err}
+	return &corruptError{cs.opts.Descriptor.File(c), offset, err}
 }
 
 // read returns a whole component, verified if checksums are loaded. It returns nil for an optional file that is absent.
 func (cs *componentSet) read(c Component) ([]byte, error) {
-	b, err := vfs.ReadFile(cs.o.FS, cs.path(c), cs.o.Limits.component())
+	b, err := vfs.ReadFile(cs.opts.FS, cs.path(c), cs.opts.Limits.component())
 	// Helenus never writes such a large component. Report it as corrupt, because a corrupt filter or summary is
 	// rebuilt, and the rebuilt one stays within the limit.
 	if errors.Is(err, vfs.ErrTooLarge) {
@@ -65,7 +65,7 @@ func (cs *componentSet) read(c Component) ([]byte, error) {
 		if !listed {
 			return nil, cs.corrupt(c, -1, errors.New("not listed in Checksums.db"))
 		}
-		return b, sums.checkAll(cs.o.Descriptor.File(c), bytes.NewReader(b), int64(len(b)))
+		return b, sums.checkAll(cs.opts.Descriptor.File(c), bytes.NewReader(b), int64(len(b)))
 	}
 	return b, nil
 }
@@ -88,7 +88,7 @@ func (cs *componentSet) readChecksums() (componentCopies, error) {
 // openChecksums is like readChecksums, but pages a large file. The entries that it reads are then not verified. A wrong
 // one makes Open find a component corrupt, and everything that rebuilds components calls readChecksums first.
 func (cs *componentSet) openChecksums() error {
-	info, err := cs.o.FS.Stat(cs.path(Checksums))
+	info, err := cs.opts.FS.Stat(cs.path(Checksums))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -97,7 +97,7 @@ func (cs *componentSet) openChecksums() error {
 		return err
 	}
 	cs.largestComponent = info.Size
-	file, err := cs.o.FS.OpenRead(cs.path(Checksums))
+	file, err := cs.opts.FS.OpenRead(cs.path(Checksums))
 	if err != nil {
 		return err
 	}
@@ -140,7 +140,7 @@ func (cs *componentSet) checkChecksums(r io.ReaderAt, size int64) error {
 
 // openFile opens Data or Index. close closes the file, also after an error.
 func (cs *componentSet) openFile(c Component) (*blockFile, error) {
-	file, err := cs.o.FS.OpenRead(cs.path(c))
+	file, err := cs.opts.FS.OpenRead(cs.path(c))
 	if err != nil {
 		if errors.Is(err, fs.ErrNotExist) {
 			err = cs.corrupt(c, -1, errors.New("missing"))
@@ -150,7 +150,7 @@ func (cs *componentSet) openFile(c Component) (*blockFile, error) {
 
 	f := cs.newFile(c, 0)
 	f.file = file
-	f.noteRead = cs.o.NoteRead
+	f.noteRead = cs.opts.NoteRead
 	f.cachedReader, _ = file.(vfs.CachedReaderAt)
 	if p, ok := file.(vfs.Prefetcher); ok {
 		p.DisableReadahead()
@@ -179,7 +179,7 @@ func (cs *componentSet) openFile(c Component) (*blockFile, error) {
 func (cs *componentSet) countBytes() {
 	cs.bytes = 0
 	for _, c := range slices.Sorted(maps.Keys(cs.sums)) { // sorted to keep simulations deterministic
-		if info, err := cs.o.FS.Stat(cs.path(c)); err == nil {
+		if info, err := cs.opts.FS.Stat(cs.path(c)); err == nil {
 			cs.bytes += info.Size
 			if c != Data && c != Index {
 				cs.largestComponent = max(cs.largestComponent, info.Size)
@@ -195,7 +195,7 @@ func (cs *componentSet) forgetAbsent() error {
 		if _, listed := cs.sums[c]; !listed {
 			continue
 		}
-		_, err := cs.o.FS.Stat(cs.path(c))
+		_, err := cs.opts.FS.Stat(cs.path(c))
 		if errors.Is(err, fs.ErrNotExist) {
 			delete(cs.sums, c)
 		} else if err != nil {
@@ -206,23 +206,23 @@ func (cs *componentSet) forgetAbsent() error {
 		return err
 	}
 	delete(cs.sums, Digest)
-	if cs.o.ReadOnly {
+	if cs.opts.ReadOnly {
 		return nil
 	}
 	// Cassandra's tools would take the file as proof that Data is corrupt.
-	return cs.o.FS.Remove(cs.path(Digest))
+	return cs.opts.FS.Remove(cs.path(Digest))
 }
 
 func (cs *componentSet) reopened(c Component) reopenedFile {
-	return reopenedFile{cs.o.FS, cs.path(c)}
+	return reopenedFile{cs.opts.FS, cs.path(c)}
 }
 
 // newFile returns a blockFile of the given size that reads a component by its name.
 func (cs *componentSet) newFile(c Component, size int64) *blockFile {
-	f := &blockFile{name: cs.o.Descriptor.File(c), file: cs.reopened(c), cache: cs.o.Cache, key: cs.newCacheKey(),
+	f := &blockFile{name: cs.opts.Descriptor.File(c), file: cs.reopened(c), cache: cs.opts.Cache, key: cs.newCacheKey(),
 		size: size, stored: size, blockSize: checksumBlock(c)}
 	if c == Data {
-		f.valueBytesMax = cs.o.Limits.ValueBytes
+		f.valueBytesMax = cs.opts.Limits.ValueBytes
 	}
 	cs.opened = append(cs.opened, f)
 	return f
@@ -238,12 +238,12 @@ func (cs *componentSet) residentFile(c Component, content []byte) *blockFile {
 
 // openPaged opens a component that grows with the data. It returns nil for an optional file that is absent.
 func (cs *componentSet) openPaged(c Component) (*blockFile, error) {
-	info, err := cs.o.FS.Stat(cs.path(c))
+	info, err := cs.opts.FS.Stat(cs.path(c))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	sums, listed := cs.sums[c]
-	if !listed || info.Size <= residentBytesMax || info.Size > cs.o.Limits.component() {
+	if !listed || info.Size <= residentBytesMax || info.Size > cs.opts.Limits.component() {
 		b, err := cs.read(c) // also reports a file that is missing, unlisted or too large
 		if err != nil || b == nil {
 			return nil, err
@@ -263,13 +263,13 @@ func (cs *componentSet) openPaged(c Component) (*blockFile, error) {
 func (cs *componentSet) sumAll() error {
 	cs.sums = checksums{}
 	for _, c := range cassandraComponents {
-		f, err := cs.o.FS.OpenRead(cs.path(c))
+		f, err := cs.opts.FS.OpenRead(cs.path(c))
 		if err != nil {
 			continue // required components are checked elsewhere
 		}
 		size, err := f.Size()
 		large := c == Data || c == Index || c == partitionTrie || c == rowTrie
-		if cs.o.Unverified && large {
+		if cs.opts.Unverified && large {
 			cs.sums[c] = blockSums{bytes: size}
 		} else if err == nil {
 			cs.sums[c], err = sumReader(c, f, size)
@@ -283,7 +283,7 @@ func (cs *componentSet) sumAll() error {
 }
 
 func (cs *componentSet) readTOC() (out []Component, err error) {
-	b, err := vfs.ReadFile(cs.o.FS, cs.path(TOC), 1<<16)
+	b, err := vfs.ReadFile(cs.opts.FS, cs.path(TOC), 1<<16)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil // TOC.txt may be missing
 	}
@@ -302,15 +302,15 @@ func (cs *componentSet) readTOC() (out []Component, err error) {
 func (cs *componentSet) verifyFile(c Component) error {
 	want := cs.sums[c]
 	return cs.withFile(c, func(r io.ReaderAt, size int64) error {
-		return want.checkAll(cs.o.Descriptor.File(c), r, size)
+		return want.checkAll(cs.opts.Descriptor.File(c), r, size)
 	})
 }
 
 // withFile calls fn with the open file of a component.
 func (cs *componentSet) withFile(c Component, fn func(r io.ReaderAt, size int64) error) error {
-	f, err := cs.o.FS.OpenRead(cs.path(c))
+	f, err := cs.opts.FS.OpenRead(cs.path(c))
 	if err != nil {
-		return fmt.Errorf("sstable: verify %s: %w", cs.o.Descriptor.File(c), err)
+		return fmt.Errorf("sstable: verify %s: %w", cs.opts.Descriptor.File(c), err)
 	}
 	defer f.Close()
 	size, err := f.Size()
@@ -322,7 +322,7 @@ func (cs *componentSet) withFile(c Component, fn func(r io.ReaderAt, size int64)
 
 // statistics reads the current contents of Statistics.db.
 func (cs *componentSet) statistics() ([]byte, error) {
-	return vfs.ReadFile(cs.o.FS, cs.path(Statistics), cs.o.Limits.component())
+	return vfs.ReadFile(cs.opts.FS, cs.path(Statistics), cs.opts.Limits.component())
 }
 
 func (cs *componentSet) close() (err error) {

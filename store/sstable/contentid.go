@@ -11,16 +11,16 @@ import (
 // SSTable's name it is never reused for other rows, and it does not change with the Label or a rebuilt component.
 // The SSTable remembers the result, which takes reading all its checksums.
 func (e *Excerpt) ContentID() (string, error) {
-	if known := e.t.contentID.Load(); known != nil && e.statistics != nil {
+	if known := e.table.contentID.Load(); known != nil && e.statistics != nil {
 		return *known, nil
 	}
-	data, err := e.t.files.sums[Data].loaded()
+	data, err := e.table.files.sums[Data].loaded()
 	if err != nil {
-		return "", fmt.Errorf("sstable: content id of %v: %w", e.t.o.Descriptor, err)
+		return "", fmt.Errorf("sstable: content id of %v: %w", e.table.opts.Descriptor, err)
 	}
-	id, err := contentID(e.t.o.Descriptor, data, e.statistics)
+	id, err := contentID(e.table.opts.Descriptor, data, e.statistics)
 	if err == nil {
-		e.t.contentID.Store(&id)
+		e.table.contentID.Store(&id)
 	}
 	return id, err
 }

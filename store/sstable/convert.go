@@ -92,7 +92,7 @@ func NewConverter(table *schema.Table, partitioner token.Partitioner) *Converter
 
 // Add opens a source read-only, verifies it in full, and checks that it matches the table.
 func (c *Converter) Add(fsys vfs.FS, dir string, d Descriptor) error {
-	s := &convertedScan{c: c}
+	s := &convertedScan{converter: c}
 	o := OpenOptions{FS: fsys, Dir: dir, Descriptor: d, Table: c.table, Partitioner: c.partitioner, Cache: c.cache,
 		ReadOnly: true, Limits: Limits{ValueBytes: c.ValueBytesMax}}
 	if m, err := readStatistics(fsys, dir, d, o.Limits); err == nil { // otherwise Open reports the cause
@@ -109,7 +109,7 @@ func (c *Converter) Add(fsys vfs.FS, dir string, d Descriptor) error {
 	}
 
 	var err error
-	s.t, err = Open(o)
+	s.table, err = Open(o)
 	if err != nil {
 		return err
 	}
@@ -119,13 +119,13 @@ func (c *Converter) Add(fsys vfs.FS, dir string, d Descriptor) error {
 	if s.super || s.declared != nil || counters {
 		filter.PieceBytes = 0 // their cells are rewritten, and Limits.ValueBytes bounds such a row
 	}
-	s.Partitions = s.t.Scan(filter, ReadOptions{Sequential: true})
-	c.sources, c.scans = append(c.sources, s.t), append(c.scans, s)
+	s.Partitions = s.table.Scan(filter, ReadOptions{Sequential: true})
+	c.sources, c.scans = append(c.sources, s.table), append(c.scans, s)
 
 	if s.super {
-		return s.t.checkSuperTarget(c.table)
+		return s.table.checkSuperTarget(c.table)
 	}
-	return s.t.CheckSchema()
+	return s.table.CheckSchema()
 }
 
 func isCounter(c *schema.Column) bool { return c.Type.Kind == types.Counter }
@@ -274,8 +274,8 @@ func (c *Converter) Close() (err error) {
 // convertedScan returns the partitions of one source in the layout of the Converter's table.
 type convertedScan struct {
 	row.Partitions
-	c           *Converter
-	t           *Table
+	converter   *Converter
+	table       *Table
 	super       bool
 	otherHidden bool    // see withHiddenColumns
 	declared    []int32 // see withThriftNames
@@ -322,7 +322,7 @@ func (s *convertedScan) Next() (row.Partition, error) {
 		return nil, err
 	}
 	if s.super {
-		p = &superPartition{Partition: p, from: s.t.Schema(), to: s.c.table, open: row.Live(), deletion: row.Live()}
+		p = &superPartition{Partition: p, from: s.table.Schema(), to: s.converter.table, open: row.Live(), deletion: row.Live()}
 	}
 	s.current.Partition = p
 	s.current.scan = s
@@ -332,20 +332,20 @@ func (s *convertedScan) Next() (row.Partition, error) {
 
 // check rejects what Thrift could write, but the table cannot hold.
 func (s *convertedScan) check(u *row.Unfiltered) error {
-	to := s.c.table
+	to := s.converter.table
 	if s.otherHidden {
-		return s.t.schemaMismatch(to, "partition %#x has undeclared Thrift columns with names of type %s: create the "+
+		return s.table.schemaMismatch(to, "partition %#x has undeclared Thrift columns with names of type %s: create the "+
 			"table with the option thrift = {'layout': 'declared', 'comparator': ..., "+
-			"'default_validation_class': ...}", s.current.Key().Bytes, s.t.Schema().Clustering[0].Type)
+			"'default_validation_class': ...}", s.current.Key().Bytes, s.table.Schema().Clustering[0].Type)
 	}
 	if u.Row == nil {
 		return nil
 	}
 	if to.Compact == schema.Sparse {
-		s.c.HiddenRows++
+		s.converter.HiddenRows++
 	}
 	// Nodes accept such an SSTable as it is, with the nulls that a table has kept from before DROP COMPACT STORAGE.
-	if s.t.o.Descriptor.Version.Native() {
+	if s.table.opts.Descriptor.Version.Native() {
 		return nil
 	}
 	values := row.ReadValues(to.ClusteringTypes(), len(to.Clustering), u.Row.Clustering.Values)
@@ -353,7 +353,7 @@ func (s *convertedScan) check(u *row.Unfiltered) error {
 		isShorterName := to.Compact == schema.Dense && i > 0
 		if v, _ := values.Next(); v == nil && !isShorterName {
 			return fmt.Errorf("%s: partition %#x has a row without a value for clustering column %s, which only a "+
-				"COMPACT STORAGE table can store", s.t.o.Descriptor.File(Data), s.current.Key().Bytes, c.Name)
+				"COMPACT STORAGE table can store", s.table.opts.Descriptor.File(Data), s.current.Key().Bytes, c.Name)
 		}
 	}
 	return nil

@@ -25,8 +25,8 @@ func (t *Table) Faults() int64 { return t.faults.Load() }
 func (t *Table) ReportCorruption(err error) {
 	t.faults.Add(1)
 	isFirst := t.corruption.CompareAndSwap(nil, &err)
-	if t.o.OnCorruption != nil {
-		t.o.OnCorruption(t, isFirst)
+	if t.opts.OnCorruption != nil {
+		t.opts.OnCorruption(t, isFirst)
 	}
 }
 
@@ -38,7 +38,7 @@ func (t *Table) ReportCorruption(err error) {
 // span's ends, except where the span reaches an end of the ring.
 func OpenUnreadable(o OpenOptions, span token.Range, cause error) *Table {
 	t := newOpener(o)
-	t.unreadable = cause
+	t.openErr = cause
 	t.unreadableSpan = span
 	t.summary = &summary{}
 	t.meta = &Meta{
@@ -61,7 +61,7 @@ func OpenUnreadable(o OpenOptions, span token.Range, cause error) *Table {
 // readSizes tries to read the partition sizes and the timestamp bases from the Statistics.db of an unreadable SSTable.
 // A scrub uses them to size the bloom filter of its output and to encode timestamps compactly.
 func (op opener) readSizes() {
-	if m, err := readStatistics(op.o.FS, op.o.Dir, op.o.Descriptor, op.o.Limits); err == nil {
+	if m, err := readStatistics(op.opts.FS, op.opts.Dir, op.opts.Descriptor, op.opts.Limits); err == nil {
 		op.meta.PartitionSizes, op.meta.header.bases = m.PartitionSizes, m.header.bases
 	}
 }

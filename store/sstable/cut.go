@@ -11,7 +11,7 @@ import (
 // the partitions of each SSTable are equally large.
 func EstimateBytes(tables []*Table, r token.Range) (n int64) {
 	for _, t := range tables {
-		if t.unreadable == nil && t.Overlaps(r) {
+		if t.openErr == nil && t.Overlaps(r) {
 			n += int64(float64(t.Bytes()) * float64(t.EstimateKeys(r)) / float64(max(1, t.Keys())))
 		}
 	}
@@ -62,7 +62,7 @@ type wantedSpan struct {
 
 // wantedSpanOf reports false if an SSTable overlaps none of the normalized ranges.
 func wantedSpanOf(t *Table, p token.Partitioner, ranges []token.Range) (wantedSpan, bool) {
-	if t.unreadable != nil {
+	if t.openErr != nil {
 		return wantedSpan{}, false
 	}
 	s := wantedSpan{p.Token(t.FirstKey().Bytes), p.Token(t.LastKey().Bytes), t.Bytes()}

@@ -8,7 +8,7 @@ type deadPartition struct {
 	row.Partition
 	now          int64
 	static, rows deadRow
-	u            row.Unfiltered
+	item         row.Unfiltered
 }
 
 // StaticRow implements row.Partition.
@@ -27,9 +27,9 @@ func (p *deadPartition) Next() (*row.Unfiltered, error) {
 		if u == nil || err != nil || u.Marker != nil {
 			return u, err
 		}
-		p.u.Row = p.rows.of(u.Row, p.now)
-		if p.u.Row != nil {
-			return &p.u, nil
+		p.item.Row = p.rows.of(u.Row, p.now)
+		if p.item.Row != nil {
+			return &p.item, nil
 		}
 	}
 }

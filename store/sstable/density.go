@@ -22,8 +22,8 @@ const densitySamplesMin = 16
 //
 // It bisects the summary, reads about one index entry per sample, and never reads Data.db. The result is remembered.
 func SampleBytes(ctx context.Context, t *Table, grain float64) ([]token.Sample, error) {
-	if t.unreadable != nil {
-		return nil, t.unreadable
+	if t.openErr != nil {
+		return nil, t.openErr
 	}
 	total := t.sampledBytes()
 	grain = min(grain, total/densitySamplesMin)
@@ -31,7 +31,7 @@ func SampleBytes(ctx context.Context, t *Table, grain float64) ([]token.Sample, 
 		return known.samples, nil
 	}
 
-	sampler := &byteSampler{t: t, grain: grain, rand: rand.New(rand.NewPCG(uint64(total), t.FirstKey().Prefix))}
+	sampler := &byteSampler{table: t, grain: grain, rand: rand.New(rand.NewPCG(uint64(total), t.FirstKey().Prefix))}
 	strata, err := sampler.stratify(ctx)
 	if err != nil {
 		return nil, err
@@ -39,7 +39,7 @@ func SampleBytes(ctx context.Context, t *Table, grain float64) ([]token.Sample, 
 
 	var samples []token.Sample
 	for _, s := range strata {
-		samples = append(samples, token.NewSample(t.o.Partitioner, s.key, s.bytes, t.o.Table.Name))
+		samples = append(samples, token.NewSample(t.opts.Partitioner, s.key, s.bytes, t.opts.Table.Name))
 	}
 	t.density.Store(&density{grain, samples})
 	return samples, nil
@@ -58,7 +58,7 @@ type stratum struct {
 
 // byteSampler divides an SSTable into strata of about grain bytes.
 type byteSampler struct {
-	t     *Table
+	table *Table
 	grain float64
 	rand  *rand.Rand
 	// bySize gives each partition of a stratum a chance that is proportional to its size. It takes more reads.
@@ -72,7 +72,7 @@ type byteSampler struct {
 
 // stratify returns the strata in token order.
 func (s *byteSampler) stratify(ctx context.Context) ([]stratum, error) {
-	t := s.t
+	t := s.table
 	s.summary = t.summary.reader(ReadOptions{})
 	defer s.summary.close()
 	s.index.open(t.index, ReadOptions{})
@@ -183,10 +183,10 @@ func (s *byteSampler) scan(from, to summaryMark) error {
 // readEntry reads an index entry, and returns the bytes on disk that precede its partition.
 func (s *byteSampler) readEntry(offset int64) (bytesBefore float64, err error) {
 	s.index.seek(offset)
-	if err := readEntry(&s.index, &s.entry, s.t.data.size); err != nil {
+	if err := readEntry(&s.index, &s.entry, s.table.data.size); err != nil {
 		return 0, err
 	}
-	return s.t.bytesBefore(offset, s.entry.dataPos)
+	return s.table.bytesBefore(offset, s.entry.dataPos)
 }
 
 // bytesBefore returns the bytes on disk that precede an offset in Index.db and a position in the uncompressed data. It

@@ -27,7 +27,7 @@ func (t *Table) keysUpTo(prefix uint64) float64 {
 	keys := float64(t.Keys())
 	last := t.LastKey().Prefix
 	switch {
-	case t.unreadable != nil || prefix < t.FirstKey().Prefix:
+	case t.openErr != nil || prefix < t.FirstKey().Prefix:
 		return 0
 	case prefix >= last:
 		return keys
@@ -43,7 +43,7 @@ func (t *Table) keysUpTo(prefix uint64) float64 {
 	}
 
 	// Each sample represents the same number of partitions, except the last, which represents the remainder.
-	each := float64(intervalOf(t.o.Table))
+	each := float64(intervalOf(t.opts.Table))
 	// If the number of samples does not fit the table's interval, the SSTable was written with a different one.
 	if each*(sampled-1) >= keys || each*sampled < keys {
 		each = keys / sampled

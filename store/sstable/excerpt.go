@@ -26,7 +26,7 @@ import (
 //
 // The caller must hold a reference to the Table. ReadAt is not safe for concurrent use.
 type Excerpt struct {
-	t          *Table
+	table      *Table
 	head       []byte
 	sections   []section
 	size       int64
@@ -43,11 +43,11 @@ type Excerpt struct {
 
 // section is a part of the stream that maps to a contiguous range of one file.
 type section struct {
-	at     int64 // offset in the stream
-	header int64 // size of the section header
-	c      Component
-	offset int64 // offset in the file
-	size   int64
+	at        int64 // offset in the stream
+	header    int64 // size of the section header
+	component Component
+	offset    int64 // offset in the file
+	size      int64
 
 	// The remaining fields are set only in a partial excerpt, whose sections are runs of consecutive blocks of Data.
 	// The first and last block may include bytes of partitions outside the requested ranges. A section without
@@ -80,26 +80,26 @@ type span struct{ from, to int64 }
 
 // Excerpt returns the excerpt for the given token ranges, or nil if they contain no partitions.
 func (t *Table) Excerpt(ranges []token.Range) (*Excerpt, error) {
-	if _, err := t.o.Descriptor.Version.layout(); err != nil {
+	if _, err := t.opts.Descriptor.Version.layout(); err != nil {
 		return nil, err
 	}
 	spans, err := t.spans(ranges)
 	if err != nil || len(spans) == 0 {
 		return nil, err
 	}
-	e := &Excerpt{t: t, headerIndex: -1}
+	e := &Excerpt{table: t, headerIndex: -1}
 	for _, s := range spans {
 		e.dataBytes += s.to - s.from
 	}
 	e.partitions = max(1, int64(float64(t.Keys())*float64(e.dataBytes)/float64(t.data.size)))
 	// The receiver of a whole SSTable needs Checksums.db, which Open does not add to a read-only one.
-	if e.dataBytes == t.data.size && !(t.foreign && t.o.ReadOnly) {
+	if e.dataBytes == t.data.size && !(t.foreign && t.opts.ReadOnly) {
 		err = e.initWhole()
 	} else {
 		err = e.initPartial(spans)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("sstable: excerpt of %v: %w", t.o.Descriptor, err)
+		return nil, fmt.Errorf("sstable: excerpt of %v: %w", t.opts.Descriptor, err)
 	}
 	return e, nil
 }
@@ -116,8 +116,8 @@ func (t *Table) BytesInRanges(ranges []token.Range) (n int64, err error) {
 // EachKey calls visit with every partition key in order, until it returns an error. It reads only the index. The key is
 // valid only during the call.
 func (t *Table) EachKey(visit func(key []byte) error) error {
-	if t.unreadable != nil {
-		return t.unreadable
+	if t.openErr != nil {
+		return t.openErr
 	}
 	return t.eachEntry(func(_ int64, e *indexEntry, _ uint64) error { return visit(e.key) })
 }
@@ -131,7 +131,7 @@ func (t *Table) Split(dataBytes int64) (out []token.Range, err error) {
 		var previous []byte
 		err = t.eachEntry(func(_ int64, e *indexEntry, _ uint64) error {
 			if e.dataPos-start >= dataBytes {
-				if right := t.o.Partitioner.Token(bytes.Clone(previous)); left.Less(right) {
+				if right := t.opts.Partitioner.Token(bytes.Clone(previous)); left.Less(right) {
 					out = append(out, token.Range{Left: left, Right: right})
 					left, start = right, e.dataPos
 				}
@@ -151,11 +151,11 @@ func (t *Table) spans(ranges []token.Range) (out []span, err error) {
 	if len(ranges) == 0 {
 		return nil, nil
 	}
-	if t.unreadable != nil {
-		return nil, t.unreadable
+	if t.openErr != nil {
+		return nil, t.openErr
 	}
 
-	first, last := t.o.Partitioner.Token(t.FirstKey().Bytes), t.o.Partitioner.Token(t.LastKey().Bytes)
+	first, last := t.opts.Partitioner.Token(t.FirstKey().Bytes), t.opts.Partitioner.Token(t.LastKey().Bytes)
 	for _, r := range ranges {
 		s := span{0, t.data.size}
 		if r.Contains(first) && r.Contains(last) {
@@ -194,7 +194,7 @@ func (t *Table) offsetAfter(at token.Token) (int64, error) {
 // offsetOf returns the offset in Data.db of the first partition of a range with the given start. It reads only the
 // partitions that have the start's token prefix, so an excerpt can end just before a corrupt one.
 func (t *Table) offsetOf(start row.Bound) (int64, error) {
-	if !start.AfterStart(t.LastKey(), t.o.Partitioner) {
+	if !start.AfterStart(t.LastKey(), t.opts.Partitioner) {
 		return t.data.size, nil
 	}
 	r, _ := t.Range(start, row.Bound{Open: true}, noRows(), ReadOptions{}).(*tableRange)
@@ -204,21 +204,21 @@ func (t *Table) offsetOf(start row.Bound) (int64, error) {
 	if p == nil || err != nil {
 		return t.data.size, err
 	}
-	return r.p.start, nil
+	return r.partition.start, nil
 }
 
 // initWhole sets up an excerpt of the entire SSTable.
 func (e *Excerpt) initWhole() (err error) {
-	t := e.t
+	t := e.table
 	t.labelMutex.Lock() // so that the sizes belong to this version of Statistics.db
 	defer t.labelMutex.Unlock()
 	e.statistics, err = t.files.statistics()
 	if err != nil {
 		return err
 	}
-	body := append([]byte(t.o.Descriptor.Version), 0)
+	body := append([]byte(t.opts.Descriptor.Version), 0)
 	for _, c := range append(slices.Sorted(maps.Keys(t.files.sums)), Checksums, TOC) {
-		info, err := t.o.FS.Stat(t.files.path(c))
+		info, err := t.opts.FS.Stat(t.files.path(c))
 		if errors.Is(err, fs.ErrNotExist) && c == TOC {
 			continue
 		}
@@ -226,8 +226,8 @@ func (e *Excerpt) initWhole() (err error) {
 			return err
 		}
 		body = appendU64(appendBlock16(body, []byte(c)), uint64(info.Size))
-		body[len(t.o.Descriptor.Version)]++
-		e.sections = append(e.sections, section{c: c, size: info.Size})
+		body[len(t.opts.Descriptor.Version)]++
+		e.sections = append(e.sections, section{component: c, size: info.Size})
 	}
 	e.begin(excerptWhole, body)
 	return nil
@@ -248,7 +248,7 @@ func (e *Excerpt) begin(kind byte, body []byte) {
 
 // initPartial sets up a partial excerpt of the blocks that overlap the spans.
 func (e *Excerpt) initPartial(spans []span) error {
-	t, f := e.t, e.t.data
+	t, f := e.table, e.table.data
 	stats, err := t.currentStatistics()
 	if err != nil {
 		return err
@@ -258,7 +258,7 @@ func (e *Excerpt) initPartial(spans []span) error {
 	if t.info != nil {
 		packing = (&compressionInfo{Chunking: t.info.Chunking}).encode()
 	}
-	body := appendBlock32([]byte(t.o.Descriptor.Version), stats)
+	body := appendBlock32([]byte(t.opts.Descriptor.Version), stats)
 	body = appendU32(appendBlock32(body, packing), uint32(f.blockSize))
 	body = appendU64(appendU64(body, uint64(e.partitions)), uint64(e.dataBytes))
 
@@ -268,14 +268,14 @@ func (e *Excerpt) initPartial(spans []span) error {
 		from := s.from
 		// Hundreds of small partitions can share a block, which must not be sent for each of them.
 		if from < sentUntil {
-			x := section{c: Data, header: sectionHead + 4, first: from / f.blockSize, skip: from % f.blockSize}
+			x := section{component: Data, header: sectionHead + 4, first: from / f.blockSize, skip: from % f.blockSize}
 			x.wanted = min(s.to, sentUntil) - from
 			e.sections = append(e.sections, x)
 			from += x.wanted
 		}
 
 		for from < s.to {
-			x := section{c: Data, first: from / f.blockSize, skip: from % f.blockSize}
+			x := section{component: Data, first: from / f.blockSize, skip: from % f.blockSize}
 			to := min(s.to, (x.first+blocks)*f.blockSize)
 			x.blocks, x.wanted = (to+f.blockSize-1)/f.blockSize-x.first, to-from
 			x.header = sectionHead + 4*x.blocks + 4
@@ -303,7 +303,7 @@ func (e *Excerpt) initPartial(spans []span) error {
 // sectionHeader encodes a section's header, which has one number per block. For a compressed block, that is the stored
 // size, since the block carries its own checksum. For an uncompressed block, it is the CRC32C.
 func (e *Excerpt) sectionHeader(x *section) ([]byte, error) {
-	f := e.t.data
+	f := e.table.data
 	last := x.first + max(x.blocks-1, 0)
 	b := appendU32(appendU32(e.header[:0], uint32(x.blocks)), uint32(f.blockLen(last)))
 	b = appendU64(appendU32(b, uint32(x.skip)), uint64(x.wanted))
@@ -321,21 +321,21 @@ func (e *Excerpt) sectionHeader(x *section) ([]byte, error) {
 }
 
 // Table returns the source SSTable.
-func (e *Excerpt) Table() *Table { return e.t }
+func (e *Excerpt) Table() *Table { return e.table }
 
 // Name returns the name of the source's Data file.
-func (e *Excerpt) Name() string { return e.t.o.Descriptor.File(Data) }
+func (e *Excerpt) Name() string { return e.table.opts.Descriptor.File(Data) }
 
 // ID identifies the stream's contents. Excerpts with equal IDs produce the same bytes.
 func (e *Excerpt) ID() string {
 	h := crc32.New(castagnoli)
-	_ = binary.Write(h, binary.BigEndian, e.t.Fingerprint())
+	_ = binary.Write(h, binary.BigEndian, e.table.Fingerprint())
 	_, _ = h.Write(e.head)
 	for i := range e.sections {
 		x := &e.sections[i]
 		_ = binary.Write(h, binary.BigEndian, []int64{x.offset, x.size, x.skip, x.wanted})
 	}
-	return fmt.Sprintf("%v/%d/%08x", e.t.o.Descriptor, e.size, h.Sum32())
+	return fmt.Sprintf("%v/%d/%08x", e.table.opts.Descriptor, e.size, h.Sum32())
 }
 
 // Size returns the length of the stream in bytes.
@@ -352,7 +352,7 @@ func (e *Excerpt) ReadAt(b []byte, offset int64) (n int, err error) {
 	for n < len(b) && offset < e.size {
 		k, err := e.read(b[n:], offset)
 		if err != nil {
-			return n, fmt.Errorf("sstable: excerpt of %v: %w", e.t.o.Descriptor, err)
+			return n, fmt.Errorf("sstable: excerpt of %v: %w", e.table.opts.Descriptor, err)
 		}
 		n = n + k
 		offset = offset + int64(k)
@@ -386,27 +386,27 @@ func (e *Excerpt) read(b []byte, offset int64) (int, error) {
 	}
 	offset -= x.header
 	b = b[:min(int64(len(b)), x.size-offset)]
-	if x.c == Data {
-		return len(b), e.t.data.readOnce(b, x.offset+offset)
+	if x.component == Data {
+		return len(b), e.table.data.readOnce(b, x.offset+offset)
 	}
 	return len(b), e.readComponent(x, b, offset)
 }
 
 func (e *Excerpt) readComponent(x *section, b []byte, offset int64) (err error) {
-	if e.open != x.c {
+	if e.open != x.component {
 		e.Close()
-		switch x.c {
+		switch x.component {
 		case Statistics:
 			e.content = e.statistics
 		case Checksums:
 			e.content, err = e.checksums(x.size)
 		default:
-			e.file, err = e.t.o.FS.OpenRead(path(e.t.o.Dir, e.t.o.Descriptor, x.c))
+			e.file, err = e.table.opts.FS.OpenRead(path(e.table.opts.Dir, e.table.opts.Descriptor, x.component))
 		}
 		if err != nil {
 			return err
 		}
-		e.open = x.c
+		e.open = x.component
 	}
 	if e.file == nil {
 		copy(b, e.content[offset:])
@@ -416,13 +416,13 @@ func (e *Excerpt) readComponent(x *section, b []byte, offset int64) (err error) 
 	if n == len(b) {
 		return nil
 	}
-	return errors.Join(err, e.t.files.corrupt(x.c, offset, errShort))
+	return errors.Join(err, e.table.files.corrupt(x.component, offset, errShort))
 }
 
 // checksums returns Checksums.db as it was at the start, when it had the given size. The file is too large to keep in
 // memory for the life of the Excerpt, so any Relabel since then is undone instead.
 func (e *Excerpt) checksums(size int64) ([]byte, error) {
-	o := &e.t.o
+	o := &e.table.opts
 	current, err := vfs.ReadFile(o.FS, path(o.Dir, o.Descriptor, Checksums), componentBytesMax)
 	if err != nil {
 		return nil, err

@@ -22,7 +22,7 @@ type ExcerptWriter struct {
 	// Uncached makes a large Data.db bypass the page cache. Set it before the first Write.
 	Uncached bool
 
-	o        WriterOptions
+	opts     WriterOptions
 	received int64
 	buf      []byte
 	need     int                // bytes that step needs; 0 at the end of the stream
@@ -33,7 +33,7 @@ type ExcerptWriter struct {
 	set  Descriptor
 
 	// The following fields are used for a partial excerpt.
-	w            *Writer
+	writer       *Writer
 	walk         walker
 	codec        compress.Codec // nil: not compressed
 	info         compressionInfo
@@ -59,8 +59,8 @@ type ExcerptWriter struct {
 }
 
 type incomingFile struct {
-	c    Component
-	left int64
+	component Component
+	left      int64
 }
 
 // excerptHeadMax limits the stream header, whose length comes from the network.
@@ -71,7 +71,7 @@ var errExcerpt = errors.New("invalid or unsupported SSTable stream header")
 // NewExcerptWriter starts a new SSTable. Only the ID of o.Descriptor is used; the version, Bases and Keys come from the
 // stream. The caller must call exactly one of Finish and Abort.
 func NewExcerptWriter(o WriterOptions) *ExcerptWriter {
-	w := &ExcerptWriter{o: o, need: excerptStart}
+	w := &ExcerptWriter{opts: o, need: excerptStart}
 	w.step = w.start
 	return w
 }
@@ -110,7 +110,7 @@ func (w *ExcerptWriter) Write(p []byte) (int, error) {
 }
 
 func (w *ExcerptWriter) wrap(err error) error {
-	return fmt.Errorf("sstable: write streamed SSTable %s, before byte %d: %w", w.o.Descriptor.ID, w.received, err)
+	return fmt.Errorf("sstable: write streamed SSTable %s, before byte %d: %w", w.opts.Descriptor.ID, w.received, err)
 }
 
 func (w *ExcerptWriter) expect(n int, step func([]byte) error) { w.need, w.step = n, step }
@@ -130,14 +130,14 @@ func (w *ExcerptWriter) start(b []byte) error {
 			return errors.New("stream header checksum mismatch")
 		}
 		d := decoder{all: slices.Clone(body)}
-		w.set = Descriptor{Version: Version(d.take(2)), ID: w.o.Descriptor.ID}
+		w.set = Descriptor{Version: Version(d.take(2)), ID: w.opts.Descriptor.ID}
 		if d.err != nil {
 			return d.err
 		}
 		if _, err := w.set.Version.layout(); err != nil {
 			return err
 		}
-		w.o.Descriptor = w.set
+		w.opts.Descriptor = w.set
 		if w.kind == excerptWhole {
 			return w.beginWhole(&d)
 		}
@@ -156,7 +156,7 @@ func (w *ExcerptWriter) beginWhole(d *decoder) error {
 		if d.err == nil && !valid {
 			return fmt.Errorf("invalid component %q of %d bytes", c, size)
 		}
-		if err := w.o.Limits.checkComponent(w.set, c, size); err != nil {
+		if err := w.opts.Limits.checkComponent(w.set, c, size); err != nil {
 			return err
 		}
 		w.files = append(w.files, incomingFile{c, size})
@@ -165,8 +165,8 @@ func (w *ExcerptWriter) beginWhole(d *decoder) error {
 	if d.err != nil {
 		return d.err
 	}
-	if w.o.Txn != nil {
-		if err := w.o.Txn.Add(w.set); err != nil {
+	if w.opts.Txn != nil {
+		if err := w.opts.Txn.Add(w.set); err != nil {
 			return err
 		}
 	}
@@ -184,7 +184,7 @@ const incomingPiece = 64 << 10
 func (w *ExcerptWriter) nextFile() (err error) {
 	for {
 		if w.out != nil {
-			c := w.files[0].c
+			c := w.files[0].component
 			w.sums[c], err = w.out.finish()
 			if err != nil {
 				return err
@@ -195,11 +195,11 @@ func (w *ExcerptWriter) nextFile() (err error) {
 			w.need = 0
 			return nil
 		}
-		w.out, err = createComponent(w.o.FS, w.o.Dir, w.set, w.files[0].c)
+		w.out, err = createComponent(w.opts.FS, w.opts.Dir, w.set, w.files[0].component)
 		if err != nil {
 			return err
 		}
-		if w.Uncached && w.files[0].c == Data && w.files[0].left >= uncachedBytesMin {
+		if w.Uncached && w.files[0].component == Data && w.files[0].left >= uncachedBytesMin {
 			w.out.bypassCache()
 		}
 		if w.files[0].left > 0 {
@@ -214,8 +214,8 @@ func (w *ExcerptWriter) filePiece(b []byte) error {
 	if err := w.wrote(len(b)); err != nil {
 		return err
 	}
-	if f.c == Checksums || f.c == Statistics {
-		w.saved[f.c] = append(w.saved[f.c], b...)
+	if f.component == Checksums || f.component == Statistics {
+		w.saved[f.component] = append(w.saved[f.component], b...)
 	}
 	w.out.write(b)
 	f.left -= int64(len(b))
@@ -227,10 +227,10 @@ func (w *ExcerptWriter) filePiece(b []byte) error {
 }
 
 func (w *ExcerptWriter) wrote(n int) error {
-	if w.o.Wrote == nil {
+	if w.opts.Wrote == nil {
 		return nil
 	}
-	return w.o.Wrote(int64(n))
+	return w.opts.Wrote(int64(n))
 }
 
 // finishWhole verifies the received files against the source's checksums.
@@ -253,14 +253,14 @@ func (w *ExcerptWriter) finishWhole() error {
 			return fmt.Errorf("%w: checksum mismatch in %s", ErrCorrupt, c)
 		}
 	}
-	return w.o.FS.SyncDir(w.o.Dir)
+	return w.opts.FS.SyncDir(w.opts.Dir)
 }
 
 // beginBlocks decodes the source's statistics and compression parameters.
 func (w *ExcerptWriter) beginBlocks(d *decoder) error {
 	stats, packing := d.block32(), d.block32()
 	w.block = int(d.u32())
-	w.o.Keys, w.left = d.i64(), d.i64()
+	w.opts.Keys, w.left = d.i64(), d.i64()
 	d.end()
 	if d.err != nil {
 		return d.err
@@ -274,12 +274,12 @@ func (w *ExcerptWriter) beginBlocks(d *decoder) error {
 	if err != nil {
 		return err
 	}
-	if meta.Partitioner != w.o.Partitioner.Name() {
-		return fmt.Errorf("SSTable uses partitioner %s, expected %s", meta.Partitioner, w.o.Partitioner.Name())
+	if meta.Partitioner != w.opts.Partitioner.Name() {
+		return fmt.Errorf("SSTable uses partitioner %s, expected %s", meta.Partitioner, w.opts.Partitioner.Name())
 	}
-	if w.block < checksumBlockMin || w.block > chunkMax || w.left <= 0 || w.o.Keys <= 0 ||
-		w.o.Keys > meta.Partitions() {
-		return fmt.Errorf("invalid stream header: %d partitions, %d bytes, block size %d", w.o.Keys, w.left, w.block)
+	if w.block < checksumBlockMin || w.block > chunkMax || w.left <= 0 || w.opts.Keys <= 0 ||
+		w.opts.Keys > meta.Partitions() {
+		return fmt.Errorf("invalid stream header: %d partitions, %d bytes, block size %d", w.opts.Keys, w.left, w.block)
 	}
 
 	if len(packing) > 0 {
@@ -295,22 +295,22 @@ func (w *ExcerptWriter) beginBlocks(d *decoder) error {
 		w.plain = make([]byte, 0, w.block)
 	}
 
-	w.o.Bases = meta.Bases()
-	w.o.DataBytes = w.left
-	w.w, err = NewWriter(w.o)
+	w.opts.Bases = meta.Bases()
+	w.opts.DataBytes = w.left
+	w.writer, err = NewWriter(w.opts)
 	if err != nil {
 		return err
 	}
 	if w.Uncached && w.left >= uncachedBytesMin {
-		w.w.data.out.bypassCache()
+		w.writer.data.out.bypassCache()
 	}
 
-	w.w.from = meta
-	to := &w.w.data.info.Chunking
-	w.sameChunking = w.codec != nil && w.w.data.codec != nil && to.Class == w.info.Class && to.ChunkBytes == w.block &&
+	w.writer.from = meta
+	to := &w.writer.data.info.Chunking
+	w.sameChunking = w.codec != nil && w.writer.data.codec != nil && to.Class == w.info.Class && to.ChunkBytes == w.block &&
 		to.MaxStored == w.info.MaxStored
 
-	if err := w.walk.begin(w.w, meta); err != nil {
+	if err := w.walk.begin(w.writer, meta); err != nil {
 		return err
 	}
 	w.expect(sectionHead, w.sectionStart)
@@ -414,7 +414,7 @@ func (w *ExcerptWriter) appendWanted(stored, data []byte) error {
 	if err := w.walk.feed(data); err != nil {
 		return err
 	}
-	if err := w.w.check(); err != nil {
+	if err := w.writer.check(); err != nil {
 		return err
 	}
 	return w.nextBlock()
@@ -425,7 +425,7 @@ func (w *ExcerptWriter) appendWanted(stored, data []byte) error {
 // whole block and that both files have the same compression parameters. If the new file is also at a chunk boundary,
 // stored is copied without recompression.
 func (w *ExcerptWriter) writeBlock(stored, data []byte, reusable bool) {
-	to, before := w.w.data, w.dense
+	to, before := w.writer.data, w.dense
 	w.dense = false
 	if reusable && len(to.pending) == 0 {
 		to.appendStored(stored, len(data))
@@ -459,7 +459,7 @@ func (w *ExcerptWriter) Finish() (Descriptor, error) {
 		err = w.finishWhole()
 	default:
 		if err = w.walk.end(); err == nil {
-			_, err = w.w.Finish()
+			_, err = w.writer.Finish()
 		}
 	}
 	if err != nil {
@@ -472,8 +472,8 @@ func (w *ExcerptWriter) Finish() (Descriptor, error) {
 // Abort stops writing. The caller is responsible for removing the files written so far.
 func (w *ExcerptWriter) Abort() {
 	w.need = 0
-	if w.w != nil {
-		w.w.Abort()
+	if w.writer != nil {
+		w.writer.Abort()
 	}
 	if w.out != nil {
 		w.out.close()

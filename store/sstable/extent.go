@@ -57,7 +57,7 @@ func (t *Table) currentStatistics() ([]byte, error) {
 		return nil, err
 	}
 
-	m, err := decodeMeta(old, t.o.Descriptor.Version, t.layout)
+	m, err := decodeMeta(old, t.opts.Descriptor.Version, t.layout)
 	if err != nil {
 		return nil, t.files.corrupt(Statistics, -1, err)
 	}

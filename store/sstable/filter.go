@@ -128,19 +128,19 @@ func (f *filterHashing) position(base uint64) uint64 {
 // loop. Nearly every access to a large filter misses the CPU cache, and this lets the CPU wait for several misses at
 // once.
 type filterBuilder struct {
-	f         *bloomFilter // nil: the table has none
+	bloom     *bloomFilter // nil: the table has none
 	positions []uint64
 }
 
 const filterBatch = 2 << 10
 
 func (b *filterBuilder) add(key []byte) {
-	if b.f == nil {
+	if b.bloom == nil {
 		return
 	}
 	h := HashKey(key)
-	for range b.f.hashes {
-		b.positions = append(b.positions, b.f.position(h.base))
+	for range b.bloom.hashes {
+		b.positions = append(b.positions, b.bloom.position(h.base))
 		h.base += h.inc
 	}
 	if len(b.positions) >= filterBatch {
@@ -150,14 +150,14 @@ func (b *filterBuilder) add(key []byte) {
 
 // filter sets the bits that are still pending and returns the filter, which then contains all keys added so far.
 func (b *filterBuilder) filter() *bloomFilter {
-	if b.f != nil {
-		set := b.f.bits.BitSet()
+	if b.bloom != nil {
+		set := b.bloom.bits.BitSet()
 		for _, p := range b.positions {
 			set.Set(uint(p))
 		}
 		b.positions = b.positions[:0]
 	}
-	return b.f
+	return b.bloom
 }
 
 func (f *bloomFilter) append(dst []byte) []byte {
@@ -256,7 +256,7 @@ func (t *Table) checkFilter() error {
 	}
 
 	var r spanReader
-	for from, step := int64(filterHeadBytes), t.o.Limits.writer(); from < f.file.size; from += step {
+	for from, step := int64(filterHeadBytes), t.opts.Limits.writer(); from < f.file.size; from += step {
 		to := min(from+step, f.file.size)
 		piece := f.file.resident
 		first := uint64(from-filterHeadBytes) * 8

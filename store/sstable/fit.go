@@ -92,7 +92,7 @@ func (t *Table) checkKey(def *schema.Table) error {
 }
 
 func (t *Table) schemaMismatch(def *schema.Table, format string, args ...any) error {
-	return fmt.Errorf("sstable: %s does not match the schema of %s: %s", t.o.Descriptor.File(Data), def.QualifiedName(),
+	return fmt.Errorf("sstable: %s does not match the schema of %s: %s", t.opts.Descriptor.File(Data), def.QualifiedName(),
 		fmt.Sprintf(format, args...))
 }
 

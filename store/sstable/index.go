@@ -56,7 +56,7 @@ func (b *indexBlocks) add(u *row.Unfiltered, end int64, w *Writer) {
 		b.open = u.Marker.After
 	}
 	// Once the index reaches its size limit, the last block takes the rest of the partition.
-	if end-b.from >= int64(w.o.ColumnIndexBytes) && len(b.infos)+len(b.offsets) < promotedBytesMax {
+	if end-b.from >= int64(w.opts.ColumnIndexBytes) && len(b.infos)+len(b.offsets) < promotedBytesMax {
 		b.close(end, w.layout)
 	}
 }

@@ -53,7 +53,7 @@ func (t *Table) relabel(change func(*Label)) error {
 	}
 	to := Label{t.Level(), t.RepairedAt(), t.PendingRepair()}
 	change(&to)
-	if err := Relabel(t.o.FS, t.o.Dir, t.o.Descriptor, to); err != nil {
+	if err := Relabel(t.opts.FS, t.opts.Dir, t.opts.Descriptor, to); err != nil {
 		return err
 	}
 	t.level.Store(to.Level)

@@ -18,9 +18,9 @@ import (
 // It copies the cells of a piece from the window, and leaves it to rowDecoder to decode the copies. Values that are not
 // wanted are left out of the copy, and the blocks that lie inside them are never read.
 type largeRow struct {
-	p          *partition
-	w          window
-	d          rowDecoder // d.row has the current piece
+	partition  *partition
+	window     window
+	decoder    rowDecoder // decoder.row has the current piece
 	flags      byte
 	columns    []fileColumn
 	selected   []bool
@@ -49,34 +49,34 @@ func (p *partition) isLarge(h *head) bool {
 // takeLarge is like take for a large row, whose header d has decoded into h. The result has no Pieces if the first
 // piece turns out to be the only one. It is nil if the row has nothing left to return.
 func (p *partition) takeLarge(reader **largeRow, d *rowDecoder, h *head) (*row.Unfiltered, error) {
-	if int64(h.total) > p.w.left() {
+	if int64(h.total) > p.window.left() {
 		return nil, p.corrupt(errShort)
 	}
 
 	if *reader == nil {
-		*reader = &largeRow{p: p}
-		(*reader).w.open(p.w.f, p.w.o)
-		(*reader).w.ahead.limit(p.w.ahead.end, p.w.ahead.piece)
+		*reader = &largeRow{partition: p}
+		(*reader).window.open(p.window.file, p.window.opts)
+		(*reader).window.ahead.limit(p.window.ahead.end, p.window.ahead.piece)
 	}
 	l := *reader
 	if err := l.open(d, h); err != nil {
 		return nil, err
 	}
-	p.w.seek(l.end)
+	p.window.seek(l.end)
 
 	if after := p.filter.AfterCell; after != nil && h.static == (len(p.filter.Slices) == 0) {
 		if err := l.resume(d, after); err != nil {
 			return nil, err
 		}
-		d.u = row.Unfiltered{Row: &d.row}
-		return &d.u, nil
+		d.item = row.Unfiltered{Row: &d.row}
+		return &d.item, nil
 	}
 
 	cells, err := l.Next()
 	if err != nil {
 		return nil, err
 	}
-	d.row.Complex = append(d.row.Complex, l.d.row.Complex...)
+	d.row.Complex = append(d.row.Complex, l.decoder.row.Complex...)
 	if l.column == len(l.columns) {
 		d.row.Cells = append(d.row.Cells, cells...)
 	} else {
@@ -85,24 +85,24 @@ func (p *partition) takeLarge(reader **largeRow, d *rowDecoder, h *head) (*row.U
 			if err := l.skipToLastDeletion(); err != nil {
 				return nil, err
 			}
-			d.row.Complex = append(d.row.Complex[:0], l.d.row.Complex...)
+			d.row.Complex = append(d.row.Complex[:0], l.decoder.row.Complex...)
 		}
 	}
 
-	d.u = (row.Unfiltered{Row: &d.row})
+	d.item = (row.Unfiltered{Row: &d.row})
 	if isEmpty(&d.row) {
 		return nil, nil
 	}
-	return &d.u, nil
+	return &d.item, nil
 }
 
-// open decodes the start of the row at the position of the partition's window into d.row.
+// open decodes the start of the row at the position of the partition's window into decoder.row.
 func (l *largeRow) open(d *rowDecoder, h *head) error {
-	l.w.meter, l.err = l.p.filter.Meter, nil
+	l.window.meter, l.err = l.partition.filter.Meter, nil
 	l.columns, l.selected = d.columnsOf(h.static)
 	l.flags = h.flags
-	l.end = l.p.w.pos + int64(h.total)
-	l.w.seek(l.p.w.pos + int64(h.bodyAt))
+	l.end = l.partition.window.pos + int64(h.total)
+	l.window.seek(l.partition.window.pos + int64(h.bodyAt))
 	// There are at most seven numbers before the list of columns, and one for each column.
 	c, err := l.peek((7 + len(l.columns)) * types.UnsignedVIntMax)
 	if err != nil {
@@ -112,12 +112,12 @@ func (l *largeRow) open(d *rowDecoder, h *head) error {
 	if err := l.consume(&c, d.rowStart(&c, h)); err != nil {
 		return err
 	}
-	l.d.layout = d.layout
-	l.d.bases = d.bases
-	l.d.row.Liveness = d.row.Liveness
-	l.d.present = append(l.d.present[:0], d.present...)
-	l.start = l.w.pos
-	l.first = cellOffset{pos: l.w.pos, column: -1}
+	l.decoder.layout = d.layout
+	l.decoder.bases = d.bases
+	l.decoder.row.Liveness = d.row.Liveness
+	l.decoder.present = append(l.decoder.present[:0], d.present...)
+	l.start = l.window.pos
+	l.first = cellOffset{pos: l.window.pos, column: -1}
 	l.pieces = 0
 	l.Rewind()
 	return nil
@@ -125,11 +125,11 @@ func (l *largeRow) open(d *rowDecoder, h *head) error {
 
 // peek returns a cursor over the next n bytes, or over the rest of the row if that is less.
 func (l *largeRow) peek(n int) (byteCursor, error) {
-	n = int(min(int64(n), l.end-l.w.pos))
-	if size := l.w.f.blockSize; len(l.w.buf) < n && l.w.pos%size+int64(n) <= size {
-		l.w.buf = nil // It is a short copy of the bytes around a block boundary, which would be extended for each cell.
+	n = int(min(int64(n), l.end-l.window.pos))
+	if size := l.window.file.blockSize; len(l.window.buf) < n && l.window.pos%size+int64(n) <= size {
+		l.window.buf = nil // It is a short copy of the bytes around a block boundary, which would be extended for each cell.
 	}
-	b, err := l.w.peek(n)
+	b, err := l.window.peek(n)
 	if err != nil {
 		return byteCursor{}, err
 	}
@@ -142,9 +142,9 @@ func (l *largeRow) consume(c *byteCursor, err error) error {
 		err = errShort
 	}
 	if err != nil {
-		return l.p.corrupt(err)
+		return l.partition.corrupt(err)
 	}
-	l.w.skip(c.at)
+	l.window.skip(c.at)
 	return nil
 }
 
@@ -152,11 +152,11 @@ func (l *largeRow) consume(c *byteCursor, err error) error {
 func (l *largeRow) Rewind() {
 	l.again = l.pieces == 1
 	if !l.again {
-		l.w.seek(l.first.pos)
+		l.window.seek(l.first.pos)
 		l.column = l.first.column
 		l.left = l.first.left
 		l.hasLast = false
-		l.pieces, l.d.row.Complex = 0, l.d.row.Complex[:0]
+		l.pieces, l.decoder.row.Complex = 0, l.decoder.row.Complex[:0]
 	}
 }
 
@@ -169,32 +169,32 @@ func (l *largeRow) Next() ([]row.Cell, error) {
 	if l.err != nil {
 		return nil, l.err
 	}
-	return l.d.row.Cells, nil
+	return l.decoder.row.Cells, nil
 }
 
 func (l *largeRow) readPiece() error {
 	l.pieces++
-	l.d.row.Cells = l.d.row.Cells[:0]
-	l.d.bytes = l.d.bytes[:0]
+	l.decoder.row.Cells = l.decoder.row.Cells[:0]
+	l.decoder.bytes = l.decoder.bytes[:0]
 	l.copied = l.copied[:0]
 
-	pieceBytes, copiedBytes := l.p.filter.PieceBytes, 0
+	pieceBytes, copiedBytes := l.partition.filter.PieceBytes, 0
 	for read := 0; ; read++ {
 		if err := l.nextColumn(); err != nil {
 			return err
 		}
 
 		// If little of the row remains, it is added to this piece, so that a row with one large value needs no Pieces.
-		n := len(l.d.row.Cells)
+		n := len(l.decoder.row.Cells)
 		full := n >= row.PieceCells(pieceBytes) ||
-			(n > 0 && copiedBytes >= pieceBytes && l.end-l.w.pos > int64(pieceBytes))
+			(n > 0 && copiedBytes >= pieceBytes && l.end-l.window.pos > int64(pieceBytes))
 		if full || l.column == len(l.columns) {
-			return l.w.meter.Spend(row.PieceWork(read, copiedBytes))
+			return l.window.meter.Spend(row.PieceWork(read, copiedBytes))
 		}
 
 		f := &l.columns[l.column]
-		l.d.wantValues = f.column != nil && (l.selected == nil || l.selected[f.position])
-		cell, err := l.copyCell(f, l.d.wantValues)
+		l.decoder.wantValues = f.column != nil && (l.selected == nil || l.selected[f.position])
+		cell, err := l.copyCell(f, l.decoder.wantValues)
 		if err == nil {
 			err = l.decodeCell(f, cell)
 		}
@@ -202,7 +202,7 @@ func (l *largeRow) readPiece() error {
 			return err
 		}
 
-		if len(l.d.row.Cells) > n {
+		if len(l.decoder.row.Cells) > n {
 			copiedBytes += len(cell)
 		} else {
 			l.copied = l.copied[:len(l.copied)-len(cell)] // its column was dropped
@@ -211,16 +211,16 @@ func (l *largeRow) readPiece() error {
 }
 
 // nextColumn advances to a column with unread cells, or to the end of the row. It collects the complex deletions that
-// it passes in l.d.row.
+// it passes in l.decoder.row.
 func (l *largeRow) nextColumn() error {
 	for l.left == 0 && l.column < len(l.columns) {
 		l.column, l.hasLast = l.column+1, false
 		switch {
 		case l.column == len(l.columns):
-			if l.w.pos != l.end {
-				return l.p.corrupt(errLeftover)
+			if l.window.pos != l.end {
+				return l.partition.corrupt(errLeftover)
 			}
-		case !l.d.present[l.column]:
+		case !l.decoder.present[l.column]:
 		case !l.columns[l.column].complex:
 			l.left = 1
 		default:
@@ -229,7 +229,7 @@ func (l *largeRow) nextColumn() error {
 				return err
 			}
 			if l.flags&flagComplexDeletion != 0 {
-				err = l.d.readComplexDeletion(&c, &l.columns[l.column])
+				err = l.decoder.readComplexDeletion(&c, &l.columns[l.column])
 			}
 			l.left = c.uvint()
 			if err := l.consume(&c, err); err != nil {
@@ -243,7 +243,7 @@ func (l *largeRow) nextColumn() error {
 // hasUnreadDeletions reports whether a column after the current one may have a complex deletion.
 func (l *largeRow) hasUnreadDeletions() bool {
 	for i := l.column + 1; i < len(l.columns) && l.flags&flagComplexDeletion != 0; i++ {
-		if l.d.present[i] && l.columns[i].complex {
+		if l.decoder.present[i] && l.columns[i].complex {
 			return true
 		}
 	}
@@ -261,7 +261,7 @@ func (l *largeRow) skipToLastDeletion() error {
 				return err
 			}
 			if l.left%16 == 0 {
-				if err := l.w.meter.Spend(1); err != nil {
+				if err := l.window.meter.Spend(1); err != nil {
 					return err
 				}
 			}
@@ -295,8 +295,8 @@ func (l *largeRow) copyCell(f *fileColumn, withValue bool) ([]byte, error) {
 	if f.complex {
 		pathBytes = c.uvint()
 	}
-	if c.bad || pathBytes > uint64(l.end-l.w.pos) {
-		return nil, l.p.corrupt(errShort)
+	if c.bad || pathBytes > uint64(l.end-l.window.pos) {
+		return nil, l.partition.corrupt(errShort)
 	}
 
 	from := len(l.copied)
@@ -311,13 +311,13 @@ func (l *largeRow) copyCell(f *fileColumn, withValue bool) ([]byte, error) {
 		}
 		valueBytes = min(c.uvint(), math.MaxInt64) + uint64(c.at)
 	}
-	if c.bad || valueBytes > uint64(l.end-l.w.pos) {
-		return nil, l.p.corrupt(errShort)
+	if c.bad || valueBytes > uint64(l.end-l.window.pos) {
+		return nil, l.partition.corrupt(errShort)
 	}
 
 	if !withValue {
 		l.copied[from] |= cellEmpty
-		l.w.seek(l.w.pos + int64(valueBytes))
+		l.window.seek(l.window.pos + int64(valueBytes))
 		return l.copied[from:], nil
 	}
 	from, err = l.copy(from, valueBytes)
@@ -327,16 +327,16 @@ func (l *largeRow) copyCell(f *fileColumn, withValue bool) ([]byte, error) {
 // copy appends the next n bytes to the cell that starts at l.copied[from], and returns where the cell starts now. If
 // there is no space, it moves only that cell to a new buffer, since the earlier ones have been decoded in place.
 func (l *largeRow) copy(from int, n uint64) (int, error) {
-	if n > uint64(l.end-l.w.pos) {
-		return from, l.p.corrupt(errShort)
+	if n > uint64(l.end-l.window.pos) {
+		return from, l.partition.corrupt(errShort)
 	}
 	if need := len(l.copied) + int(n); need > cap(l.copied) {
-		if err := l.w.f.checkValue(l.w.pos, int64(n)); err != nil {
+		if err := l.window.file.checkValue(l.window.pos, int64(n)); err != nil {
 			return from, err
 		}
-		size := need + min(need, l.p.filter.PieceBytes)
+		size := need + min(need, l.partition.filter.PieceBytes)
 		if more := size - 2*joinedKeepBytes - l.metered; more > 0 {
-			if err := l.w.meter.Buffer(more); err != nil {
+			if err := l.window.meter.Buffer(more); err != nil {
 				return from, err
 			}
 			l.metered += more
@@ -345,24 +345,24 @@ func (l *largeRow) copy(from int, n uint64) (int, error) {
 		from = 0
 	}
 	for left := int(n); left > 0; {
-		b, err := l.w.peek(1)
+		b, err := l.window.peek(1)
 		if err != nil {
 			return from, err
 		}
 		b = b[:min(len(b), left)]
 		l.copied = append(l.copied, b...)
 		left = left - len(b)
-		l.w.skip(len(b))
+		l.window.skip(len(b))
 	}
 	return from, nil
 }
 
 // decodeCell appends a cell to the piece, unless its column was dropped.
 func (l *largeRow) decodeCell(f *fileColumn, cell []byte) error {
-	n := len(l.d.row.Cells)
-	err := l.d.readCell(&byteCursor{b: cell}, f, f.column != nil)
-	if err == nil && f.complex && len(l.d.row.Cells) > n {
-		order := l.d.row.Cells[n].PathOrder
+	n := len(l.decoder.row.Cells)
+	err := l.decoder.readCell(&byteCursor{b: cell}, f, f.column != nil)
+	if err == nil && f.complex && len(l.decoder.row.Cells) > n {
+		order := l.decoder.row.Cells[n].PathOrder
 		if l.hasLast && bytes.Compare(l.lastOrder, order) >= 0 {
 			err = errElementOrder
 		}
@@ -370,7 +370,7 @@ func (l *largeRow) decodeCell(f *fileColumn, cell []byte) error {
 		l.hasLast = true
 	}
 	if err != nil {
-		return l.p.corrupt(fmt.Errorf("column %s: %w", f.name, err))
+		return l.partition.corrupt(fmt.Errorf("column %s: %w", f.name, err))
 	}
 	return nil
 }
@@ -378,9 +378,9 @@ func (l *largeRow) decodeCell(f *fileColumn, cell []byte) error {
 // detach lets the row outlive the next one of its partition, and returns an estimate of its memory. The read must be
 // Sequential: such a window pins no block, so it need not be closed.
 func (l *largeRow) detach() int {
-	assert.That(l.w.o.Sequential && l.w.meter == nil, "sstable: cannot detach a row from this read")
-	l.p.largeRow = nil
-	return cap(l.copied) + cap(l.d.row.Cells)*row.CellBytes + readAheadBytes + int(l.w.f.blockSize)
+	assert.That(l.window.opts.Sequential && l.window.meter == nil, "sstable: cannot detach a row from this read")
+	l.partition.largeRow = nil
+	return cap(l.copied) + cap(l.decoder.row.Cells)*row.CellBytes + readAheadBytes + int(l.window.file.blockSize)
 }
 
 // sizeBytes returns the size of the buffer for pieces. l may be nil.
@@ -394,8 +394,8 @@ func (l *largeRow) sizeBytes() int {
 // close unpins the window's block. l may be nil.
 func (l *largeRow) close() {
 	if l != nil {
-		l.w.meter.Unbuffer(l.metered)
-		l.w.close()
+		l.window.meter.Unbuffer(l.metered)
+		l.window.close()
 	}
 }
 

@@ -35,8 +35,8 @@ type largestPartitions struct {
 // LargestPartitions returns up to count partitions of at least minBytes, the largest first. If the SSTable may have
 // any, the first call reads all of Index.db. The caller must not modify the result.
 func (t *Table) LargestPartitions(ctx context.Context, minBytes int64, count int) ([]PartitionSize, error) {
-	if t.unreadable != nil || t.meta.PartitionSizes.Max() < minBytes {
-		return nil, t.unreadable
+	if t.openErr != nil || t.meta.PartitionSizes.Max() < minBytes {
+		return nil, t.openErr
 	}
 	if known := t.largest.Load(); known != nil && known.minBytes == minBytes && known.count == count {
 		return known.list, nil
@@ -65,8 +65,8 @@ func (t *Table) LargestPartitions(ctx context.Context, minBytes int64, count int
 
 // PartitionBytes returns the uncompressed size of a partition, or 0 if the SSTable does not have it. It reads no rows.
 func (t *Table) PartitionBytes(k row.Key) (int64, error) {
-	if t.unreadable != nil || !t.MayContain(k) {
-		return 0, t.unreadable
+	if t.openErr != nil || !t.MayContain(k) {
+		return 0, t.openErr
 	}
 	start, err := t.offsetOf(row.Bound{Key: k, HasKey: true, Inclusive: true})
 	if err != nil {

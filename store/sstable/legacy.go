@@ -19,7 +19,7 @@ import (
 // The schema settles it for the columns that it has. For dropped columns, or without a schema, the rows do: every row
 // states its length, so decoding fails at the first value that is read in the wrong way.
 func (op opener) freezeUDTs() {
-	def, h := op.o.Table, &op.meta.header
+	def, h := op.opts.Table, &op.meta.header
 	*h, _ = h.withFrozenUDTs(func(name string) bool {
 		return def != nil && def.Column(name) != nil && !def.Column(name).IsComplex()
 	})
@@ -60,7 +60,7 @@ func (op opener) decodableBytes(h *header) (n int64) {
 	op.bound.Store(&boundSchema{table: def, mapping: m})
 	_ = op.eachPartition(func(p *partition) error { // an error only ends the count
 		err := p.drain(nil)
-		n = p.w.pos + 1
+		n = p.window.pos + 1
 		return err
 	})
 	return n
@@ -76,7 +76,7 @@ type tidyPartition struct {
 	ahead     *row.Unfiltered // the first item that is not part of the last result
 	arena     row.Arena       // holds the last result, because reading ahead invalidates the original
 	merger    row.RowMerger
-	u         row.Unfiltered
+	item      row.Unfiltered
 	first     row.Row
 	parts     []*row.Row // of the last result, starting with first
 	heldBytes int        // the memory for parts
@@ -90,25 +90,25 @@ func (p *tidyPartition) Next() (_ *row.Unfiltered, err error) {
 		p.ahead, err = p.Partition.Next()
 	}
 	for err == nil && p.ahead != nil {
-		if err = p.join(); err == nil && (p.u.Row != nil || p.marker.Before != p.marker.After) {
-			return &p.u, nil
+		if err = p.join(); err == nil && (p.item.Row != nil || p.marker.Before != p.marker.After) {
+			return &p.item, nil
 		}
 	}
 	return nil, err
 }
 
-// join sets p.u to the combination of p.ahead and the items that follow it at the same position.
+// join sets p.item to the combination of p.ahead and the items that follow it at the same position.
 func (p *tidyPartition) join() (err error) {
 	p.arena.Reset()
 	clear(p.parts)
 	p.parts, p.heldBytes = p.parts[:0], 0
 
 	if p.ahead.Row != nil {
-		p.u = row.Unfiltered{Row: p.hold(&p.first, p.ahead.Row)}
+		p.item = row.Unfiltered{Row: p.hold(&p.first, p.ahead.Row)}
 		defer p.mergeParts()
 	} else {
 		p.arena.Marker(&p.marker, p.ahead.Marker)
-		p.u = row.Unfiltered{Marker: &p.marker}
+		p.item = row.Unfiltered{Marker: &p.marker}
 	}
 
 	for {
@@ -117,12 +117,12 @@ func (p *tidyPartition) join() (err error) {
 			return err
 		}
 		// A row and a marker never have the same position.
-		switch c := bytes.Compare(orderOf(p.ahead), orderOf(&p.u)); {
+		switch c := bytes.Compare(orderOf(p.ahead), orderOf(&p.item)); {
 		case c > 0:
 			return nil
 		case c < 0:
 			return fmt.Errorf("partition %#x: rows out of order", p.Key().Bytes)
-		case p.u.Marker != nil:
+		case p.item.Marker != nil:
 			p.marker.After = p.ahead.Marker.After
 		case p.heldBytes > repeatedRowBytesMax:
 			return fmt.Errorf("partition %#x has a row that is repeated more than %d times: scrub the table in "+
@@ -152,7 +152,7 @@ func (p *tidyPartition) hold(dst, r *row.Row) *row.Row {
 
 func (p *tidyPartition) mergeParts() {
 	if len(p.parts) > 1 {
-		p.u.Row = cmp.Or(p.merger.Merge(p.parts, row.Live()), p.u.Row)
+		p.item.Row = cmp.Or(p.merger.Merge(p.parts, row.Live()), p.item.Row)
 	}
 }
 

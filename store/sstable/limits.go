@@ -91,10 +91,10 @@ func (w *Writer) Full() bool {
 	// Of the components that grow with the data, only Checksums.db and the summary need checking. Checksums.db is
 	// larger than CRC.db, and than CompressionInfo.db, of which it contains a copy.
 	sums := 8*len(w.data.info.offsets) + 4*len(w.data.out.sums.out.sums) + 4*len(w.index.sums.out.sums)
-	return w.partitions >= w.keysMax || max(int64(sums), w.summary.encodedBytes()) >= w.o.Limits.writer()/2
+	return w.partitions >= w.keysMax || max(int64(sums), w.summary.encodedBytes()) >= w.opts.Limits.writer()/2
 }
 
 // Full reports whether one of the SSTable's components has reached half of its size limit, which is when a compaction
 // starts a new SSTable (see Writer.Full). Compacting such SSTables together does not reduce their number unless their
 // keys overlap.
-func (t *Table) Full() bool { return t.files.largestComponent >= t.o.Limits.writer()/2 }
+func (t *Table) Full() bool { return t.files.largestComponent >= t.opts.Limits.writer()/2 }

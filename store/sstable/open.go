@@ -50,10 +50,10 @@ func Open(o OpenOptions) (*Table, error) {
 type opener struct{ *Table }
 
 func newOpener(o OpenOptions) opener {
-	t := &Table{o: o}
+	t := &Table{opts: o}
 	t.fs.FS = o.FS
-	t.o.FS = &t.fs
-	t.files = componentSet{o: &t.o, lastCacheKey: cache.Key{File: o.Cache.NextFile()}}
+	t.opts.FS = &t.fs
+	t.files = componentSet{opts: &t.opts, lastCacheKey: cache.Key{File: o.Cache.NextFile()}}
 	t.refs.Store(1)
 	return opener{t}
 }
@@ -83,7 +83,7 @@ func (op opener) open() error {
 	if err := op.readLookup(); err != nil {
 		return err
 	}
-	if op.foreign && op.o.Unverified {
+	if op.foreign && op.opts.Unverified {
 		return nil
 	}
 	if op.foreign {
@@ -94,8 +94,8 @@ func (op opener) open() error {
 
 // openRows opens the components needed for a sequential scan. The SSTable is foreign if no checksums are loaded.
 func (op opener) openRows() (err error) {
-	v := op.o.Descriptor.Version
-	if op.o.ReadOnly {
+	v := op.opts.Descriptor.Version
+	if op.opts.ReadOnly {
 		op.layout, err = v.readOnlyLayout()
 	} else {
 		op.layout, err = v.layout()
@@ -131,7 +131,7 @@ func (op opener) openRows() (err error) {
 	if err := op.readCompression(); err != nil {
 		return err
 	}
-	if op.foreign && op.o.Unverified {
+	if op.foreign && op.opts.Unverified {
 		err = op.useCRC()
 	} else {
 		err = op.useChecksums()
@@ -166,7 +166,7 @@ func (op opener) readMeta() error {
 	if b == nil {
 		return cmp.Or(err, op.files.corrupt(Statistics, -1, errors.New("missing")))
 	}
-	op.meta, err = decodeMeta(b, op.o.Descriptor.Version, op.layout)
+	op.meta, err = decodeMeta(b, op.opts.Descriptor.Version, op.layout)
 	if err != nil {
 		return op.files.corrupt(Statistics, -1, err)
 	}
@@ -177,14 +177,14 @@ func (op opener) readMeta() error {
 		return errors.New("it belongs to a secondary index of Cassandra: leave it out, because Helenus builds " +
 			"indexes from the table's SSTables")
 	}
-	if op.o.Partitioner == nil {
-		op.o.Partitioner, err = token.ByName(op.meta.Partitioner)
+	if op.opts.Partitioner == nil {
+		op.opts.Partitioner, err = token.ByName(op.meta.Partitioner)
 		if err != nil {
 			return err
 		}
 	}
-	if name := op.meta.Partitioner; name != op.o.Partitioner.Name() {
-		return fmt.Errorf("SSTable uses partitioner %s, expected %s", name, op.o.Partitioner.Name())
+	if name := op.meta.Partitioner; name != op.opts.Partitioner.Name() {
+		return fmt.Errorf("SSTable uses partitioner %s, expected %s", name, op.opts.Partitioner.Name())
 	}
 	if op.layout.cassandra3 {
 		return nil // The header may be wrong, so openRows first calls freezeUDTs.
@@ -194,13 +194,13 @@ func (op opener) readMeta() error {
 
 // useSchema maps the file's columns to the schema of the options, or to the one that the header describes.
 func (op opener) useSchema() (err error) {
-	if op.o.Table == nil {
-		op.o.Table, err = op.meta.header.schema()
+	if op.opts.Table == nil {
+		op.opts.Table, err = op.meta.header.schema()
 		if err != nil {
 			return op.files.corrupt(Statistics, -1, err)
 		}
 	}
-	return op.SetSchema(op.o.Table)
+	return op.SetSchema(op.opts.Table)
 }
 
 func (op opener) readCompression() error {
@@ -253,7 +253,7 @@ func (op opener) readLookup() error {
 	op.rebuilt = missing
 
 	// Cassandra's summary has no chunk index.
-	isAdopted := op.foreign && !op.o.ReadOnly
+	isAdopted := op.foreign && !op.opts.ReadOnly
 	if isAdopted && !slices.Contains(missing, Summary) && op.summary.chunks.count == 0 &&
 		op.data.size > op.data.blockSize {
 		missing = append(slices.Clip(missing), Summary)
@@ -271,7 +271,7 @@ func (op opener) readLookup() error {
 	if err != nil {
 		return err
 	}
-	if !op.o.ReadOnly {
+	if !op.opts.ReadOnly {
 		if err := op.replaceFiles(files); err != nil {
 			return err
 		}
@@ -308,13 +308,13 @@ func (op opener) rebuildLookup(wanted []Component) (map[Component][]byte, error)
 	var keys filterBuilder
 	if slices.Contains(wanted, Filter) {
 		chance := op.meta.FilterChance
-		keys.f = newFilter(min(op.meta.Partitions(), op.o.Limits.filterKeys(chance)), chance)
+		keys.bloom = newFilter(min(op.meta.Partitions(), op.opts.Limits.filterKeys(chance)), chance)
 	}
 	s := &summaryBuilder{chunks: chunkIndexBuilder{chunkBytes: op.data.blockSize}}
 	n := int64(0)
-	interval := intervalOf(op.o.Table)
+	interval := intervalOf(op.opts.Table)
 	err := op.eachEntry(func(at int64, e *indexEntry, prefix uint64) error {
-		s.sample(n, interval, op.o.Limits, row.Key{Prefix: prefix, Bytes: e.key}, at, e.dataPos)
+		s.sample(n, interval, op.opts.Limits, row.Key{Prefix: prefix, Bytes: e.key}, at, e.dataPos)
 		keys.add(e.key)
 		s.last = append(s.last[:0], e.key...)
 		n++
@@ -325,7 +325,7 @@ func (op opener) rebuildLookup(wanted []Component) (map[Component][]byte, error)
 		files[Filter] = f.append(nil)
 	}
 	if slices.Contains(wanted, Summary) {
-		files[Summary] = s.encode(op.o.Table)
+		files[Summary] = s.encode(op.opts.Table)
 	}
 	return files, err
 }
@@ -338,7 +338,7 @@ func (t *Table) eachEntry(fn func(at int64, e *indexEntry, prefix uint64) error)
 	var e indexEntry
 	var last []byte
 	var lastPrefix uint64
-	p := t.o.Partitioner
+	p := t.opts.Partitioner
 	for first := true; w.left() > 0; first = false {
 		at := w.pos
 		if err := readEntry(&w, &e, t.data.size); err != nil {

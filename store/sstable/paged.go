@@ -75,8 +75,8 @@ func (f *blockFile) decoderAt(offset, n int64) *decoder {
 
 // invalid returns the error for content that cannot be decoded, unless the cause is that it could not be read.
 func (f *blockFile) invalid(offset int64, err error) error {
-	var read *readError
-	if errors.Is(err, ErrCorrupt) || errors.As(err, &read) {
+	var readErr *readError
+	if errors.Is(err, ErrCorrupt) || errors.As(err, &readErr) {
 		return err
 	}
 	return f.corrupt(offset, err)

@@ -129,7 +129,7 @@ func TestPagedLookups(t *testing.T) {
 			t.Errorf("round %d of absent keys read %v", round, counting.read)
 		}
 	}
-	tab.o.Limits.WriterBytes = 128 << 10 // less than the filter
+	tab.opts.Limits.WriterBytes = 128 << 10 // less than the filter
 	if err := tab.Verify(true); err != nil {
 		t.Error(err)
 	}

@@ -48,7 +48,7 @@ func (s indexSegment) find(prefix uint64) int {
 
 // segmentBuilder builds index segments and holds reusable buffers.
 type segmentBuilder struct {
-	w         window // reads the segments that promoted indexes make too large for one read
+	window    window // reads the segments that promoted indexes make too large for one read
 	index     spanReader
 	prefixes  []uint64
 	locations []uint64
@@ -60,7 +60,7 @@ const segmentReadBytes = 32 << 10
 
 // segment returns the segment of the given summary entry, pinned in the cache. It builds the segment on a miss.
 func (t *Table) segment(at int, nonBlocking bool) (cache.Handle, error) {
-	if h, ok := t.o.Keys.Get(t.segmentKey(at)); ok {
+	if h, ok := t.opts.Keys.Get(t.segmentKey(at)); ok {
 		return h, nil
 	}
 	return t.buildSegment(at, nonBlocking)
@@ -84,9 +84,9 @@ func (t *Table) buildSegment(at int, nonBlocking bool) (cache.Handle, error) {
 		return cache.Handle{}, err
 	}
 	k := t.segmentKey(at)
-	h := t.o.Keys.Reserve(k, len(m.prefixes)*segmentEntrySize)
+	h := t.opts.Keys.Reserve(k, len(m.prefixes)*segmentEntrySize)
 	m.encode(h.Bytes())
-	return t.o.Keys.Insert(k, h), nil
+	return t.opts.Keys.Insert(k, h), nil
 }
 
 func (s *segmentBuilder) read(t *Table, at int) error {
@@ -158,7 +158,7 @@ func (s *segmentBuilder) readWanted(t *Table, at int, ranges []token.Range) erro
 			}
 			skipped = sort.Search(skipped, func(i int) bool {
 				key := b[rest[i]:]
-				return t.o.Partitioner.Prefix(key[2:][:binary.BigEndian.Uint16(key)]) >= left
+				return t.opts.Partitioner.Prefix(key[2:][:binary.BigEndian.Uint16(key)]) >= left
 			})
 		}
 
@@ -211,26 +211,26 @@ func appendEntryStarts(dst []int32, b []byte) []int32 {
 
 // readLarge reads a large segment entry by entry, skipping the promoted indexes.
 func (s *segmentBuilder) readLarge(t *Table, from, end int64) error {
-	s.w.open(t.index, ReadOptions{Sequential: true})
+	s.window.open(t.index, ReadOptions{Sequential: true})
 	block := t.index.blockSize
-	s.w.ahead.limit((end+block-1)/block*block, segmentReadBytes)
-	s.w.seek(from)
+	s.window.ahead.limit((end+block-1)/block*block, segmentReadBytes)
+	s.window.seek(from)
 	var e indexEntry
-	for s.w.pos < end {
-		start := s.w.pos
-		if err := readEntry(&s.w, &e, t.data.size); err != nil {
+	for s.window.pos < end {
+		start := s.window.pos
+		if err := readEntry(&s.window, &e, t.data.size); err != nil {
 			return err
 		}
 		if err := s.add(t, start, e.key, e.dataPos, e.size > 0); err != nil {
 			return err
 		}
-		s.w.seek(e.promoted + e.size)
+		s.window.seek(e.promoted + e.size)
 	}
 	return nil
 }
 
 func (s *segmentBuilder) add(t *Table, start int64, key []byte, dataPos int64, promoted bool) error {
-	prefix := t.o.Partitioner.Prefix(key)
+	prefix := t.opts.Partitioner.Prefix(key)
 	if n := len(s.prefixes); n > 0 && prefix < s.prefixes[n-1] {
 		return t.index.corrupt(start, errIndexOrder)
 	}
@@ -269,21 +269,21 @@ func (t *Table) lookUp(p *partition, h cache.Handle, prefix uint64, e *indexEntr
 		*e = indexEntry{dataPos: pos}
 		return true, false, nil
 	}
-	p.index.w.seek(pos)
-	return true, false, readEntry(&p.index.w, e, t.data.size)
+	p.index.window.seek(pos)
+	return true, false, readEntry(&p.index.window, e, t.data.size)
 }
 
 // find looks up a key in one index segment. The argument at is the index of the segment's summary entry. If the key
 // exists, it opens the partition in p and returns true. The caller has chosen the segment with the summary, so the key
 // cannot be in any other.
 func (t *Table) find(p *partition, at int, want pointLookup) (bool, error) {
-	h, isCached := t.o.Keys.Get(t.segmentKey(at))
+	h, isCached := t.opts.Keys.Get(t.segmentKey(at))
 	if !isCached {
 		found, err := t.findInChunk(p, at, want)
 		if !errors.Is(err, errUseIndex) {
 			return found, err
 		}
-		if h, err = t.buildSegment(at, p.w.o.NonBlocking); err != nil {
+		if h, err = t.buildSegment(at, p.window.opts.NonBlocking); err != nil {
 			return false, err
 		}
 	}
@@ -312,8 +312,8 @@ func (t *Table) find(p *partition, at int, want pointLookup) (bool, error) {
 // walk is the slow path of find, for keys that share a token prefix. It reads the segment's entries from Index.db one
 // by one and compares their keys.
 func (t *Table) walk(p *partition, at int, want pointLookup) (bool, error) {
-	w := &p.index.w
-	from, end, err := t.summary.segment(at, w.o.NonBlocking)
+	w := &p.index.window
+	from, end, err := t.summary.segment(at, w.opts.NonBlocking)
 	if err != nil {
 		return false, err
 	}

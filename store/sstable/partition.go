@@ -40,12 +40,12 @@ type ReadOptions struct {
 // partition iterates over the rows of one partition in an SSTable, forward or in reverse. It implements row.Partition,
 // and is reused from one partition to the next.
 type partition struct {
-	t      *Table
-	w      window // over Data
-	d      rowDecoder
-	filter *row.Filter
-	start  int64 // offset of the partition in Data
-	index  promotedIndex
+	table   *Table
+	window  window // over Data
+	decoder rowDecoder
+	filter  *row.Filter
+	start   int64 // offset of the partition in Data
+	index   promotedIndex
 
 	key       []byte
 	anyKey    bool // take the key from Data instead of checking it
@@ -83,7 +83,7 @@ const scanKeepBytes = 2 << 20
 // openAt positions p at the partition of index entry e. If e has no key, the key is read from Data.
 func (p *partition) openAt(v *boundSchema, e *indexEntry, prefix uint64, filter *row.Filter) error {
 	p.setSchema(v)
-	p.d.statics, p.d.regulars = filter.Statics, filter.Regulars
+	p.decoder.statics, p.decoder.regulars = filter.Statics, filter.Regulars
 	p.statics.statics, p.statics.regulars = filter.Statics, filter.Regulars
 	p.filter = filter
 	p.start = e.dataPos
@@ -98,7 +98,7 @@ func (p *partition) openAt(v *boundSchema, e *indexEntry, prefix uint64, filter 
 	p.block, p.items = -1, p.items[:0]
 	p.index.set(e)
 	p.dropLarge(scanKeepBytes)
-	p.w.meter = filter.Meter
+	p.window.meter = filter.Meter
 	if err := filter.Meter.Spend(1); err != nil {
 		return err
 	}
@@ -113,14 +113,14 @@ func (p *partition) openAt(v *boundSchema, e *indexEntry, prefix uint64, filter 
 
 	if filter.Reversed {
 		p.slice = len(filter.Slices) - 1
-		return p.index.parse(p.t.layout)
+		return p.index.parse(p.table.layout)
 	}
 	return p.seekSlice()
 }
 
 func (p *partition) setSchema(v *boundSchema) {
-	p.d.mapping = v.mapping
-	p.d.table = v.table
+	p.decoder.mapping = v.mapping
+	p.decoder.table = v.table
 	p.statics.mapping = v.mapping
 	p.statics.table = v.table
 }
@@ -129,7 +129,7 @@ func (p *partition) setSchema(v *boundSchema) {
 // the promoted index lacks. A sequential read always reads the start, so that a check can compare the two.
 func (p *partition) skipsFirstChunk() bool {
 	f := p.filter
-	if p.index.count == 0 || p.anyKey || p.w.o.Sequential || len(f.Slices) == 0 {
+	if p.index.count == 0 || p.anyKey || p.window.opts.Sequential || len(f.Slices) == 0 {
 		return false
 	}
 
@@ -139,22 +139,22 @@ func (p *partition) skipsFirstChunk() bool {
 
 // readHeaderFromIndex is readHeader without reading Data.
 func (p *partition) readHeaderFromIndex() error {
-	if err := p.index.parse(p.t.layout); err != nil {
+	if err := p.index.parse(p.table.layout); err != nil {
 		return err
 	}
-	if p.index.headerBytes >= uint64(p.w.f.size-p.start) {
-		return p.index.w.f.corrupt(p.index.entry.promoted, errPromoted)
+	if p.index.headerBytes >= uint64(p.window.file.size-p.start) {
+		return p.index.window.file.corrupt(p.index.entry.promoted, errPromoted)
 	}
 
 	p.deletion = p.index.deletion
 	p.hasStatic = false
-	p.w.seek(p.start + int64(p.index.headerBytes))
+	p.window.seek(p.start + int64(p.index.headerBytes))
 	return nil
 }
 
 // readHeader reads key, deletion and static row.
 func (p *partition) readHeader() error {
-	p.w.seek(p.start)
+	p.window.seek(p.start)
 	key, err := p.readKey()
 	if err != nil {
 		return err
@@ -166,7 +166,7 @@ func (p *partition) readHeader() error {
 		if p.guessed {
 			return errKey
 		}
-		p.w.seek(p.start)
+		p.window.seek(p.start)
 		return p.corrupt(errKey)
 	}
 
@@ -178,25 +178,25 @@ func (p *partition) readHeader() error {
 
 // readKey reads the key at the start of a partition. It is valid until the window moves on.
 func (p *partition) readKey() ([]byte, error) {
-	b, err := p.w.peek(2)
+	b, err := p.window.peek(2)
 	if err != nil {
 		return nil, err
 	}
 
 	n := 2 + int(b[0])<<8 + int(b[1])
-	if b, err = p.w.peek(n); err != nil {
+	if b, err = p.window.peek(n); err != nil {
 		return nil, err
 	}
-	p.w.skip(n)
+	p.window.skip(n)
 	return b[2:n], nil
 }
 
 // readDeletion reads the partition deletion, which follows the key.
 func (p *partition) readDeletion() (err error) {
-	w := &p.w
+	w := &p.window
 	size := 0
 	for more := true; size == 0; {
-		p.deletion, size, err = p.t.layout.deletion(w.buf)
+		p.deletion, size, err = p.table.layout.deletion(w.buf)
 		if err != nil {
 			return p.corrupt(err)
 		}
@@ -220,7 +220,7 @@ func (p *partition) readStatic() error {
 		return nil
 	}
 
-	w := &p.w
+	w := &p.window
 	var h head
 	if err := p.peekHead(&p.statics, &h, p.wholeBytesMax()); err != nil {
 		return err
@@ -272,17 +272,17 @@ func (r *rowDecoder) copyCells() {
 }
 
 func (p *partition) corrupt(err error) error {
-	var c *corruptError
-	if errors.As(err, &c) || errors.Is(err, ErrWouldBlock) || errors.Is(err, budget.ErrNoMemory) {
+	var corruptErr *corruptError
+	if errors.As(err, &corruptErr) || errors.Is(err, ErrWouldBlock) || errors.Is(err, budget.ErrNoMemory) {
 		return err
 	}
-	return p.w.f.corrupt(p.w.pos, fmt.Errorf("partition %#x: %w", p.key, err))
+	return p.window.file.corrupt(p.window.pos, fmt.Errorf("partition %#x: %w", p.key, err))
 }
 
 // peekHead decodes the header of the next row or marker, and extends the window to cover its body, unless the
 // item is a row of more than bytesMax.
 func (p *partition) peekHead(d *rowDecoder, h *head, bytesMax int) error {
-	w := &p.w
+	w := &p.window
 	b := w.buf
 	ok := true
 	var err error
@@ -327,7 +327,7 @@ type Located interface {
 }
 
 // Offsets implements Located.
-func (p *partition) Offsets() (start, read int64) { return p.start, p.w.pos }
+func (p *partition) Offsets() (start, read int64) { return p.start, p.window.pos }
 
 // Deletion implements row.Partition.
 func (p *partition) Deletion() row.Deletion { return p.deletion }
@@ -365,7 +365,7 @@ func (p *partition) Close() error {
 	if p.pooled {
 		p.pooled = false
 		p.release()
-		p.t.partitions.Put(p)
+		p.table.partitions.Put(p)
 	}
 	return nil
 }
@@ -373,25 +373,25 @@ func (p *partition) Close() error {
 // release unpins the blocks that the windows hold.
 func (p *partition) release() {
 	p.dropLarge(-1)
-	p.w.close()
-	p.index.w.close()
+	p.window.close()
+	p.index.window.close()
 	p.bytes = nil
 }
 
 // dropLarge drops the buffers for large rows if they exceed keepBytes. It invalidates the current row.
 func (p *partition) dropLarge(keepBytes int) {
-	hasNone := p.w.metered == 0 && p.largeRow == nil && p.largeStatic == nil
-	if hasNone || p.w.metered+p.largeRow.sizeBytes()+p.largeStatic.sizeBytes() <= keepBytes {
+	hasNone := p.window.metered == 0 && p.largeRow == nil && p.largeStatic == nil
+	if hasNone || p.window.metered+p.largeRow.sizeBytes()+p.largeStatic.sizeBytes() <= keepBytes {
 		return
 	}
-	p.w.dropJoined()
+	p.window.dropJoined()
 	p.largeRow.close()
 	p.largeStatic.close()
 	p.largeRow, p.largeStatic = nil, nil
 	// Cells beyond the current row's may still point into the buffers.
-	p.d.row = row.Row{}
-	p.d.bytes = nil
-	p.d.components = nil
+	p.decoder.row = row.Row{}
+	p.decoder.bytes = nil
+	p.decoder.components = nil
 	p.statics.row, p.statics.bytes = row.Row{}, nil
 	p.head = head{}
 	p.marker = row.Marker{}
@@ -420,8 +420,8 @@ func (p *partition) seekBlock(start []byte) error {
 	if err != nil {
 		return err
 	}
-	if p.start+offset > p.w.pos {
-		p.w.seek(p.start + offset)
+	if p.start+offset > p.window.pos {
+		p.window.seek(p.start + offset)
 		// The markers of the skipped blocks are never decoded, so the index must supply the open range deletion.
 		// Otherwise a tombstone that starts in one of them would not cover the slice.
 		p.open, p.peeked = open, false
@@ -435,7 +435,7 @@ func (p *partition) peek() error {
 	if p.peeked {
 		return nil
 	}
-	if err := p.peekHead(&p.d, &p.head, joinedKeepBytes); err != nil {
+	if err := p.peekHead(&p.decoder, &p.head, joinedKeepBytes); err != nil {
 		return err
 	}
 	if p.head.static {
@@ -449,18 +449,18 @@ func (p *partition) peek() error {
 func (p *partition) take() (*row.Unfiltered, error) {
 	if p.isLarge(&p.head) {
 		p.peeked = false
-		return p.takeLarge(&p.largeRow, &p.d, &p.head)
+		return p.takeLarge(&p.largeRow, &p.decoder, &p.head)
 	}
-	if p.head.total > len(p.w.buf) {
-		if err := p.peekHead(&p.d, &p.head, math.MaxInt); err != nil {
+	if p.head.total > len(p.window.buf) {
+		if err := p.peekHead(&p.decoder, &p.head, math.MaxInt); err != nil {
 			return nil, err
 		}
 	}
-	u, err := p.d.body(p.w.buf, &p.head)
+	u, err := p.decoder.body(p.window.buf, &p.head)
 	if err != nil {
 		return nil, p.corrupt(err)
 	}
-	p.w.skip(p.head.total)
+	p.window.skip(p.head.total)
 	p.peeked = false
 	if u != nil && u.Marker != nil {
 		// A marker that does not continue the open deletion means that the data or the index is corrupt. Going on could
@@ -530,7 +530,7 @@ func (p *partition) skipItem() (*row.Unfiltered, error) {
 	if p.head.flags&flagMarker != 0 {
 		return p.take()
 	}
-	p.w.seek(p.w.pos + int64(p.head.total))
+	p.window.seek(p.window.pos + int64(p.head.total))
 	p.peeked = false
 	return nil, nil
 }

@@ -53,17 +53,17 @@ func (f *blockFile) inOrder() io.ReaderAt {
 	if f.prefetcher == nil {
 		return f.file
 	}
-	return &prefetchingReader{f: f}
+	return &prefetchingReader{file: f}
 }
 
 type prefetchingReader struct {
-	f          *blockFile
+	file       *blockFile
 	prefetched int64
 }
 
 func (r *prefetchingReader) ReadAt(b []byte, offset int64) (int, error) {
 	for ; r.prefetched < offset+int64(len(b))+prefetchBytesMax; r.prefetched += prefetchBytesMax {
-		r.f.prefetcher.Prefetch(r.prefetched, prefetchBytesMax)
+		r.file.prefetcher.Prefetch(r.prefetched, prefetchBytesMax)
 	}
-	return r.f.file.ReadAt(b, offset)
+	return r.file.file.ReadAt(b, offset)
 }

@@ -8,8 +8,8 @@ import (
 // AppendPrefixes appends the token prefixes of the SSTable's keys that lie in [first, last], in ascending order. It
 // reads only Index.db, and bypasses the cache.
 func (t *Table) AppendPrefixes(dst []uint64, first, last uint64) ([]uint64, error) {
-	if t.unreadable != nil {
-		return dst, t.unreadable
+	if t.openErr != nil {
+		return dst, t.openErr
 	}
 	m := segmentBuilder{index: spanReader{ahead: true}}
 	from, err := t.summary.before(first, false)
@@ -46,7 +46,7 @@ func (t *Table) Fingerprint() uint64 {
 	m := t.meta
 	// Include the timestamp and TTL bounds as well as the checksums of Data. Data stores times relative to a base, so
 	// two SSTables with different times can have identical Data files.
-	_, _ = fmt.Fprintln(h, t.o.Descriptor, m.MinTimestamp, m.MaxTimestamp, m.MinLocalTime, m.MaxLocalTime, m.MinTTL,
+	_, _ = fmt.Fprintln(h, t.opts.Descriptor, m.MinTimestamp, m.MaxTimestamp, m.MinLocalTime, m.MaxLocalTime, m.MinTTL,
 		m.MaxTTL)
 	sums := t.files.sums[Data]
 	b := make([]byte, 0, 4)

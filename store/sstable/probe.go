@@ -42,12 +42,12 @@ const probedBlockBytes = 16 << 10
 //
 // It reads a few index entries per probe, and never reads Data.db.
 func (t *Table) Probes(ctx context.Context, limits ProbeLimits, r *rand.Rand) ([]Probe, error) {
-	if t.unreadable != nil {
-		return nil, t.unreadable
+	if t.openErr != nil {
+		return nil, t.openErr
 	}
 
 	total := t.sampledBytes()
-	sampler := &byteSampler{t: t, grain: total / float64(limits.Probes), rand: r, bySize: true}
+	sampler := &byteSampler{table: t, grain: total / float64(limits.Probes), rand: r, bySize: true}
 	strata, err := sampler.stratify(ctx)
 	if err != nil {
 		return nil, err
@@ -55,7 +55,7 @@ func (t *Table) Probes(ctx context.Context, limits ProbeLimits, r *rand.Rand) ([
 
 	p := &prober{partition: t.partition(ReadOptions{}), rand: r, limits: limits}
 	defer func() { _ = p.Close() }() // read-only
-	p.d.table = t.Schema()
+	p.decoder.table = t.Schema()
 
 	probes := make([]Probe, len(strata))
 	for i, s := range strata {
@@ -80,13 +80,13 @@ type prober struct {
 // large, the parts are that many of its blocks.
 func (p *prober) partsAt(offset int64, blocks int) (parts []ProbePart, err error) {
 	var taken int64
-	for len(parts) < p.limits.Keys && taken < p.limits.Bytes && offset < p.t.index.size {
+	for len(parts) < p.limits.Keys && taken < p.limits.Bytes && offset < p.table.index.size {
 		e, size, err := p.entryAt(offset)
 		if err != nil {
 			return nil, err
 		}
 
-		key := row.Key{Prefix: p.t.o.Partitioner.Prefix(e.key), Bytes: e.key}
+		key := row.Key{Prefix: p.table.opts.Partitioner.Prefix(e.key), Bytes: e.key}
 		if size > p.limits.Bytes && len(parts) > 0 {
 			break
 		}
@@ -108,24 +108,24 @@ func (p *prober) partsAt(offset int64, blocks int) (parts []ProbePart, err error
 
 // assumedBytes returns the ProbePart.AssumedBytes of a result of entryAt.
 func (p *prober) assumedBytes(offset int64, e *indexEntry, size int64) (float64, error) {
-	start, err := p.t.bytesBefore(offset, e.dataPos)
+	start, err := p.table.bytesBefore(offset, e.dataPos)
 	if err != nil {
 		return 0, err
 	}
-	end, err := p.t.bytesBefore(e.promoted+e.size, e.dataPos+size)
+	end, err := p.table.bytesBefore(e.promoted+e.size, e.dataPos+size)
 	return end - start, err
 }
 
 // entryAt returns the index entry at an offset, which owns its key, and the uncompressed size of its partition.
 func (p *prober) entryAt(offset int64) (e indexEntry, size int64, err error) {
-	w, dataBytes := &p.index.w, p.t.data.size
+	w, dataBytes := &p.index.window, p.table.data.size
 	w.seek(offset)
 	if err := readEntry(w, &e, dataBytes); err != nil {
 		return e, 0, err
 	}
 	e.key = bytes.Clone(e.key)
 
-	if e.promoted+e.size >= p.t.index.size {
+	if e.promoted+e.size >= p.table.index.size {
 		return e, dataBytes - e.dataPos, nil
 	}
 
@@ -138,7 +138,7 @@ func (p *prober) entryAt(offset int64) (e indexEntry, size int64, err error) {
 // blocksOf returns up to count evenly spaced blocks of a partition that has a promoted index.
 func (p *prober) blocksOf(key row.Key, e *indexEntry, count int) ([]ProbePart, error) {
 	p.index.set(e)
-	if err := p.index.parse(p.t.layout); err != nil {
+	if err := p.index.parse(p.table.layout); err != nil {
 		return nil, err
 	}
 
@@ -172,11 +172,11 @@ func (p *prober) boundBefore(block int) ([]byte, error) {
 	}
 	order, err := x.prefix(&byteCursor{b: info}, p.partition)
 	if err != nil {
-		return nil, x.w.f.corrupt(x.w.pos, err)
+		return nil, x.window.file.corrupt(x.window.pos, err)
 	}
 
 	if _, isBound := boundAfter(info[0]); isBound {
 		return bytes.Clone(order), nil
 	}
-	return types.AppendBound(nil, p.d.table.ClusteringTypes(), p.d.table.ClusteringReversed(), x.values, false), nil
+	return types.AppendBound(nil, p.decoder.table.ClusteringTypes(), p.decoder.table.ClusteringReversed(), x.values, false), nil
 }

@@ -40,13 +40,13 @@ func readEntry(w *window, e *indexEntry, dataSize int64) error {
 			e.promoted = w.pos
 			e.size = int64(size)
 			if pos >= uint64(dataSize) || size > uint64(w.left()) {
-				return w.f.corrupt(at, errEntry)
+				return w.file.corrupt(at, errEntry)
 			}
 			return nil
 		}
 
 		if !ok {
-			return w.f.corrupt(w.pos, errShort)
+			return w.file.corrupt(w.pos, errShort)
 		}
 		if b, ok, err = w.more(); err != nil {
 			return err
@@ -58,9 +58,9 @@ func readEntry(w *window, e *indexEntry, dataSize int64) error {
 // index can be large, so a search reads only the entries that it needs from Index.db. Cassandra calls an entry an
 // IndexInfo.
 type promotedIndex struct {
-	w     window // over Index
-	entry indexEntry
-	count int
+	window window // over Index
+	entry  indexEntry
+	count  int
 	// These repeat the start of the partition in Data: the size of its key, deletion and static row, and the deletion.
 	headerBytes uint64
 	deletion    row.Deletion
@@ -100,8 +100,8 @@ func (pi *promotedIndex) parse(l layout) error {
 	}
 
 	const headMax = 9 + deletionSizeMax + 9
-	pi.w.seek(pi.entry.promoted)
-	b, err := pi.w.peek(int(min(headMax, pi.entry.size)))
+	pi.window.seek(pi.entry.promoted)
+	b, err := pi.window.peek(int(min(headMax, pi.entry.size)))
 	if err != nil {
 		return err
 	}
@@ -112,32 +112,32 @@ func (pi *promotedIndex) parse(l layout) error {
 		var n int
 		pi.deletion, n, err = l.deletion(b[c.at:])
 		if err != nil || n == 0 {
-			return pi.w.f.corrupt(pi.entry.promoted, errPromoted)
+			return pi.window.file.corrupt(pi.entry.promoted, errPromoted)
 		}
 		c.at += n
 	}
 	count := c.uvint()
 	if c.bad || count == 0 || count > uint64(pi.entry.size)/8 {
-		return pi.w.f.corrupt(pi.entry.promoted, errPromoted)
+		return pi.window.file.corrupt(pi.entry.promoted, errPromoted)
 	}
 
 	pi.count = int(count)
 	pi.infos = pi.entry.promoted + int64(c.at)
 	pi.offsets = pi.entry.promoted + pi.entry.size - 4*int64(count)
 	if pi.offsets <= pi.infos {
-		return pi.w.f.corrupt(pi.entry.promoted, errPromoted)
+		return pi.window.file.corrupt(pi.entry.promoted, errPromoted)
 	}
 	return nil
 }
 
 // at returns the bytes of the i-th IndexInfo.
 func (pi *promotedIndex) at(i int) ([]byte, error) {
-	pi.w.seek(pi.offsets + 4*int64(i))
+	pi.window.seek(pi.offsets + 4*int64(i))
 	n := 8
 	if i == pi.count-1 {
 		n = 4
 	}
-	b, err := pi.w.peek(n)
+	b, err := pi.window.peek(n)
 	if err != nil {
 		return nil, err
 	}
@@ -146,10 +146,10 @@ func (pi *promotedIndex) at(i int) ([]byte, error) {
 		to = int64(binary.BigEndian.Uint32(b[4:]))
 	}
 	if from >= to || pi.infos+to > pi.offsets {
-		return nil, pi.w.f.corrupt(pi.offsets, errPromoted)
+		return nil, pi.window.file.corrupt(pi.offsets, errPromoted)
 	}
-	pi.w.seek(pi.infos + from)
-	b, err = pi.w.peek(int(to - from))
+	pi.window.seek(pi.infos + from)
+	b, err = pi.window.peek(int(to - from))
 	if err != nil {
 		return nil, err
 	}
@@ -158,8 +158,8 @@ func (pi *promotedIndex) at(i int) ([]byte, error) {
 
 // prefix reads a clustering from an IndexInfo and returns its byte-comparable form.
 func (pi *promotedIndex) prefix(c *byteCursor, p *partition) ([]byte, error) {
-	ts := p.d.table.ClusteringTypes()
-	reversed := p.d.table.ClusteringReversed()
+	ts := p.decoder.table.ClusteringTypes()
+	reversed := p.decoder.table.ClusteringReversed()
 	kind := c.byte()
 	size := len(ts)
 	after, bound := boundAfter(kind)
@@ -192,7 +192,7 @@ func (pi *promotedIndex) prefix(c *byteCursor, p *partition) ([]byte, error) {
 
 // info decodes the offset, width and open deletion of block i.
 func (pi *promotedIndex) info(p *partition, i int) (blockInfo, error) {
-	if err := pi.parse(p.t.layout); err != nil {
+	if err := pi.parse(p.table.layout); err != nil {
 		return blockInfo{}, err
 	}
 	b, err := pi.at(i)
@@ -203,7 +203,7 @@ func (pi *promotedIndex) info(p *partition, i int) (blockInfo, error) {
 	c := byteCursor{b: b}
 	for range 2 {
 		if _, err := pi.prefix(&c, p); err != nil {
-			return blockInfo{}, pi.w.f.corrupt(pi.w.pos, err)
+			return blockInfo{}, pi.window.file.corrupt(pi.window.pos, err)
 		}
 	}
 
@@ -213,17 +213,17 @@ func (pi *promotedIndex) info(p *partition, i int) (blockInfo, error) {
 	hasOpen := c.byte()
 	if hasOpen == 1 {
 		var n int
-		out.open, n, err = p.t.layout.deletion(b[c.at:])
+		out.open, n, err = p.table.layout.deletion(b[c.at:])
 		if err != nil || n == 0 {
-			return blockInfo{}, pi.w.f.corrupt(pi.w.pos, errPromoted)
+			return blockInfo{}, pi.window.file.corrupt(pi.window.pos, errPromoted)
 		}
 		c.at += n
 	}
 
-	left := p.w.f.size - p.start
+	left := p.window.file.size - p.start
 	if c.bad || c.at != len(b) || hasOpen > 1 || out.offset < 0 || out.offset > left ||
 		out.width <= 0 || out.width > left-out.offset {
-		return blockInfo{}, pi.w.f.corrupt(pi.w.pos, errPromoted)
+		return blockInfo{}, pi.window.file.corrupt(pi.window.pos, errPromoted)
 	}
 	return out, nil
 }
@@ -237,25 +237,25 @@ func (pi *promotedIndex) firstClustering(p *partition, i int) ([]byte, error) {
 
 	first, err := pi.prefix(&byteCursor{b: b}, p)
 	if err != nil {
-		return nil, pi.w.f.corrupt(pi.w.pos, err)
+		return nil, pi.window.file.corrupt(pi.window.pos, err)
 	}
 	return first, nil
 }
 
 // blockFor returns the last block whose first clustering is at or before bound, or 0 if there is none.
 func (pi *promotedIndex) blockFor(p *partition, bound []byte) (int, error) {
-	if err := pi.parse(p.t.layout); err != nil {
+	if err := pi.parse(p.table.layout); err != nil {
 		return 0, err
 	}
-	var failed error
+	var searchErr error
 	pi.until = pi.until[:0]
 	n := sort.Search(pi.count, func(i int) bool {
-		if failed != nil {
+		if searchErr != nil {
 			return true
 		}
 		first, err := pi.firstClustering(p, i)
 		if err != nil {
-			failed = err
+			searchErr = err
 			return true
 		}
 		isAfter := bytes.Compare(first, bound) > 0
@@ -264,8 +264,8 @@ func (pi *promotedIndex) blockFor(p *partition, bound []byte) (int, error) {
 		}
 		return isAfter
 	})
-	pi.found = failed == nil
-	return max(n-1, 0), failed
+	pi.found = searchErr == nil
+	return max(n-1, 0), searchErr
 }
 
 // precedesNextBlock reports whether blockFor would return no later block for bound than it has last returned.
@@ -286,21 +286,21 @@ func (pi *promotedIndex) blockStart(p *partition, n int) (int64, row.Deletion, e
 // promotedChecker compares a promoted index with the rows of its partition. Reads take deletions and positions from
 // the index without seeing the rows, and Cassandra has no checksum for it.
 type promotedChecker struct {
-	p       *partition
-	blocks  int       // how many the index has
-	entered int       // how many the rows have reached
-	current blockInfo // before the first block, the partition's header
+	partition *partition
+	blocks    int       // how many the index has
+	entered   int       // how many the rows have reached
+	current   blockInfo // before the first block, the partition's header
 }
 
 var errPromotedDiffers = errors.New("the promoted index does not match the rows")
 
 // start is called when the partition's header has been read from Data.
 func (c *promotedChecker) start() error {
-	p, x := c.p, &c.p.index
-	if x.count == 0 || p.t.layout.cassandra3 { // the files of Cassandra 3 are only scanned
+	p, x := c.partition, &c.partition.index
+	if x.count == 0 || p.table.layout.cassandra3 { // the files of Cassandra 3 are only scanned
 		return nil
 	}
-	if err := x.parse(p.t.layout); err != nil {
+	if err := x.parse(p.table.layout); err != nil {
 		return err
 	}
 
@@ -311,7 +311,7 @@ func (c *promotedChecker) start() error {
 
 // visit is called before each row or marker is read.
 func (c *promotedChecker) visit(order []byte) error {
-	p, x := c.p, &c.p.index
+	p, x := c.partition, &c.partition.index
 	if c.blocks == 0 || c.offset() < c.end() {
 		return nil
 	}
@@ -339,7 +339,7 @@ func (c *promotedChecker) finish() error {
 	return c.require(c.blocks == 0 || (c.entered == c.blocks && isAtEnd && c.current.open.IsLive()))
 }
 
-func (c *promotedChecker) offset() int64 { return c.p.w.pos - c.p.start }
+func (c *promotedChecker) offset() int64 { return c.partition.window.pos - c.partition.start }
 
 func (c *promotedChecker) end() int64 { return c.current.offset + c.current.width }
 
@@ -347,6 +347,6 @@ func (c *promotedChecker) require(isMatch bool) error {
 	if isMatch {
 		return nil
 	}
-	x := &c.p.index
-	return x.w.f.corrupt(x.entry.promoted, errPromotedDiffers)
+	x := &c.partition.index
+	return x.window.file.corrupt(x.entry.promoted, errPromotedDiffers)
 }

@@ -74,7 +74,7 @@ func (op opener) rebuildForeign() error {
 		return err
 	}
 	for _, c := range []Component{Filter, Summary} {
-		if err := op.o.FS.Remove(op.files.path(c)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := op.opts.FS.Remove(op.files.path(c)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
@@ -109,7 +109,7 @@ func (op opener) check(c Component) error {
 	}
 	b, err := op.files.read(c)
 	if c == Statistics && b != nil {
-		if _, err := decodeMeta(b, op.o.Descriptor.Version, op.layout); err != nil {
+		if _, err := decodeMeta(b, op.opts.Descriptor.Version, op.layout); err != nil {
 			return op.files.corrupt(Statistics, -1, err)
 		}
 		return nil
@@ -139,7 +139,7 @@ func (op opener) rebuildIndex() (err error) {
 	}
 
 	name := op.files.path(Index)
-	out, err := createFile(op.o.FS, name+".tmp", op.o.Descriptor, Index)
+	out, err := createFile(op.opts.FS, name+".tmp", op.opts.Descriptor, Index)
 	if err != nil {
 		return err
 	}
@@ -148,13 +148,13 @@ func (op opener) rebuildIndex() (err error) {
 	}
 	out.close()
 	if err != nil {
-		return errors.Join(err, op.o.FS.Remove(name+".tmp"))
+		return errors.Join(err, op.opts.FS.Remove(name+".tmp"))
 	}
 
-	if err := op.o.FS.Rename(name+".tmp", name); err != nil {
+	if err := op.opts.FS.Rename(name+".tmp", name); err != nil {
 		return err
 	}
-	if err := op.o.FS.SyncDir(op.o.Dir); err != nil {
+	if err := op.opts.FS.SyncDir(op.opts.Dir); err != nil {
 		return err
 	}
 	return op.replaceFiles(nil)
@@ -163,14 +163,14 @@ func (op opener) rebuildIndex() (err error) {
 // writeIndex writes the index entries of all partitions in Data.
 func (op opener) writeIndex(out *componentWriter) error {
 	w := &Writer{
-		o:      WriterOptions{ColumnIndexBytes: cmp.Or(op.o.ColumnIndexBytes, int(indexBlockWidthBase))},
+		opts:   WriterOptions{ColumnIndexBytes: cmp.Or(op.opts.ColumnIndexBytes, int(indexBlockWidthBase))},
 		layout: op.layout,
 	}
 
 	count := int64(0)
 	err := op.eachPartition(func(p *partition) error {
 		count++
-		w.block.start(p.w.pos - p.start)
+		w.block.start(p.window.pos - p.start)
 		for {
 			u, err := p.Next()
 			if err != nil {
@@ -179,10 +179,10 @@ func (op opener) writeIndex(out *componentWriter) error {
 			if u == nil {
 				break
 			}
-			w.block.add(u, p.w.pos-p.start, w)
+			w.block.add(u, p.window.pos-p.start, w)
 		}
 
-		w.block.end(p.w.pos-p.start+1, w)
+		w.block.end(p.window.pos-p.start+1, w)
 		w.entry = appendUvint(appendBlock16(w.entry[:0], p.key), uint64(p.start))
 		w.entry = w.block.appendPromoted(w.entry, op.layout, p.deletion)
 		out.write(w.entry)
@@ -201,10 +201,10 @@ func (op opener) writeIndex(out *componentWriter) error {
 // eachPartition scans Data without using Index. fn must read each partition to its end.
 func (t *Table) eachPartition(fn func(p *partition) error) error {
 	p := t.newPartition()
-	p.w.open(t.data, ReadOptions{Sequential: true})
+	p.window.open(t.data, ReadOptions{Sequential: true})
 	defer p.release()
 	// The next partition starts one byte later, because the end-of-partition flag has been peeked but not consumed.
-	for at := int64(0); at < t.data.size; at = p.w.pos + 1 {
+	for at := int64(0); at < t.data.size; at = p.window.pos + 1 {
 		if err := p.openAt(t.bound.Load(), &indexEntry{dataPos: at}, 0, allRows()); err != nil {
 			return err
 		}
@@ -218,7 +218,7 @@ func (t *Table) eachPartition(fn func(p *partition) error) error {
 // replaceFiles atomically replaces each of the given components, and then updates Checksums.db.
 func (op opener) replaceFiles(files map[Component][]byte) error {
 	for _, c := range slices.Sorted(maps.Keys(files)) {
-		if err := vfs.WriteFile(op.o.FS, op.files.path(c), files[c]); err != nil {
+		if err := vfs.WriteFile(op.opts.FS, op.files.path(c), files[c]); err != nil {
 			return err
 		}
 		w := newSumWriter(c)
@@ -237,7 +237,7 @@ func (op opener) writeChecksums() error {
 		if !isCopied(c) {
 			continue
 		}
-		b, err := vfs.ReadFile(op.o.FS, op.files.path(c), op.o.Limits.component())
+		b, err := vfs.ReadFile(op.opts.FS, op.files.path(c), op.opts.Limits.component())
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
@@ -247,11 +247,11 @@ func (op opener) writeChecksums() error {
 		copied[c] = b
 	}
 	b := op.files.sums.encode(copied)
-	if err := op.o.Limits.checkComponent(op.o.Descriptor, Checksums, int64(len(b))); err != nil {
+	if err := op.opts.Limits.checkComponent(op.opts.Descriptor, Checksums, int64(len(b))); err != nil {
 		// Report this as corruption, so that only this SSTable is unusable and the node still starts.
 		return op.files.corrupt(Checksums, -1, err)
 	}
-	if err := vfs.WriteFile(op.o.FS, op.files.path(Checksums), b); err != nil || op.index == nil {
+	if err := vfs.WriteFile(op.opts.FS, op.files.path(Checksums), b); err != nil || op.index == nil {
 		return err
 	}
 	// The SSTable is open, and its checksums were all loaded in order to write them. Page them from the new file.

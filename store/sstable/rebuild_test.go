@@ -24,7 +24,7 @@ func spoiledForeign(
 		vfs.WriteFile(w.fs, path(dir, d, c), spoil(b))); err != nil {
 		t.Fatal(err)
 	}
-	return w, tab.o, ks
+	return w, tab.opts, ks
 }
 
 func TestForeignSSTableIsRebuilt(t *testing.T) {

@@ -102,7 +102,7 @@ func (p *partition) skipReverse(end []byte) {
 
 // loadBlock finds the row offsets of block n and the range deletion open at its end.
 func (p *partition) loadBlock(n int) error {
-	from := p.w.pos
+	from := p.window.pos
 	size := int64(-1)
 	p.open = row.Live()
 	if p.index.count > 0 {
@@ -117,7 +117,7 @@ func (p *partition) loadBlock(n int) error {
 		p.open = info.open
 	}
 
-	p.w.seek(from)
+	p.window.seek(from)
 	p.block = n
 	p.from = from
 	p.items = p.items[:0]
@@ -126,17 +126,17 @@ func (p *partition) loadBlock(n int) error {
 		return p.locateItems(size)
 	}
 	if size > 0 {
-		if _, err := p.w.peek(int(size)); err != nil {
+		if _, err := p.window.peek(int(size)); err != nil {
 			return err
 		}
 	}
 
 	var h head
 	for at := 0; size < 0 || int64(at) < size; {
-		b := p.w.buf
+		b := p.window.buf
 		ok, err := false, error(nil)
 		if at < len(b) {
-			ok, err = p.d.head(b[at:], &h)
+			ok, err = p.decoder.head(b[at:], &h)
 		}
 		if err != nil {
 			return p.corrupt(err)
@@ -161,7 +161,7 @@ func (p *partition) loadBlock(n int) error {
 		p.items = append(p.items, int64(at))
 		at += h.total
 	}
-	p.bytes = p.w.buf
+	p.bytes = p.window.buf
 	return nil
 }
 
@@ -171,8 +171,8 @@ func (p *partition) locateItems(size int64) error {
 	p.items, p.bytes = p.items[:0], nil
 	var h head
 	for at := int64(0); size < 0 || at < size; at += int64(h.total) {
-		p.w.seek(p.from + at)
-		if err := p.peekHead(&p.d, &h, 0); err != nil || h.end {
+		p.window.seek(p.from + at)
+		if err := p.peekHead(&p.decoder, &h, 0); err != nil || h.end {
 			return err
 		}
 		if h.static {
@@ -188,10 +188,10 @@ func (p *partition) locateItems(size int64) error {
 // the header is incomplete, the window is extended by some more bytes.
 func (p *partition) extendWindow(at int, h *head, known bool) error {
 	if known {
-		_, err := p.w.peek(at + h.total)
+		_, err := p.window.peek(at + h.total)
 		return err
 	}
-	_, ok, err := p.w.more()
+	_, ok, err := p.window.more()
 	if err == nil && !ok {
 		err = p.corrupt(errShort)
 	}
@@ -216,10 +216,10 @@ func (p *partition) peekReverse() (atStart bool, err error) {
 	}
 	at := p.items[len(p.items)-1]
 	if p.bytes == nil {
-		p.w.seek(p.from + at)
-		return false, p.peekHead(&p.d, &p.head, p.wholeBytesMax())
+		p.window.seek(p.from + at)
+		return false, p.peekHead(&p.decoder, &p.head, p.wholeBytesMax())
 	}
-	ok, err := p.d.head(p.bytes[at:], &p.head)
+	ok, err := p.decoder.head(p.bytes[at:], &p.head)
 	if err != nil || !ok {
 		return false, p.corrupt(errShort)
 	}
@@ -230,13 +230,13 @@ func (p *partition) takeReverse() (*row.Unfiltered, error) {
 	at := p.items[len(p.items)-1]
 	p.items = p.items[:len(p.items)-1]
 	if p.isLarge(&p.head) {
-		return p.takeLarge(&p.largeRow, &p.d, &p.head)
+		return p.takeLarge(&p.largeRow, &p.decoder, &p.head)
 	}
-	b := p.w.buf
+	b := p.window.buf
 	if p.bytes != nil {
 		b = p.bytes[at:]
 	}
-	u, err := p.d.body(b, &p.head)
+	u, err := p.decoder.body(b, &p.head)
 	if err != nil {
 		return nil, p.corrupt(err)
 	}

@@ -24,7 +24,7 @@ type rowDecoder struct {
 	wantValues        bool // the current column's values are wanted
 	unordered         bool // skip computing the byte-comparable form of clusterings
 
-	u          row.Unfiltered
+	item       row.Unfiltered
 	row        row.Row
 	marker     row.Marker
 	bytes      []byte
@@ -266,10 +266,10 @@ func (r *rowDecoder) body(b []byte, h *head) (*row.Unfiltered, error) {
 	var err error
 	if h.flags&flagMarker != 0 {
 		err = r.markerBody(&c, h)
-		r.u = row.Unfiltered{Marker: &r.marker}
+		r.item = row.Unfiltered{Marker: &r.marker}
 	} else {
 		err = r.rowBody(&c, h)
-		r.u = row.Unfiltered{Row: &r.row}
+		r.item = row.Unfiltered{Row: &r.row}
 	}
 	switch {
 	case err != nil:
@@ -279,10 +279,10 @@ func (r *rowDecoder) body(b []byte, h *head) (*row.Unfiltered, error) {
 	case c.at != h.total:
 		return nil, errLeftover
 	}
-	if r.u.Row != nil && isEmpty(r.u.Row) {
+	if r.item.Row != nil && isEmpty(r.item.Row) {
 		return nil, nil
 	}
-	return &r.u, nil
+	return &r.item, nil
 }
 
 func isEmpty(r *row.Row) bool {

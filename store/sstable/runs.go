@@ -23,7 +23,7 @@ type Runs struct {
 type runEntry struct {
 	first, last uint64
 	rank        int // index in Runs.tables
-	t           *Table
+	table       *Table
 }
 
 // NewRuns groups tables into sorted runs.
@@ -94,7 +94,7 @@ func (r *Runs) At(dst []*Table, k row.Key) []*Table {
 	if r.singletons {
 		for _, run := range r.runs {
 			if p := &run[0]; p.first <= k.Prefix && k.Prefix <= p.last {
-				dst = append(dst, p.t)
+				dst = append(dst, p.table)
 			}
 		}
 		return dst
@@ -105,7 +105,7 @@ func (r *Runs) At(dst []*Table, k row.Key) []*Table {
 		if i == len(run) || run[i].first > k.Prefix {
 			continue
 		}
-		dst = append(dst, run[i].t)
+		dst = append(dst, run[i].table)
 		// The order of the runs says nothing about the timestamps of these SSTables. A read stops at the first one that
 		// is too old, and would miss a newer one behind it.
 		for at := len(dst) - 1; at > from && dst[at].meta.MaxTimestamp > dst[at-1].meta.MaxTimestamp; at-- {
@@ -142,7 +142,7 @@ func (r *Runs) Between(start, end row.Bound) [][]*Table {
 	out := make([][]*Table, len(r.runs))
 	for i, run := range r.runs {
 		for _, e := range between(run, start, end) {
-			out[i] = append(out[i], e.t)
+			out[i] = append(out[i], e.table)
 		}
 	}
 	return out
@@ -151,7 +151,7 @@ func (r *Runs) Between(start, end row.Bound) [][]*Table {
 // Range returns one iterator for each run that overlaps the bounds. It skips the SSTables whose Extent misses the
 // filter's slices, and so may omit partitions that have nothing for the filter.
 func (r *Runs) Range(start, end row.Bound, filter *row.Filter, o ReadOptions) (out []row.Partitions) {
-	misses := func(e runEntry) bool { return e.t.ExtentFor(filter).Misses(filter.Slices) }
+	misses := func(e runEntry) bool { return e.table.ExtentFor(filter).Misses(filter.Slices) }
 	for _, run := range r.runs {
 		run = between(run, start, end)
 		if slices.ContainsFunc(run, misses) {
@@ -160,9 +160,9 @@ func (r *Runs) Range(start, end row.Bound, filter *row.Filter, o ReadOptions) (o
 		switch len(run) {
 		case 0:
 		case 1:
-			out = append(out, run[0].t.Range(start, end, filter, o))
+			out = append(out, run[0].table.Range(start, end, filter, o))
 		default:
-			out = append(out, &chain{run: run, start: start, end: end, filter: filter, o: o})
+			out = append(out, &chain{run: run, start: start, end: end, filter: filter, opts: o})
 		}
 	}
 	return out
@@ -173,7 +173,7 @@ type chain struct {
 	run        []runEntry
 	start, end row.Bound
 	filter     *row.Filter
-	o          ReadOptions
+	opts       ReadOptions
 	at         row.Partitions // the current SSTable's iterator, or nil
 	passed     int64
 }
@@ -193,7 +193,7 @@ func (c *chain) Next() (row.Partition, error) {
 		if len(c.run) == 0 {
 			return nil, nil
 		}
-		c.at = c.run[0].t.Range(c.start, c.end, c.filter, c.o)
+		c.at = c.run[0].table.Range(c.start, c.end, c.filter, c.opts)
 		c.run, c.start = c.run[1:], row.Bound{Open: true}
 	}
 }

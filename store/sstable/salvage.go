@@ -13,10 +13,10 @@ import (
 // salvage iterates over the intact partitions of a corrupt SSTable. It reads each partition twice, the first time only
 // to verify it. Otherwise it could hit corruption after the caller has already written some of the partition's rows.
 type salvage struct {
-	t            *Table
+	table        *Table
 	bound        *boundSchema
 	lost         func(key []byte, err error) error
-	p            *partition
+	partition    *partition
 	index        window
 	entry        indexEntry
 	withoutIndex bool  // Index is unusable, so partitions are found by scanning Data
@@ -30,29 +30,29 @@ type salvage struct {
 // Salvage returns all intact partitions, decoded with the given schema. It calls lost for each unreadable partition, or
 // with a nil key if an unknown number were lost. An error from lost stops the iteration.
 func (t *Table) Salvage(of *schema.Table, lost func(key []byte, err error) error) (row.Partitions, error) {
-	if t.unreadable != nil {
-		return t.salvageReopened(of, lost, t.unreadable)
+	if t.openErr != nil {
+		return t.salvageReopened(of, lost, t.openErr)
 	}
 	if err := t.files.verifyChecksums(); errors.Is(err, ErrCorrupt) {
 		return t.salvageReopened(of, lost, err)
 	}
-	s := &salvage{t: t, lost: lost}
+	s := &salvage{table: t, lost: lost}
 	return s, s.begin(of)
 }
 
 func (s *salvage) begin(of *schema.Table) (err error) {
-	t := s.t
+	t := s.table
 	s.bound, err = t.bind(of)
 	if err != nil {
 		return err
 	}
-	s.p = t.newPartition()
+	s.partition = t.newPartition()
 	s.withoutIndex = t.layout.trie
 	s.doubtsIndex = t.foreign && t.checkDataVerifiable() == nil
-	s.p.w.open(t.data, ReadOptions{Sequential: true})
-	s.p.index.w.open(t.index, ReadOptions{Sequential: true})
+	s.partition.window.open(t.data, ReadOptions{Sequential: true})
+	s.partition.index.window.open(t.index, ReadOptions{Sequential: true})
 	s.index.open(t.index, ReadOptions{Sequential: true})
-	for _, w := range []*window{&s.p.w, &s.p.index.w, &s.index} {
+	for _, w := range []*window{&s.partition.window, &s.partition.index.window, &s.index} {
 		w.ahead.limit(0, 1) // no readahead, so that a bad block does not fail its neighbors
 	}
 	return nil
@@ -63,9 +63,9 @@ func (s *salvage) begin(of *schema.Table) (err error) {
 // component. If the rows cannot be verified by checksums, all of them are reported as lost, for the given cause.
 func (t *Table) salvageReopened(of *schema.Table, lost func(key []byte, err error) error,
 	cause error) (_ row.Partitions, err error) {
-	rows := newOpener(t.o)
-	rows.o.Table = of
-	if t.unreadable != nil {
+	rows := newOpener(t.opts)
+	rows.opts.Table = of
+	if t.openErr != nil {
 		err = rows.files.openChecksums()
 	}
 	if err == nil {
@@ -84,7 +84,7 @@ func (t *Table) salvageReopened(of *schema.Table, lost func(key []byte, err erro
 	for _, f := range rows.files.opened {
 		f.onError = t.ReportCorruption
 	}
-	s := &salvage{t: rows.Table, lost: lost, opened: true}
+	s := &salvage{table: rows.Table, lost: lost, opened: true}
 	if err := s.begin(of); err != nil {
 		return nil, errors.Join(err, rows.files.close())
 	}
@@ -93,7 +93,7 @@ func (t *Table) salvageReopened(of *schema.Table, lost func(key []byte, err erro
 
 // Next implements row.Partitions.
 func (s *salvage) Next() (row.Partition, error) {
-	for s.p != nil {
+	for s.partition != nil {
 		key, more := s.next()
 		if !more {
 			return nil, nil
@@ -113,12 +113,12 @@ func (s *salvage) Next() (row.Partition, error) {
 			}
 			continue
 		}
-		s.at = s.p.w.pos + 1
-		s.last = append(s.last[:0], s.p.key...)
-		if s.t.layout.cassandra3 { // The partition will be written in a version that may not repeat a position.
-			return &tidyPartition{Partition: s.p}, s.open(key)
+		s.at = s.partition.window.pos + 1
+		s.last = append(s.last[:0], s.partition.key...)
+		if s.table.layout.cassandra3 { // The partition will be written in a version that may not repeat a position.
+			return &tidyPartition{Partition: s.partition}, s.open(key)
 		}
-		return s.p, s.open(key)
+		return s.partition, s.open(key)
 	}
 	return nil, nil
 }
@@ -127,22 +127,22 @@ func (s *salvage) Next() (row.Partition, error) {
 func (s *salvage) verify(key []byte) error {
 	err := s.open(key)
 	if err == nil {
-		err = s.p.drain(nil)
+		err = s.partition.drain(nil)
 	}
-	if err == nil && s.last != nil && s.compare(s.last, s.p.key) >= 0 {
-		err = s.p.corrupt(fmt.Errorf("%w: %#x", errIndexOrder, s.p.key))
+	if err == nil && s.last != nil && s.compare(s.last, s.partition.key) >= 0 {
+		err = s.partition.corrupt(fmt.Errorf("%w: %#x", errIndexOrder, s.partition.key))
 	}
 	return err
 }
 
 func (s *salvage) compare(a, b []byte) int {
-	p := s.t.o.Partitioner
+	p := s.table.opts.Partitioner
 	return compareKeys(p, p.Prefix(a), a, p.Prefix(b), b)
 }
 
 // next locates the next partition, using Index for as long as it is readable.
 func (s *salvage) next() (key []byte, more bool) {
-	if s.t.foreign && s.index.left() == 0 && s.at > s.entry.dataPos {
+	if s.table.foreign && s.index.left() == 0 && s.at > s.entry.dataPos {
 		// Index.db has no checksums here and may have been truncated, so look for more partitions in Data.
 		s.withoutIndex = true
 	}
@@ -150,7 +150,7 @@ func (s *salvage) next() (key []byte, more bool) {
 		if s.index.left() == 0 {
 			return nil, false
 		}
-		if err := readEntry(&s.index, &s.entry, s.t.data.size); err == nil {
+		if err := readEntry(&s.index, &s.entry, s.table.data.size); err == nil {
 			s.index.seek(s.entry.promoted + s.entry.size)
 			s.entry.key = bytes.Clone(s.entry.key)
 			return s.entry.key, true
@@ -158,29 +158,29 @@ func (s *salvage) next() (key []byte, more bool) {
 		s.withoutIndex = true
 	}
 	s.entry = indexEntry{dataPos: s.at}
-	return nil, s.at < s.t.data.size
+	return nil, s.at < s.table.data.size
 }
 
 func (s *salvage) open(key []byte) error {
-	if err := s.p.openAt(s.bound, &indexEntry{key: key, dataPos: s.entry.dataPos}, 0, allRows()); err != nil {
+	if err := s.partition.openAt(s.bound, &indexEntry{key: key, dataPos: s.entry.dataPos}, 0, allRows()); err != nil {
 		return err
 	}
-	s.p.prefix = s.t.o.Partitioner.Prefix(s.p.key)
+	s.partition.prefix = s.table.opts.Partitioner.Prefix(s.partition.key)
 	return nil
 }
 
 // Close implements row.Partitions.
 func (s *salvage) Close() error {
-	if s.p != nil {
-		s.p.release()
+	if s.partition != nil {
+		s.partition.release()
 		s.index.close()
-		s.p = nil
+		s.partition = nil
 		if s.opened {
-			return s.t.files.close()
+			return s.table.files.close()
 		}
 	}
 	return nil
 }
 
 // Unreadable reports whether t is a placeholder from OpenUnreadable.
-func (t *Table) Unreadable() bool { return t.unreadable != nil }
+func (t *Table) Unreadable() bool { return t.openErr != nil }

@@ -12,14 +12,14 @@ import (
 // tableRange iterates over the partitions between two bounds. It walks the index segment by segment and reads the keys
 // from Data. See nextInData for an SSTable without Index.db.
 type tableRange struct {
-	t      *Table
-	p      *partition
-	bound  *boundSchema
-	filter *row.Filter
-	start  row.Bound // becomes Open once a partition after it is found
-	end    row.Bound
-	only   []token.Range // the remaining ranges of ReadOptions.Only
-	last   struct {
+	table     *Table
+	partition *partition
+	bound     *boundSchema
+	filter    *row.Filter
+	start     row.Bound // becomes Open once a partition after it is found
+	end       row.Bound
+	only      []token.Range // the remaining ranges of ReadOptions.Only
+	last      struct {
 		any    bool
 		prefix uint64
 		key    []byte
@@ -29,12 +29,12 @@ type tableRange struct {
 	// locates is set if only the offset of the first partition is wanted; see offsetOf.
 	locates bool
 
-	at      int // summary entry of the current segment
-	segment indexSegment
-	i       int // next entry in the segment
-	handle  cache.Handle
-	builder *segmentBuilder // set for sequential reads, which bypass the cache
-	bytes   []byte
+	at        int // summary entry of the current segment
+	segment   indexSegment
+	nextEntry int // next entry in the segment
+	handle    cache.Handle
+	builder   *segmentBuilder // set for sequential reads, which bypass the cache
+	bytes     []byte
 
 	indexRun blockRun // see prefetchIndex
 }
@@ -50,15 +50,15 @@ func (t *Table) Scan(filter *row.Filter, o ReadOptions) row.Partitions {
 func (t *Table) Range(start, end row.Bound, filter *row.Filter, o ReadOptions) row.Partitions {
 	// A read whose ranges all lie outside the SSTable's span must not fail because the SSTable is corrupt.
 	if o.Only != nil && !t.reachesAny(o.Only) {
-		return &tableRange{t: t, done: true}
+		return &tableRange{table: t, done: true}
 	}
-	if t.unreadable != nil {
-		return &tableRange{t: t, err: t.unreadable}
+	if t.openErr != nil {
+		return &tableRange{table: t, err: t.openErr}
 	}
 
-	r := &tableRange{t: t, p: t.partition(o), filter: filter, start: start, end: end, only: o.Only, at: -1}
+	r := &tableRange{table: t, partition: t.partition(o), filter: filter, start: start, end: end, only: o.Only, at: -1}
 	// The range reuses p for all partitions, so p goes back to the pool only when the range is closed.
-	r.p.pooled = false
+	r.partition.pooled = false
 	if o.Sequential {
 		r.builder = &segmentBuilder{index: spanReader{ahead: true}}
 	}
@@ -82,7 +82,7 @@ func (t *Table) Range(start, end row.Bound, filter *row.Filter, o ReadOptions) r
 	r.at = max(from, 0) - 1
 	_, r.err = r.nextSegment()
 	if r.err == nil {
-		r.i = r.segment.find(start.Key.Prefix)
+		r.nextEntry = r.segment.find(start.Key.Prefix)
 	}
 	return r
 }
@@ -95,13 +95,13 @@ func (t *Table) reachesAny(ranges []token.Range) bool {
 
 // nextSegment advances to the next index segment. It returns false at the end.
 func (r *tableRange) nextSegment() (bool, error) {
-	if r.at+1 >= r.t.summary.count {
+	if r.at+1 >= r.table.summary.count {
 		return false, nil
 	}
 
 	if r.builder == nil {
 		r.prefetchIndex()
-		h, err := r.t.segment(r.at+1, r.p.w.o.NonBlocking)
+		h, err := r.table.segment(r.at+1, r.partition.window.opts.NonBlocking)
 		if err != nil {
 			return false, err
 		}
@@ -110,9 +110,9 @@ func (r *tableRange) nextSegment() (bool, error) {
 	} else {
 		var err error
 		if r.only != nil {
-			err = r.builder.readWanted(r.t, r.at+1, r.only)
+			err = r.builder.readWanted(r.table, r.at+1, r.only)
 		} else {
-			err = r.builder.read(r.t, r.at+1)
+			err = r.builder.read(r.table, r.at+1)
 		}
 		if err != nil {
 			return false, err
@@ -127,19 +127,19 @@ func (r *tableRange) nextSegment() (bool, error) {
 	}
 
 	r.at++
-	r.i = 0
+	r.nextEntry = 0
 	return true, nil
 }
 
 // prefetchIndex reads ahead in Index.db, once a scan has read several consecutive segments.
 func (r *tableRange) prefetchIndex() {
-	index := r.t.index
-	if index.prefetcher == nil || r.p.w.o.NonBlocking {
+	index := r.table.index
+	if index.prefetcher == nil || r.partition.window.opts.NonBlocking {
 		return
 	}
 
 	// A large segment consists mostly of promoted indexes, which the scan skips. An error is left to its read.
-	from, end, err := r.t.summary.segment(r.at+1, false)
+	from, end, err := r.table.summary.segment(r.at+1, false)
 	if err != nil || end-from > segmentReadBytes {
 		return
 	}
@@ -156,7 +156,7 @@ func (r *tableRange) Next() (row.Partition, error) {
 		found, err := r.next()
 		r.err = err
 		if err == nil && found {
-			return r.p, nil
+			return r.partition, nil
 		}
 	}
 	return nil, r.err
@@ -164,18 +164,18 @@ func (r *tableRange) Next() (row.Partition, error) {
 
 // next opens the next partition. found is false if that partition is skipped or there is none.
 func (r *tableRange) next() (found bool, err error) {
-	if r.t.layout.trie {
+	if r.table.layout.trie {
 		return r.nextInData()
 	}
 
-	for r.i >= r.segment.len() {
+	for r.nextEntry >= r.segment.len() {
 		if more, err := r.nextSegment(); !more || err != nil {
 			r.done = err == nil
 			return false, err
 		}
 	}
 
-	prefix := r.segment.prefix(r.i)
+	prefix := r.segment.prefix(r.nextEntry)
 	// A key with the same prefix as the bound may still be in the range. Only checkBounds, which has the whole key, can
 	// decide that.
 	if !r.end.Open && prefix > r.end.Key.Prefix {
@@ -188,24 +188,24 @@ func (r *tableRange) next() (found bool, err error) {
 		}
 	}
 
-	pos, inIndex := r.segment.location(r.i)
+	pos, inIndex := r.segment.location(r.nextEntry)
 	e := indexEntry{dataPos: pos}
 	if inIndex {
-		r.p.index.w.seek(pos)
-		if err := readEntry(&r.p.index.w, &e, r.t.data.size); err != nil {
+		r.partition.index.window.seek(pos)
+		if err := readEntry(&r.partition.index.window, &e, r.table.data.size); err != nil {
 			return false, err
 		}
 	}
 
 	if r.locates && prefix > r.start.Key.Prefix {
-		r.p.start = e.dataPos
+		r.partition.start = e.dataPos
 		return true, nil
 	}
-	if err := r.p.openAt(r.bound, &e, prefix, r.filter); err != nil {
+	if err := r.partition.openAt(r.bound, &e, prefix, r.filter); err != nil {
 		return false, err
 	}
-	r.i++
-	return r.checkBounds(prefix, r.p.key)
+	r.nextEntry++
+	return r.checkBounds(prefix, r.partition.key)
 }
 
 // skip reports whether the partition with this token prefix lies outside the ranges of ReadOptions.Only. If so, it also
@@ -220,9 +220,9 @@ func (r *tableRange) skip(prefix uint64) (bool, error) {
 	if prefix >= wanted {
 		return false, nil
 	}
-	r.i = r.segment.find(wanted)
-	if r.i == r.segment.len() {
-		at, err := r.t.summary.before(wanted, r.p.w.o.NonBlocking)
+	r.nextEntry = r.segment.find(wanted)
+	if r.nextEntry == r.segment.len() {
+		at, err := r.table.summary.before(wanted, r.partition.window.opts.NonBlocking)
 		r.at = max(r.at, at-1) // skip the segments in between
 		return true, err
 	}
@@ -231,8 +231,8 @@ func (r *tableRange) skip(prefix uint64) (bool, error) {
 
 // checkBounds checks that keys ascend, and reports whether the current partition is within the bounds.
 func (r *tableRange) checkBounds(prefix uint64, key []byte) (bool, error) {
-	if r.last.any && compareKeys(r.t.o.Partitioner, r.last.prefix, r.last.key, prefix, key) >= 0 {
-		return false, r.p.corrupt(fmt.Errorf("%w: %#x", errIndexOrder, key))
+	if r.last.any && compareKeys(r.table.opts.Partitioner, r.last.prefix, r.last.key, prefix, key) >= 0 {
+		return false, r.partition.corrupt(fmt.Errorf("%w: %#x", errIndexOrder, key))
 	}
 	r.last.any = true
 	r.last.prefix = prefix
@@ -254,7 +254,7 @@ func (r *tableRange) checkBounds(prefix uint64, key []byte) (bool, error) {
 
 // compare compares a key with a bound. A bound without a key is equal to all keys with its token.
 func (r *tableRange) compare(prefix uint64, key []byte, b row.Bound) int {
-	p := r.t.o.Partitioner
+	p := r.table.opts.Partitioner
 	if prefix != b.Key.Prefix {
 		if prefix < b.Key.Prefix {
 			return -1
@@ -276,13 +276,13 @@ func (r *tableRange) compare(prefix uint64, key []byte, b row.Bound) int {
 
 // Close implements row.Partitions.
 func (r *tableRange) Close() error {
-	if r.p == nil {
+	if r.partition == nil {
 		return nil
 	}
 	r.handle.Release()
-	r.p.pooled = true
-	err := r.p.Close()
-	r.p = nil
+	r.partition.pooled = true
+	err := r.partition.Close()
+	r.partition = nil
 	r.done = true
 	r.segment = nil
 	return err
@@ -290,8 +290,8 @@ func (r *tableRange) Close() error {
 
 // Position returns the number of uncompressed Data bytes consumed, out of Table.DataBytes.
 func (r *tableRange) Position() int64 {
-	if r.p == nil {
-		return r.t.DataBytes()
+	if r.partition == nil {
+		return r.table.DataBytes()
 	}
-	return r.p.w.pos
+	return r.partition.window.pos
 }

@@ -9,10 +9,10 @@ import (
 
 // MaxTimestamp implements row.Seeker.
 func (p *partition) MaxTimestamp() int64 {
-	if !p.w.o.SeekPastDeletions {
+	if !p.window.opts.SeekPastDeletions {
 		return math.MaxInt64
 	}
-	return p.t.meta.MaxTimestamp
+	return p.table.meta.MaxTimestamp
 }
 
 // SeekTo implements row.Seeker. It stays within the current slice, because the read may need none of the blocks beyond

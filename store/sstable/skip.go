@@ -23,9 +23,9 @@ func (p *partition) SkipBelow(limit uint64) (next uint64, ok bool) {
 	if p.err != nil || p.slice >= len(p.filter.Slices) || !p.open.IsLive() {
 		return 0, false
 	}
-	columns := len(p.d.table.Clustering)
+	columns := len(p.decoder.table.Clustering)
 	for {
-		next, size := plainRow(p.w.buf, columns)
+		next, size := plainRow(p.window.buf, columns)
 		if size == 0 {
 			if next, size = p.peekFirstValue(); size == 0 {
 				return 0, false
@@ -34,7 +34,7 @@ func (p *partition) SkipBelow(limit uint64) (next uint64, ok bool) {
 		if next >= limit {
 			return next, p.inside
 		}
-		p.w.seek(p.w.pos + int64(size))
+		p.window.seek(p.window.pos + int64(size))
 		p.peeked = false
 	}
 }
@@ -67,16 +67,16 @@ func plainRow(b []byte, columns int) (first uint64, size int) {
 // peekFirstValue is like plainRow, but decodes the header of the next item in the general way. The size is 0 if that
 // item is not a row.
 func (p *partition) peekFirstValue() (first uint64, size int) {
-	if !p.peeked && len(p.w.buf) < 256 {
+	if !p.peeked && len(p.window.buf) < 256 {
 		// After a row that spans two blocks, buf is a short copy of the bytes around the boundary. Dropping it makes
 		// the window load the whole block again, so that plainRow works for the following rows.
-		p.w.buf = nil
+		p.window.buf = nil
 	}
 	p.err = p.peek()
 	if p.err != nil || p.head.end || p.head.flags&flagMarker != 0 {
 		return 0, 0
 	}
-	values := row.ReadValues(p.d.table.ClusteringTypes(), len(p.d.table.Clustering), p.head.clustering.Values)
+	values := row.ReadValues(p.decoder.table.ClusteringTypes(), len(p.decoder.table.Clustering), p.head.clustering.Values)
 	if v, _ := values.Next(); len(v) == 8 {
 		return binary.BigEndian.Uint64(v), p.head.total
 	}

@@ -69,7 +69,7 @@ const (
 
 // openSummary reads the header of a summary, the keys after its samples, and its first page.
 func (op opener) openSummary(file *blockFile) (*summary, error) {
-	s := &summary{partitioner: op.o.Partitioner, indexBytes: op.index.size}
+	s := &summary{partitioner: op.opts.Partitioner, indexBytes: op.index.size}
 
 	d := file.decoderAt(0, summaryHeadBytes)
 	// Skip the sampling interval. Lookups work with any interval, and with any sampling level.
@@ -235,12 +235,12 @@ func (s *summary) decodePage(page int, dst []byte) error {
 
 // sampleReader reads samples from Summary.db, which has a table of their positions and then the samples themselves.
 type sampleReader struct {
-	s                  *summary
+	summary            *summary
 	positions, samples window
 }
 
 func (s *summary) reader(o ReadOptions) *sampleReader {
-	r := &sampleReader{s: s}
+	r := &sampleReader{summary: s}
 	for _, w := range []*window{&r.positions, &r.samples} {
 		w.open(s.file, o)
 		w.ahead.limit(0, 1) // one block holds about a page
@@ -255,7 +255,7 @@ func (r *sampleReader) close() {
 
 // read returns the key of a sample, which is valid until the next call, and its offset in Index.
 func (r *sampleReader) read(at int) (key []byte, offset int64, err error) {
-	s := r.s
+	s := r.summary
 	r.positions.seek(summaryHeadBytes + 4*int64(at))
 	b, err := r.positions.peek(8)
 	if err != nil {

@@ -70,7 +70,7 @@ type superPartition struct {
 	name     []byte       // of the current super column
 	rest     []subcolumn  // the subcolumns that have not been returned, in order
 	bytes    []byte       // holds the clusterings and bounds of the current super column
-	u        row.Unfiltered
+	item     row.Unfiltered
 	row      row.Row
 	marker   row.Marker
 }
@@ -114,8 +114,8 @@ func (p *superPartition) Next() (*row.Unfiltered, error) {
 	}
 	p.row = row.Row{Clustering: p.rest[0].clustering, Liveness: row.NoLiveness(), Deletion: row.Live(),
 		Cells: append(p.row.Cells[:0], cell)}
-	p.u, p.rest = row.Unfiltered{Row: &p.row}, p.rest[1:]
-	return &p.u, nil
+	p.item, p.rest = row.Unfiltered{Row: &p.row}, p.rest[1:]
+	return &p.item, nil
 }
 
 // begin starts a super column.
@@ -159,6 +159,6 @@ func (p *superPartition) begin(r *row.Row) error {
 func (p *superPartition) bound(behind bool, before, after row.Deletion) *row.Unfiltered {
 	p.marker = row.Marker{Size: 1, AfterPrefix: behind, Before: before, After: after}
 	p.bytes, p.marker.Bound = row.AppendBound(p.bytes, p.to, [][]byte{p.name}, behind)
-	p.u = row.Unfiltered{Marker: &p.marker}
-	return &p.u
+	p.item = row.Unfiltered{Marker: &p.marker}
+	return &p.item
 }

@@ -51,7 +51,7 @@ type OpenOptions struct {
 // Table is an open SSTable. It is reference counted and starts with one reference, held by the caller of Open. The last
 // Unref closes the files, and removes them if the SSTable is obsolete. It is safe for concurrent use.
 type Table struct {
-	o       OpenOptions
+	opts    OpenOptions
 	fs      tableFS // o.FS points to it
 	layout  layout
 	meta    *Meta
@@ -71,9 +71,9 @@ type Table struct {
 	rebuilt    []Component
 	corruption atomic.Pointer[error]
 	faults     atomic.Int64 // see Faults
-	// unreadable is the cause of the failure if this is a placeholder from OpenUnreadable. data, index and bound are
+	// openErr is the cause of the failure if this is a placeholder from OpenUnreadable. data, index and bound are
 	// then nil.
-	unreadable error
+	openErr error
 	// unreadableSpan contains all keys of a placeholder.
 	unreadableSpan token.Range
 
@@ -107,7 +107,7 @@ type boundSchema struct {
 
 // SetSchema sets the schema for later reads. It fails if the schema is incompatible with the file.
 func (t *Table) SetSchema(s *schema.Table) error {
-	if t.unreadable != nil {
+	if t.openErr != nil {
 		return nil //nolint:nilerr // reads report the error, which is unrelated to the schema
 	}
 	v, err := t.resolve(s, false)
@@ -122,7 +122,7 @@ func (t *Table) SetSchema(s *schema.Table) error {
 func (t *Table) resolve(s *schema.Table, older bool) (*boundSchema, error) {
 	m, err := t.meta.header.resolve(s, older)
 	if err != nil {
-		return nil, fmt.Errorf("sstable: %v of %s: %w", t.o.Descriptor, s.QualifiedName(), err)
+		return nil, fmt.Errorf("sstable: %v of %s: %w", t.opts.Descriptor, s.QualifiedName(), err)
 	}
 	return &boundSchema{s, m, t.meta.extent(s)}, nil
 }
@@ -176,15 +176,15 @@ func (t *Table) Ref() bool {
 func (t *Table) Unref() error {
 	n := t.refs.Add(-1)
 	if n < 0 {
-		assert.That(false, "sstable: %v: negative reference count", t.o.Descriptor)
+		assert.That(false, "sstable: %v: negative reference count", t.opts.Descriptor)
 	}
 	if n > 0 {
 		return nil
 	}
 	err := errors.Join(t.files.close(), t.fs.closeHeld())
 	remove := t.obsolete.Load()
-	if t.o.Closed != nil {
-		t.o.Closed(t, remove != nil)
+	if t.opts.Closed != nil {
+		t.opts.Closed(t, remove != nil)
 	}
 	if remove != nil {
 		err = errors.Join(err, (*remove)())
@@ -204,7 +204,7 @@ func (t *Table) IsPinned() bool {
 	if t.pins.Load() > 0 {
 		return true
 	}
-	info, err := t.o.FS.Stat(t.Path())
+	info, err := t.opts.FS.Stat(t.Path())
 	return err == nil && info.Linked // a compaction reports the error
 }
 
@@ -213,10 +213,10 @@ func (t *Table) IsPinned() bool {
 func (t *Table) MarkObsolete(remove func() error) { t.obsolete.Store(&remove) }
 
 // Descriptor returns the SSTable's descriptor.
-func (t *Table) Descriptor() Descriptor { return t.o.Descriptor }
+func (t *Table) Descriptor() Descriptor { return t.opts.Descriptor }
 
 // Partitioner returns the partitioner that orders the SSTable's keys.
-func (t *Table) Partitioner() token.Partitioner { return t.o.Partitioner }
+func (t *Table) Partitioner() token.Partitioner { return t.opts.Partitioner }
 
 // Schema returns the schema with which rows are decoded.
 func (t *Table) Schema() *schema.Table { return t.bound.Load().table }
@@ -232,20 +232,20 @@ func (t *Table) Compression() map[string]string {
 }
 
 // Dir returns the SSTable's directory.
-func (t *Table) Dir() string { return t.o.Dir }
+func (t *Table) Dir() string { return t.opts.Dir }
 
 // Dirs returns the distinct directories of the given SSTables.
 func Dirs(ts []*Table) (out []string) {
 	for _, t := range ts {
-		if !slices.Contains(out, t.o.Dir) {
-			out = append(out, t.o.Dir)
+		if !slices.Contains(out, t.opts.Dir) {
+			out = append(out, t.opts.Dir)
 		}
 	}
 	return out
 }
 
 // Created returns OpenOptions.Created.
-func (t *Table) Created() int64 { return t.o.Created }
+func (t *Table) Created() int64 { return t.opts.Created }
 
 // Meta returns the SSTable's metadata. The caller must not modify it.
 func (t *Table) Meta() *Meta { return t.meta }
@@ -255,7 +255,7 @@ func (t *Table) Bytes() int64 { return t.files.bytes }
 
 // StoredBytes returns the size of the data file.
 func (t *Table) StoredBytes() int64 {
-	if t.unreadable != nil {
+	if t.openErr != nil {
 		return 0
 	}
 	return t.data.stored
@@ -263,7 +263,7 @@ func (t *Table) StoredBytes() int64 {
 
 // DataBytes returns the uncompressed size of the rows.
 func (t *Table) DataBytes() int64 {
-	if t.unreadable != nil {
+	if t.openErr != nil {
 		return 0
 	}
 	return t.data.size
@@ -271,26 +271,26 @@ func (t *Table) DataBytes() int64 {
 
 // FirstKey returns the least key in token order. For a placeholder, it is a lower bound.
 func (t *Table) FirstKey() row.Key {
-	if t.unreadable != nil {
+	if t.openErr != nil {
 		return row.Key{Prefix: t.unreadableSpan.Left.Prefix}
 	}
-	return row.Key{Prefix: t.o.Partitioner.Prefix(t.summary.first), Bytes: t.summary.first}
+	return row.Key{Prefix: t.opts.Partitioner.Prefix(t.summary.first), Bytes: t.summary.first}
 }
 
 // LastKey returns the greatest key in token order. For a placeholder, it is an upper bound.
 func (t *Table) LastKey() row.Key {
-	if t.unreadable != nil {
+	if t.openErr != nil {
 		if right := t.unreadableSpan.Right; !right.IsMin() {
 			return row.Key{Prefix: right.Prefix}
 		}
 		return greatestKey()
 	}
-	return row.Key{Prefix: t.o.Partitioner.Prefix(t.summary.last), Bytes: t.summary.last}
+	return row.Key{Prefix: t.opts.Partitioner.Prefix(t.summary.last), Bytes: t.summary.last}
 }
 
 // Covers reports whether a key is within the SSTable's key range.
 func (t *Table) Covers(k row.Key) bool {
-	p := t.o.Partitioner
+	p := t.opts.Partitioner
 	first, last := t.FirstKey(), t.LastKey()
 	return compareKeys(p, first.Prefix, first.Bytes, k.Prefix, k.Bytes) <= 0 &&
 		compareKeys(p, k.Prefix, k.Bytes, last.Prefix, last.Bytes) <= 0
@@ -349,7 +349,7 @@ func (t *Table) Get(key row.Key, filter *row.Filter, o ReadOptions) (row.Partiti
 		return nil, nil
 	}
 
-	if t.unreadable != nil {
+	if t.openErr != nil {
 		return nil, t.probeUnreadable(hash, missing, o.NonBlocking)
 	}
 	if t.layout.trie {
@@ -404,7 +404,7 @@ func (t *Table) probeUnreadable(hash KeyHash, missing int64, nonBlocking bool) e
 			return nil
 		}
 	}
-	return t.unreadable
+	return t.openErr
 }
 
 func (t *Table) partition(o ReadOptions) *partition {
@@ -413,14 +413,14 @@ func (t *Table) partition(o ReadOptions) *partition {
 		p = t.newPartition()
 	}
 	p.pooled = true
-	p.w.open(t.data, o)
-	p.index.w.open(t.index, o)
+	p.window.open(t.data, o)
+	p.index.window.open(t.index, o)
 	return p
 }
 
 func (t *Table) newPartition() *partition {
-	d := rowDecoder{layout: t.layout, bases: t.meta.header.bases, limits: t.o.Limits}
-	return &partition{t: t, d: d, statics: d}
+	d := rowDecoder{layout: t.layout, bases: t.meta.header.bases, limits: t.opts.Limits}
+	return &partition{table: t, decoder: d, statics: d}
 }
 
 // pointLookup holds the arguments of a point lookup.
@@ -435,10 +435,10 @@ func (t *Table) Path() string { return t.Dir() + "/" + t.Descriptor().File(Data)
 
 // Overlaps reports whether the SSTable may have keys in r, which must not wrap around the ring.
 func (t *Table) Overlaps(r token.Range) bool {
-	if t.unreadable != nil {
+	if t.openErr != nil {
 		return t.unreadableSpan.Intersects(r)
 	}
 	// Compare whole tokens. With partitioners other than Murmur3, a range may end between two keys of the same prefix.
-	first, last := t.o.Partitioner.Token(t.summary.first), t.o.Partitioner.Token(t.summary.last)
+	first, last := t.opts.Partitioner.Token(t.summary.first), t.opts.Partitioner.Token(t.summary.last)
 	return (r.Right.IsMin() || !r.Right.Less(first)) && (r.Left.IsMin() || r.Left.Less(last))
 }

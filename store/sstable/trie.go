@@ -13,24 +13,24 @@ import (
 // nextInData is tableRange.next for an SSTable without Index.db.
 func (r *tableRange) nextInData() (found bool, err error) {
 	if r.filter.Reversed {
-		return false, fmt.Errorf("sstable: %v cannot be read in reverse", r.t.o.Descriptor)
+		return false, fmt.Errorf("sstable: %v cannot be read in reverse", r.table.opts.Descriptor)
 	}
-	p := r.p
+	p := r.partition
 	at := int64(0)
 	if r.last.any {
 		if err := p.skipRest(); err != nil {
 			return false, err
 		}
-		at = p.w.pos + 1
+		at = p.window.pos + 1
 	}
-	r.done = at >= r.t.data.size
+	r.done = at >= r.table.data.size
 	if r.done {
 		return false, nil
 	}
 	if err := p.openAt(r.bound, &indexEntry{dataPos: at}, 0, r.filter); err != nil {
 		return false, err
 	}
-	p.prefix = r.t.o.Partitioner.Prefix(p.key)
+	p.prefix = r.table.opts.Partitioner.Prefix(p.key)
 	return r.checkBounds(p.prefix, p.key)
 }
 

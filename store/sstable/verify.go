@@ -38,7 +38,7 @@ func (t *Table) checkForeign() (coverage, error) {
 func (op opener) adopt() (err error) {
 	stored := op.meta.coverage
 	op.meta.coverage, err = op.checkForeign()
-	if err != nil || op.o.ReadOnly {
+	if err != nil || op.opts.ReadOnly {
 		return err
 	}
 
@@ -60,13 +60,13 @@ func (op opener) adopt() (err error) {
 	if err != nil || len(toc) == 0 {
 		return err
 	}
-	return vfs.WriteFile(op.o.FS, op.files.path(TOC), tocText(append(toc, Checksums)))
+	return vfs.WriteFile(op.opts.FS, op.files.path(TOC), tocText(append(toc, Checksums)))
 }
 
 // Verify checks every component against its checksums. If full is set, it also decodes all rows and checks that Data
 // agrees with Index and Filter.
 func (t *Table) Verify(full bool) error {
-	if t.foreign && t.o.Unverified { // There are only Cassandra's checksums, so do what Open has skipped.
+	if t.foreign && t.opts.Unverified { // There are only Cassandra's checksums, so do what Open has skipped.
 		_, err := t.checkForeign()
 		return err
 	}
@@ -91,7 +91,7 @@ func (t *Table) Verify(full bool) error {
 // CheckValues returns an error if a row exceeds Limits.ValueBytes. Open reads the rows only of an SSTable without
 // Checksums.db, which anybody can write.
 func (t *Table) CheckValues() error {
-	if (t.foreign && !t.o.Unverified) || t.data.checkValue(0, t.data.size) == nil {
+	if (t.foreign && !t.opts.Unverified) || t.data.checkValue(0, t.data.size) == nil {
 		return nil
 	}
 	_, err := t.checkRows()
@@ -112,7 +112,7 @@ func (t *Table) VerifyChecksums(pace func(bytes int) error) error {
 // Evict asks the kernel to drop the SSTable's files from the page cache, so that a check reads them from the device.
 func (t *Table) Evict() {
 	for _, c := range t.components() {
-		vfs.Evict(t.o.FS, t.files.path(c))
+		vfs.Evict(t.opts.FS, t.files.path(c))
 	}
 }
 
@@ -122,15 +122,15 @@ func (t *Table) HasCorruptChecksums() bool { return errors.Is(t.files.verifyChec
 // components lists the files that have checksums. Checksums.db comes first, because the others are checked against it.
 func (t *Table) components() []Component {
 	listed := slices.Sorted(maps.Keys(t.files.sums))
-	if t.foreign && t.o.ReadOnly {
+	if t.foreign && t.opts.ReadOnly {
 		return listed
 	}
 	return slices.Insert(listed, 0, Checksums)
 }
 
 func (t *Table) verifyComponents(components []Component, pace func(bytes int) error) error {
-	if t.unreadable != nil {
-		return t.unreadable
+	if t.openErr != nil {
+		return t.openErr
 	}
 	for _, c := range components {
 		err := t.files.withFile(c, func(r io.ReaderAt, size int64) error {
@@ -151,17 +151,17 @@ func (t *Table) verifyComponent(c Component, r io.ReaderAt, size int64) error {
 	case Checksums:
 		return t.files.checkChecksums(r, size)
 	case Statistics: // Relabel may have changed this file, so verify it by its internal checksums instead.
-		b, err := io.ReadAll(io.NewSectionReader(r, 0, min(size, t.o.Limits.component())))
+		b, err := io.ReadAll(io.NewSectionReader(r, 0, min(size, t.opts.Limits.component())))
 		if err != nil {
 			return err
 		}
-		if _, err := decodeMeta(b, t.o.Descriptor.Version, t.layout); err != nil {
+		if _, err := decodeMeta(b, t.opts.Descriptor.Version, t.layout); err != nil {
 			return t.files.corrupt(c, -1, err)
 		}
 		return nil
 	}
 	want := t.files.sums[c]
-	return want.checkAll(t.o.Descriptor.File(c), r, size)
+	return want.checkAll(t.opts.Descriptor.File(c), r, size)
 }
 
 // pacedReader reads a file for VerifyChecksums.
@@ -267,7 +267,7 @@ func (t *Table) checkRows() (coverage, error) {
 	}
 
 	bound := t.bound.Load()
-	rows, chunks := coverageChecker{stored: bound.extent}, chunkIndexChecker{t: t}
+	rows, chunks := coverageChecker{stored: bound.extent}, chunkIndexChecker{table: t}
 	err := t.checkPartitions(func(p *partition) error {
 		if err := p.drain(rows.visitItem); err != nil {
 			return err
@@ -289,8 +289,8 @@ func (t *Table) checkRows() (coverage, error) {
 func (t *Table) checkPartitions(drain func(p *partition) error) error {
 	p := t.newPartition()
 	o := ReadOptions{Sequential: true}
-	p.w.open(t.data, o)
-	p.index.w.open(t.index, o)
+	p.window.open(t.data, o)
+	p.index.window.open(t.index, o)
 	defer p.release()
 
 	next := int64(0)
@@ -326,7 +326,7 @@ func (t *Table) checkPartitions(drain func(p *partition) error) error {
 		}
 
 		// The next partition starts one byte later, because the end-of-partition flag has been peeked but not consumed.
-		next = p.w.pos + 1
+		next = p.window.pos + 1
 		n++
 		return nil
 	})
@@ -347,7 +347,7 @@ func (t *Table) checkPartitions(drain func(p *partition) error) error {
 // them. Cassandra 3 may repeat a position; see tidyPartition. visit, if not nil, is called with the Order of each row
 // and marker.
 func (p *partition) drain(visit func(order []byte)) error {
-	blocks := promotedChecker{p: p}
+	blocks := promotedChecker{partition: p}
 	if err := blocks.start(); err != nil {
 		return err
 	}
@@ -366,7 +366,7 @@ func (p *partition) drain(visit func(order []byte)) error {
 
 		order := p.head.clustering.Order
 		c := bytes.Compare(order, last)
-		inOrder := c > 0 || (c == 0 && p.t.layout.cassandra3)
+		inOrder := c > 0 || (c == 0 && p.table.layout.cassandra3)
 		if !first && !inOrder {
 			return p.corrupt(errors.New("rows out of order"))
 		}

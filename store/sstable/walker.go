@@ -10,8 +10,8 @@ import (
 // SSTable's index, filter and statistics. It decodes only the header of each row and skips the cells. The input arrives
 // in arbitrary pieces, so an incomplete header is kept until the next piece.
 type walker struct {
-	w       *Writer
-	d       rowDecoder
+	writer  *Writer
+	decoder rowDecoder
 	statics bool // partitions have a static row
 
 	rest   []byte // buffered input that is not yet parsed
@@ -23,7 +23,7 @@ type walker struct {
 	start    int64
 	key      row.Key
 	deletion row.Deletion
-	u        row.Unfiltered
+	item     row.Unfiltered
 	row      row.Row
 }
 
@@ -33,9 +33,9 @@ func (wa *walker) begin(w *Writer, m *Meta) error {
 	if err != nil {
 		return err
 	}
-	wa.w = w
+	wa.writer = w
 	wa.statics = len(m.header.statics) > 0
-	wa.d = rowDecoder{layout: w.layout, bases: m.header.bases, table: table, unordered: true, limits: w.o.Limits}
+	wa.decoder = rowDecoder{layout: w.layout, bases: m.header.bases, table: table, unordered: true, limits: w.opts.Limits}
 	return nil
 }
 
@@ -58,7 +58,7 @@ func (wa *walker) feed(b []byte) error {
 	for len(b) > 0 {
 		n, err := wa.next(b)
 		if err != nil {
-			return wa.w.corrupt(wa.at, err)
+			return wa.writer.corrupt(wa.at, err)
 		}
 		if n == 0 {
 			break
@@ -74,7 +74,7 @@ func (wa *walker) feed(b []byte) error {
 	}
 
 	if len(b) > restMax {
-		return wa.w.corrupt(wa.at, errors.New("unterminated clustering"))
+		return wa.writer.corrupt(wa.at, errors.New("unterminated clustering"))
 	}
 	wa.rest = append(wa.rest[:0], b...)
 	return nil
@@ -92,7 +92,7 @@ func (wa *walker) next(b []byte) (int64, error) {
 	}
 
 	var h head
-	ok, err := wa.d.head(b, &h)
+	ok, err := wa.decoder.head(b, &h)
 	if !ok || err != nil {
 		return 0, err
 	}
@@ -100,7 +100,7 @@ func (wa *walker) next(b []byte) (int64, error) {
 		return 0, errFlags
 	}
 
-	w := wa.w
+	w := wa.writer
 	end := wa.at + int64(h.total) - wa.start
 	switch {
 	case h.end:
@@ -116,7 +116,7 @@ func (wa *walker) next(b []byte) (int64, error) {
 		if h.total > len(b) {
 			return 0, nil
 		}
-		u, err := wa.d.body(b, &h)
+		u, err := wa.decoder.body(b, &h)
 		if err != nil {
 			return 0, err
 		}
@@ -124,8 +124,8 @@ func (wa *walker) next(b []byte) (int64, error) {
 	default:
 		w.stats.meta.Rows++
 		wa.row.Clustering = h.clustering
-		wa.u = row.Unfiltered{Row: &wa.row}
-		w.block.add(&wa.u, end, w)
+		wa.item = row.Unfiltered{Row: &wa.row}
+		w.block.add(&wa.item, end, w)
 	}
 	return int64(h.total), nil
 }
@@ -139,13 +139,13 @@ func (wa *walker) partition(b []byte) (int64, error) {
 	if len(b) < n {
 		return 0, nil
 	}
-	deletion, size, err := wa.w.layout.deletion(b[n:])
+	deletion, size, err := wa.writer.layout.deletion(b[n:])
 	if size == 0 || err != nil {
 		return 0, err
 	}
 	wa.key.Bytes = append(wa.key.Bytes[:0], b[2:n]...)
-	wa.key.Prefix = wa.w.o.Partitioner.Prefix(wa.key.Bytes)
-	if err := wa.w.startPartition(wa.key, deletion); err != nil {
+	wa.key.Prefix = wa.writer.opts.Partitioner.Prefix(wa.key.Bytes)
+	if err := wa.writer.startPartition(wa.key, deletion); err != nil {
 		return 0, err
 	}
 	wa.inside = true
@@ -153,7 +153,7 @@ func (wa *walker) partition(b []byte) (int64, error) {
 	wa.start = wa.at
 	wa.deletion = deletion
 	if !wa.statics {
-		wa.w.block.start(int64(n + size))
+		wa.writer.block.start(int64(n + size))
 	}
 	return int64(n + size), nil
 }
@@ -161,7 +161,7 @@ func (wa *walker) partition(b []byte) (int64, error) {
 // end verifies that the input ended at a partition boundary.
 func (wa *walker) end() error {
 	if wa.inside || wa.toSkip > 0 || len(wa.rest) > 0 {
-		return wa.w.corrupt(wa.at, errShort)
+		return wa.writer.corrupt(wa.at, errShort)
 	}
 	return nil
 }

@@ -54,7 +54,7 @@ func (o *WriterOptions) Inherit(inputs []*Table) {
 	o.Bases = inputs[0].meta.Bases()
 	for _, t := range inputs {
 		// The version decides, because the layout of an unreadable SSTable is not set.
-		if v := t.o.Descriptor.Version; v == OA || v == da { // They can hold expiry times that nb cannot.
+		if v := t.opts.Descriptor.Version; v == OA || v == da { // They can hold expiry times that nb cannot.
 			o.Descriptor.Version = OA
 		}
 		o.Keys += t.Keys()
@@ -75,7 +75,7 @@ type WrittenPartition struct {
 
 // Writer writes an SSTable from partitions in token order. It is not safe for concurrent use.
 type Writer struct {
-	o       WriterOptions
+	opts    WriterOptions
 	layout  layout
 	data    *dataWriter
 	index   *componentWriter
@@ -119,10 +119,10 @@ func NewWriter(o WriterOptions) (*Writer, error) {
 	}
 
 	o.Bases = o.Bases.orDefaults()
-	w := &Writer{o: o, layout: l, stats: newCollector(), sums: checksums{}, copied: componentCopies{}}
+	w := &Writer{opts: o, layout: l, stats: newCollector(), sums: checksums{}, copied: componentCopies{}}
 	w.rows = rowEncoder{layout: l, bases: o.Bases, table: o.Table, limits: o.Limits}
 	w.keysMax = o.Limits.filterKeys(o.Table.Options.BloomFilterFPChance)
-	w.filter.f = newFilter(min(o.Keys, w.keysMax), o.Table.Options.BloomFilterFPChance)
+	w.filter.bloom = newFilter(min(o.Keys, w.keysMax), o.Table.Options.BloomFilterFPChance)
 
 	out, err := createComponent(o.FS, o.Dir, o.Descriptor, Data)
 	if err != nil {
@@ -158,17 +158,17 @@ var errOrder = errors.New("partitions out of order")
 // Append writes one partition, unless it is empty. It does not close p.
 func (w *Writer) Append(p row.Partition) error {
 	if err := w.append(p); err != nil {
-		return fmt.Errorf("sstable: write %v: %w", w.o.Descriptor, err)
+		return fmt.Errorf("sstable: write %v: %w", w.opts.Descriptor, err)
 	}
 	return w.check()
 }
 
 // check reports progress to Wrote and returns the first I/O error.
 func (w *Writer) check() error {
-	if w.o.Wrote != nil && w.data.out.size > w.reported {
+	if w.opts.Wrote != nil && w.data.out.size > w.reported {
 		n := w.data.out.size - w.reported
 		w.reported = w.data.out.size
-		if err := w.o.Wrote(n); err != nil {
+		if err := w.opts.Wrote(n); err != nil {
 			return err
 		}
 	}
@@ -221,10 +221,10 @@ func (w *Writer) append(p row.Partition) error {
 	w.stats.endPartition(at + 1)
 	w.writeEntry(key, start, deletion)
 
-	if w.o.Appended != nil {
-		w.o.Appended(WrittenPartition{
-			Table:      w.o.Table,
-			File:       w.o.Descriptor,
+	if w.opts.Appended != nil {
+		w.opts.Appended(WrittenPartition{
+			Table:      w.opts.Table,
+			File:       w.opts.Descriptor,
 			Key:        w.lastKey,
 			SizeBytes:  at + 1,
 			Tombstones: w.stats.tombstones,
@@ -236,7 +236,7 @@ func (w *Writer) append(p row.Partition) error {
 // appendHead begins a partition in Data: key, deletion, static row.
 func (w *Writer) appendHead(key row.Key, deletion row.Deletion, static *row.Row) error {
 	w.data.pending = w.layout.appendDeletion(appendBlock16(w.data.pending, key.Bytes), deletion)
-	if len(w.o.Table.Statics) == 0 {
+	if len(w.opts.Table.Statics) == 0 {
 		return nil
 	}
 	if static == nil {
@@ -251,7 +251,7 @@ func (w *Writer) startPartition(key row.Key, deletion row.Deletion) error {
 	if len(key.Bytes) > math.MaxUint16 {
 		return fmt.Errorf("partition key too long: %d bytes", len(key.Bytes))
 	}
-	if w.partitions > 0 && compareKeys(w.o.Partitioner, w.lastPrefix, w.lastKey, key.Prefix, key.Bytes) >= 0 {
+	if w.partitions > 0 && compareKeys(w.opts.Partitioner, w.lastPrefix, w.lastKey, key.Prefix, key.Bytes) >= 0 {
 		return fmt.Errorf("%w: %#x after %#x", errOrder, key.Bytes, w.lastKey)
 	}
 	if !deletion.IsLive() {
@@ -272,7 +272,7 @@ func (w *Writer) startPartition(key row.Key, deletion row.Deletion) error {
 func (w *Writer) checkWideDeletion(d row.Deletion) error {
 	if w.layout.longDeletionTime && !d.IsLive() && d.Timestamp < row.WideDeletionTimestampMin {
 		return fmt.Errorf("deletion timestamp %d is out of range for format version %s", d.Timestamp,
-			w.o.Descriptor.Version)
+			w.opts.Descriptor.Version)
 	}
 	return nil
 }
@@ -300,7 +300,7 @@ func (w *Writer) encodeRow(r *row.Row, previous int64) (err error) {
 
 // writeEntry adds the partition to Index, and to the summary and filter.
 func (w *Writer) writeEntry(key row.Key, start int64, deletion row.Deletion) {
-	w.summary.sample(w.partitions, intervalOf(w.o.Table), w.o.Limits, key, w.index.size, start)
+	w.summary.sample(w.partitions, intervalOf(w.opts.Table), w.opts.Limits, key, w.index.size, start)
 	w.filter.add(key.Bytes)
 	w.partitions++
 	w.entry = appendBlock16(w.entry[:0], key.Bytes)
@@ -338,14 +338,14 @@ func (w *Writer) Finish() (*Meta, error) {
 
 func (w *Writer) discard() error {
 	for _, c := range []Component{Data, Index} {
-		if err := w.o.FS.Remove(path(w.o.Dir, w.o.Descriptor, c)); err != nil {
-			return fmt.Errorf("sstable: remove %s: %w", w.o.Descriptor.File(c), err)
+		if err := w.opts.FS.Remove(path(w.opts.Dir, w.opts.Descriptor, c)); err != nil {
+			return fmt.Errorf("sstable: remove %s: %w", w.opts.Descriptor.File(c), err)
 		}
 	}
 	// Make the removal durable. Otherwise a crash after the transaction has ended could bring back the incomplete
 	// files.
-	if err := w.o.FS.SyncDir(w.o.Dir); err != nil {
-		return fmt.Errorf("sstable: sync %s: %w", w.o.Dir, err)
+	if err := w.opts.FS.SyncDir(w.opts.Dir); err != nil {
+		return fmt.Errorf("sstable: sync %s: %w", w.opts.Dir, err)
 	}
 	return nil
 }
@@ -366,10 +366,10 @@ func (w *Writer) finish() (*Meta, error) {
 		err = w.writeComponent(Filter, f.append(nil))
 	}
 	if err == nil {
-		err = w.writeComponent(Summary, w.summary.encode(w.o.Table))
+		err = w.writeComponent(Summary, w.summary.encode(w.opts.Table))
 	}
 	if err == nil {
-		err = w.writeComponent(Statistics, meta.encode(w.o.Descriptor.Version, w.layout, w.o.Table.ClusteringTypes()))
+		err = w.writeComponent(Statistics, meta.encode(w.opts.Descriptor.Version, w.layout, w.opts.Table.ClusteringTypes()))
 	}
 	if err == nil && w.data.codec != nil {
 		err = w.writeComponent(CompressionInfo, w.data.info.encode())
@@ -390,8 +390,8 @@ func (w *Writer) finish() (*Meta, error) {
 		return nil, err
 	}
 
-	if err := w.o.FS.SyncDir(w.o.Dir); err != nil {
-		return nil, fmt.Errorf("sstable: sync %s: %w", w.o.Dir, err)
+	if err := w.opts.FS.SyncDir(w.opts.Dir); err != nil {
+		return nil, fmt.Errorf("sstable: sync %s: %w", w.opts.Dir, err)
 	}
 	return meta, nil
 }
@@ -407,35 +407,35 @@ func (w *Writer) components() []byte {
 }
 
 func (w *Writer) meta() *Meta {
-	m := w.stats.finish(w.o.Table, w.layout)
-	m.Partitioner = w.o.Partitioner.Name()
-	m.FilterChance = w.o.Table.Options.BloomFilterFPChance
+	m := w.stats.finish(w.opts.Table, w.layout)
+	m.Partitioner = w.opts.Partitioner.Name()
+	m.FilterChance = w.opts.Table.Options.BloomFilterFPChance
 	if w.data.codec != nil && w.data.size() > 0 {
 		m.CompressionRatio = float64(w.data.out.size) / float64(w.data.size())
 	}
-	m.Level = w.o.Level
-	m.RepairedAt = w.o.RepairedAt
-	m.legacyShards = w.o.legacyShards
-	m.Intervals, m.HostID = w.o.Intervals, w.o.HostID
+	m.Level = w.opts.Level
+	m.RepairedAt = w.opts.RepairedAt
+	m.legacyShards = w.opts.legacyShards
+	m.Intervals, m.HostID = w.opts.Intervals, w.opts.HostID
 	m.FirstKey, m.LastKey = w.summary.first, w.summary.last
 	if w.from != nil {
 		m.inherit(w.from)
 	} else {
-		m.header = headerOf(w.o.Table, w.rows.bases)
+		m.header = headerOf(w.opts.Table, w.rows.bases)
 	}
 	return m
 }
 
 func (w *Writer) corrupt(offset int64, err error) error {
-	return &corruptError{w.o.Descriptor.File(Data), offset, err}
+	return &corruptError{w.opts.Descriptor.File(Data), offset, err}
 }
 
 // writeComponent writes a small component in one piece.
 func (w *Writer) writeComponent(c Component, content []byte) error {
-	if err := w.o.Limits.checkComponent(w.o.Descriptor, c, int64(len(content))); err != nil {
+	if err := w.opts.Limits.checkComponent(w.opts.Descriptor, c, int64(len(content))); err != nil {
 		return err
 	}
-	out, err := createComponent(w.o.FS, w.o.Dir, w.o.Descriptor, c)
+	out, err := createComponent(w.opts.FS, w.opts.Dir, w.opts.Descriptor, c)
 	if err != nil {
 		return err
 	}

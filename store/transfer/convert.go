@@ -49,8 +49,8 @@ func (b Batch) Converter(
 
 // convert writes the rows of a batch as new SSTables in the staging directory, and validates them there.
 func (in *Staging) convert(ctx context.Context, b Batch, o ImportOptions) (hiddenRows int64, err error) {
-	w := in.t.NewWriter()
-	c, err := b.Converter(in.t.FS(), w.Table, w.Partitioner, in.t.ValueBytesMax())
+	w := in.table.NewWriter()
+	c, err := b.Converter(in.table.FS(), w.Table, w.Partitioner, in.table.ValueBytesMax())
 	if err != nil {
 		return 0, err
 	}
@@ -59,7 +59,7 @@ func (in *Staging) convert(ctx context.Context, b Batch, o ImportOptions) (hidde
 		o.Progress = nil // which would count the new files
 		defer func() { progress(c.SourceBytes()) }()
 	}
-	for ; ; w = in.t.NewWriter() {
+	for ; ; w = in.table.NewWriter() {
 		var tableDir string
 		tableDir, w.Dir, err = in.makeDir()
 		if err != nil {
@@ -70,7 +70,7 @@ func (in *Staging) convert(ctx context.Context, b Batch, o ImportOptions) (hidde
 		if !ok || err != nil {
 			return c.HiddenRows, err
 		}
-		if err := checkImported(in.t, w.Dir, written.Descriptor, o); err != nil {
+		if err := checkImported(in.table, w.Dir, written.Descriptor, o); err != nil {
 			return 0, err
 		}
 		in.addSet(tableDir, written.Descriptor)

@@ -21,13 +21,13 @@ type Export struct {
 	// estimates the data in the requested ranges after that token.
 	Through   token.Token
 	RestBytes int64
-	t         Table
+	table     Table
 }
 
 // NewExport selects the parts of the SSTables in files that lie in ranges. It takes ownership of the caller's
 // references on files, even if it fails.
 func NewExport(ctx context.Context, t Table, files []*sstable.Table, ranges []token.Range) (*Export, error) {
-	e := &Export{t: t}
+	e := &Export{table: t}
 	var kept []*sstable.Table
 	for i, f := range files {
 		var x *sstable.Excerpt
@@ -62,12 +62,12 @@ func (in *Staging) Split(ctx context.Context, parts [][]token.Range) (out []*Exp
 	if err != nil {
 		return nil, err
 	}
-	defer in.t.Release(files)
+	defer in.table.Release(files)
 	for _, ranges := range parts {
 		for _, f := range files {
 			f.Ref()
 		}
-		e, err := NewExport(ctx, in.t, files, ranges)
+		e, err := NewExport(ctx, in.table, files, ranges)
 		if err != nil {
 			for _, e := range out {
 				e.Close()
@@ -82,9 +82,9 @@ func (in *Staging) Split(ctx context.Context, parts [][]token.Range) (out []*Exp
 // Open opens the staged SSTables. The caller must release them.
 func (in *Staging) Open() (files []*sstable.Table, _ error) {
 	for _, x := range in.Staged() {
-		f, err := in.t.Open(in.dirIn(x.Dir), x.Descriptor, 0)
+		f, err := in.table.Open(in.dirIn(x.Dir), x.Descriptor, 0)
 		if err != nil {
-			in.t.Release(files)
+			in.table.Release(files)
 			return nil, err
 		}
 		files = append(files, f)
@@ -117,7 +117,7 @@ func (e *Export) Check(file *ExportFile) error {
 	f := file.Table()
 	err := f.Corruption()
 	if err == nil {
-		e.t.Background(func() { err = f.Verify(false) })
+		e.table.Background(func() { err = f.Verify(false) })
 		if !IsCorrupt(err) && !vfs.BadStorage(err) && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -127,7 +127,7 @@ func (e *Export) Check(file *ExportFile) error {
 }
 
 // Table returns the table's name.
-func (e *Export) Table() string { return e.t.Def().QualifiedName() }
+func (e *Export) Table() string { return e.table.Def().QualifiedName() }
 
 // Size returns how many bytes there are to send.
 func (e *Export) Size() (n int64) {
@@ -156,7 +156,7 @@ func (e *Export) Close() {
 func (e *Export) release(f *ExportFile) {
 	f.Close()
 	f.Table().Unpin()
-	e.t.Release([]*sstable.Table{f.Table()})
+	e.table.Release([]*sstable.Table{f.Table()})
 }
 
 var _ io.ReaderAt = (*ExportFile)(nil)

@@ -153,11 +153,11 @@ func (in *Staging) link(x Location, o ImportOptions) error {
 	if err != nil {
 		return err
 	}
-	d := sstable.Descriptor{Version: x.Descriptor.Version, ID: in.t.NewWriter().Descriptor.ID}
-	if err := link(in.t.FS(), x, Location{dir, d}, o.Copy, sstable.Component.Known); err != nil {
+	d := sstable.Descriptor{Version: x.Descriptor.Version, ID: in.table.NewWriter().Descriptor.ID}
+	if err := link(in.table.FS(), x, Location{dir, d}, o.Copy, sstable.Component.Known); err != nil {
 		return err
 	}
-	if err := checkImported(in.t, dir, d, o); err != nil {
+	if err := checkImported(in.table, dir, d, o); err != nil {
 		return fmt.Errorf("%s: %w", x.Descriptor.File(sstable.Data), err)
 	}
 	in.addSet(tableDir, d)
@@ -167,7 +167,7 @@ func (in *Staging) link(x Location, o ImportOptions) error {
 // Check validates the staged SSTables as Import does, and resets their level and repaired time.
 func (in *Staging) Check(o ImportOptions) error {
 	for _, x := range in.Staged() {
-		if err := checkImported(in.t, in.dirIn(x.Dir), x.Descriptor, o); err != nil {
+		if err := checkImported(in.table, in.dirIn(x.Dir), x.Descriptor, o); err != nil {
 			return err
 		}
 	}
@@ -276,12 +276,12 @@ func (in *Staging) Within(ranges []token.Range) (bool, error) {
 // each visits the staged SSTables. It opens one at a time, because an import may have thousands.
 func (in *Staging) each(visit func(*sstable.Table) error) error {
 	for _, x := range in.Staged() {
-		f, err := in.t.Open(in.dirIn(x.Dir), x.Descriptor, 0)
+		f, err := in.table.Open(in.dirIn(x.Dir), x.Descriptor, 0)
 		if err != nil {
 			return err
 		}
 		err = visit(f)
-		in.t.Release([]*sstable.Table{f})
+		in.table.Release([]*sstable.Table{f})
 		if err != nil {
 			return err
 		}

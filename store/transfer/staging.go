@@ -43,8 +43,8 @@ type Table interface {
 // Staging collects SSTables in a temporary directory until they are linked into the table. Several goroutines may add
 // SSTables at once.
 type Staging struct {
-	t    Table
-	name string
+	table Table
+	name  string
 
 	mu   checked.Mutex // guards the fields below
 	dirs []string      // the staging directories that were created
@@ -53,7 +53,7 @@ type Staging struct {
 }
 
 // NewStaging returns an empty Staging. name must be unique within the table.
-func NewStaging(t Table, name string) *Staging { return &Staging{t: t, name: name} }
+func NewStaging(t Table, name string) *Staging { return &Staging{table: t, name: name} }
 
 // Staged lists the complete SSTables. Each comes with the table directory into which Link will link it.
 func (in *Staging) Staged() []Location {
@@ -75,13 +75,13 @@ func (in *Staging) makeDir() (tableDir, dir string, err error) {
 	if in.done {
 		return "", "", errors.New("store: add SSTable: the transfer was already ingested or discarded")
 	}
-	tableDir = in.t.PickDir()
+	tableDir = in.table.PickDir()
 	dir = in.dirIn(tableDir)
 	if !slices.Contains(in.dirs, dir) {
 		// Another transfer removes the parent if it finds it empty, possibly just after MkdirAll has seen it.
-		err := in.t.FS().MkdirAll(dir)
+		err := in.table.FS().MkdirAll(dir)
 		for tries := 1; errors.Is(err, fs.ErrNotExist) && tries < 10; tries++ {
-			err = in.t.FS().MkdirAll(dir)
+			err = in.table.FS().MkdirAll(dir)
 		}
 		if err != nil {
 			return "", "", err
@@ -103,10 +103,10 @@ func (in *Staging) addSet(dir string, d sstable.Descriptor) {
 
 // IncomingFile receives the stream of an ExportFile.
 type IncomingFile struct {
-	in  *Staging
-	dir string
-	w   *sstable.ExcerptWriter
-	d   sstable.Descriptor // set by Finish
+	in         *Staging
+	dir        string
+	writer     *sstable.ExcerptWriter
+	descriptor sstable.Descriptor // set by Finish
 }
 
 // File starts receiving one SSTable. wrote, if not nil, is called after each write with its size. It may block to
@@ -116,41 +116,41 @@ func (in *Staging) File(wrote func(bytes int64) error) (*IncomingFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	o := in.t.NewWriter()
+	o := in.table.NewWriter()
 	o.Dir, o.Wrote = dir, wrote
 	w := sstable.NewExcerptWriter(o)
 	w.Uncached = true
-	return &IncomingFile{in: in, dir: tableDir, w: w}, nil
+	return &IncomingFile{in: in, dir: tableDir, writer: w}, nil
 }
 
 // Write implements io.Writer. After an error, Abort must be called.
-func (f *IncomingFile) Write(b []byte) (int, error) { return f.w.Write(b) }
+func (f *IncomingFile) Write(b []byte) (int, error) { return f.writer.Write(b) }
 
 // Received returns how many bytes have arrived, which is the offset at which an interrupted stream resumes.
-func (f *IncomingFile) Received() int64 { return f.w.Received() }
+func (f *IncomingFile) Received() int64 { return f.writer.Received() }
 
 // Finish verifies the complete SSTable, syncs it and adds it to the Staging.
 func (f *IncomingFile) Finish() error {
 	var err error
-	f.d, err = f.w.Finish()
+	f.descriptor, err = f.writer.Finish()
 	if err == nil {
-		f.in.addSet(f.dir, f.d)
+		f.in.addSet(f.dir, f.descriptor)
 	}
 	return err
 }
 
 // ContentID returns the sender's ExportFile.ContentID. It may be called after Finish, for a whole SSTable.
-func (f *IncomingFile) ContentID() (string, error) { return f.w.ContentID() }
+func (f *IncomingFile) ContentID() (string, error) { return f.writer.ContentID() }
 
 // Trim removes the partitions outside the given ranges from the SSTable. It may be called once, after Finish. It copies
 // the blocks that remain, unless they all do.
 func (f *IncomingFile) Trim(ctx context.Context, ranges []token.Range) error {
 	in := f.in
-	whole, err := in.t.Open(in.dirIn(f.dir), f.d, 0)
+	whole, err := in.table.Open(in.dirIn(f.dir), f.descriptor, 0)
 	if err != nil {
 		return err
 	}
-	e, err := NewExport(ctx, in.t, []*sstable.Table{whole}, ranges)
+	e, err := NewExport(ctx, in.table, []*sstable.Table{whole}, ranges)
 	if err != nil {
 		return err
 	}
@@ -159,7 +159,7 @@ func (f *IncomingFile) Trim(ctx context.Context, ranges []token.Range) error {
 		return nil
 	}
 	in.mu.Lock()
-	in.sets = slices.DeleteFunc(in.sets, func(x Location) bool { return x == Location{f.dir, f.d} })
+	in.sets = slices.DeleteFunc(in.sets, func(x Location) bool { return x == Location{f.dir, f.descriptor} })
 	in.mu.Unlock()
 	if len(e.Files) == 0 {
 		return nil
@@ -182,7 +182,7 @@ func (in *Staging) Copy(from *ExportFile) error {
 }
 
 // Abort abandons the SSTable. Its files are deleted when the Staging is discarded.
-func (f *IncomingFile) Abort() { f.w.Abort() }
+func (f *IncomingFile) Abort() { f.writer.Abort() }
 
 // Discard deletes the staging directories. SSTables that were linked into the table are not affected.
 func (in *Staging) Discard() error {
@@ -191,10 +191,10 @@ func (in *Staging) Discard() error {
 	dirs := in.dirs
 	in.dirs = nil
 	in.mu.Unlock()
-	fsys := in.t.FS()
+	fsys := in.table.FS()
 	var errs []error
 	for _, dir := range dirs {
-		errs = append(errs, vfs.RemoveAll(fsys, dir), vfs.RemoveEmpty(in.t.FS(), dir[:len(dir)-len(in.name)-1]))
+		errs = append(errs, vfs.RemoveAll(fsys, dir), vfs.RemoveEmpty(in.table.FS(), dir[:len(dir)-len(in.name)-1]))
 	}
 	return errors.Join(errs...)
 }
@@ -202,7 +202,7 @@ func (in *Staging) Discard() error {
 // Link durably hard-links staged SSTables into their table directories, dirs. The caller must have recorded them in a
 // transaction.
 func (in *Staging) Link(dirs []string, sets []Location) error {
-	fsys := in.t.FS()
+	fsys := in.table.FS()
 	for _, dir := range dirs {
 		names, err := fsys.List(in.dirIn(dir))
 		if err != nil {

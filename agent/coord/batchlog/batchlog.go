@@ -102,28 +102,28 @@ type EntryOwner interface {
 
 // Entry is a logged batch while it is stored in batchlogs. The zero value is ready for Store.
 type Entry struct {
-	c        *Log
+	log      *Log
 	owner    EntryOwner
 	id       [16]byte
 	nodes    []batchlogNode
 	required int // how many nodes must store it
 	epoch    meta.Epoch
 
-	mu       checked.Mutex     // guards the fields below
-	mutation []byte            // of system.batches; nil once the owner has been notified
-	open     int               // nodes that have not responded
-	stored   int               // nodes that have stored the batch
-	askedOwn bool              // this node stands in for a second one; final once the owner has been notified
-	late     bool              // half the write timeout has passed
-	expired  bool              // all of it has passed
-	outdated error             // from a node that refused because the replicas have changed
-	full     []helenus.Failure // the nodes that refused because their disks are full
-	timer    *time.Timer
+	mu          checked.Mutex     // guards the fields below
+	mutation    []byte            // of system.batches; nil once the owner has been notified
+	open        int               // nodes that have not responded
+	stored      int               // nodes that have stored the batch
+	askedOwn    bool              // this node stands in for a second one; final once the owner has been notified
+	late        bool              // half the write timeout has passed
+	expired     bool              // all of it has passed
+	outdatedErr error             // from a node that refused because the replicas have changed
+	full        []helenus.Failure // the nodes that refused because their disks are full
+	timer       *time.Timer
 }
 
 // batchlogNode is one request that writes to a node's system.batches.
 type batchlogNode struct {
-	c       *Log
+	log     *Log
 	node    *ring.Node
 	done    func(error) // nil if nobody waits for the response
 	message replica.Mutation
@@ -138,16 +138,16 @@ type batchlogNode struct {
 // responded, or after half the write timeout, this node therefore stores the second copy. One copy is enough only if
 // this node is the only one given.
 func (l *Log) Store(b *Entry, s *meta.State, nodes []*ring.Node, id [16]byte, mutation []byte, owner EntryOwner) {
-	assert.That(len(nodes) > 0 && b.c == nil, "batchlog: Store needs nodes and an unused Entry")
+	assert.That(len(nodes) > 0 && b.log == nil, "batchlog: Store needs nodes and an unused Entry")
 	entry := replica.AppendBatch(nil, s.Schema.Find("system", "batches"), id, replica.BatchStart(s, id).Epoch, mutation)
-	b.c = l
+	b.log = l
 	b.owner = owner
 	b.id = id
 	b.epoch = s.Epoch
 	b.mutation = entry
 	b.nodes, b.open = make([]batchlogNode, len(nodes)), len(nodes)
 	for i, n := range nodes {
-		b.nodes[i] = batchlogNode{c: l, node: n, done: func(err error) { b.responded(n, err) }}
+		b.nodes[i] = batchlogNode{log: l, node: n, done: func(err error) { b.responded(n, err) }}
 	}
 	b.required = batchlogNodesMax
 	if len(nodes) == 1 && nodes[0].HostID == l.opts.Self {
@@ -237,7 +237,7 @@ func appendBatchRemoval(dst []byte, t *schema.Table, now time.Time, micros int64
 
 // sendMutation sends a mutation of system.batches to the node.
 func (n *batchlogNode) sendMutation(e meta.Epoch, mutation []byte, timeout time.Duration) {
-	c := n.c
+	c := n.log
 	if n.node.HostID == c.opts.Self {
 		n.local = replica.LocalWrite{Epoch: e, Mutation: mutation, Owner: n}
 		c.opts.Replica.Write(&n.local)
@@ -250,8 +250,8 @@ func (n *batchlogNode) sendMutation(e meta.Epoch, mutation []byte, timeout time.
 
 // CallDone implements wire.CallOwner.
 func (n *batchlogNode) CallDone(call *wire.Call) {
-	if s := n.c.opts.States.State(); call.Err != nil && s.Epoch == n.message.Epoch {
-		n.c.cluster.NoteOutdated(replica.ReasonOf(call.Err), n.node, s)
+	if s := n.log.opts.States.State(); call.Err != nil && s.Epoch == n.message.Epoch {
+		n.log.cluster.NoteOutdated(replica.ReasonOf(call.Err), n.node, s)
 	}
 	if n.done != nil {
 		n.done(call.Err)
@@ -262,8 +262,8 @@ func (n *batchlogNode) CallDone(call *wire.Call) {
 func (n *batchlogNode) WriteDone(w *replica.LocalWrite) {
 	if n.done != nil {
 		err := w.Err
-		n.c.opts.Go(func() {
-			defer n.c.opts.Panics.Contain("coord")
+		n.log.opts.Go(func() {
+			defer n.log.opts.Panics.Contain("coord")
 			n.done(err)
 		})
 	}
@@ -276,7 +276,7 @@ func (e *Entry) responded(from *ring.Node, err error) {
 		e.stored++
 	}
 	if replica.ReasonOf(err) == replica.ReasonOutdated {
-		e.outdated = err
+		e.outdatedErr = err
 	}
 	if replica.ReasonOf(err) == replica.ReasonDiskFull && from.Endpoint.IsValid() {
 		e.full = append(e.full, helenus.Failure{From: from.Endpoint, Reason: replica.ReasonDiskFull})
@@ -316,13 +316,13 @@ func (e *Entry) advanceLocked() {
 		e.askedOwn = true
 		e.open++
 		e.mu.Unlock()
-		own := &batchlogNode{c: e.c, node: &ring.Node{HostID: e.c.opts.Self}}
+		own := &batchlogNode{log: e.log, node: &ring.Node{HostID: e.log.opts.Self}}
 		own.done = func(err error) { e.responded(own.node, err) }
 		own.sendMutation(e.epoch, mutation, 0)
 	case e.stored >= e.required:
 		e.finishLocked(nil)
 	case e.open == 0 || e.expired:
-		e.finishLocked(cmp.Or(e.outdated, ErrNotStored))
+		e.finishLocked(cmp.Or(e.outdatedErr, ErrNotStored))
 	default:
 		e.mu.Unlock()
 	}
@@ -340,13 +340,13 @@ func (e *Entry) finishLocked(err error) {
 func (e *Entry) Remove() {
 	for i := range e.nodes {
 		n := e.nodes[i].node
-		if n.HostID == e.c.opts.Self {
+		if n.HostID == e.log.opts.Self {
 			n = nil
 		}
-		e.c.finishedBatches.add(e.c, n, e.id)
+		e.log.finishedBatches.add(e.log, n, e.id)
 	}
 	if e.askedOwn {
-		e.c.RemoveLocal(e.id)
+		e.log.RemoveLocal(e.id)
 	}
 }
 
@@ -401,7 +401,7 @@ func (b *finishedBatches) remove(c *Log) {
 			mutation := appendBatchRemoval(nil, s.Schema.Find("system", "batches"), c.opts.Clock.Now(),
 				c.opts.Clock.Micros(), ids...)
 			if r.node != nil {
-				(&batchlogNode{c: c, node: r.node}).sendMutation(s.Epoch, mutation, c.cluster.WriteTimeout())
+				(&batchlogNode{log: c, node: r.node}).sendMutation(s.Epoch, mutation, c.cluster.WriteTimeout())
 				continue
 			}
 			done := make(replica.WriteResult, 1)
@@ -431,7 +431,7 @@ func (l *Log) Relay(b replica.ViewBatch, done func(error)) {
 		done(errors.New("batchlog: no replica is alive to relay a write to"))
 		return
 	}
-	k := &batchlogNode{c: l, node: to, done: func(err error) {
+	k := &batchlogNode{log: l, node: to, done: func(err error) {
 		if err == nil {
 			l.RemoveLocal(b.ID)
 		}

@@ -25,7 +25,7 @@ func (l *Log) HandOver(mutation []byte, began meta.WriteStart, done func(error))
 	binary.BigEndian.PutUint64(unique[:], l.handedOver.Add(1))
 	copy(unique[1:4], l.opts.Self[:]) // keep the ids of two leaving nodes distinct
 	id := types.TimeUUIDFromMicros(began.Millis*1000, unique)
-	e := &handingOver{c: l, epoch: s.Epoch, keepers: l.keepers(s, id), done: done,
+	e := &handingOver{log: l, epoch: s.Epoch, keepers: l.keepers(s, id), done: done,
 		entry: replica.AppendBatch(nil, s.Schema.Find("system", "batches"), id, began.Epoch, mutation),
 		err:   errors.New("batchlog: no other node is alive to store it")}
 	e.next()
@@ -34,7 +34,7 @@ func (l *Log) HandOver(mutation []byte, began meta.WriteStart, done func(error))
 // HandOverAll moves the batches in this node's batchlog to other members, however young they are. Staged view updates
 // remain, because their base write has not been applied here.
 func (l *Log) HandOverAll(ctx context.Context) error {
-	var first error
+	var firstErr error
 	_, err := l.eachPage(ctx, func(_ *meta.State, page []storedBatch) time.Duration {
 		ends := make([]chan error, len(page))
 		for i := range page {
@@ -54,11 +54,11 @@ func (l *Log) HandOverAll(ctx context.Context) error {
 			if err == nil {
 				err = l.removeBatch(page[i].id)
 			}
-			first = cmp.Or(first, err)
+			firstErr = cmp.Or(firstErr, err)
 		}
 		return 0
 	})
-	return errors.Join(err, first)
+	return errors.Join(err, firstErr)
 }
 
 // keepers returns the live members that stay in the cluster, with those first that would store an ordinary batch.
@@ -76,7 +76,7 @@ func (l *Log) keepers(s *meta.State, id [16]byte) (out []*ring.Node) {
 // handingOver offers an entry to batchlogNodesMax nodes at a time, until one has stored it. A node that has left gets
 // no more metadata, so its first choices may have left too.
 type handingOver struct {
-	c       *Log
+	log     *Log
 	epoch   meta.Epoch
 	entry   []byte
 	keepers []*ring.Node // the nodes that have not been asked yet
@@ -97,8 +97,8 @@ func (o *handingOver) next() {
 	o.keepers = o.keepers[len(asked):]
 	o.open = len(asked)
 	for _, n := range asked {
-		k := &batchlogNode{c: o.c, node: n, done: o.responded}
-		k.sendMutation(o.epoch, o.entry, o.c.cluster.WriteTimeout())
+		k := &batchlogNode{log: o.log, node: n, done: o.responded}
+		k.sendMutation(o.epoch, o.entry, o.log.cluster.WriteTimeout())
 	}
 }
 

@@ -79,7 +79,7 @@ func (l *Log) Replay(ctx context.Context, ageMin time.Duration) error {
 
 // replayAll is Replay, and also returns the scan time of eachPage.
 func (l *Log) replayAll(ctx context.Context, ageMin time.Duration) (scanTime time.Duration, err error) {
-	var first error
+	var firstErr error
 	scanTime, err = l.eachPage(ctx, func(s *meta.State, page []storedBatch) time.Duration {
 		bytes := 0
 		ends := make(chan error, len(page))
@@ -92,7 +92,7 @@ func (l *Log) replayAll(ctx context.Context, ageMin time.Duration) (scanTime tim
 				continue // its coordinator may still be writing it
 			}
 			if b.version == 0 {
-				first = cmp.Or(first, l.removeIfAbandoned(s, b.id))
+				firstErr = cmp.Or(firstErr, l.removeIfAbandoned(s, b.id))
 				continue
 			}
 			waiting++
@@ -101,8 +101,8 @@ func (l *Log) replayAll(ctx context.Context, ageMin time.Duration) (scanTime tim
 		}
 
 		for range waiting {
-			if err := <-ends; err != nil && first == nil {
-				first = err
+			if err := <-ends; err != nil && firstErr == nil {
+				firstErr = err
 			}
 		}
 
@@ -112,7 +112,7 @@ func (l *Log) replayAll(ctx context.Context, ageMin time.Duration) (scanTime tim
 		}
 		return 0
 	})
-	return scanTime, errors.Join(err, first)
+	return scanTime, errors.Join(err, firstErr)
 }
 
 // removeIfAbandoned removes a staged batch if its base write has failed. Such a batch holds view updates that were

@@ -74,7 +74,7 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 	// would then apply the statement twice, or report it as not applied because of its own write.
 	for _, own := range r.unsureRounds {
 		// A repair waits for requests only until their deadline. After that, its time may have replaced the round.
-		if time.Now().After(r.end) {
+		if time.Now().After(r.deadline) {
 			return false, r.errUnknownOutcome()
 		}
 		if took, sure := f.outcomeOf(own.Ballot); took {
@@ -96,7 +96,7 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 	if again, err := r.repair(f); again || err != nil {
 		return again, err
 	}
-	found, err := f.partitions(r.command, r.c.opts.Partitioner)
+	found, err := f.partitions(r.command, r.proposer.opts.Partitioner)
 	if err != nil {
 		return false, err
 	}
@@ -131,7 +131,7 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 		return false, helenus.Invalid("Cannot apply the conditional update: it writes %d bytes, and the limit is %d; "+
 			"split it", len(update), limit)
 	}
-	if o := r.c.opts.Observer; o != nil {
+	if o := r.proposer.opts.Observer; o != nil {
 		o.ClientWrite(r.state, row.AppendMutation(nil, update))
 	}
 
@@ -146,7 +146,7 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 	// The new round replaces the previous one on the acceptors, so it must include that round's update. Otherwise an
 	// acknowledged write that has not reached the tables yet could be lost.
 	if !f.applied {
-		if update, err = mergeUpdates(f.update, update, r.command.Table, r.c.opts.Partitioner); err != nil {
+		if update, err = mergeUpdates(f.update, update, r.command.Table, r.proposer.opts.Partitioner); err != nil {
 			return false, err
 		}
 		if len(update) > r.updateBytesMax() {
@@ -169,7 +169,7 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 // partition would succeed any more.
 func (r *paxosRun) updateBytesMax() int {
 	const fieldBytes = 1 << 10 // for ballots, paxos.Past and headers
-	limit := min(cmp.Or(r.c.opts.MutationBytesMax, math.MaxInt), wire.FrameBytesDefault)
+	limit := min(cmp.Or(r.proposer.opts.MutationBytesMax, math.MaxInt), wire.FrameBytesDefault)
 	return limit - (paxos.CommitUpdates-1)*len(r.command.Keys[0].Bytes) - fieldBytes
 }
 
@@ -187,7 +187,7 @@ func (r *paxosRun) mustApplyFirst(f *roundSummary, own []byte) bool {
 
 // isRecent is paxos.IsRecent for an update of this partition.
 func (r *paxosRun) isRecent(update []byte) bool {
-	return paxos.IsRecent(r.state, r.command.Table.ID, r.command.Keys[0].Bytes, update, r.c.opts.Clock.Now())
+	return paxos.IsRecent(r.state, r.command.Table.ID, r.command.Keys[0].Bytes, update, r.proposer.opts.Clock.Now())
 }
 
 // applyFound commits the previous round, which prepare found unapplied, and waits until a majority has applied it. The
@@ -268,7 +268,7 @@ func (r *paxosRun) buildUpdate(op Write, f *roundSummary, micros int64) ([]byte,
 	if id, _, err := row.PeekUpdate(update); err == nil && id != r.command.Table.ID { // see replan
 		update = row.AppendUpdateAs(nil, r.command.Table.ID, update)
 	}
-	return f.supersede(update, micros, r.command.Table, r.c.opts.Partitioner)
+	return f.supersede(update, micros, r.command.Table, r.proposer.opts.Partitioner)
 }
 
 // confirmFound completes a statement that writes nothing, such as a serial read or a write whose condition failed. The
@@ -316,16 +316,16 @@ func (r *paxosRun) waitForCommit(d paxos.Decision, level helenus.Consistency) er
 		return nil
 	}
 	err := r.commitAndWait(d, level)
-	coded, ok := errors.AsType[*helenus.Error](err)
+	codedErr, ok := errors.AsType[*helenus.Error](err)
 	switch {
-	case ok && coded.Code == helenus.CodeUnavailable:
+	case ok && codedErr.Code == helenus.CodeUnavailable:
 		// The round is decided, but Unavailable would tell the client that nothing was written. Commit it to the
 		// replicas that are alive, and report a timeout.
 		r.commit(d, helenus.Any, func(error) {})
-		return replica.WriteTimeout(level, helenus.WriteSimple, coded.Alive, coded.Required)
-	case ok && coded.WriteType == helenus.WriteCAS:
+		return replica.WriteTimeout(level, helenus.WriteSimple, codedErr.Alive, codedErr.Required)
+	case ok && codedErr.WriteType == helenus.WriteCAS:
 		// As in Cassandra, the write type tells the client which phase has failed: CAS is for an undecided round.
-		ofCommit := *coded
+		ofCommit := *codedErr
 		ofCommit.WriteType = helenus.WriteSimple
 		return &ofCommit
 	}

@@ -39,8 +39,8 @@ func (r *paxosRun) errNoMajority() error {
 	}
 	received, required := r.shortfall()
 	text := replica.FailureText(r.failures)
-	if r.participants.onlyOne || replica.ReasonOf(r.failure) == replica.ReasonReadSize {
-		text = r.failure.Error()
+	if r.participants.onlyOne || replica.ReasonOf(r.lastErr) == replica.ReasonReadSize {
+		text = r.lastErr.Error()
 	}
 	e := &helenus.Error{
 		Code:        helenus.CodeWriteFailure,

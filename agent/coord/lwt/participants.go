@@ -159,10 +159,10 @@ func (c *paxosCall) CallDone(call *wire.Call) {
 
 // poll is one request that is sent to several participants.
 type poll struct {
-	c     *Proposer
-	of    *participants
-	began time.Time
-	end   time.Time
+	proposer *Proposer
+	of       *participants
+	began    time.Time
+	deadline time.Time
 	// waitMin is the least that limitWait leaves. It grows with the retries, because a near replica may reject every
 	// round while a farther one would accept it.
 	waitMin time.Duration
@@ -176,7 +176,7 @@ type poll struct {
 }
 
 func (r *paxosRun) newPoll() *poll {
-	return &poll{c: r.c, of: &r.participants, began: time.Now(), end: r.end, trace: r.trace,
+	return &poll{proposer: r.proposer, of: &r.participants, began: time.Now(), deadline: r.deadline, trace: r.trace,
 		waitMin: backOffMin<<min(r.contentions, 9) - backOffMin,
 		answers: make(chan *paxosCall, len(r.participants.nodes))}
 }
@@ -196,8 +196,8 @@ func (p *poll) limitWait(yes votes) {
 		return
 	}
 	now := time.Now()
-	if end := now.Add(max(2*now.Sub(p.began), p.waitMin)); end.Before(p.end) {
-		p.end = end
+	if end := now.Add(max(2*now.Sub(p.began), p.waitMin)); end.Before(p.deadline) {
+		p.deadline = end
 	}
 }
 
@@ -211,20 +211,20 @@ func (p *poll) noteRejection(v *paxosCall) {
 // calling goroutine, and the other nodes should already be working by then.
 func (p *poll) ask(nodes []*ring.Node, verb wire.VerbID, fill func(v *paxosCall) wire.Message) {
 	var own *paxosCall
-	timeout := max(time.Until(p.end), 0) + replica.CallSlack
+	timeout := max(time.Until(p.deadline), 0) + replica.CallSlack
 	for _, n := range nodes {
 		v := &paxosCall{node: n, votes: p.of.votesOf(n), to: p.answers, trace: p.trace}
 		p.trace.Sent("Sending Paxos request to", n.Endpoint)
 		v.call = wire.Call{Verb: verb, Request: fill(v), Timeout: timeout, Owner: v}
 		p.open = p.open.plus(v.votes)
-		if n.HostID == p.c.opts.Self {
+		if n.HostID == p.proposer.opts.Self {
 			own = v
 			continue
 		}
-		p.c.cluster.Call(n, &v.call)
+		p.proposer.cluster.Call(n, &v.call)
 	}
 	if own != nil {
-		p.c.cluster.Call(own.node, &own.call)
+		p.proposer.cluster.Call(own.node, &own.call)
 	}
 }
 
@@ -239,8 +239,8 @@ func (p *poll) next(before time.Time) *paxosCall {
 		return p.markResponded(v)
 	default:
 	}
-	if before.IsZero() || before.After(p.end) {
-		before = p.end
+	if before.IsZero() || before.After(p.deadline) {
+		before = p.deadline
 	}
 	timer := time.NewTimer(time.Until(before))
 	defer timer.Stop()

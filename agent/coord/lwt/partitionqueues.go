@@ -49,14 +49,14 @@ const (
 
 // enterQueue waits until this node runs no other round of the partition. Unless it fails, leaveQueue must be called.
 func (r *paxosRun) enterQueue() (waited bool, err error) {
-	r.queue, waited = r.c.partitionQueues.enter(partitionName(r.command), r.giveUp)
+	r.queue, waited = r.proposer.partitionQueues.enter(partitionName(r.command), r.giveUp)
 	if r.queue == nil {
 		return waited, r.errTimeout()
 	}
 	return waited, nil
 }
 
-func (r *paxosRun) leaveQueue() { r.c.releaseLease(r.c.partitionQueues.leave(r.queue)) }
+func (r *paxosRun) leaveQueue() { r.proposer.releaseLease(r.proposer.partitionQueues.leave(r.queue)) }
 
 // enter blocks until the partition is free. It returns nil if that has not happened by end, and reports
 // whether it has waited.
@@ -163,7 +163,7 @@ func (r *paxosRun) acquireLease() {
 	r.trace.Event("Waiting for other coordinators of the contended partition")
 	end := time.Now().Add(min(leaseWaitMax, time.Until(r.giveUp)))
 	for to := r.participants.grantor(l.silent); to != nil; to = r.participants.grantor(l.silent) {
-		t := r.c.sendLease(to, l.leaseRequest(LeaseAcquire), time.Until(end))
+		t := r.proposer.sendLease(to, l.leaseRequest(LeaseAcquire), time.Until(end))
 		err := r.awaitLease(t, end)
 		if errors.Is(err, errSilentGrantor) {
 			l.silent = append(l.silent, to.HostID)
@@ -210,7 +210,7 @@ func (r *paxosRun) awaitLease(t *lease, end time.Time) error {
 			if probed != nil {
 				return errSilentGrantor
 			}
-			probed = r.c.sendLease(t.to, r.queue.leaseRequest(LeaseProbe), leaseProbeTimeout).done
+			probed = r.proposer.sendLease(t.to, r.queue.leaseRequest(LeaseProbe), leaseProbeTimeout).done
 			timer.Reset(min(leaseProbeTimeout, time.Until(end)))
 		}
 	}

@@ -12,7 +12,7 @@ import (
 // seen (rule 13). It leaves out the newest round's update, which may not be decided. If the result named again is true,
 // the command now selects more, and the caller must read again.
 func (r *paxosRun) repair(f *roundSummary) (again bool, err error) {
-	c, by := r.command, r.c.opts.Partitioner
+	c, by := r.command, r.proposer.opts.Partitioner
 	if len(f.rows) == 1 || c.Table.Options.ReadRepair == "NONE" {
 		return false, nil
 	}
@@ -25,8 +25,8 @@ func (r *paxosRun) repair(f *roundSummary) (again bool, err error) {
 			return false, err
 		}
 	}
-	x := &roundRepair{r: r, found: f}
-	x.diff = row.RepairDiff{SplitBytes: r.c.opts.RepairBytes, Sink: x, Now: c.Now, Refusals: r.c.opts.Refusals}
+	x := &roundRepair{run: r, found: f}
+	x.diff = row.RepairDiff{SplitBytes: r.proposer.opts.RepairBytes, Sink: x, Now: c.Now, Refusals: r.proposer.opts.Refusals}
 	x.diff.Reset(c.Table, &c.Filter, len(sources))
 	err = x.compare(row.Resolve(by.CompareTie, c.Filter.Reversed, &x.diff, sources...))
 	// The statement cannot read beyond a truncated response either.
@@ -38,7 +38,7 @@ func (r *paxosRun) repair(f *roundSummary) (again bool, err error) {
 
 // roundRepair is a read repair in progress.
 type roundRepair struct {
-	r     *paxosRun
+	run   *paxosRun
 	found *roundSummary
 	diff  row.RepairDiff
 }
@@ -67,12 +67,12 @@ func (rr *roundRepair) TakeDiff() error {
 	if err := rr.diff.Refused(); err != nil {
 		return err
 	}
-	r := rr.r
+	r := rr.run
 	q := Request{State: r.state, Command: r.command, Trace: r.trace}
 	for i := range rr.found.rows {
 		for _, mutation := range rr.diff.TakeAll(i) {
 			rr.found.repaired = true
-			if !time.Now().Before(r.end) || r.c.cluster.Repair(q, mutation, quorumOf(r.serial)) != nil {
+			if !time.Now().Before(r.deadline) || r.proposer.cluster.Repair(q, mutation, quorumOf(r.serial)) != nil {
 				return r.errTimeout()
 			}
 		}

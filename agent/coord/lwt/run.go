@@ -15,7 +15,7 @@ import (
 
 // paxosRun is the state of one conditional write or serial read, across all its Paxos rounds.
 type paxosRun struct {
-	c        *Proposer
+	proposer *Proposer
 	state    *meta.State
 	serial   helenus.Consistency
 	command  *row.Command
@@ -23,7 +23,7 @@ type paxosRun struct {
 	trace    *tracing.Trace
 	reads    bool      // set for a serial read; determines which kind of errors are returned
 	needsAll bool      // all replicas must respond, not only a majority
-	end      time.Time // the client's deadline
+	deadline time.Time // the client's deadline
 	giveUp   time.Time // no new round starts after this time
 
 	participants participants
@@ -54,19 +54,19 @@ type paxosRun struct {
 	// The result of the last poll.
 	received votes
 	failures []helenus.Failure
-	failure  error // the last error from a replica
+	lastErr  error // the last error from a replica
 }
 
 func (pr *Proposer) newPaxosRun(q Request) *paxosRun {
 	now := time.Now()
 	timeout, contention := pr.cluster.Timeouts()
-	return &paxosRun{c: pr, state: q.State, serial: q.Serial, command: q.Command, trace: q.Trace,
-		end: now.Add(timeout), giveUp: now.Add(min(timeout, contention))}
+	return &paxosRun{proposer: pr, state: q.State, serial: q.Serial, command: q.Command, trace: q.Trace,
+		deadline: now.Add(timeout), giveUp: now.Add(min(timeout, contention))}
 }
 
 // findParticipants finds the replicas that take part in the next round.
 func (r *paxosRun) findParticipants() (err error) {
-	r.participants, err = r.c.findParticipants(r.state, r.command.Table.Keyspace, r.command.Keys[0], r.serial)
+	r.participants, err = r.proposer.findParticipants(r.state, r.command.Table.Keyspace, r.command.Keys[0], r.serial)
 	if r.needsAll {
 		r.participants.need = votes{len(r.participants.sets[firstSet]), len(r.participants.sets[secondSet])}
 	}
@@ -95,7 +95,7 @@ func (r *paxosRun) isSettled(f *roundSummary) bool {
 // replan waits for newer metadata, with which the caller starts another round. If the table has been truncated, that
 // round is for its next generation.
 func (r *paxosRun) replan() error {
-	s := r.c.cluster.AwaitNewerState(r.state, r.end)
+	s := r.proposer.cluster.AwaitNewerState(r.state, r.deadline)
 	if s == nil {
 		return r.errTimeout()
 	}
@@ -179,7 +179,7 @@ func (r *paxosRun) prepare() (*roundSummary, error) {
 			return nil, err
 		}
 
-		r.micros = r.c.opts.Clock.Micros()
+		r.micros = r.proposer.opts.Clock.Micros()
 		r.ballot = r.newBallot()
 		r.traceBallot("Preparing ")
 		poll := r.newPoll()
@@ -199,7 +199,7 @@ func (r *paxosRun) prepare() (*roundSummary, error) {
 			if err := r.replan(); err != nil {
 				return nil, err
 			}
-		case replica.ReasonOf(r.failure) == replica.ReasonReadSize && r.command.UndoSelectForRepair():
+		case replica.ReasonOf(r.lastErr) == replica.ReasonReadSize && r.command.UndoSelectForRepair():
 		case poll.rejections == 0:
 			return nil, r.errNoMajority()
 		default:
@@ -218,7 +218,7 @@ func (r *paxosRun) traceBallot(activity string) {
 
 // newBallot returns a ballot that is later than all known ones.
 func (r *paxosRun) newBallot() paxos.Ballot {
-	return paxos.NewBallot(r.c.opts.Clock.Ballot(max(r.micros-1, r.latest, r.settleAt)), r.c.opts.Self)
+	return paxos.NewBallot(r.proposer.opts.Clock.Ballot(max(r.micros-1, r.latest, r.settleAt)), r.proposer.opts.Self)
 }
 
 // promises waits until a majority has promised, or no longer can. If the statement is about to time out, it also waits
@@ -261,13 +261,13 @@ func (r *paxosRun) resetVotes() { r.received, r.failures = votes{}, nil }
 // noteFailure notes a replica's error and reports whether it means that the replicas have changed.
 func (r *paxosRun) noteFailure(v *paxosCall) (stale bool) {
 	reason := replica.ReasonOf(v.err)
-	r.c.cluster.NoteOutdated(reason, v.node, r.state)
+	r.proposer.cluster.NoteOutdated(reason, v.node, r.state)
 	if reason == replica.ReasonOutdated {
 		return true
 	}
 	if !replica.IsNoResponse(reason) {
 		r.failures = append(r.failures, helenus.Failure{From: v.node.Endpoint, Reason: reason})
-		r.failure = v.err
+		r.lastErr = v.err
 	}
 	return false
 }
@@ -279,9 +279,9 @@ func (r *paxosRun) backOff() error {
 	if r.queue != nil {
 		r.queue.contendedUntil = time.Now().Add(contentionRemembered)
 	}
-	r.c.opts.Contentions.Add(1)
+	r.proposer.opts.Contentions.Add(1)
 	longest := min(backOffMin<<min(r.contentions, 8), backOffMax)
-	jitter := (uint64(r.ballot.Micros()) ^ uint64(r.c.opts.Self[15])<<56) * 0x9E3779B97F4A7C15 >> 33
+	jitter := (uint64(r.ballot.Micros()) ^ uint64(r.proposer.opts.Self[15])<<56) * 0x9E3779B97F4A7C15 >> 33
 	wait := time.Duration(jitter%uint64(longest)) + backOffMin/2
 	if time.Now().Add(wait).After(r.giveUp) {
 		return r.errTimeout()
@@ -291,7 +291,7 @@ func (r *paxosRun) backOff() error {
 	defer timer.Stop()
 	select {
 	case <-timer.C:
-	case <-r.c.opts.Closed:
+	case <-r.proposer.opts.Closed:
 	}
 	return nil
 }
@@ -407,7 +407,7 @@ func (r *paxosRun) commit(d paxos.Decision, level helenus.Consistency, done func
 		State:       r.state,
 		Keyspace:    t.Keyspace,
 		Key:         key,
-		Mutation:    r.c.opts.Ledger.Commit(t.ID, key.Bytes, d),
+		Mutation:    r.proposer.opts.Ledger.Commit(t.ID, key.Bytes, d),
 		Consistency: level,
 		Hinted:      r.isRecent(d.Update),
 		LocalOnly:   r.serial == helenus.LocalSerial && row.IsEmptyUpdate(d.Update),
@@ -415,10 +415,10 @@ func (r *paxosRun) commit(d paxos.Decision, level helenus.Consistency, done func
 		Trace:       r.trace,
 	}
 	// Send the round's timestamp with the commit, so that replicas that did not vote also reject older plain writes.
-	if d.Newest > 0 && paxos.IsFollowed(d.Newest, r.c.opts.Clock.Now()) {
+	if d.Newest > 0 && paxos.IsFollowed(d.Newest, r.proposer.opts.Clock.Now()) {
 		m.Stamp = d.Newest
 	}
-	r.c.cluster.Commit(m, done)
+	r.proposer.cluster.Commit(m, done)
 }
 
 // commitAndWait is like commit, but blocks until the commit completes.

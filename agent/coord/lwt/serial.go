@@ -19,9 +19,9 @@ func (pr *Proposer) Read(
 	q Request, deadline time.Time, tombstones *int, consume func(row.Partitions) error,
 ) (err error) {
 	defer assert.Recover(&err)
-	s := &serialRows{c: pr, r: q, end: deadline, tombstones: tombstones}
+	s := &serialRows{proposer: pr, request: q, deadline: deadline, tombstones: tombstones}
 	for {
-		s.next, s.at = 0, nil
+		s.nextKey, s.current = 0, nil
 		if err = consume(s); !errors.Is(err, errMoreNeeded) {
 			return err
 		}
@@ -34,25 +34,25 @@ func (pr *Proposer) Read(
 
 // serialRows iterates over the partitions of a serial read, and reads each on demand.
 type serialRows struct {
-	c          *Proposer
-	r          Request
+	proposer   *Proposer
+	request    Request
 	tombstones *int
-	end        time.Time
+	deadline   time.Time
 	enlarged   int // how many times the response limits were raised
-	next       int // the index in the command's keys
-	at         row.Partitions
+	nextKey    int // the index in the command's keys
+	current    row.Partitions
 }
 
 // Next implements row.Partitions.
 func (s *serialRows) Next() (row.Partition, error) {
 	for {
-		if s.at != nil {
-			if p, err := s.at.Next(); p != nil || err != nil {
+		if s.current != nil {
+			if p, err := s.current.Next(); p != nil || err != nil {
 				return p, err
 			}
-			s.at = nil
+			s.current = nil
 		}
-		if s.next == len(s.r.Command.Keys) {
+		if s.nextKey == len(s.request.Command.Keys) {
 			return nil, nil // all keys have been read
 		}
 		if err := s.read(); err != nil {
@@ -66,26 +66,26 @@ func (s *serialRows) Close() error { return nil }
 
 // read reads the partition of the next key, and makes it the current one.
 func (s *serialRows) read() error {
-	command := s.r.Command.WithoutPredicates()
-	command.Keys = command.Keys[s.next : s.next+1]
-	if s.next > 0 {
+	command := s.request.Command.WithoutPredicates()
+	command.Keys = command.Keys[s.nextKey : s.nextKey+1]
+	if s.nextKey > 0 {
 		command.After, command.AfterValues = nil, nil
 	}
-	s.next++
-	x := s.c.newPaxosRun(Request{State: s.r.State, Serial: s.r.Serial, Command: &command, Trace: s.r.Trace})
-	x.end = s.end
-	x.giveUp = s.end
+	s.nextKey++
+	x := s.proposer.newPaxosRun(Request{State: s.request.State, Serial: s.request.Serial, Command: &command, Trace: s.request.Trace})
+	x.deadline = s.deadline
+	x.giveUp = s.deadline
 	x.reads = true
 	x.enlarged = s.enlarged
 	f, err := x.readSettled()
 	if err != nil {
 		return err
 	}
-	if !s.r.Command.Memory.Cover(f.sizeBytes()) {
+	if !s.request.Command.Memory.Cover(f.sizeBytes()) {
 		return budget.ErrNoMemory
 	}
 	*s.tombstones = max(*s.tombstones, f.tombstones)
-	s.at, err = f.partitions(&command, s.c.opts.Partitioner)
+	s.current, err = f.partitions(&command, s.proposer.opts.Partitioner)
 	return err
 }
 
@@ -96,7 +96,7 @@ func (r *paxosRun) readSettled() (*roundSummary, error) {
 			return f, err
 		}
 		// A recent ballot usually belongs to a write that is about to be decided, and that a PREPARE would abort.
-		isBusy := r.c.opts.Clock.Now().Sub(time.UnixMicro(r.settleAt)) < recentPromise
+		isBusy := r.proposer.opts.Clock.Now().Sub(time.UnixMicro(r.settleAt)) < recentPromise
 		if asked == 1 && isBusy {
 			continue
 		}
@@ -175,7 +175,7 @@ func (r *paxosRun) readWithoutBallot() (*roundSummary, error) {
 				return nil, err
 			}
 			continue
-		case !time.Now().Before(r.end):
+		case !time.Now().Before(r.deadline):
 			return nil, r.errTimeout()
 		case !r.hasMajority():
 			return nil, r.errNoMajority()
@@ -186,7 +186,7 @@ func (r *paxosRun) readWithoutBallot() (*roundSummary, error) {
 
 // majorityRead contacts as few replicas as possible to find a majority that agrees on the newest round.
 type majorityRead struct {
-	r           *paxosRun
+	run         *paxosRun
 	poll        *poll
 	fillRequest func(v *paxosCall) wire.Message
 	asked       int
@@ -200,14 +200,14 @@ type majorityRead struct {
 
 func (r *paxosRun) newMajorityRead() *majorityRead {
 	x := &majorityRead{
-		r:           r,
+		run:         r,
 		poll:        r.newPoll(),
 		fillRequest: r.prepareRequest(paxos.Ballot{}),
 		began:       time.Now(),
-		askMoreAt:   r.end,
+		askMoreAt:   r.deadline,
 	}
-	x.latencies = r.c.cluster.ReadLatencies(r.command.Table, r.state)
-	if d := x.latencies.Wait(x.began, r.end.Sub(x.began)); d >= 0 {
+	x.latencies = r.proposer.cluster.ReadLatencies(r.command.Table, r.state)
+	if d := x.latencies.Wait(x.began, r.deadline.Sub(x.began)); d >= 0 {
 		x.askMoreAt = x.began.Add(d)
 	}
 	return x
@@ -215,15 +215,15 @@ func (r *paxosRun) newMajorityRead() *majorityRead {
 
 // askMore asks up to n further replicas.
 func (r *majorityRead) askMore(n int) {
-	n = min(n, len(r.r.participants.nodes)-r.asked)
-	r.poll.ask(r.r.participants.nodes[r.asked:r.asked+n], paxos.VerbPrepare, r.fillRequest)
+	n = min(n, len(r.run.participants.nodes)-r.asked)
+	r.poll.ask(r.run.participants.nodes[r.asked:r.asked+n], paxos.VerbPrepare, r.fillRequest)
 	r.asked += n
 }
 
 // agreement waits until a majority reports the same ballot as its newest round, and returns those responses. It returns
 // nil if that becomes impossible or takes too long. stale is true if the replicas have changed.
 func (r *majorityRead) agreement() (same []*paxos.PrepareResponse, stale bool) {
-	need := r.r.participants.need
+	need := r.run.participants.need
 	r.askMore(need[firstSet])
 	for {
 		if same = sameBallot(r.answers, need); same != nil {
@@ -231,33 +231,33 @@ func (r *majorityRead) agreement() (same []*paxos.PrepareResponse, stale bool) {
 			return same, false
 		}
 
-		if r.asked < len(r.r.participants.nodes) && !canAgree(r.answers, r.poll.open, need) {
+		if r.asked < len(r.run.participants.nodes) && !canAgree(r.answers, r.poll.open, need) {
 			r.askMore(1)
 			continue
 		}
 		// Stop if nobody is left to respond, or if a majority has responded without agreeing and the rest are slow.
 		// A full Paxos round is faster than waiting for slow replicas.
 		allResponded := r.poll.open == (votes{})
-		if allResponded || (r.late && r.r.hasMajority()) {
+		if allResponded || (r.late && r.run.hasMajority()) {
 			return nil, false
 		}
 
-		r.poll.limitWait(r.r.received) // a table without speculative retries is never late
+		r.poll.limitWait(r.run.received) // a table without speculative retries is never late
 		v := r.poll.next(r.askMoreAt)
 		switch {
-		case v == nil && !time.Now().Before(r.poll.end):
+		case v == nil && !time.Now().Before(r.poll.deadline):
 			return nil, false
 		case v == nil:
-			r.askMoreAt = r.r.end
+			r.askMoreAt = r.run.deadline
 			r.late = true
 			r.askMore(1 + need[secondSet]) // during a movement, a slow replica may be needed in both sets
 		case v.err != nil:
-			if r.r.noteFailure(v) {
+			if r.run.noteFailure(v) {
 				return nil, true
 			}
 		default:
 			r.answers = append(r.answers, v)
-			r.r.countResponse(v)
+			r.run.countResponse(v)
 		}
 	}
 }

@@ -26,10 +26,10 @@ func (l *link) run() {
 		l.connectFailed = err != nil
 		l.mu.Unlock()
 		if changed {
-			l.w.publishUnreachable()
+			l.wire.publishUnreachable()
 		}
 		if err == nil {
-			l.p.peerConnected(l)
+			l.peer.peerConnected(l)
 			l.serve(nc, frames)
 		} else if nc != nil {
 			_ = nc.Close() // err is the more useful error
@@ -54,23 +54,23 @@ func (l *link) connect() (nc net.Conn, frames io.ReadWriter, err error) {
 
 // dial returns a connection with the deadline of the handshake set. It may return a connection with an error.
 func (l *link) dial() (net.Conn, error) {
-	o := &l.w.opts
+	o := &l.wire.opts
 	ctx, cancel := context.WithTimeout(context.Background(), o.ConnectTimeout)
 	defer cancel()
 	l.mu.Lock()
 	l.stop = cancel
-	cause := l.cause
+	cause := l.closeErr
 	l.mu.Unlock()
 	if cause != nil {
 		return nil, cause
 	}
-	nc, err := o.Net.Dial(ctx, o.Locate(l.p.to).String())
+	nc, err := o.Net.Dial(ctx, o.Locate(l.peer.to).String())
 	if err != nil {
 		return nil, fmt.Errorf("connect: %w", err)
 	}
 	l.mu.Lock()
 	l.nc = nc
-	cause = l.cause
+	cause = l.closeErr
 	l.mu.Unlock()
 	if cause != nil {
 		return nc, cause
@@ -82,16 +82,16 @@ func (l *link) dial() (net.Conn, error) {
 }
 
 func (l *link) greet(nc net.Conn) (frames io.ReadWriter, err error) {
-	l.streamed = l.w.reserveStream(l.lane, l.p.to.ID)
-	me := l.w.hello(l.lane, l.p.to.ID)
-	me.claim = string(l.w.opts.LineageCheck.Claim(l.p.to.ID))
+	l.streamed = l.wire.reserveStream(l.lane, l.peer.to.ID)
+	me := l.wire.hello(l.lane, l.peer.to.ID)
+	me.claim = string(l.wire.opts.LineageCheck.Claim(l.peer.to.ID))
 	me.zstd = l.streamed
 	if _, err := nc.Write(appendHello(nil, &me)); err != nil {
 		return nil, fmt.Errorf("send hello: %w", err)
 	}
 	answer, err := readWelcome(nc)
 	if alerted(err) {
-		return nil, &Error{Kind: Refused, To: l.p.to, Reason: "it rejected this node's certificate: " + err.Error()}
+		return nil, &Error{Kind: Refused, To: l.peer.to, Reason: "it rejected this node's certificate: " + err.Error()}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read hello response: %w", err)
@@ -99,7 +99,7 @@ func (l *link) greet(nc net.Conn) (frames io.ReadWriter, err error) {
 	if err := l.accepts(nc, &answer); err != nil {
 		return nil, err
 	}
-	l.p.feature.Store(answer.feature)
+	l.peer.feature.Store(answer.feature)
 	l.lz4.Store(answer.lz4)
 	switch {
 	case !answer.zstd:
@@ -112,7 +112,7 @@ func (l *link) greet(nc net.Conn) (frames io.ReadWriter, err error) {
 }
 
 func (l *link) releaseStream() {
-	l.w.releaseStream(l.streamed)
+	l.wire.releaseStream(l.streamed)
 	l.streamed = false
 }
 
@@ -133,23 +133,23 @@ func (w *Wire) hello(lane Lane, to helenus.HostID) hello {
 
 // accepts checks the peer's welcome, and returns an error if either side refuses the other.
 func (l *link) accepts(nc net.Conn, a *welcome) error {
-	refused := func(reason string) error { return &Error{Kind: Refused, To: l.p.to, By: a.from, Reason: reason} }
+	refused := func(reason string) error { return &Error{Kind: Refused, To: l.peer.to, By: a.from, Reason: reason} }
 	shown := peerOf(nc)
 	shown.Host = a.from
 
 	if a.status == statusWelcome || a.status == statusVersion {
-		if err := l.w.opts.CheckFeature("the node", a.feature); err != nil {
+		if err := l.wire.opts.CheckFeature("the node", a.feature); err != nil {
 			return refused(err.Error())
 		}
 	}
-	switch want := l.p.to.ID; {
+	switch want := l.peer.to.ID; {
 	case a.status == statusRemoved:
-		if o := &l.w.opts; o.Refusals != nil && shown.Certificate != nil && o.Gate.Verify(shown) == nil {
+		if o := &l.wire.opts; o.Refusals != nil && shown.Certificate != nil && o.Gate.Verify(shown) == nil {
 			o.Refusals.Removed()
 		}
 		return refused(a.reason)
-	case a.status == statusDenied && !shown.Encrypted && l.w.opts.Refusals != nil:
-		l.w.opts.Refusals.PlaintextDenied(l.w.opts.Locate(l.p.to))
+	case a.status == statusDenied && !shown.Encrypted && l.wire.opts.Refusals != nil:
+		l.wire.opts.Refusals.PlaintextDenied(l.wire.opts.Locate(l.peer.to))
 		return refused(a.reason)
 	case a.status != statusWelcome && a.status != statusClaimRefused:
 		return refused(a.reason)
@@ -159,10 +159,10 @@ func (l *link) accepts(nc net.Conn, a *welcome) error {
 		return refused(fmt.Sprintf("this is host %s", a.from))
 	}
 
-	if err := l.w.opts.Gate.Verify(shown); err != nil {
+	if err := l.wire.opts.Gate.Verify(shown); err != nil {
 		return refused(err.Error())
 	}
-	peer, err := l.w.checkClaim(a.from, a.claim, l.lane)
+	peer, err := l.wire.checkClaim(a.from, a.claim, l.lane)
 	switch {
 	case a.status == statusClaimRefused:
 		return refused(a.reason)
@@ -173,7 +173,7 @@ func (l *link) accepts(nc net.Conn, a *welcome) error {
 	l.mu.Lock()
 	l.process = peer
 	l.mu.Unlock()
-	if l.w.superseded(peer) {
+	if l.wire.superseded(peer) {
 		return errSuperseded
 	}
 	return nil
@@ -181,14 +181,14 @@ func (l *link) accepts(nc net.Conn, a *welcome) error {
 
 // serve writes requests while another goroutine reads responses. It returns when both have ended.
 func (l *link) serve(nc net.Conn, frames io.ReadWriter) {
-	now := l.w.now()
+	now := l.wire.now()
 	l.moved.Store(int64(now))
 	l.mu.Lock()
 	l.state = linkUp
 	l.upSince = now
 	l.lastPing = now
 	l.publishLoadLocked()
-	l.dueLocked(now + l.w.opts.HeartbeatInterval)
+	l.dueLocked(now + l.wire.opts.HeartbeatInterval)
 	l.mu.Unlock()
 	read := make(chan struct{})
 	go func() {
@@ -204,14 +204,14 @@ func (l *link) writeLoop(frames io.Writer) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for sentSecond := int64(0); ; {
-		for len(l.out) == 0 && l.cause == nil {
+		for len(l.out) == 0 && l.closeErr == nil {
 			l.work.Wait()
 		}
-		if l.cause != nil {
+		if l.closeErr != nil {
 			return
 		}
 
-		b := l.takeLocked(l.w.now())
+		b := l.takeLocked(l.wire.now())
 		if len(b) == 0 {
 			continue // all queued calls have timed out
 		}
@@ -219,7 +219,7 @@ func (l *link) writeLoop(frames io.Writer) {
 		l.writing = true
 		l.mu.Unlock()
 		if !isHeartbeat(b) {
-			b = l.w.withSecond(b, kindPing, &sentSecond)
+			b = l.wire.withSecond(b, kindPing, &sentSecond)
 		}
 		_, err := frames.Write(b)
 
@@ -229,8 +229,8 @@ func (l *link) writeLoop(frames io.Writer) {
 		if cap(b) <= 2*keepBytes {
 			l.spare = b
 		}
-		if err != nil && l.cause == nil {
-			l.cause = fmt.Errorf("write: %w", err)
+		if err != nil && l.closeErr == nil {
+			l.closeErr = fmt.Errorf("write: %w", err)
 			l.publishLoadLocked()
 		}
 	}
@@ -238,15 +238,15 @@ func (l *link) writeLoop(frames io.Writer) {
 
 // readLoop reads responses and ends their calls. It never writes, because the peer may be blocked until it reads.
 func (l *link) readLoop(frames io.Reader, peer Peer) error {
-	r := frameReader{bodyMax: l.w.opts.ResponseBytesMax + rawBytes, budget: l.w.opts.Budget}
-	if l.w.opts.ResponseBytesMax > l.w.opts.FrameBytesMax {
-		r.oversized = l.w.oversized
+	r := frameReader{bodyMax: l.wire.opts.ResponseBytesMax + rawBytes, budget: l.wire.opts.Budget}
+	if l.wire.opts.ResponseBytesMax > l.wire.opts.FrameBytesMax {
+		r.oversized = l.wire.oversized
 	}
 	defer r.release()
 	defer r.endTurn()
 
 	var scratch []byte
-	gate := l.w.opts.Gate
+	gate := l.wire.opts.Gate
 	verifiedAt := uint64(0)
 	peer.Host = l.connectedTo().host
 	for {
@@ -258,7 +258,7 @@ func (l *link) readLoop(frames io.Reader, peer Peer) error {
 			verifiedAt = version
 		}
 
-		l.moved.Store(int64(l.w.now()))
+		l.moved.Store(int64(l.wire.now()))
 		r.fill(n)
 		l.setDraining(true)
 		broken := l.drain(&r, &scratch)
@@ -299,7 +299,7 @@ func (l *link) drain(r *frameReader, scratch *[]byte) error {
 		case !ok:
 			return nil
 		case h.kind == kindPong:
-			l.w.opts.Seconds.Hear(int64(h.id))
+			l.wire.opts.Seconds.Hear(int64(h.id))
 			continue
 		case h.kind != kindResponse && h.kind != kindFailure:
 			return garbagef("unexpected frame kind %d for a response", h.kind)
@@ -313,7 +313,7 @@ func (l *link) drain(r *frameReader, scratch *[]byte) error {
 			continue
 		}
 		if denied {
-			o.fail(failed(l.p.to, helenus.CodeOverloaded, "this node has no memory for the response"))
+			o.fail(failed(l.peer.to, helenus.CodeOverloaded, "this node has no memory for the response"))
 			continue
 		}
 
@@ -333,7 +333,7 @@ func (l *link) removeCall(h *header) (endedCall, error) {
 	case !known:
 		return endedCall{}, garbagef("response to unknown request id %#x", h.id)
 	case s == nil:
-		if v := l.w.verb(h.verb); v != nil {
+		if v := l.wire.verb(h.verb); v != nil {
 			v.stats.late.Add(1)
 		}
 		return endedCall{}, nil
@@ -358,17 +358,17 @@ func (l *link) finishCall(o endedCall, h *header, body []byte, r *frameReader, s
 		return err
 	}
 
-	n, err := h.rawLen(body, l.w.opts.ResponseBytesMax)
+	n, err := h.rawLen(body, l.wire.opts.ResponseBytesMax)
 	if err != nil {
 		return broken(err)
 	}
 	extra := int64(n - len(body))
 	switch {
 	case extra <= 0:
-	case l.w.opts.Budget.Charge(extra):
-		defer l.w.opts.Budget.Release(extra)
+	case l.wire.opts.Budget.Charge(extra):
+		defer l.wire.opts.Budget.Release(extra)
 	case !r.takeTurn(n):
-		o.fail(failed(l.p.to, helenus.CodeOverloaded, "this node has no memory for the response"))
+		o.fail(failed(l.peer.to, helenus.CodeOverloaded, "this node has no memory for the response"))
 		return nil
 	}
 
@@ -381,12 +381,12 @@ func (l *link) finishCall(o endedCall, h *header, body []byte, r *frameReader, s
 	}
 
 	if h.kind == kindFailure {
-		o.fail(failed(l.p.to, helenus.ErrorCode(h.arg), bounded(string(raw))))
+		o.fail(failed(l.peer.to, helenus.ErrorCode(h.arg), bounded(string(raw))))
 		return nil
 	}
 	m, err := o.verb.responses.receive(raw)
 	if err != nil {
-		o.fail(errResponse(l.p.to, o.verb, err))
+		o.fail(errResponse(l.peer.to, o.verb, err))
 		return nil
 	}
 
@@ -408,14 +408,14 @@ func (c endedCall) succeed(m Message) {
 // down fails the calls of a lost connection. It returns true if calls are waiting for a new connection instead.
 func (l *link) down(err error) bool {
 	l.lz4.Store(false)
-	now := l.w.now()
+	now := l.wire.now()
 	l.mu.Lock()
-	if l.cause != nil {
-		err = l.cause
+	if l.closeErr != nil {
+		err = l.closeErr
 	}
 	l.nc = nil
 	l.stop = nil
-	l.cause = nil
+	l.closeErr = nil
 	l.unwritten = 0
 	l.spare = nil
 	l.process = process{}
@@ -432,9 +432,9 @@ func (l *link) down(err error) bool {
 		return again
 	}
 
-	stood := l.state == linkUp && now-l.upSince >= l.w.opts.SilenceMax
+	stood := l.state == linkUp && now-l.upSince >= l.wire.opts.SilenceMax
 	l.state = linkDown
-	l.refusal = l.errorOf(err)
+	l.refusalErr = l.errorOf(err)
 	l.endedAt = now
 	switch {
 	case stood:
@@ -442,7 +442,7 @@ func (l *link) down(err error) bool {
 		l.retryAt, l.failures = now, 0
 	case l.heardAt == now:
 		// Use the same backoff as if peerConnected ran right after this.
-		l.retryAt, l.failures = now+l.w.opts.BackoffMin/2, 0
+		l.retryAt, l.failures = now+l.wire.opts.BackoffMin/2, 0
 	default:
 		l.retryAt = now + l.backoff(now)
 		l.failures++
@@ -452,7 +452,7 @@ func (l *link) down(err error) bool {
 	l.out = nil
 	l.settleLocked()
 
-	refusal := l.refusal
+	refusal := l.refusalErr
 	reason := ""
 	if refusal.Kind == Refused {
 		reason = refusal.Reason
@@ -471,19 +471,19 @@ func (l *link) down(err error) bool {
 // backoff returns how long to wait before the next attempt to connect. Half of it is random, so that nodes do not all
 // reconnect at once. Each link has its own random numbers, so that simulations do not depend on which link asks first.
 func (l *link) backoff(now time.Duration) time.Duration {
-	d := pause.Backoff{Min: l.w.opts.BackoffMin, Max: l.w.opts.BackoffMax}.Delay(l.failures)
+	d := pause.Backoff{Min: l.wire.opts.BackoffMin, Max: l.wire.opts.BackoffMax}.Delay(l.failures)
 	h := fnv.New64a()
-	_, _ = fmt.Fprint(h, l.p.to, l.lane) // writing to a hash cannot fail
-	jitter := rand.New(rand.NewPCG(l.w.jitterSeed^h.Sum64(), uint64(now)))
+	_, _ = fmt.Fprint(h, l.peer.to, l.lane) // writing to a hash cannot fail
+	jitter := rand.New(rand.NewPCG(l.wire.jitterSeed^h.Sum64(), uint64(now)))
 	return d/2 + time.Duration(jitter.Int64N(int64(d/2+1)))
 }
 
 func (l *link) logEnd(err error) {
 	var e *Error
-	log := l.w.opts.Log.With("peer", l.p.to.String(), "lane", l.lane.String())
+	log := l.wire.opts.Log.With("peer", l.peer.to.String(), "lane", l.lane.String())
 	switch {
 	case isGarbage(err):
-		l.w.stats.garbage.Add(1)
+		l.wire.stats.garbage.Add(1)
 		log.Warn("closed connection after a protocol error", "reason", err.Error())
 	case errors.As(err, &e) && e.Kind == Refused:
 		log.Warn("peer refused this node", "reason", e.Reason)

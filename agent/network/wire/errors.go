@@ -64,9 +64,9 @@ func KindOf(err error) Kind {
 
 // failureOf turns a handler's error into a code and a message, so that local and remote calls fail alike.
 func failureOf(err error) (helenus.ErrorCode, string) {
-	var coded *helenus.Error
-	if errors.As(err, &coded) {
-		return coded.Code, bounded(coded.Message)
+	var codedErr *helenus.Error
+	if errors.As(err, &codedErr) {
+		return codedErr.Code, bounded(codedErr.Message)
 	}
 	return helenus.CodeServer, bounded(err.Error())
 }
@@ -99,6 +99,6 @@ func garbagef(format string, args ...any) error {
 }
 
 func isGarbage(err error) bool {
-	var g *protocolError
-	return errors.As(err, &g)
+	var protocolErr *protocolError
+	return errors.As(err, &protocolErr)
 }

@@ -349,7 +349,7 @@ func TestCallWhileClosingIdle(t *testing.T) {
 		time.Sleep(10 * time.Millisecond)
 		l := &a.peer(b.self).links[Small]
 		l.mu.Lock() // as tick does
-		l.cause = errIdle
+		l.closeErr = errIdle
 		nc := l.nc
 		l.mu.Unlock()
 		w := a.ask(b.self, verbEcho, []byte("again"), 0)
@@ -384,7 +384,7 @@ func TestUnsupportedLevelIsRefused(t *testing.T) {
 		if w, err := readWelcome(nc); err != nil || w.status != statusVersion || !strings.Contains(w.reason, advice) {
 			t.Errorf("the node's welcome is %+v, error %v", w, err)
 		}
-		l := &link{w: b.Wire, p: &peer{to: target(9)}}
+		l := &link{wire: b.Wire, peer: &peer{to: target(9)}}
 		for _, old := range []welcome{{version: 1, from: target(9).ID}, refusal(statusVersion, "its own advice")} {
 			if err := l.accepts(nc, &old); KindOf(err) != Refused || !strings.Contains(err.Error(), advice) {
 				t.Errorf("the welcome %+v: %v", old, err)

@@ -24,8 +24,8 @@ func (w *Wire) publishUnreachable() {
 	defer w.publishing.Unlock()
 	hosts := map[helenus.HostID]bool{}
 	w.eachLink(func(l *link) {
-		further := l != &l.p.links[l.lane] // no call depends on it; see linkFor
-		if id := l.p.to.ID; l.connectFailed && !further && id != (helenus.HostID{}) {
+		further := l != &l.peer.links[l.lane] // no call depends on it; see linkFor
+		if id := l.peer.to.ID; l.connectFailed && !further && id != (helenus.HostID{}) {
 			hosts[id] = true
 		}
 	})
@@ -35,7 +35,7 @@ func (w *Wire) publishUnreachable() {
 // Redial retries the failed connections to the given hosts now, without waiting for a call or for the backoff.
 func (w *Wire) Redial(hosts []helenus.HostID) {
 	w.eachLink(func(l *link) {
-		if l.connectFailed && l.state == linkDown && !l.gone && slices.Contains(hosts, l.p.to.ID) {
+		if l.connectFailed && l.state == linkDown && !l.gone && slices.Contains(hosts, l.peer.to.ID) {
 			l.connectLocked()
 		}
 	})

@@ -21,7 +21,7 @@ import (
 // inbound is a connection that another node has opened: requests come in and responses go out. Fields that are neither
 // atomic nor guarded by mu belong to the reading goroutine.
 type inbound struct {
-	w          *Wire
+	wire       *Wire
 	nc         net.Conn
 	frames     io.ReadWriter // nc, or a stream over it
 	streamed   bool
@@ -166,7 +166,7 @@ func (w *Wire) readHello(socket net.Conn) (_ *inbound, err error) {
 	}
 
 	peer.Host = h.from
-	c := &inbound{w: w, nc: nc, from: h.from, peer: peer, lane: h.lane, accessAt: w.opts.Gate.Version()}
+	c := &inbound{wire: w, nc: nc, from: h.from, peer: peer, lane: h.lane, accessAt: w.opts.Gate.Version()}
 	answer := c.greet(&h)
 	defer func() { w.releaseStream(c.streamed && err != nil) }()
 	if _, err := nc.Write(appendWelcome(nil, &answer)); err != nil {
@@ -193,7 +193,7 @@ func (w *Wire) readHello(socket net.Conn) (_ *inbound, err error) {
 // greet decides whether to accept a hello, and fills in what it negotiates. It consults the Gate before all other
 // checks, so that an unauthorized peer learns nothing about this node.
 func (inb *inbound) greet(h *hello) welcome {
-	w := inb.w
+	w := inb.wire
 	var err error
 	inb.access, err = w.opts.Gate.Admit(inb.peer)
 	switch {
@@ -274,11 +274,11 @@ func (w *Wire) removeInbound(c *inbound) {
 
 // readLoop reads requests and starts their handlers until the connection ends.
 func (inb *inbound) readLoop() error {
-	r := frameReader{bodyMax: inb.w.opts.FrameBytesMax + rawBytes, budget: inb.w.opts.Budget}
+	r := frameReader{bodyMax: inb.wire.opts.FrameBytesMax + rawBytes, budget: inb.wire.opts.Budget}
 	defer r.release()
 	for {
 		n, err := inb.frames.Read(r.buffer())
-		now := inb.w.now()
+		now := inb.wire.now()
 		inb.moved.Store(int64(now))
 		r.fill(n)
 		if revoked := inb.checkAccess(); revoked != nil {
@@ -301,15 +301,15 @@ func (inb *inbound) readLoop() error {
 // checkAccess asks the Gate again if its answer may have changed, so that a removed node also loses the connections
 // that it already has.
 func (inb *inbound) checkAccess() (err error) {
-	if version := inb.w.opts.Gate.Version(); version != inb.accessAt {
+	if version := inb.wire.opts.Gate.Version(); version != inb.accessAt {
 		inb.accessAt = version
-		inb.access, err = inb.w.opts.Gate.Admit(inb.peer)
+		inb.access, err = inb.wire.opts.Gate.Admit(inb.peer)
 	}
 	return err
 }
 
 func (inb *inbound) logEnd(err error) {
-	log := inb.w.opts.Log.With(
+	log := inb.wire.opts.Log.With(
 		"host",
 		inb.from.String(),
 		"address",
@@ -320,7 +320,7 @@ func (inb *inbound) logEnd(err error) {
 		err.Error(),
 	)
 	if isGarbage(err) {
-		inb.w.stats.garbage.Add(1)
+		inb.wire.stats.garbage.Add(1)
 		log.Warn("closed connection after a protocol error")
 		return
 	}
@@ -343,7 +343,7 @@ func (inb *inbound) drain(r *frameReader, came time.Duration) error {
 			return nil
 		case h.kind == kindPing && h.id != 0: // see withSecond
 			if inb.access >= MemberAccess {
-				inb.w.opts.Seconds.Hear(int64(h.id))
+				inb.wire.opts.Seconds.Hear(int64(h.id))
 			}
 			continue
 		case h.kind == kindPing:
@@ -372,7 +372,7 @@ func (inb *inbound) drain(r *frameReader, came time.Duration) error {
 // returns, the Request may already have ended and been reused.
 func (inb *inbound) startHandler(h *header, body []byte, denied bool, came time.Duration) error {
 	deadline := came + time.Duration(h.arg)*time.Microsecond
-	v := inb.w.verb(h.verb)
+	v := inb.wire.verb(h.verb)
 	if v == nil || v.Handle == nil {
 		inb.refuse(h, helenus.CodeProtocol, fmt.Sprintf("this node does not know verb %d", h.verb))
 		return nil
@@ -380,17 +380,17 @@ func (inb *inbound) startHandler(h *header, body []byte, denied bool, came time.
 	if inb.access < v.Access {
 		v.stats.refused.Add(1)
 		reason := fmt.Sprintf("%s is accepted only from %s", v.Name, v.Access)
-		inb.w.logRefusal("refused request", inb.peer.Address, errors.New(reason))
+		inb.wire.logRefusal("refused request", inb.peer.Address, errors.New(reason))
 		inb.refuse(h, helenus.CodeUnauthorized, reason)
 		return nil
 	}
 
-	if inb.w.now() >= deadline {
+	if inb.wire.now() >= deadline {
 		v.stats.expired.Add(1)
 		return nil
 	}
 
-	n, err := h.rawLen(body, inb.w.opts.FrameBytesMax)
+	n, err := h.rawLen(body, inb.wire.opts.FrameBytesMax)
 	if err != nil && !denied { // the body of a denied frame was skipped
 		return err
 	}
@@ -400,7 +400,7 @@ func (inb *inbound) startHandler(h *header, body []byte, denied bool, came time.
 		return nil
 	}
 
-	r := inb.w.newRequest(v)
+	r := inb.wire.newRequest(v)
 	r.conn = inb
 	r.id = h.id
 	r.cost = requestBytes + n
@@ -440,7 +440,7 @@ func (inb *inbound) refuse(h *header, code helenus.ErrorCode, reason string) {
 func (inb *inbound) charge(cost int) bool {
 	inb.mu.Lock()
 	defer inb.mu.Unlock()
-	o := &inb.w.opts
+	o := &inb.wire.opts
 	if inb.inFlight >= o.InFlightMax || inb.bodies+cost > o.PeerBytes || !inb.coverLocked(cost) {
 		return false
 	}
@@ -458,7 +458,7 @@ func (inb *inbound) coverLocked(n int) bool {
 	if need <= 0 {
 		return true
 	}
-	b := inb.w.opts.Budget
+	b := inb.wire.opts.Budget
 	for _, n := range [...]int{max(need, chargeBytes), need} {
 		if b.Charge(int64(n)) {
 			inb.charged += n
@@ -479,7 +479,7 @@ func (inb *inbound) settleLocked() {
 		inb.queued.Release()
 	}
 	if d := inb.charged - inb.owedLocked(); d > 0 {
-		inb.w.opts.Budget.Release(int64(d))
+		inb.wire.opts.Budget.Release(int64(d))
 		inb.charged -= d
 	}
 }
@@ -498,7 +498,7 @@ func (inb *inbound) appendLocked(h header, body []byte) {
 	}
 	inb.out = appendFrame(inb.out, h, body)
 	if d := inb.owedLocked() - inb.charged; d > 0 {
-		inb.w.opts.Budget.Force(int64(d))
+		inb.wire.opts.Budget.Force(int64(d))
 		inb.charged += d
 	}
 }
@@ -512,8 +512,8 @@ func (inb *inbound) respond(r *Request, h header, b *Block) {
 
 	size := headerBytes + int(h.length)
 	waiting := len(inb.out) + inb.unwritten
-	queueFull := waiting > 0 && waiting+size > 2*inb.w.opts.PeerBytes
-	if prepaid := r.ReplyBytesMax > 0 && isOversized(size, inb.w.opts.Budget); prepaid && !queueFull {
+	queueFull := waiting > 0 && waiting+size > 2*inb.wire.opts.PeerBytes
+	if prepaid := r.ReplyBytesMax > 0 && isOversized(size, inb.wire.opts.Budget); prepaid && !queueFull {
 		inb.prepaid += size
 	} else if queueFull || !inb.coverLocked(size) {
 		r.enc.encodeText(reason)
@@ -579,7 +579,7 @@ func (inb *inbound) writeLocked() {
 	for !inb.closed && len(inb.out)+len(inb.blocks) > 0 {
 		dated := len(inb.blocks) > 0 // a block that is queued during the next write may need a later second
 		if dated || !isHeartbeat(inb.out) {
-			inb.out = inb.w.withSecond(inb.out, kindPong, &inb.second)
+			inb.out = inb.wire.withSecond(inb.out, kindPong, &inb.second)
 		}
 		if b := inb.out; len(b) > 0 {
 			inb.out = inb.spare[:0]
@@ -621,7 +621,7 @@ func (inb *inbound) write(b []byte) error {
 		if err != nil {
 			return err
 		}
-		inb.moved.Store(int64(inb.w.now()))
+		inb.moved.Store(int64(inb.wire.now()))
 		b = b[n:]
 	}
 	return nil
@@ -645,7 +645,7 @@ func (inb *inbound) writeLoop() {
 func (inb *inbound) waitForRoom() bool {
 	inb.mu.Lock()
 	defer inb.mu.Unlock()
-	for len(inb.out)+inb.unwritten > inb.w.opts.PeerBytes && !inb.closed {
+	for len(inb.out)+inb.unwritten > inb.wire.opts.PeerBytes && !inb.closed {
 		inb.room.Wait()
 	}
 	return !inb.closed
@@ -653,12 +653,12 @@ func (inb *inbound) waitForRoom() bool {
 
 // tick closes a connection that has been silent for too long. A live peer sends heartbeats and reads its responses.
 func (inb *inbound) tick(now time.Duration) time.Duration {
-	due := time.Duration(inb.moved.Load()) + inb.w.opts.SilenceMax
+	due := time.Duration(inb.moved.Load()) + inb.wire.opts.SilenceMax
 	if now < due {
 		return due
 	}
 	if !inb.isClosed() {
-		inb.w.stats.halfOpen.Add(1)
+		inb.wire.stats.halfOpen.Add(1)
 		inb.close()
 	}
 	return noDeadline

@@ -41,9 +41,9 @@ func (w *Wire) TakeLatencies() map[helenus.HostID]Latency {
 	out := map[helenus.HostID]Latency{}
 	w.eachLink(func(l *link) {
 		if (l.lane == Urgent || l.lane == Small) && l.latency != (Latency{}) {
-			sum := out[l.p.to.ID]
+			sum := out[l.peer.to.ID]
 			sum.Add(l.latency)
-			out[l.p.to.ID] = sum
+			out[l.peer.to.ID] = sum
 		}
 		l.latency = Latency{}
 	})

@@ -28,8 +28,8 @@ func newPeer(w *Wire, to Target) *peer {
 	p.links = make([]link, int(laneCount)+w.opts.SmallConnections-1)
 	for i := range p.links {
 		l := &p.links[i]
-		l.w = w
-		l.p = p
+		l.wire = w
+		l.peer = p
 		l.lane = Small
 		l.lastCall = w.now()
 		if i < int(laneCount) {
@@ -39,7 +39,7 @@ func newPeer(w *Wire, to Target) *peer {
 		l.retryAt = longAgo
 		l.endedAt = longAgo
 		l.heardAt = longAgo
-		l.overloaded = failed(to, helenus.CodeOverloaded, "too many requests in flight to this peer")
+		l.overloadedErr = failed(to, helenus.CodeOverloaded, "too many requests in flight to this peer")
 		l.work = sync.NewCond(&l.mu)
 		l.due.Store(int64(noDeadline))
 	}
@@ -91,10 +91,10 @@ func (p *peer) peerConnected(by *link) {
 		if l == by {
 			continue
 		}
-		now := l.w.now()
+		now := l.wire.now()
 		l.mu.Lock()
 		l.heardAt, l.failures = now, 0
-		l.retryAt = min(l.retryAt, max(now, l.endedAt+l.w.opts.BackoffMin/2))
+		l.retryAt = min(l.retryAt, max(now, l.endedAt+l.wire.opts.BackoffMin/2))
 		l.mu.Unlock()
 	}
 }
@@ -112,11 +112,11 @@ func (s linkState) String() string { return [...]string{"down", "connecting", "u
 // link is one lane to a peer: at most one connection, opened on demand, and the calls that wait for responses on it. It
 // has a goroutine only while it is connected or connecting.
 type link struct {
-	w          *Wire
-	p          *peer
-	lane       Lane
-	overloaded *Error
-	streamed   bool // the memory of a stream is reserved; used only by the link's goroutine
+	wire          *Wire
+	peer          *peer
+	lane          Lane
+	overloadedErr *Error
+	streamed      bool // the memory of a stream is reserved; used only by the link's goroutine
 
 	lz4   atomic.Bool  // the peer accepts compressed frames
 	moved atomic.Int64 // when a byte was last read, since Wire.began
@@ -125,19 +125,19 @@ type link struct {
 	// It is read without mu, so that the timer can cheaply skip the many idle links of a large cluster.
 	due atomic.Int64
 
-	mu      checked.Mutex // guards what follows
-	work    *sync.Cond    // only the writer waits here
-	state   linkState
-	gone    bool // the peer was retired; callers must look it up again
-	nc      net.Conn
-	process process            // the process at the other end of nc
-	stop    context.CancelFunc // cancels an attempt to connect
-	cause   error              // why the connection is being closed
-	// refusal is the error with which calls fail until retryAt.
+	mu       checked.Mutex // guards what follows
+	work     *sync.Cond    // only the writer waits here
+	state    linkState
+	gone     bool // the peer was retired; callers must look it up again
+	nc       net.Conn
+	process  process            // the process at the other end of nc
+	stop     context.CancelFunc // cancels an attempt to connect
+	closeErr error              // why the connection is being closed
+	// refusalErr is the error with which calls fail until retryAt.
 	//
 	// Calls also fail with it at the exact instant at which the connection ended or the peer connected. The outcome in
 	// a simulation then does not depend on the order of simultaneous events.
-	refusal       *Error
+	refusalErr    *Error
 	told          string // the last logged reason for which the peer refused this node
 	retryAt       time.Duration
 	endedAt       time.Duration
@@ -171,19 +171,19 @@ const (
 
 // call queues a call, or fails it. It returns false if the link is gone and the call was not handled.
 func (l *link) call(v *verb, c *Call, timeout time.Duration) bool {
-	o := &l.w.opts
-	e := l.w.encoders.Get().(*encoder)
+	o := &l.wire.opts
+	e := l.wire.encoders.Get().(*encoder)
 	e.encode(c.Request, l.lz4.Load(), o.CompressBytes)
 	var err *Error
 	if len(e.body) > o.FrameBytesMax {
 		// Not CodeInvalid, which means that the replica has a different schema.
-		err = failed(l.p.to, helenus.CodeServer, "the request exceeds the maximum frame size")
+		err = failed(l.peer.to, helenus.CodeServer, "the request exceeds the maximum frame size")
 	} else {
-		now := l.w.now()
+		now := l.wire.now()
 		l.mu.Lock()
 		if l.gone {
 			l.mu.Unlock()
-			l.w.encoders.Put(e)
+			l.wire.encoders.Put(e)
 			return false
 		}
 		if err = l.admitLocked(now, headerBytes+len(e.payload)); err == nil {
@@ -192,7 +192,7 @@ func (l *link) call(v *verb, c *Call, timeout time.Duration) bool {
 		l.mu.Unlock()
 	}
 	e.shrink()
-	l.w.encoders.Put(e)
+	l.wire.encoders.Put(e)
 	if err != nil {
 		count(v, err)
 		c.fail(err)
@@ -217,18 +217,18 @@ func count(v *verb, err *Error) {
 // admitLocked returns an error if a frame of this size may not be queued now.
 func (l *link) admitLocked(now time.Duration, size int) *Error {
 	l.lastCall = now
-	if l.calls.used() >= l.w.opts.InFlightMax {
-		return l.overloaded
+	if l.calls.used() >= l.wire.opts.InFlightMax {
+		return l.overloadedErr
 	}
-	if l.cause != nil && !errors.Is(l.cause, errIdle) {
-		return l.errorOf(l.cause)
+	if l.closeErr != nil && !errors.Is(l.closeErr, errIdle) {
+		return l.errorOf(l.closeErr)
 	}
 	if l.state == linkDown && now <= l.retryAt {
-		return l.refusal
+		return l.refusalErr
 	}
 	if need := l.owedLocked() + size + callBytes - l.charged; need > 0 &&
 		!l.chargeLocked(max(need, chargeBytes)) && !l.chargeLocked(need) {
-		return l.overloaded
+		return l.overloadedErr
 	}
 	if l.state == linkDown && !l.connectLocked() {
 		l.settleLocked()
@@ -239,7 +239,7 @@ func (l *link) admitLocked(now time.Duration, size int) *Error {
 
 // connectLocked starts to connect a link that is down. It returns false if the Wire does not run.
 func (l *link) connectLocked() bool {
-	running := l.w.goIfRunning(l.run)
+	running := l.wire.goIfRunning(l.run)
 	if running {
 		l.state = linkConnecting
 	}
@@ -264,7 +264,7 @@ func (l *link) enqueueLocked(v *verb, c *Call, e *encoder, now, timeout time.Dur
 // dueLocked makes sure that tick runs at that time or earlier.
 func (l *link) dueLocked(at time.Duration) {
 	l.due.Store(min(l.due.Load(), int64(at)))
-	l.w.wakeAt(at)
+	l.wire.wakeAt(at)
 }
 
 func (l *link) wakeLocked() {
@@ -281,11 +281,11 @@ func micros(d time.Duration) uint32 {
 func (l *link) owedLocked() int { return len(l.out) + l.unwritten + l.calls.used()*callBytes }
 
 func (l *link) chargeLocked(n int) bool {
-	if !l.p.budget.Charge(int64(n)) {
+	if !l.peer.budget.Charge(int64(n)) {
 		return false
 	}
-	if !l.w.opts.Budget.Charge(int64(n)) {
-		l.p.budget.Release(int64(n))
+	if !l.wire.opts.Budget.Charge(int64(n)) {
+		l.peer.budget.Release(int64(n))
 		return false
 	}
 	l.charged += n
@@ -296,8 +296,8 @@ func (l *link) chargeLocked(n int) bool {
 func (l *link) settleLocked() {
 	l.publishLoadLocked()
 	if d := l.charged - l.owedLocked(); d > 0 {
-		l.p.budget.Release(int64(d))
-		l.w.opts.Budget.Release(int64(d))
+		l.peer.budget.Release(int64(d))
+		l.wire.opts.Budget.Release(int64(d))
 		l.charged -= d
 	}
 }
@@ -307,7 +307,7 @@ func (l *link) errorOf(err error) *Error {
 	if errors.As(err, &e) {
 		return e
 	}
-	return &Error{Kind: Unreachable, To: l.p.to, Reason: err.Error()}
+	return &Error{Kind: Unreachable, To: l.peer.to, Reason: err.Error()}
 }
 
 // takeLocked returns the queued frames. If they have been queued for a long time, it updates the remaining timeouts in
@@ -363,11 +363,11 @@ func (l *link) tick(now time.Duration) time.Duration {
 	next, _ := l.calls.first()
 	var nc net.Conn // to be closed
 	var lost []endedCall
-	if l.state == linkUp && l.cause == nil {
+	if l.state == linkUp && l.closeErr == nil {
 		var due time.Duration
-		due, l.cause = l.healthLocked(now)
+		due, l.closeErr = l.healthLocked(now)
 		next = min(next, due)
-		if l.cause != nil { // fail the calls here, so that links that time out together do so in a fixed order
+		if l.closeErr != nil { // fail the calls here, so that links that time out together do so in a fixed order
 			nc, lost = l.nc, l.calls.takeAll()
 			l.work.Broadcast()
 		}
@@ -378,11 +378,11 @@ func (l *link) tick(now time.Duration) time.Duration {
 	l.mu.Unlock()
 
 	for _, o := range over {
-		o.fail(&Error{Kind: Timeout, To: l.p.to, Reason: "no response to " + o.verb.Name + " in time"})
+		o.fail(&Error{Kind: Timeout, To: l.peer.to, Reason: "no response to " + o.verb.Name + " in time"})
 	}
 	if nc != nil {
 		endAll(lost, l.errorOf(errSilent)) // an idle connection has none
-		_ = nc.Close()                     // cause has the reason
+		_ = nc.Close()                     // closeErr has the reason
 	}
 	return next
 }
@@ -413,11 +413,11 @@ var (
 // healthLocked sends a heartbeat if nothing has arrived for a while. It returns when to check next, and an error if the
 // connection should be closed because it is silent or idle.
 func (l *link) healthLocked(now time.Duration) (next time.Duration, cut error) {
-	o := &l.w.opts
+	o := &l.wire.opts
 	moved := time.Duration(l.moved.Load())
 	switch {
 	case now-moved >= o.SilenceMax:
-		l.w.stats.halfOpen.Add(1)
+		l.wire.stats.halfOpen.Add(1)
 		return noDeadline, errSilent
 	case l.calls.used() == 0 && len(l.out) == 0 && l.unwritten == 0 && now-l.lastCall >= o.IdleTimeout:
 		return noDeadline, errIdle
@@ -446,8 +446,8 @@ func (l *link) cut(cause error) {
 		l.mu.Unlock()
 		return
 	}
-	if l.cause == nil || errors.Is(cause, errClosing) {
-		l.cause = cause
+	if l.closeErr == nil || errors.Is(cause, errClosing) {
+		l.closeErr = cause
 	}
 	l.publishLoadLocked()
 	nc, stop := l.nc, l.stop
@@ -457,6 +457,6 @@ func (l *link) cut(cause error) {
 		stop()
 	}
 	if nc != nil {
-		_ = nc.Close() // cause has the reason
+		_ = nc.Close() // closeErr has the reason
 	}
 }

@@ -23,7 +23,7 @@ type Request struct {
 	// large response with Memory.
 	ReplyBytesMax int
 
-	w        *Wire
+	wire     *Wire
 	verb     *verb
 	open     bool
 	deadline time.Duration
@@ -51,7 +51,7 @@ func (w *Wire) newRequest(v *verb) (r *Request) {
 		r, _ = w.requests.Get().(*Request)
 	}
 	if r == nil {
-		r = &Request{w: w}
+		r = &Request{wire: w}
 	}
 	r.open = true
 	r.verb = v
@@ -60,20 +60,20 @@ func (w *Wire) newRequest(v *verb) (r *Request) {
 }
 
 // Deadline returns the time at which the caller stops waiting.
-func (r *Request) Deadline() time.Time { return r.w.began.Add(r.deadline) }
+func (r *Request) Deadline() time.Time { return r.wire.began.Add(r.deadline) }
 
 // Expired reports whether the deadline has passed, so that work on the request would be wasted.
-func (r *Request) Expired() bool { return r.w.now() >= r.deadline }
+func (r *Request) Expired() bool { return r.wire.now() >= r.deadline }
 
 // TimeLeft returns the time until the deadline, which is negative once that has passed.
-func (r *Request) TimeLeft() time.Duration { return r.deadline - r.w.now() }
+func (r *Request) TimeLeft() time.Duration { return r.deadline - r.wire.now() }
 
 // Reply sends the response m. The caller may reuse m once Reply returns. The exception is a Block, which Reply takes
 // over and returns to its pool.
 func (r *Request) Reply(m Message) {
 	r.finish()
 	b, _ := m.(*Block)
-	if b != nil && b.frame != nil && len(b.Bytes) <= r.w.opts.FrameBytesMax && r.call == nil && !r.Expired() {
+	if b != nil && b.frame != nil && len(b.Bytes) <= r.wire.opts.FrameBytesMax && r.call == nil && !r.Expired() {
 		r.sendBlock(b)
 		return
 	}
@@ -83,7 +83,7 @@ func (r *Request) Reply(m Message) {
 		return
 	}
 	if r.wanted() {
-		o := &r.w.opts
+		o := &r.wire.opts
 		r.enc.encode(m, r.conn.lz4, o.CompressBytes)
 		if n, limit := len(r.enc.body), max(o.FrameBytesMax, r.ReplyBytesMax); n > limit {
 			r.encodeFailure(helenus.CodeServer,
@@ -97,7 +97,7 @@ func (r *Request) Reply(m Message) {
 }
 
 func (r *Request) replySelf(c *Call, m Message) {
-	v, self := r.verb, r.w.opts.Self
+	v, self := r.verb, r.wire.opts.Self
 	m, err := v.responses.pass(m)
 	r.release()
 	if err != nil {
@@ -120,7 +120,7 @@ func (r *Request) Fail(err error) {
 	r.finish()
 	if c := r.call; c != nil {
 		r.verb.stats.failed.Add(1)
-		to := r.w.opts.Self
+		to := r.wire.opts.Self
 		r.release()
 		c.fail(failed(to, code, reason))
 		return
@@ -138,7 +138,7 @@ func (r *Request) Drop() {
 	r.verb.stats.expired.Add(1)
 	if c := r.call; c != nil {
 		r.verb.stats.timedOut.Add(1)
-		e := &Error{Kind: Timeout, To: r.w.opts.Self, Reason: "no response to " + r.verb.Name + " in time"}
+		e := &Error{Kind: Timeout, To: r.wire.opts.Self, Reason: "no response to " + r.verb.Name + " in time"}
 		r.release()
 		c.fail(e)
 		return
@@ -157,7 +157,7 @@ func (r *Request) finish() {
 
 // wanted reports whether the caller is still waiting for the response.
 func (r *Request) wanted() bool {
-	r.ended = r.w.now()
+	r.ended = r.wire.now()
 	if r.ended >= r.deadline || r.conn.isClosed() {
 		r.verb.stats.unanswered.Add(1)
 		return false
@@ -183,7 +183,7 @@ func (r *Request) send(k kind, arg uint32) {
 
 // release frees what the request holds, and returns it to the pool if it came from there.
 func (r *Request) release() {
-	w, v := r.w, r.verb
+	w, v := r.wire, r.verb
 	r.Memory.Release()
 	if !v.requests.borrowed {
 		return

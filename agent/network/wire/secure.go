@@ -52,6 +52,6 @@ func (w *Wire) readFirstByte(nc net.Conn) (net.Conn, byte, error) {
 // alerted reports whether an error is a TLS alert from the other side, for example because it
 // does not accept this node's certificate.
 func alerted(err error) bool {
-	var op *net.OpError
-	return errors.As(err, &op) && op.Op == "remote error"
+	var opErr *net.OpError
+	return errors.As(err, &opErr) && opErr.Op == "remote error"
 }

@@ -33,7 +33,7 @@ const notConnected = -1
 
 // publishLoadLocked updates l.load.
 func (l *link) publishLoadLocked() {
-	if l.state == linkUp && l.cause == nil {
+	if l.state == linkUp && l.closeErr == nil {
 		l.load.Store(int32(l.calls.used()))
 	} else {
 		l.load.Store(notConnected)
@@ -42,7 +42,7 @@ func (l *link) publishLoadLocked() {
 
 // connectSoon connects a further link in the background. No call depends on the outcome.
 func (l *link) connectSoon() {
-	now := l.w.now()
+	now := l.wire.now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.state == linkDown && !l.gone && now > l.retryAt {

@@ -50,9 +50,9 @@ func TestClosingLinkGetsNoCalls(t *testing.T) {
 	first, further := &p.links[Small], &p.links[laneCount]
 	first.load.Store(busyCalls)
 	two(t, nil, func(a, _ *node) {
-		further.w = a.Wire
+		further.wire = a.Wire
 		further.state = linkUp
-		further.cause = errIdle
+		further.closeErr = errIdle
 		further.publishLoadLocked()
 		if p.linkFor(&verb{Verb: Verb{Lane: Small, Spread: true}}) != first {
 			t.Error("a call was given to a connection that is being closed")

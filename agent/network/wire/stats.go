@@ -134,8 +134,8 @@ func (l *link) facts(now time.Duration) LaneStats {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	f := LaneStats{Lane: l.lane, State: l.state.String(), InFlight: l.calls.used(), Queued: len(l.out) + l.unwritten}
-	if l.state == linkDown && l.refusal != nil {
-		f.Error = l.refusal.Reason
+	if l.state == linkDown && l.refusalErr != nil {
+		f.Error = l.refusalErr.Reason
 		f.RetryIn = max(0, l.retryAt-now)
 	}
 	return f

@@ -262,9 +262,9 @@ func (e *CallExpr) Eval(x *Env, r *Row) (Value, error) {
 	}
 
 	b, err := e.Fn.call(x, args)
-	if invalid, ok := errors.AsType[types.ValueError](err); ok {
+	if valueErr, ok := errors.AsType[types.ValueError](err); ok {
 		// Without a code, the error of a selector would be reported as the failure of a replica.
-		return Value{}, functionFailed(e.Fn.name, invalid.Error())
+		return Value{}, functionFailed(e.Fn.name, valueErr.Error())
 	}
 	if err != nil {
 		return Value{}, err
@@ -407,9 +407,9 @@ func (c *Compiler) constant(e *parse.Constant, to ColumnSpec) (Expr, error) {
 }
 
 func constantError(err error, to ColumnSpec) error {
-	var kind *types.ConstantError
-	if errors.As(err, &kind) {
-		return helenus.Invalid("%s", kind.For(to.Name))
+	var constantErr *types.ConstantError
+	if errors.As(err, &constantErr) {
+		return helenus.Invalid("%s", constantErr.For(to.Name))
 	}
 	return helenus.Invalid("%s", err.Error())
 }

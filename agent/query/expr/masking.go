@@ -124,7 +124,7 @@ type maskCall struct {
 // Eval implements Expr.
 func (c *maskCall) Eval(x *Env, r *Row) (Value, error) {
 	v, err := c.call.Eval(x, r)
-	if failure, ok := errors.AsType[*helenus.Error](err); ok && failure.Code == helenus.CodeFunctionFailure {
+	if codedErr, ok := errors.AsType[*helenus.Error](err); ok && codedErr.Code == helenus.CodeFunctionFailure {
 		return v, c.call.Fn.failed(errors.New("the mask of column " + c.column + " failed; a role with UNMASK can " +
 			"call its function to see why"))
 	}

@@ -166,8 +166,8 @@ func (f *Function) run(x *Env, result, state *java.Value, args [][]byte) error {
 	env := java.NewEnv(x.Now, x.Zone)
 	env.Memory = callMemory{&x.Meter}
 	*result, err = body.Call(env, state, args)
-	if limit, ok := errors.AsType[meterError](err); ok {
-		return limit.error
+	if limitErr, ok := errors.AsType[meterError](err); ok {
+		return limitErr.error
 	}
 	if err != nil {
 		return f.failed(err)

@@ -47,7 +47,7 @@ func Parse(t *schema.Table, p token.Partitioner, text string) ([]*row.Buffered, 
 
 // ParseInto parses the text form and adds its writes to b.
 func ParseInto(b *row.Builder, t *schema.Table, text string) error {
-	p := textParser{b: b, t: t, open: row.Live()}
+	p := textParser{builder: b, table: t, open: row.Live()}
 	for n, line := range strings.Split(text, "\n") {
 		p.words = splitOutside(line, ' ')
 		if len(p.words) == 0 || strings.HasPrefix(p.words[0], "#") {
@@ -61,9 +61,9 @@ func ParseInto(b *row.Builder, t *schema.Table, text string) error {
 }
 
 type textParser struct {
-	b     *row.Builder
-	t     *schema.Table
-	words []string
+	builder *row.Builder
+	table   *schema.Table
+	words   []string
 
 	begun  bool
 	static bool // the current row is the static row
@@ -110,7 +110,7 @@ func (p *textParser) line() error {
 	case "partition":
 		return p.partition()
 	case "static":
-		p.b.BeginStatic()
+		p.builder.BeginStatic()
 		p.static = true
 		return p.cells()
 	case "row":
@@ -129,7 +129,7 @@ func (p *textParser) partition() error {
 	}
 
 	var columns []*types.Type
-	for _, c := range p.t.PartitionKey {
+	for _, c := range p.table.PartitionKey {
 		columns = append(columns, c.Type)
 	}
 	values, err := ParseValues(columns, p.words[0])
@@ -150,14 +150,14 @@ func (p *textParser) partition() error {
 		}
 	}
 
-	p.b.Begin(p.t, key)
+	p.builder.Begin(p.table, key)
 	p.begun = true
 	for _, w := range p.words[1:] {
 		d, err := parseDeletion(strings.TrimPrefix(w, "del="))
 		if err != nil {
 			return err
 		}
-		p.b.DeletePartition(d)
+		p.builder.DeletePartition(d)
 	}
 	return nil
 }
@@ -180,20 +180,20 @@ func ParseValues(ts []*types.Type, s string) ([][]byte, error) {
 
 func (p *textParser) row() error {
 	var clustering [][]byte
-	if len(p.t.Clustering) > 0 {
+	if len(p.table.Clustering) > 0 {
 		if len(p.words) == 0 {
 			return errors.New("missing clustering key")
 		}
 		var err error
-		if clustering, err = ParseValues(p.t.ClusteringTypes(), p.words[0]); err != nil {
+		if clustering, err = ParseValues(p.table.ClusteringTypes(), p.words[0]); err != nil {
 			return err
 		}
-		if len(clustering) != len(p.t.Clustering) {
+		if len(clustering) != len(p.table.Clustering) {
 			return errors.New("incomplete clustering key")
 		}
 		p.words = p.words[1:]
 	}
-	p.b.BeginRow(clustering...)
+	p.builder.BeginRow(clustering...)
 	p.static = false
 	return p.cells()
 }
@@ -208,28 +208,28 @@ func (p *textParser) cells() (err error) {
 		case name == "live":
 			at, ttl, expiring := strings.Cut(value, "!")
 			l := row.Liveness{LocalTime: row.NoDeletionTime}
-			var bad error
-			l.Timestamp, bad = strconv.ParseInt(at, 10, 64)
-			if bad == nil && expiring {
-				l.TTL, l.LocalTime, bad = parseTTL(ttl)
+			var parseErr error
+			l.Timestamp, parseErr = strconv.ParseInt(at, 10, 64)
+			if parseErr == nil && expiring {
+				l.TTL, l.LocalTime, parseErr = parseTTL(ttl)
 			}
-			err = errors.Join(err, bad)
-			p.b.Liveness(l)
+			err = errors.Join(err, parseErr)
+			p.builder.Liveness(l)
 		case name == "del":
-			d, bad := parseDeletion(value)
-			err = errors.Join(err, bad)
-			p.b.DeleteRow(d)
+			d, parseErr := parseDeletion(value)
+			err = errors.Join(err, parseErr)
+			p.builder.DeleteRow(d)
 		default:
 			err = errors.Join(err, p.cell(name, value))
 		}
 	}
-	p.b.EndRow()
+	p.builder.EndRow()
 	return err
 }
 
 func (p *textParser) cell(name, text string) error {
 	name, path, complex := strings.Cut(strings.TrimSuffix(name, "]"), "[")
-	col := p.t.Column(name)
+	col := p.table.Column(name)
 	if col == nil || col.IsComplex() != complex || (col.Kind == schema.Static) != p.static {
 		return fmt.Errorf("unknown column %s, or wrong kind of cell for it", name)
 	}
@@ -255,7 +255,7 @@ func (p *textParser) cell(name, text string) error {
 			return err
 		}
 		if complex && path == "" {
-			p.b.DeleteComplex(col, d)
+			p.builder.DeleteComplex(col, d)
 			return nil
 		}
 		c.Flags |= row.Tombstone
@@ -288,7 +288,7 @@ func (p *textParser) cell(name, text string) error {
 		}
 	}
 
-	p.b.Cell(col, c)
+	p.builder.Cell(col, c)
 	return nil
 }
 
@@ -296,13 +296,13 @@ func (p *textParser) mark() error {
 	if len(p.words) != 3 || (p.words[0][0] != '<' && p.words[0][0] != '>') {
 		return errors.New("mark needs a bound and two deletions")
 	}
-	prefix, err := ParseValues(p.t.ClusteringTypes(), p.words[0][1:])
+	prefix, err := ParseValues(p.table.ClusteringTypes(), p.words[0][1:])
 	if err != nil {
 		return err
 	}
 	after := p.words[0][0] == '>'
 	if !p.open.IsLive() {
-		p.b.DeleteRange(p.start, p.inclusive, prefix, after, p.open)
+		p.builder.DeleteRange(p.start, p.inclusive, prefix, after, p.open)
 	}
 	p.open = row.Live()
 	p.start = prefix
@@ -334,12 +334,12 @@ func (p *textParser) rangeDeletion() error {
 			return fmt.Errorf("invalid bound %q", w)
 		}
 		rest, inclusive[i] = strings.CutPrefix(rest, "=")
-		ends[i], err = ParseValues(p.t.ClusteringTypes(), rest)
+		ends[i], err = ParseValues(p.table.ClusteringTypes(), rest)
 		if err != nil {
 			return err
 		}
 	}
-	p.b.DeleteRange(ends[0], inclusive[0], ends[1], inclusive[1], d)
+	p.builder.DeleteRange(ends[0], inclusive[0], ends[1], inclusive[1], d)
 	return nil
 }
 
