@@ -466,8 +466,8 @@ func (rr *replicatedRead) newPart(n int) (g *partRead, ok bool, err error) {
 			g.prepare(rr, false)
 			return g, true, nil
 		}
-		err = rr.coord.chooseContacts(&g.contacts, rr.placement, rr.placement.Replicas(rr.coord.opts.Partitioner.Token(g.key[0].Bytes)),
-			rr.request.Consistency)
+		replicas := rr.placement.Replicas(rr.coord.opts.Partitioner.Token(g.key[0].Bytes))
+		err = rr.coord.chooseContacts(&g.contacts, rr.placement, replicas, rr.request.Consistency)
 	}
 	if err != nil || !ok {
 		g.discard()

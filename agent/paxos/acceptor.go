@@ -238,7 +238,8 @@ const readsMax = 16
 // and starts over if that row has changed.
 func (po *prepareOp) read(mode store.ReadMode) error {
 	o := &po.acceptor.opts
-	if err := po.acceptor.checkMayVote(po.command.Table.ID, po.command.Keys[0].Bytes, po.message.Unanimous); err != nil {
+	table, key := po.command.Table.ID, po.command.Keys[0].Bytes
+	if err := po.acceptor.checkMayVote(table, key, po.message.Unanimous); err != nil {
 		return err
 	}
 	if err := o.Ledger.read(o.Store, po.ledger, mode, &po.before); err != nil {

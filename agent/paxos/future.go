@@ -53,7 +53,8 @@ func (po *prepareOp) readFuture(mode store.ReadMode) ([]byte, error) {
 			if p == nil || err != nil {
 				return err
 			}
-			update, err := row.AppendUpdate(nil, c.Table, &boundedFuture{Partition: row.FutureParts(p, po.message.Horizon)})
+			future := &boundedFuture{Partition: row.FutureParts(p, po.message.Horizon)}
+			update, err := row.AppendUpdate(nil, c.Table, future)
 			updates = append(updates, update)
 			return err
 		})

@@ -76,7 +76,8 @@ func (c *census) addPartition(p row.Partition, bytes float64) error {
 
 	var records []sampled
 	var total float64
-	_, err := c.acceptor.opts.Ledger.eachIn(p, new(record), func(table schema.TableID, _ []byte, r *record) (bool, error) {
+	ledger := c.acceptor.opts.Ledger
+	_, err := ledger.eachIn(p, new(record), func(table schema.TableID, _ []byte, r *record) (bool, error) {
 		size := float64(recordBytes + len(r.update))
 		records = append(records, sampled{table, max(r.ballot().Micros(), r.promised.Micros()), size})
 		total += size

@@ -51,7 +51,8 @@ func (t *truncation) current(state *meta.State) bool {
 // refusal before the commit: as a truncate error, drivers would retry it, and Thrift would show a timeout without text.
 func truncateError(err error) error {
 	if codedErr, ok := errors.AsType[*helenus.Error](err); ok {
-		refused := codedErr.Code == helenus.CodeInvalid && errors.Unwrap(err) == nil // errors after the commit are wrapped
+		// Errors after the commit are wrapped.
+		refused := codedErr.Code == helenus.CodeInvalid && errors.Unwrap(err) == nil
 		if refused || codedErr.Code == helenus.CodeTruncate {
 			return codedErr
 		}

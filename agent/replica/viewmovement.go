@@ -59,7 +59,8 @@ func (v *viewedWrite) isOldCommit(base *schema.Table, key, update []byte) bool {
 	if !v.write.Stamp.PaxosCommit {
 		return false
 	}
-	return !ObsoleteCells(v.state, base.ID, key).IsRecent(OldestIn(v.state, base.ID, update), v.replica.opts.Now().Unix())
+	obsolete := ObsoleteCells(v.state, base.ID, key)
+	return !obsolete.IsRecent(OldestIn(v.state, base.ID, update), v.replica.opts.Now().Unix())
 }
 
 // ingestion is a set of streamed SSTables that is about to be added to a table with views.

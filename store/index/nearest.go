@@ -276,7 +276,8 @@ func (n *nearestSearch) rankRows(c *row.Command, rowsMax int) (whole bool, err e
 
 // considerRow keeps a row if it is among the best.
 func (n *nearestSearch) considerRow(p row.Partition, r *row.Row) {
-	likeness, ok := n.similarity.Score(VectorOf(n.command.Table, n.command.Nearest.Column, p, r, n.command.Now), n.command.Nearest.To)
+	c := n.command
+	likeness, ok := n.similarity.Score(VectorOf(c.Table, c.Nearest.Column, p, r, c.Now), c.Nearest.To)
 	if !ok || likeness <= n.floor() {
 		return
 	}

@@ -84,7 +84,8 @@ func (s *rowScan) matchesPartition(p row.Partition) (yes bool) {
 	if !s.finder.index.OfKeys() {
 		return s.finder.matches(p.StaticRow(), &s.term)
 	}
-	s.term, _ = s.finder.index.EachOfKey(s.finder.cursor.from.Command.Table, p.Key().Bytes, s.term, func(term []byte) error {
+	table := s.finder.cursor.from.Command.Table
+	s.term, _ = s.finder.index.EachOfKey(table, p.Key().Bytes, s.term, func(term []byte) error {
 		yes = yes || s.finder.isWanted(term)
 		return nil
 	})

@@ -78,8 +78,7 @@ func (p *builtPartition) Close() error { return nil }
 func (p *builtPartition) Next() (*Unfiltered, error) {
 	for {
 		bound := p.nextBound()
-		if p.row < p.rowTo && (bound == nil ||
-			bytes.Compare(p.builder.rows[p.row].clustering.Order, bound.clustering.Order) < 0) {
+		if p.hasRowBefore(bound) {
 			active := p.part.deletion
 			if p.open.Supersedes(active) {
 				active = p.open
@@ -108,7 +107,8 @@ func (p *builtPartition) nextBound() *builtBound {
 		next = &p.builder.ranges[p.active[0]].end
 	}
 	if p.rng < p.rangeTo {
-		if s := &p.builder.ranges[p.rng].start; next == nil || bytes.Compare(s.clustering.Order, next.clustering.Order) <= 0 {
+		s := &p.builder.ranges[p.rng].start
+		if next == nil || bytes.Compare(s.clustering.Order, next.clustering.Order) <= 0 {
 			next = s
 		}
 	}
@@ -140,4 +140,12 @@ func (p *builtPartition) applyBound(at *builtBound) bool {
 
 func (p *builtPartition) wins(a, b int32) bool {
 	return p.builder.ranges[a].deletion.Supersedes(p.builder.ranges[b].deletion)
+}
+
+// hasRowBefore reports whether a row is left that sorts before bound. A nil bound stands for the end of the partition.
+func (p *builtPartition) hasRowBefore(bound *builtBound) bool {
+	if p.row >= p.rowTo {
+		return false
+	}
+	return bound == nil || bytes.Compare(p.builder.rows[p.row].clustering.Order, bound.clustering.Order) < 0
 }

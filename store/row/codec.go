@@ -399,7 +399,9 @@ func (e *Encoding) readRow(c *field.Reader, flags byte, s *Scratch) {
 	maySplit := size > 0 && n > 1 && c.OK()
 	if maySplit && (n > uint64(PieceCells(size)) || c.Len() > 2*size) {
 		first := cellPosition{in: *c, left: n, last: last}
-		r.setPieces(&encodedPieces{encoding: *e, first: first, row: Row{Static: r.Static}, meter: s.Meter, pieceBytes: size})
+		r.setPieces(&encodedPieces{
+			encoding: *e, first: first, row: Row{Static: r.Static}, meter: s.Meter, pieceBytes: size,
+		})
 		c.Skip(c.Len())
 		return
 	}

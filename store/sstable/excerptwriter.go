@@ -307,7 +307,8 @@ func (w *ExcerptWriter) beginBlocks(d *decoder) error {
 
 	w.writer.from = meta
 	to := &w.writer.data.info.Chunking
-	w.sameChunking = w.codec != nil && w.writer.data.codec != nil && to.Class == w.info.Class && to.ChunkBytes == w.block &&
+	bothCompressed := w.codec != nil && w.writer.data.codec != nil
+	w.sameChunking = bothCompressed && to.Class == w.info.Class && to.ChunkBytes == w.block &&
 		to.MaxStored == w.info.MaxStored
 
 	if err := w.walk.begin(w.writer, meta); err != nil {

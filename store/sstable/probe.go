@@ -178,5 +178,6 @@ func (p *prober) boundBefore(block int) ([]byte, error) {
 	if _, isBound := boundAfter(info[0]); isBound {
 		return bytes.Clone(order), nil
 	}
-	return types.AppendBound(nil, p.decoder.table.ClusteringTypes(), p.decoder.table.ClusteringReversed(), x.values, false), nil
+	table := p.decoder.table
+	return types.AppendBound(nil, table.ClusteringTypes(), table.ClusteringReversed(), x.values, false /* after */), nil
 }

@@ -76,7 +76,8 @@ func (p *partition) peekFirstValue() (first uint64, size int) {
 	if p.err != nil || p.head.end || p.head.flags&flagMarker != 0 {
 		return 0, 0
 	}
-	values := row.ReadValues(p.decoder.table.ClusteringTypes(), len(p.decoder.table.Clustering), p.head.clustering.Values)
+	table := p.decoder.table
+	values := row.ReadValues(table.ClusteringTypes(), len(table.Clustering), p.head.clustering.Values)
 	if v, _ := values.Next(); len(v) == 8 {
 		return binary.BigEndian.Uint64(v), p.head.total
 	}
