@@ -278,7 +278,11 @@ func (w *PendingWrite) findTargets() (err error) {
 func (h *health) logError(err error) error {
 	var tooLargeErr *commitlog.TooLargeError
 	if errors.As(err, &tooLargeErr) {
-		return helenus.Invalid("Mutation of %d bytes is too large for the maximum size of %d", tooLargeErr.Size, tooLargeErr.Limit)
+		return helenus.Invalid(
+			"Mutation of %d bytes is too large for the maximum size of %d",
+			tooLargeErr.Size,
+			tooLargeErr.Limit,
+		)
 	}
 	if !errors.Is(err, commitlog.ErrClosed) && !errors.Is(err, ErrDeadline) {
 		h.failLog(err)

@@ -57,7 +57,12 @@ func RangesCommand(t *schema.Table, ranges []token.Range, now int64) *row.Comman
 // readRanges reads from the memtables of a version and from some of its SSTables.
 func (t *table) readRanges(c *row.Command, ranges []token.Range, v *version, files *sstable.Runs) *RangesReader {
 	all := &readState{table: t, command: c, version: v, mode: Sequential, only: ranges}
-	return &RangesReader{ps: all.merge(c.Start, files), command: c, partitioner: t.store.opts.Partitioner, ranges: ranges}
+	return &RangesReader{
+		ps:          all.merge(c.Start, files),
+		command:     c,
+		partitioner: t.store.opts.Partitioner,
+		ranges:      ranges,
+	}
 }
 
 // Next implements row.Partitions.

@@ -169,9 +169,15 @@ func (r *partRead) prepareCallLocked(i int, data bool) *replicaCall {
 	}
 	// In the first round, the replica that sends data is asked for a digest too. Otherwise its data would be accepted
 	// without being compared with the other replicas.
-	s.request = replica.ReadRequest{Epoch: r.read.request.State.Epoch, Data: data, Digest: !r.full && r.contacts.blockFor > 1,
-		Traced: s.trace != nil, BytesMax: cmp.Or(r.coord.opts.ResponseBytes, r.bytesMax), Command: r.encoded,
-		AllTombstones: r.read.request.from != nil}
+	s.request = replica.ReadRequest{
+		Epoch:         r.read.request.State.Epoch,
+		Data:          data,
+		Digest:        !r.full && r.contacts.blockFor > 1,
+		Traced:        s.trace != nil,
+		BytesMax:      cmp.Or(r.coord.opts.ResponseBytes, r.bytesMax),
+		Command:       r.encoded,
+		AllTombstones: r.read.request.from != nil,
+	}
 	s.sent = time.Now()
 	s.call.Verb = r.verb
 	s.call.Request = &s.request
@@ -492,7 +498,11 @@ func (r *partRead) endLocked(err error) nextStep {
 // errNotEnough returns the error for a read that can no longer get enough responses.
 func (r *partRead) errNotEnough() error {
 	var received, failed, overloaded int
-	e := &helenus.Error{Code: helenus.CodeReadTimeout, Consistency: r.read.request.Consistency, Required: r.contacts.blockFor}
+	e := &helenus.Error{
+		Code:        helenus.CodeReadTimeout,
+		Consistency: r.read.request.Consistency,
+		Required:    r.contacts.blockFor,
+	}
 	for i := range r.responses {
 		v := &r.responses[i]
 		switch {

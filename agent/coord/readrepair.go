@@ -67,8 +67,14 @@ func (rr *replicatedRead) sendRepairs(o *mergedPart) {
 		return
 	}
 
-	r := &readRepair{coord: rr.coord, read: rr, epoch: rr.request.State.Epoch, level: rr.request.Consistency, blockFor: o.part.quorum,
-		trace: rr.request.Trace}
+	r := &readRepair{
+		coord:    rr.coord,
+		read:     rr,
+		epoch:    rr.request.State.Epoch,
+		level:    rr.request.Consistency,
+		blockFor: o.part.quorum,
+		trace:    rr.request.Trace,
+	}
 	for i := range o.sources {
 		if mutations := o.diff.TakeAll(i); len(mutations) > 0 {
 			r.calls = append(r.calls, r.newCall(target(o.part.replicaCalls[o.of[i]].node), mutations))

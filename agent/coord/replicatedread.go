@@ -175,7 +175,8 @@ func (rr *replicatedRead) planKeys() (here bool, err error) {
 // wantsSpare reports whether the read has a spare replica that it must not give up by reading locally: it has already
 // failed for lack of one, or its table has speculative_retry = ALWAYS.
 func (rr *replicatedRead) wantsSpare(who *contacts) bool {
-	return len(who.nodes) > who.blockFor && (rr.request.keepSpares || rr.request.Command.Table.Options.SpeculativeRetry == "ALWAYS")
+	return len(who.nodes) > who.blockFor &&
+		(rr.request.keepSpares || rr.request.Command.Table.Options.SpeculativeRetry == "ALWAYS")
 }
 
 // planRange prepares to split the range into parts. It reports whether this node can serve the whole range without
@@ -328,7 +329,13 @@ func (rr *replicatedRead) noteSlow(g *partRead) {
 // The parts after i go too, even if they have succeeded, because rows are returned in the order of the parts.
 func (rr *replicatedRead) rewindTo(i int) {
 	rr.rangeParts.keepSpares = true
-	rr.rangeParts.splitRange(rr.coord, rr.placement, rr.request.Consistency, rr.partReads[i].command.Start, rr.request.Command.End)
+	rr.rangeParts.splitRange(
+		rr.coord,
+		rr.placement,
+		rr.request.Consistency,
+		rr.partReads[i].command.Start,
+		rr.request.Command.End,
+	)
 	for _, g := range rr.partReads[i:] {
 		g.free()
 	}

@@ -48,6 +48,7 @@ func (n *Network) Listen(ctx context.Context, memberlist bool) (d Ports, err err
 		}
 	}()
 
+	cfg := &n.resources.Config
 	for _, l := range []struct {
 		to       *net.Listener
 		who      string
@@ -55,10 +56,10 @@ func (n *Network) Listen(ctx context.Context, memberlist bool) (d Ports, err err
 		port     int
 		settings string
 	}{
-		{&d.Peers, "other nodes", n.resources.Config.ListenAddress, n.resources.Config.StoragePort, "listen_address, storage_port"},
-		{&d.Operators, "operators", n.resources.Config.AdminAddress, n.resources.Config.AdminPort, "admin_address, admin_port"},
-		{&clients, "clients", n.resources.Config.RPCAddress, n.resources.Config.NativePort, "rpc_address, native_transport_port"},
-		{&d.Metrics, "metrics", n.resources.Config.MetricsAddress, n.resources.Config.MetricsPort, "metrics_address, metrics_port"},
+		{&d.Peers, "other nodes", cfg.ListenAddress, cfg.StoragePort, "listen_address, storage_port"},
+		{&d.Operators, "operators", cfg.AdminAddress, cfg.AdminPort, "admin_address, admin_port"},
+		{&clients, "clients", cfg.RPCAddress, cfg.NativePort, "rpc_address, native_transport_port"},
+		{&d.Metrics, "metrics", cfg.MetricsAddress, cfg.MetricsPort, "metrics_address, metrics_port"},
 	} {
 		if l.host == "" {
 			continue

@@ -227,7 +227,13 @@ func (po *prepareOp) refuse(earlier Ballot) {
 
 // readAndRespond reads the partition's newest round and its rows, and sends the response.
 func (po *prepareOp) readAndRespond() {
-	po.acceptor.opts.Replica.ReadSeveral(po.message.Epoch, po.command.Table.ID, po.command.Keys[0].Bytes, po.read, po.end)
+	po.acceptor.opts.Replica.ReadSeveral(
+		po.message.Epoch,
+		po.command.Table.ID,
+		po.command.Keys[0].Bytes,
+		po.read,
+		po.end,
+	)
 }
 
 // readsMax limits how often read starts over because a round was applied concurrently.
@@ -301,8 +307,12 @@ func (po *prepareOp) checkDrops() error {
 	if t := state.Schema.Table(po.command.Table.ID); t == nil || len(t.Dropped) == 0 {
 		return nil
 	}
-	return replica.Failed(replica.ReasonOutdated,
-		"the schema has changed in epoch %d, and the request was planned in epoch %d", state.SchemaEpoch, po.message.Epoch)
+	return replica.Failed(
+		replica.ReasonOutdated,
+		"the schema has changed in epoch %d, and the request was planned in epoch %d",
+		state.SchemaEpoch,
+		po.message.Epoch,
+	)
 }
 
 // refused reports whether the requested ballot must be refused, because an equal or later round has been accepted or
@@ -405,8 +415,14 @@ func (po *prepareOp) end(err error) {
 	}
 
 	if po.at != nil {
-		assert.That(po.at.promised == po.message.Ballot, "paxos: the promise has changed while the partition was locked")
-		assert.That(po.message.Ballot.After(po.before.ballot()), "paxos: a promised ballot is not after the newest round")
+		assert.That(
+			po.at.promised == po.message.Ballot,
+			"paxos: the promise has changed while the partition was locked",
+		)
+		assert.That(
+			po.message.Ballot.After(po.before.ballot()),
+			"paxos: a promised ballot is not after the newest round",
+		)
 	}
 
 	po.leave()
@@ -541,7 +557,12 @@ func (p *proposeOp) accept(err error) {
 	}
 	// The round is synced before the vote is sent. Otherwise a restart could erase it from its majority, and a later
 	// read would miss an acknowledged write.
-	write := replica.LocalWrite{Epoch: p.proposal.Epoch, Mutation: p.mutation(), Priority: p.proposal.Priority, Check: p.checkBallot}
+	write := replica.LocalWrite{
+		Epoch:    p.proposal.Epoch,
+		Mutation: p.mutation(),
+		Priority: p.proposal.Priority,
+		Check:    p.checkBallot,
+	}
 	p.acceptor.persist(write, p.end)
 }
 
@@ -623,7 +644,10 @@ func (p *proposeOp) end(err error) {
 		return
 	}
 
-	assert.That(p.at.promised == p.proposal.Ballot, "paxos: another ballot was promised while a round was being accepted")
+	assert.That(
+		p.at.promised == p.proposal.Ballot,
+		"paxos: another ballot was promised while a round was being accepted",
+	)
 	// Only a stored round is noted. It stands for the promises to earlier writers, which writerPromise then omits.
 	p.at.noteAccepted(p.proposal.Ballot)
 	p.acceptor.promises.leave(p.at)

@@ -180,7 +180,8 @@ func (v *viewedWrite) Partitions(ps row.Partitions) (err error) {
 func (v *viewedWrite) ReadDone(err error) {
 	// A dropped table has no views to update. The store will skip its update, and apply the updates of the other
 	// tables.
-	skipped := err != nil && v.write.SkipDropped && !v.replica.opts.Store.HasTable(v.parts[v.at].feed.Command().Table.ID)
+	skipped := err != nil && v.write.SkipDropped &&
+		!v.replica.opts.Store.HasTable(v.parts[v.at].feed.Command().Table.ID)
 	if err != nil && !skipped {
 		v.finish(err)
 		return
@@ -323,7 +324,8 @@ func (v *viewedWrite) viewsDifferIn(s *meta.State) (differ bool) {
 		was := v.state.Schema.Table(id)
 		now := s.Schema.Table(id)
 		if was != nil && now != nil {
-			differ = differ || !slices.Equal(v.replica.viewsToUpdate(v.state, was, key), v.replica.viewsToUpdate(s, now, key))
+			differ = differ ||
+				!slices.Equal(v.replica.viewsToUpdate(v.state, was, key), v.replica.viewsToUpdate(s, now, key))
 		}
 	})
 	return differ
@@ -332,7 +334,8 @@ func (v *viewedWrite) viewsDifferIn(s *meta.State) (differ bool) {
 // startOver derives the view updates again. A later write may have overtaken this one, and sent a row to a new view or
 // a cell to a new column. These updates would leave that row without a dead marker, or replace it without that cell.
 func (v *viewedWrite) startOver(s *meta.State) {
-	if v.write.Epoch < s.WritersEpoch { // this node may have given up the partition, and would no longer relay the write
+	if v.write.Epoch < s.WritersEpoch {
+		// This node may have given up the partition, and would no longer relay the write.
 		v.finish(v.replica.outdated(v.write.Epoch, s.WritersEpoch))
 		return
 	}

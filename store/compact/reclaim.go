@@ -218,7 +218,8 @@ func (r *reclaimer) hasManyTombstones(t *Info) bool {
 	if r.opts.Strategy == TimeWindow && !r.opts.WindowTombstones {
 		return false
 	}
-	return r.state.Now-t.Created > r.opts.TombstoneInterval && t.Droppable > r.opts.TombstoneThreshold && t.mayPurge(r.opts)
+	return r.state.Now-t.Created > r.opts.TombstoneInterval && t.Droppable > r.opts.TombstoneThreshold &&
+		t.mayPurge(r.opts)
 }
 
 // purgesAlone reports whether a rewrite would purge many tombstones, however little space they take.

@@ -214,7 +214,10 @@ func (f *entryFinder) filterFor(s Span) *row.Filter {
 		return &row.Filter{Slices: []row.Slice{f.index.From(c.Start, nil)}, Meter: f.cursor.from.Meter}
 	}
 	if f.filter.Slices == nil {
-		f.filter = row.Filter{Slices: []row.Slice{f.index.From(c.Start, f.cursor.firstOrder)}, Meter: f.cursor.from.Meter}
+		f.filter = row.Filter{
+			Slices: []row.Slice{f.index.From(c.Start, f.cursor.firstOrder)},
+			Meter:  f.cursor.from.Meter,
+		}
 	}
 	return &f.filter
 }

@@ -56,7 +56,14 @@ func byScore(a, b ranked) int { return cmp.Compare(b.score, a.score) }
 // verify them. After an error there is nothing to close.
 func (cursor *Cursor) OpenNearest(t *Set, from Source, read func(*row.Command) (row.Partitions, error)) (err error) {
 	c := from.Command
-	n := &nearestSearch{set: t, from: from, read: read, command: c, index: t.vectorIndex(c.Nearest.Column), seen: map[string]bool{}}
+	n := &nearestSearch{
+		set:     t,
+		from:    from,
+		read:    read,
+		command: c,
+		index:   t.vectorIndex(c.Nearest.Column),
+		seen:    map[string]bool{},
+	}
 	n.similarity, err = vector.ParseSimilarity(n.index.Vectors.Similarity)
 	if err != nil {
 		return err

@@ -70,7 +70,9 @@ func (se *Set) indexFor(c *row.Command, i int) *Index {
 func (cursor *Cursor) finders(choices Choices) (all []*entryFinder) {
 	for _, c := range choices {
 		spans := c.index.Spans(cursor.from.Command.Predicates, c.predicate)
-		isSame := func(f *entryFinder) bool { return f.index == c.index && slices.EqualFunc(f.spans, spans, Span.equal) }
+		isSame := func(f *entryFinder) bool {
+			return f.index == c.index && slices.EqualFunc(f.spans, spans, Span.equal)
+		}
 		if !slices.ContainsFunc(all, isSame) {
 			all = append(all, &entryFinder{cursor: cursor, choice: c, spans: spans})
 		}

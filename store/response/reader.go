@@ -98,7 +98,8 @@ func (r *Reader) expected(last row.Key) bool {
 		}
 		return false
 	}
-	return (first || row.CompareKeys(last, k, r.partitioner.CompareTie) < 0) && r.command.Start.AfterStart(k, r.partitioner) &&
+	return (first || row.CompareKeys(last, k, r.partitioner.CompareTie) < 0) &&
+		r.command.Start.AfterStart(k, r.partitioner) &&
 		r.command.End.BeforeEnd(k, r.partitioner)
 }
 

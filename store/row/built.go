@@ -121,7 +121,8 @@ func (p *builtPartition) applyBound(at *builtBound) bool {
 		p.active = pushHeap(p.active, int32(p.rng), p.wins)
 		p.rng++
 	}
-	for len(p.active) > 0 && bytes.Compare(p.builder.ranges[p.active[0]].end.clustering.Order, at.clustering.Order) <= 0 {
+	for len(p.active) > 0 &&
+		bytes.Compare(p.builder.ranges[p.active[0]].end.clustering.Order, at.clustering.Order) <= 0 {
 		p.active = popHeap(p.active, p.wins)
 	}
 	now := Live()

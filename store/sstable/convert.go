@@ -322,7 +322,13 @@ func (s *convertedScan) Next() (row.Partition, error) {
 		return nil, err
 	}
 	if s.super {
-		p = &superPartition{Partition: p, from: s.table.Schema(), to: s.converter.table, open: row.Live(), deletion: row.Live()}
+		p = &superPartition{
+			Partition: p,
+			from:      s.table.Schema(),
+			to:        s.converter.table,
+			open:      row.Live(),
+			deletion:  row.Live(),
+		}
 	}
 	s.current.Partition = p
 	s.current.scan = s
@@ -334,9 +340,14 @@ func (s *convertedScan) Next() (row.Partition, error) {
 func (s *convertedScan) check(u *row.Unfiltered) error {
 	to := s.converter.table
 	if s.otherHidden {
-		return s.table.schemaMismatch(to, "partition %#x has undeclared Thrift columns with names of type %s: create the "+
-			"table with the option thrift = {'layout': 'declared', 'comparator': ..., "+
-			"'default_validation_class': ...}", s.current.Key().Bytes, s.table.Schema().Clustering[0].Type)
+		return s.table.schemaMismatch(
+			to,
+			"partition %#x has undeclared Thrift columns with names of type %s: create the "+
+				"table with the option thrift = {'layout': 'declared', 'comparator': ..., "+
+				"'default_validation_class': ...}",
+			s.current.Key().Bytes,
+			s.table.Schema().Clustering[0].Type,
+		)
 	}
 	if u.Row == nil {
 		return nil

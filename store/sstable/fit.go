@@ -92,8 +92,12 @@ func (t *Table) checkKey(def *schema.Table) error {
 }
 
 func (t *Table) schemaMismatch(def *schema.Table, format string, args ...any) error {
-	return fmt.Errorf("sstable: %s does not match the schema of %s: %s", t.opts.Descriptor.File(Data), def.QualifiedName(),
-		fmt.Sprintf(format, args...))
+	return fmt.Errorf(
+		"sstable: %s does not match the schema of %s: %s",
+		t.opts.Descriptor.File(Data),
+		def.QualifiedName(),
+		fmt.Sprintf(format, args...),
+	)
 }
 
 // typesCompatible reports whether the values in a file can be read with a table's type. A user type may have gained

@@ -127,7 +127,8 @@ func (l *largeRow) open(d *rowDecoder, h *head) error {
 func (l *largeRow) peek(n int) (byteCursor, error) {
 	n = int(min(int64(n), l.end-l.window.pos))
 	if size := l.window.file.blockSize; len(l.window.buf) < n && l.window.pos%size+int64(n) <= size {
-		l.window.buf = nil // It is a short copy of the bytes around a block boundary, which would be extended for each cell.
+		// The buffer is a short copy of the bytes around a block boundary, which would be extended for each cell.
+		l.window.buf = nil
 	}
 	b, err := l.window.peek(n)
 	if err != nil {

@@ -35,7 +35,13 @@ func (wa *walker) begin(w *Writer, m *Meta) error {
 	}
 	wa.writer = w
 	wa.statics = len(m.header.statics) > 0
-	wa.decoder = rowDecoder{layout: w.layout, bases: m.header.bases, table: table, unordered: true, limits: w.opts.Limits}
+	wa.decoder = rowDecoder{
+		layout:    w.layout,
+		bases:     m.header.bases,
+		table:     table,
+		unordered: true,
+		limits:    w.opts.Limits,
+	}
 	return nil
 }
 

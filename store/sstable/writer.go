@@ -369,7 +369,10 @@ func (w *Writer) finish() (*Meta, error) {
 		err = w.writeComponent(Summary, w.summary.encode(w.opts.Table))
 	}
 	if err == nil {
-		err = w.writeComponent(Statistics, meta.encode(w.opts.Descriptor.Version, w.layout, w.opts.Table.ClusteringTypes()))
+		err = w.writeComponent(
+			Statistics,
+			meta.encode(w.opts.Descriptor.Version, w.layout, w.opts.Table.ClusteringTypes()),
+		)
 	}
 	if err == nil && w.data.codec != nil {
 		err = w.writeComponent(CompressionInfo, w.data.info.encode())

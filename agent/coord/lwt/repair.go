@@ -26,7 +26,12 @@ func (r *paxosRun) repair(f *roundSummary) (again bool, err error) {
 		}
 	}
 	x := &roundRepair{run: r, found: f}
-	x.diff = row.RepairDiff{SplitBytes: r.proposer.opts.RepairBytes, Sink: x, Now: c.Now, Refusals: r.proposer.opts.Refusals}
+	x.diff = row.RepairDiff{
+		SplitBytes: r.proposer.opts.RepairBytes,
+		Sink:       x,
+		Now:        c.Now,
+		Refusals:   r.proposer.opts.Refusals,
+	}
 	x.diff.Reset(c.Table, &c.Filter, len(sources))
 	err = x.compare(row.Resolve(by.CompareTie, c.Filter.Reversed, &x.diff, sources...))
 	// The statement cannot read beyond a truncated response either.
