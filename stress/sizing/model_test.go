@@ -292,7 +292,10 @@ func TestGrowthThatIsNotGiven(t *testing.T) {
 		table.WindowSeconds = c.windowSeconds
 		table.Growth = c.growth
 
-		p := predictThree(t, needOf(table), 16)[0].parts[0]
+		need := needOf(table)
+		need.Horizon = day
+
+		p := predictThree(t, need, 16)[0].parts[0]
 		if grows := p.dailyGrowth() > 0; grows != c.grows {
 			t.Errorf("%s: grows by %v bytes per day", c.name, p.dailyGrowth())
 		}
