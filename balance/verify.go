@@ -381,9 +381,9 @@ func (ve *verifier) stream(keyspace string, c RangeChange, to int32, w Amount) S
 	return st
 }
 
-// checkReceivers handles a node that becomes a replica of range c while it still has leftovers. Those of the same range
-// could resurrect deleted rows whose tombstones have been purged in the meantime. When building a plan, checkReceivers
-// adds a cleanup to the previous step. When verifying a plan, it marks the plan as invalid.
+// checkReceivers handles a node that becomes a replica of range c while it still has leftovers. Leftovers of the same
+// range could resurrect deleted rows whose tombstones have been purged in the meantime. When building a plan,
+// checkReceivers adds a cleanup to the previous step. When verifying a plan, it marks the plan as invalid.
 func (ve *verifier) checkReceivers(n int, c RangeChange) {
 	for _, v := range c.After {
 		switch {

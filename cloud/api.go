@@ -26,10 +26,10 @@ type Group struct {
 	Name      string
 	Desired   int
 	Instances []string // their IDs
-	// InService lists those of Instances that count toward Desired, and Waiting those that wait in their termination's
-	// lifecycle hook.
+	// InService lists the Instances that count toward Desired. Waiting lists the Instances that wait in their
+	// termination's lifecycle hook.
 	InService, Waiting []string
-	// Retained lists those of Instances whose termination the group has given up, because their lifecycle hook was not
+	// Retained lists the Instances whose termination the group has given up, because their lifecycle hook was not
 	// completed. They keep running until an operator terminates them, which starts the hook again.
 	Retained []string
 }

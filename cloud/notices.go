@@ -72,6 +72,7 @@ func (i *Instance) Notices(ctx context.Context) (out Notices, err error) {
 	return out, errors.Join(err, malformed)
 }
 
+// parseEvents parses the scheduled maintenance events. An empty text means that there are none.
 func parseEvents(text string) (out []Event, err error) {
 	if text == "" {
 		return nil, nil

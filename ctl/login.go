@@ -168,8 +168,8 @@ func absolute(path string) string {
 // handshakeTimeout bounds the connection that fetches a node's certificates.
 const handshakeTimeout = 30 * time.Second
 
-// findCA returns the CA to trust: the file that the user named, or the certificate with the given fingerprint among
-// those that the node presents. It returns nil if the system's CAs vouch for the node. It never trusts a node on first
+// findCA returns the CA to trust: the file that the user named, or the certificate with the given fingerprint in the
+// chain that the node presents. It returns nil if the system's CAs vouch for the node. It never trusts a node on first
 // use, because the next step sends it a password.
 func findCA(ctx context.Context, c *cli.Context, fingerprint string) ([]byte, error) {
 	if file := cmp.Or(c.Access.TLS.CAFile, c.Getenv("SSL_CERTFILE")); file != "" && fingerprint == "" {

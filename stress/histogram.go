@@ -157,7 +157,7 @@ func (c *Counts) Quantile(q float64) int64 {
 	return c.Max
 }
 
-// Above returns the number of values in buckets above that of v.
+// Above returns the number of values in buckets above the bucket of v.
 func (c *Counts) Above(v int64) int64 {
 	var n int64
 	first := bucketOf(min(v, valueMax)) + 1

@@ -35,7 +35,7 @@ type run struct {
 	next      atomic.Uint64 // number of operations started
 	stopping  atomic.Bool
 	exhausted atomic.Bool // the load has no more operations
-	finishing atomic.Bool // nor can those in flight leave any; unlike after stopping, they are still retried
+	finishing atomic.Bool // no operation in flight can add another; unlike with stopping, retries go on
 	retried   atomic.Int64
 	free      chan *slot
 	routes    atomic.Pointer[routes]
@@ -347,8 +347,8 @@ func (r *run) claim(now int64) (number uint64, intended int64, ok bool) {
 	}
 }
 
-// exhaust ends the run because the load has no more operations, unless those in flight can still leave some. The caller
-// has already claimed an operation that turned out not to exist, so exhaust decrements r.next again.
+// exhaust ends the run because the load has no more operations, unless the operations in flight can still add more. The
+// caller has already claimed an operation that turned out not to exist, so exhaust decrements r.next again.
 func (r *run) exhaust() {
 	r.next.Add(^uint64(0))
 	r.exhausted.Store(true)

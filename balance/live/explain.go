@@ -39,7 +39,7 @@ func Explain(r *balance.Ring, load *report.RingLoad, g balance.Goal) (report.Nod
 		machines[m.HostID] = m
 	}
 
-	// Each rack may be balanced separately, but its nodes are compared with those of the whole datacenter.
+	// Each rack may be balanced separately, but its nodes are compared with all nodes of the datacenter.
 	domains := map[int][]member{}
 	replay := balance.NewReplay(t.Model)
 	expected := replay.Loads(&t.Goal)

@@ -179,6 +179,7 @@ func parseSamples(r *balance.Ring, in report.TokenSamples) (out []balance.Sample
 	return out, nil
 }
 
+// parseFiles converts the extents that the nodes reported. It returns nil if there are none.
 func parseFiles(r *balance.Ring, in map[string][]report.Extent) (map[string][]balance.Extent, error) {
 	if len(in) == 0 {
 		return nil, nil

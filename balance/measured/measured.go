@@ -190,8 +190,8 @@ func (p *problem) searchAll(count int, escapeLocalMinima bool) []outcome {
 	return all
 }
 
-// compare orders outcomes from best to worst. Among those that are near the aim, the best writes least. Among the others,
-// the balance counts far more than the bytes, or no plan would clean up a node to gain a few percent.
+// compare orders outcomes from best to worst. Among the outcomes that are near the aim, the best writes least. Among
+// the others, the balance counts far more than the bytes, or no plan would clean up a node to gain a few percent.
 func (p *problem) compare(a, b outcome) int {
 	rank := func(o outcome) (class int, cost float64) {
 		cost = o.Bytes/p.nodeBytes + float64(p.moveCost*float64(o.Moves))

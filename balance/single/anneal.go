@@ -357,7 +357,7 @@ func (a *annealer) near(move, far int32) (other int32, ok bool) {
 	return other, other != move && int(other) < len(a.moves)-1
 }
 
-// tryReschedule runs a trial that changes the time of a move to shortly before or after that of a move nearby on the
+// tryReschedule runs a trial that reschedules a move to shortly before or after another move that is nearby on the
 // ring. It undoes the change if the cost rises by more than allowance.
 func (a *annealer) tryReschedule(move int32, allowance float64) {
 	other, ok := a.near(move, a.span)

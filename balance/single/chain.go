@@ -138,7 +138,7 @@ func (p *problem) tightChains(y []balance.Position, limit int) []rotation {
 		}
 		group := order[from:to]
 
-		// Remainders wrap around, so the first group also includes those just below the range width.
+		// Remainders wrap around, so the first group also includes the remainders just below the range width.
 		if from == 0 {
 			k := len(order)
 			for k > to && !reach.Less(rest[order[0]].Add(p.lo).Sub(rest[order[k-1]])) {
@@ -218,7 +218,8 @@ func distinct(all []rotation) (out []rotation) {
 // One keeper can follow another exactly if neither value decreases between them: a smaller rising would make the ranges
 // between them too narrow, and a smaller falling too wide. So if all (token, slot) pairs are ordered by falling, the
 // longest chain is the longest non-decreasing subsequence of their rising values. The chain must also close the ring,
-// which limits both values to those of the start token taken as slot n (topRising and topFalling).
+// which limits both values to the values that the start token has when it is taken as slot n (topRising and
+// topFalling).
 //
 // There are many more pairs than tokens, but only the tokens have to be sorted. Each token starts in the first slot
 // that it could occupy, where falling is below p.hi. Advancing every token by one slot adds p.hi to every falling

@@ -8,7 +8,7 @@ import (
 
 // orderer chooses the order of a circle's moves. Whatever the order, each node must receive the data that it lacks for
 // the final ring. Anything streamed beyond that is waste: data that a node receives and later loses, or loses and later
-// regains. At each step, the orderer greedily takes the move that wastes least among those whose target is free. The
+// regains. At each step, the orderer greedily takes the least wasteful move whose target is free. The
 // annealer improves the order afterward.
 type orderer struct {
 	p        *problem
@@ -167,7 +167,7 @@ func (o *orderer) countReplicas(c balance.RangeChange) (wasted, came int) {
 	return wasted, came
 }
 
-// next returns the index of the move that wastes least among those that can run now, or -1 if none can.
+// next returns the index of the least wasteful move that can run now, or -1 if none can.
 func (o *orderer) next() int {
 	best := -1
 	for i := range o.todo {

@@ -128,8 +128,8 @@ func (p *problem) interleaved(g int) (out [][]balance.Position, complete bool) {
 }
 
 // evenRingStart returns the smallest token of the evenly spaced ring of count tokens that passes through the token at.
-// The spacing need not be an integer, so the rounding must match that of interleave exactly. Otherwise the ring rebuilt
-// from the result would miss at by one token, and its node would have to move.
+// The spacing need not be an integer, so it must be rounded exactly as interleave rounds it. Otherwise the ring rebuilt
+// from the result would miss the token at by one, and that token's node would have to move.
 func (p *problem) evenRingStart(at balance.Position, count uint64) balance.Position {
 	k := new(big.Int).Mul(at.Big(), new(big.Int).SetUint64(count))
 	slot := k.Div(k, p.axis.size.Big()).Uint64()

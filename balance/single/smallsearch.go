@@ -461,7 +461,7 @@ func (ss *searchSpace) step(n *smallNode, member, to int, visit func(*smallNode)
 }
 
 // fits reports whether every member stays within its disk budget during a step, when it has both the ranges from before
-// the step (was) and those from after it (will). It assumes that each step is followed by a cleanup.
+// the step (was) and the ranges from after it (will). It assumes that each step is followed by a cleanup.
 func (ss *searchSpace) fits(was, will []uint64) bool {
 	n := len(ss.s.node)
 	for i, budget := range ss.s.diskBudgets {

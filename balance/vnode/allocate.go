@@ -42,7 +42,7 @@ type allocator struct {
 	w          *Planner
 	tokens     [][]balance.Position // of all nodes, before the allocation
 	node       int
-	objectives []*objective       // the first is that of the node's circle
+	objectives []*objective       // the first objective is for the node's circle
 	now        *balance.Layout    // the current layout of the first objective
 	arcs       []balance.Position // the ranges in which a token may be placed, by their end tokens
 }

@@ -115,7 +115,7 @@ const (
 //
 // The ring is divided into count equal parts, each with one evenly spaced slot per replica, and the node takes a random
 // free slot in each part. held lists the tokens of the datacenter's other nodes. The result is nil if those tokens are
-// not on such a grid. With evensPairs, the slots are those of chooseSlots.
+// not on such a grid. With evensPairs, chooseSlots picks the slots.
 func gridTokens(
 	r *balance.Ring, held [][]balance.Position, count, factor int, seed uint64, evensPairs bool,
 ) []balance.Position {

@@ -75,7 +75,7 @@ func (c *Client) Tagged(ctx context.Context, region, cluster string) ([]cloud.Ma
 		filter{"instance-state-name", []string{cloud.Running}})
 }
 
-// Describe returns those of the given instances that EC2 lists in this account.
+// Describe returns the given instances, omitting any that EC2 does not list in this account.
 func (c *Client) Describe(ctx context.Context, region string, ids ...string) (out []cloud.Machine, err error) {
 	// Unlike the parameter InstanceIds, a filter does not fail the whole request if one ID is unknown.
 	for some := range slices.Chunk(ids, filterSizeMax) {

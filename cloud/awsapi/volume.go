@@ -27,8 +27,8 @@ type ec2Volume struct {
 	} `xml:"attachmentSet>item"`
 }
 
-// Volumes returns the volumes of a cluster's present and former nodes in a region. It leaves out those that are deleted
-// or have failed, and copies, which may have the tags of the original but lack its latest writes.
+// Volumes returns the volumes of a cluster's present and former nodes in a region. It leaves out volumes that are
+// deleted or have failed, and copies, which may have the tags of the original but lack its latest writes.
 func (c *Client) Volumes(ctx context.Context, region, cluster string) (out []cloud.Volume, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

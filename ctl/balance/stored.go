@@ -83,7 +83,8 @@ unless it has a weight.`,
 	return cmd
 }
 
-// optionalSize parses a size for report.BalanceGoalChange.
+// optionalSize parses a size for report.BalanceGoalChange. It returns nil, which leaves the setting unchanged, if text
+// is empty, and zero for "default".
 func optionalSize(flag, text string) (*int64, error) {
 	switch text {
 	case "":

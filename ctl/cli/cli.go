@@ -31,7 +31,7 @@ import (
 // PollInterval is how often commands poll a node for the progress of a job.
 const PollInterval = 200 * time.Millisecond
 
-// The default address of the admin API. The port is that of Cassandra's JMX, so nodetool's defaults carry over.
+// The default address of the admin API. The port is Cassandra's JMX port, so nodetool's defaults carry over.
 const (
 	defaultHost = "127.0.0.1"
 	defaultPort = 7199
@@ -230,7 +230,7 @@ func (c *Context) Interactive() bool { return c.Terminal && c.Getenv("TERM") != 
 // inputBytesMax limits what ReadInput reads.
 const inputBytesMax = 256 << 20
 
-// ReadInput reads the named file, or standard input if name is "-".
+// ReadInput reads the named file, or standard input if name is "-". It returns nil if there is no standard input.
 func (c *Context) ReadInput(name string) ([]byte, error) {
 	in, from := c.In, "standard input"
 	if name != "-" {

@@ -74,7 +74,7 @@ func (c *Context) tlsOptions() TLSOptions {
 }
 
 // password returns the password of a user: from --password, from --password-file, or from a prompt if ctl runs in a
-// terminal. It is empty if there is none of these. It is never that of a stored login.
+// terminal. It is empty if there is none of these. It never returns the password of a stored login.
 func (c *Context) password(username string) (string, error) {
 	a := &c.Access
 	if a.password != "" || (username == "" && a.PasswordFile == "") {
@@ -95,7 +95,7 @@ func (c *Context) password(username string) (string, error) {
 	return a.read, a.err
 }
 
-// GivenCredentials returns the credentials of the global flags, without those of a stored login.
+// GivenCredentials returns the credentials of the global flags, ignoring any stored login.
 func (c *Context) GivenCredentials() (Credentials, error) { return c.credentials(false) }
 
 // ReadPassword returns a user's password from a file in the format of --password-file.

@@ -20,8 +20,8 @@ type CQLAccess struct {
 	Credentials
 }
 
-// GivenCQL returns the credentials for connections to some contact points, each given as host:port. They are those of
-// the global flags, and of the stored login only if all contact points are members of its cluster.
+// GivenCQL returns the credentials for connections to some contact points, each given as host:port. The credentials
+// come from the global flags. The stored login is used only if all contact points are members of its cluster.
 func (c *Context) GivenCQL(ctx context.Context, contacts ...string) (Credentials, error) {
 	if !c.hasLogin() || !c.route.login.stored.HasCredentials() || len(contacts) == 0 {
 		return c.credentials(false)
@@ -176,8 +176,9 @@ func (c *Context) mayUseAnyMember() bool {
 }
 
 // askReady asks the node at --host whether it serves, and returns the client that was used. On the node's own machine
-// it asks without credentials first, because those that were given for CQL need not suit the admin port. A stored login
-// does, and what an unverified port says must not direct its password.
+// it asks without credentials first, because the credentials that were given for CQL may not be valid for the admin
+// port. It skips that attempt if there is a stored login: the login is valid for the admin port, and the response of an
+// unverified port must not decide where its password is sent.
 func (c *Context) askReady(ctx context.Context) (operation.Node, report.Ready, error) {
 	if c.isOwnHost(ctx) && !c.hasLogin() {
 		var n operation.Node = c.localClient(c.Address())

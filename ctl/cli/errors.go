@@ -21,7 +21,7 @@ const (
 	ExitNotYet  = 3 // ctl maintenance has waited in vain, and may succeed later; nodetool has no such code
 )
 
-// The exit codes of a HealthCheck besides ExitOK. They are those of Nagios plugins.
+// The exit codes of a HealthCheck besides ExitOK. Nagios plugins use the same codes.
 const (
 	ExitWarning  = 1
 	ExitCritical = 2

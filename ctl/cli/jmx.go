@@ -22,7 +22,7 @@ type JMX struct {
 	SSH                string // if set, the ssh destination to tunnel through
 	Username, Password string
 	TLS                *tls.Config // nil means plaintext
-	// guarded means that nobody has said that the node is Cassandra. The password may then be that of a Helenus role,
+	// guarded means that nobody has said that the node is Cassandra. The password may then belong to a Helenus role,
 	// which anyone who can impersonate the port must not get.
 	guarded bool
 }
@@ -113,7 +113,7 @@ func (c *connections) close() {
 // With --jmx it trusts the node as nodetool does: it does not check the name in the certificate, and it sends the
 // password even without TLS. Otherwise the rules for a Helenus node apply.
 func (c *Context) cassandraAt(address string) (*jmxadmin.Node, error) {
-	cr, err := c.credentials(false) // a stored login is never that of a JMX server
+	cr, err := c.credentials(false) // a stored login is never meant for a JMX server
 	if err != nil {
 		return nil, err
 	}

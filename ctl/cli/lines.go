@@ -9,8 +9,9 @@ import (
 )
 
 // textNode is a node whose responses will be printed as text. Context.Out escapes all control characters but line
-// breaks, because it cannot tell those of a command from those in a name. So textNode escapes them on their way in: in
-// errors, and in every string of a response except for the fields that have the tag multiline:"true".
+// breaks, because it cannot tell a line break that a command prints from a line break inside a name. So textNode
+// escapes line breaks as they arrive: in errors, and in every string of a response except for the fields that have the
+// tag multiline:"true".
 type textNode struct{ node operation.Node }
 
 // Do implements operation.Node.

@@ -149,7 +149,7 @@ type Credentials struct {
 	TLS                TLSOptions
 	Username, Password string
 
-	isStored bool // Password is that of a stored login
+	isStored bool // Password comes from a stored login
 }
 
 // WithTLS returns the credentials for a connection that trusts the node as o says. A stored password is sent only under

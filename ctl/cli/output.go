@@ -65,8 +65,8 @@ func (c *Columns) Extend(cells ...string) {
 	c.rows[len(c.rows)-1] = append(c.rows[len(c.rows)-1], escapeCells(cells)...)
 }
 
-// Write prints the table with delimiter between the cells. Its columns are made wide enough to line up with those of
-// the tables in alignWith.
+// Write prints the table with delimiter between the cells. Its columns are made wide enough to line up with the columns
+// of the tables in alignWith.
 func (c *Columns) Write(w io.Writer, delimiter string, alignWith ...*Columns) {
 	var widths []int
 	for _, table := range append([]*Columns{c}, alignWith...) {

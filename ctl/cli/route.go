@@ -88,9 +88,9 @@ func (r *route) isDirect() bool { return r.login != nil && r.cluster.SSH == "" }
 type scope uint8
 
 const (
-	byOperation scope = iota // those whose operation says so
-	onlyChanges              // those of them that change something
-	everything               // all, and the node is never picked
+	byOperation scope = iota // the requests whose operation is about one node
+	onlyChanges              // like byOperation, but only the requests that change something
+	everything               // all requests, and the node is never picked
 )
 
 // routedNode is a client that sends its requests along a route.
@@ -335,7 +335,7 @@ func (r *route) replace(ctx context.Context, failed *link) *link {
 
 	l, err := r.connectLocked(ctx)
 	if err != nil {
-		r.link = failed // its errors say more than those of a search, and it may come back
+		r.link = failed // its errors are more informative than a failed search, and it may recover
 		return nil
 	}
 	if l.address == failed.address {

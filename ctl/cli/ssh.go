@@ -30,7 +30,7 @@ const (
 	// tunnelRefused is the exit code of that command if the node does not listen. It is EX_UNAVAILABLE of sysexits.h,
 	// and differs from the codes of a shell that cannot run ctl.
 	tunnelRefused = 69
-	// sshFailed is the exit code of ssh for its own errors, as opposed to those of the remote command.
+	// sshFailed is the exit code of ssh for its own errors, as opposed to errors of the remote command.
 	sshFailed = 255
 )
 

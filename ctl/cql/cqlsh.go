@@ -5,10 +5,10 @@ import (
 	"strings"
 )
 
-// IsCqlsh reports whether a program name is that of a link named cqlsh, through which ctl stands in for cqlsh.
+// IsCqlsh reports whether the program was started through a link named cqlsh, in which case ctl stands in for cqlsh.
 func IsCqlsh(program string) bool { return filepath.Base(program) == "cqlsh" }
 
-// FromCqlsh translates the arguments of cqlsh into those of ctl, for which -p is the port and -h the host.
+// FromCqlsh translates the arguments of cqlsh into arguments for ctl. For ctl, -p is the port and -h the host.
 func FromCqlsh(args []string) []string {
 	out := []string{"cql"}
 	for i := 0; i < len(args); i++ {

@@ -126,7 +126,7 @@ func printFeed(w io.Writer, s report.FeedSettings, h report.FeedHealth) {
 	}
 }
 
-// printNodes prints a table of the nodes, and those of their problems that differ from the one already shown.
+// printNodes prints a table of the nodes, and each node's problem if it differs from the problem already shown.
 func printNodes(w io.Writer, nodes []report.FeedNode, shown string) {
 	var rows [][]string
 	for _, n := range nodes {

@@ -80,7 +80,7 @@ func exists(file string) bool {
 }
 
 // nodes returns the lab's nodes in order. A node exists if it has a configuration file; a gap in the numbers is an
-// error.
+// error. A lab whose directory does not exist has no nodes.
 func (l lab) nodes() ([]labNode, error) {
 	entries, err := os.ReadDir(l.dir)
 	if errors.Is(err, fs.ErrNotExist) {

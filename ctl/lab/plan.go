@@ -241,9 +241,9 @@ func (f *upFlags) firstAddresses(c *cli.Context) (addresses, error) {
 	}, nil
 }
 
-// addressesOf returns the addresses of the node with the given number, based on those of node 1. Normally each node has
-// its own loopback address (127.0.0.2, 127.0.0.3 and so on) and the same ports as node 1. If that address is not
-// available, or if ports is true, the node has the address of node 1 and its own ports. Storage ports then go up in
+// addressesOf returns the addresses of the node with the given number, based on the addresses of node 1. Normally each
+// node has its own loopback address (127.0.0.2, 127.0.0.3 and so on) and the same ports as node 1. If that address is
+// not available, or if ports is true, the node has the address of node 1 and its own ports. Storage ports then go up in
 // steps of two, to leave a gap for the TLS port.
 func addressesOf(first addresses, number int, ports bool) addresses {
 	if host, ok := loopback(first.Host, number-1); ok && !ports {

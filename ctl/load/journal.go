@@ -69,7 +69,8 @@ func (j *Journal) Add(entry string) {
 	}
 }
 
-// Close closes the journal. It removes that of a complete load, so that the same command loads everything again.
+// Close closes the journal. If the load is complete, it removes the journal, so that the same command loads everything
+// again.
 func (j *Journal) Close(complete bool) {
 	if j.file == nil {
 		return

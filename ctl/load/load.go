@@ -89,7 +89,7 @@ func pathOf(x transfer.Location, c sstable.Component) string {
 	return filepath.Join(x.Dir, x.Descriptor.File(c))
 }
 
-// Progress says how far a load is. Its sizes are those of the Data.db files.
+// Progress says how far a load is. Its sizes count only the Data.db files.
 type Progress struct {
 	SSTables int   `json:"sstables"`
 	Total    int64 `json:"total_bytes"`
@@ -204,8 +204,9 @@ func (l *Loader) Prepare(ctx context.Context, dirs []string) error {
 	return nil
 }
 
-// announceMinTimestamps sets the MinTimestamp of each upload to that of all that remains of its table. Otherwise a repair
-// between two uploads could release tombstones that the later one needs, and the load would be refused halfway.
+// announceMinTimestamps sets the MinTimestamp of each upload to the lowest timestamp in all SSTables of its table that
+// are not loaded yet. Otherwise a repair between two uploads could release tombstones that the later one needs, and the
+// load would be refused halfway.
 func (l *Loader) announceMinTimestamps() {
 	lowest := map[[2]string]int64{}
 	for _, s := range l.sources {

@@ -44,7 +44,8 @@ type table struct {
 	// declaredLate lists the columns that Thrift has declared on a dense table. Cassandra 3 goes on storing their values
 	// as rows, and leaves the columns and their indexes empty, so these are not migrated.
 	declaredLate []column
-	// declaredSubcolumns lists those of a super column family. They become rows, like its other subcolumns.
+	// declaredSubcolumns lists the columns that Thrift has declared on a super column family. They become rows, like
+	// its other subcolumns.
 	declaredSubcolumns []column
 }
 

@@ -53,7 +53,8 @@ type survey struct {
 	access        access // nil if there are no roles to copy
 	targetRoles   []row
 	pause         map[name][]string
-	// objects are those that the target accepts, by table. Those of a keyspace have a name without a table.
+	// objects holds the schema objects that the target accepts, by table. For the objects of a keyspace itself, the key
+	// has no table.
 	objects map[name][]object
 }
 
@@ -65,8 +66,8 @@ func (s *survey) notef(format string, args ...any) {
 	s.Warnings = append(s.Warnings, fmt.Sprintf(format, args...))
 }
 
-// Check compares the clusters, and changes nothing. Unless tables are selected, it checks those of the migration in
-// StateDir, if there is one.
+// Check compares the clusters, and changes nothing. Unless tables are selected, it checks the tables of the migration
+// in StateDir, if there is one.
 func (m *Migration) Check(ctx context.Context, files Files) (Findings, error) {
 	defer m.open()()
 	st, err := readState(m.FS, m.StateDir)
@@ -267,7 +268,7 @@ func (s *survey) replication(ks string) map[string]string {
 // tablesPerRequest keeps a request about many tables below the admin API's size limits.
 const tablesPerRequest = 50
 
-// checkSchema has the target validate the statements that would create the schema, and keeps those that it accepts.
+// checkSchema has the target validate the statements that would create the schema, and keeps the accepted ones.
 func (m *Migration) checkSchema(ctx context.Context, s *survey, st *state) error {
 	for _, ks := range slices.Sorted(maps.Keys(s.from.keyspaces)) {
 		if n := (name{keyspace: ks}); !slices.Contains(s.keyspaces, ks) && m.selects(n) {

@@ -162,7 +162,7 @@ func (v *verifier) lowestTimestamp(p pair) (lowest int64, isKnown bool) {
 //
 // The lowest one loses to a later tombstone or row marker, whose timestamps CQL does not show. The current time beats
 // those, and is harmless if it is in the application's unit. The row's timestamps show that unit, unless they are not
-// times at all. If the row has none, each unit is tried, and those that are too coarse have no effect. Nanoseconds are
+// times at all. If the row has none, each unit is tried, and a unit that is too coarse has no effect. Nanoseconds are
 // then left out, because a tombstone from a fast clock would otherwise make a row unwritable for nearly all
 // applications.
 func overwriteTimestamps(lowest int64, isKnown bool, now time.Time) []int64 {

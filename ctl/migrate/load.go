@@ -517,7 +517,8 @@ func (l *loader) rebuildViews(ctx context.Context, t *table, existing []*table) 
 	return nil
 }
 
-// awaitViews waits until all nodes have built the views of the loaded tables, including those of earlier runs.
+// awaitViews waits until all nodes have built the views of the loaded tables, including the tables that earlier runs
+// loaded.
 func (l *loader) awaitViews(ctx context.Context) error {
 	now, err := readCatalog(ctx, l.target)
 	if err != nil {

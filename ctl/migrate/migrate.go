@@ -41,10 +41,10 @@ type Cluster struct {
 type Migration struct {
 	Source, Target Cluster
 	// Include and Exclude select tables. Each entry is a keyspace or keyspace.table. An empty Include selects all
-	// keyspaces except those of the system.
+	// keyspaces except the system keyspaces.
 	Include, Exclude []string
 	Pause            []string // tables that need a pause although the source does not show it; as in Include
-	Datacenter       string   // whose snapshots to load; by default that of Source.Node
+	Datacenter       string   // whose snapshots to load; by default the datacenter of Source.Node
 	SkipRoles        bool
 	Parallel         int // SSTables or token ranges that are processed at a time
 	FS               vfs.FS

@@ -14,7 +14,7 @@ import (
 	"helenus/internal/token"
 )
 
-// progress is what Verify must remember in order to resume. Its size does not depend on that of the tables.
+// progress is what Verify must remember in order to resume. Its size does not depend on the size of the tables.
 // docs/format/migration.md describes the file.
 type progress struct {
 	Format int                       `json:"format"`
@@ -58,7 +58,7 @@ func (m *Migration) openProgress(o VerifyOptions) (*progress, error) {
 	p := &progress{Format: progressFormat, Began: time.Now(), Tables: map[string]*tableProgress{},
 		file: cli.ProgressFile{FS: m.FS, Path: filepath.Join(m.StateDir, "verify-"+id+".json"), Format: progressFormat}}
 	if !o.Resume {
-		// This replaces the progress of an earlier run, which must not be taken for that of this one.
+		// This replaces the progress of an earlier run, which must not be mistaken for the progress of this run.
 		p.save()
 		return p, nil
 	}

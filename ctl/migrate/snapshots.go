@@ -154,7 +154,8 @@ func (l *loader) awaitWrites(ctx context.Context) error {
 	return nil
 }
 
-// pauseAttempts allows for writes that were in progress when the pause began, and for those of finishPaxos.
+// pauseAttempts allows for writes that were in progress when the pause began, and for the writes that finishPaxos
+// causes.
 const pauseAttempts = 3
 
 // awaitPause is awaitWrites for the final snapshot. It takes the current write counts, and returns counts from before

@@ -26,7 +26,7 @@ const DriverName = "ctl migrate"
 // ring is the source's ring, as far as some keyspaces and one datacenter are concerned.
 type ring struct {
 	members []report.Member // of all datacenters
-	local   []report.Member // those whose snapshots are loaded
+	local   []report.Member // the members whose snapshots are loaded
 	// owned holds the ranges that each local member replicates, by keyspace and then by host ID.
 	owned map[string]map[string][]token.Range
 }

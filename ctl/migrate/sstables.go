@@ -26,7 +26,7 @@ import (
 )
 
 // batch is the unit that is copied, loaded and recorded in the journal. It is one SSTable of a node's snapshot, or all
-// those that must be converted together.
+// the SSTables that must be converted together.
 type batch struct {
 	host     string
 	sstables []remote
@@ -115,7 +115,7 @@ func (l *loader) listSnapshot(ctx context.Context, member report.Member, t *tabl
 	}
 
 	// Every SSTable in the manifests must be present.
-	for _, name := range listed { // those in a subdirectory belong to a secondary index
+	for _, name := range listed { // files in a subdirectory belong to a secondary index
 		if !strings.Contains(name, "/") && !found[name] {
 			missing = append(missing, name)
 		}
@@ -173,7 +173,7 @@ func (l *loader) joinLegacyCounters(ctx context.Context, member report.Member, i
 	return out, nil
 }
 
-// listDir returns the sizes of all files in a directory, and the content of those that describe the others.
+// listDir returns the sizes of all files in a directory, and the content of the manifest, TOC and digest files.
 func (l *loader) listDir(ctx context.Context, host, dir string) (map[string]int64, map[string]string, error) {
 	sizes, err := l.Files.List(ctx, host, dir)
 	if err != nil {

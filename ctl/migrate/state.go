@@ -17,7 +17,7 @@ type state struct {
 	Datacenter string `json:"datacenter"`
 	SkipRoles  bool   `json:"skip_roles,omitempty"`
 	// Source and Target are the host IDs of the clusters' members in the last run. They keep the progress of one
-	// migration from being taken for that of another with the same table names.
+	// migration from being applied to another migration with the same table names.
 	Source []string               `json:"source_nodes"`
 	Target []string               `json:"target_nodes"`
 	Tables map[string]*tableState `json:"tables"` // by name.String
@@ -44,8 +44,8 @@ type tableState struct {
 	StagedVersion string    `json:"staged_version,omitempty"`
 	Snapshot      *snapshot `json:"snapshot,omitempty"` // the one that is being loaded
 	Partial       bool      `json:"partial,omitempty"`  // a snapshot has been loaded in part
-	// SourceID is the ID of the source's table from which the snapshot and the rows in the copy come, and Truncations
-	// are those of that table that precede them.
+	// SourceID is the ID of the source's table from which the snapshot and the rows in the copy come. Truncations lists
+	// the truncations of that table that precede the snapshot and the rows.
 	SourceID    string      `json:"source_id,omitempty"`
 	Truncations truncations `json:"source_truncations,omitempty"`
 	// Base is the time of the last snapshot that was loaded completely into the copy, BaseBytes its size, and
@@ -89,7 +89,7 @@ func readState(fsys vfs.FS, dir string) (*state, error) {
 
 func (st *state) save() error { return st.file.Save(st) }
 
-// checkClusters fails if the state is that of other clusters, and otherwise notes their current members.
+// checkClusters fails if the state belongs to other clusters, and otherwise notes their current members.
 func (st *state) checkClusters(source, target []string) error {
 	if len(st.Source) > 0 && (!overlap(st.Source, source) || !overlap(st.Target, target)) {
 		return cli.Errorf("%s belongs to a migration between other clusters: use another --state-dir, or remove it "+
@@ -141,7 +141,7 @@ func (t *tableState) forget() {
 
 // isBaseUsable reports whether a snapshot of the given time may be loaded on top of the staged copy. That requires the
 // snapshot to have every tombstone that was written since the copy was complete, so the source must not have purged
-// any of them yet. Raising gc_grace_seconds does not bring back those that it has purged.
+// any of them yet. Raising gc_grace_seconds does not bring back tombstones that are already purged.
 func (t *tableState) isBaseUsable(source *table, at time.Time) bool {
 	return !t.Base.IsZero() && at.Sub(t.Base) < min(t.BaseGCGrace, source.gcGrace())
 }

@@ -82,7 +82,7 @@ func (k *keyspace) objects(replication map[string]string) []object {
 	return out
 }
 
-// typesInOrder returns the user-defined types, each after those that its fields use.
+// typesInOrder returns the user-defined types, each after the types that its fields use.
 func (k *keyspace) typesInOrder() (out []row) {
 	seen := map[string]bool{}
 	var visit func(r row)

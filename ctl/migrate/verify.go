@@ -156,7 +156,8 @@ func (m *Migration) newVerification(o VerifyOptions, s *survey) (*verification, 
 		ranges: rangesToCompare(s.from.partitioner, m.Parallel, o.SamplePercent)}, nil
 }
 
-// compare compares what is unread of all projections of a table. After an error, the result is that of the rest.
+// compare compares the unread ranges of all projections of a table. After an error, the result covers the ranges that
+// could be read.
 func (m *Migration) compare(ctx context.Context, o *verification, t *table) (c Comparison, err error) {
 	s := o.survey
 	known := o.progress.of(s, t, o.ranges)
@@ -194,14 +195,14 @@ type verifier struct {
 	onTarget *projection
 	sides    [2]*session    // the source and the target
 	onSide   [2]*projection // how each of them is read
-	rows     *atomic.Int64  // counts those that have been scanned
+	rows     *atomic.Int64  // counts the rows that have been scanned
 	guessed  *atomic.Int64  // counts the rows that were overwritten with a timestamp in a guessed unit
 	splits   atomic.Int64
 
-	// The progress guards these, and includes the first two.
+	// verification.progress guards these fields. result and unread point into it.
 	result  *Comparison
 	unread  *[]*span
-	failure error // the first for which a span stays unread
+	failure error // the first error that left a span unread
 }
 
 // run scans the unread spans, several at a time. One that fails stays unread, and does not stop the others.

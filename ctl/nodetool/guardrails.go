@@ -74,7 +74,7 @@ func (g guardrail) text() string {
 	return listText(values)
 }
 
-// findGuardrail accepts the name of a threshold as well as that of one of its settings.
+// findGuardrail accepts the name of a threshold as well as the name of one of its settings.
 func findGuardrail(ctx context.Context, n operation.Node, name string) (guardrail, error) {
 	half := strings.HasSuffix(name, "_warn_threshold") || strings.HasSuffix(name, "_fail_threshold")
 	all, err := fetchGuardrails(ctx, n, half)

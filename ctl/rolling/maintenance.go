@@ -168,7 +168,8 @@ func (m *maintenance) release(ctx context.Context, members []report.Member) erro
 	return nil
 }
 
-// leased returns those of the members that the owner has leased, or that anyone has if there is no owner.
+// leased returns the members that the owner has leased. If no owner is given, it returns the members that anyone has
+// leased.
 func (m *maintenance) leased(ctx context.Context, members []report.Member) (out []report.Member, _ error) {
 	all, err := operation.Leases.Ask(ctx, m.node, report.Empty{})
 	if err != nil {

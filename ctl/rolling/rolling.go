@@ -232,8 +232,9 @@ func (r *rolling) leaveOut(m report.Member, why error) {
 	r.leftOut = append(r.leftOut, fmt.Sprintf("%s: %v", describe(m), why))
 }
 
-// group orders members, which are sorted by rack. Those of an earlier run come first, because their leases may block
-// all others. Otherwise the node at --host goes last. It always goes alone, because it relays every request.
+// group orders members, which are sorted by rack. Members left over from an earlier run come first, because their
+// leases may block all others. Otherwise the node at --host goes last. It always goes alone, because it relays every
+// request.
 func (r *rolling) group(members []report.Member, gateway string) (groups [][]report.Member) {
 	rank := func(m report.Member) int {
 		switch {
@@ -326,7 +327,7 @@ func (r *rolling) failure(ctx context.Context, group []report.Member, err error)
 		err, advice)
 }
 
-// take leases a group, applies the action to all its nodes at once, and ends the leases of those that are done.
+// take leases a group, applies the action to all its nodes at once, and ends the leases of the nodes that are done.
 func (r *rolling) take(ctx context.Context, group []report.Member) error {
 	if r.hasBegun && !pause.For(ctx, r.delay) {
 		return ctx.Err()

@@ -25,7 +25,7 @@ import (
 type blockersReport struct {
 	GCGraceSeconds int64     `json:"gc_grace_seconds"`
 	SSTables       int       `json:"sstables"`
-	Blockers       []blocker `json:"blockers"` // those that block the most come first
+	Blockers       []blocker `json:"blockers"` // the SSTables that block the most come first
 }
 
 type blocker struct {

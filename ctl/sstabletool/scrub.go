@@ -24,7 +24,7 @@ type scrubbed struct {
 	Rebuilt    []sstable.Component `json:"rebuilt,omitempty"`
 	Partitions int64               `json:"partitions"` // in the outputs
 	Lost       int64               `json:"lost_partitions"`
-	LostKeys   []string            `json:"lost_keys,omitempty"` // the first matchesMax of those that are known
+	LostKeys   []string            `json:"lost_keys,omitempty"` // the first matchesMax of the keys that are known
 }
 
 func (s *scrubbed) print(w io.Writer) {

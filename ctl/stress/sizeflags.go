@@ -28,9 +28,9 @@ type sizeFlags struct {
 	extent                           sizing.Extent
 	choice                           sizing.Choice
 	measuring                        *pflag.FlagSet // the flags that only apply to a new measurement
-	running                          *pflag.FlagSet // those that apply to both a measurement and a verification
+	running                          *pflag.FlagSet // the flags that apply to both a measurement and a verification
 	machines, html, save, node       string
-	saved                            string // the file that has the need's measurements, or refers to them
+	saved                            string // the file that holds the measurements, or that names their files
 	types                            []string
 	live, verify, printMachines, yes bool
 }

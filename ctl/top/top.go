@@ -244,7 +244,7 @@ func screen(c *overview.Cluster, width, height int, s style) []string {
 
 // section is a list on the screen.
 type section struct {
-	rows  int // how many it has
+	rows  int // the number of rows in the list
 	frame int // the lines that it takes besides its rows, unless it is omitted
 	shown int // how many rows fit
 }
@@ -295,7 +295,7 @@ func nodeLines(c *overview.Cluster, count, width int, s style) []string {
 	return lines
 }
 
-// nodeColumn is a column of the node list. On a narrow terminal, those with the highest rank are omitted first.
+// nodeColumn is a column of the node list. On a narrow terminal, the columns with the highest rank are omitted first.
 type nodeColumn struct {
 	name string
 	rank int

@@ -1,5 +1,5 @@
-// Package checked provides the mutexes and pools of a node. Normally they are those of package sync. In a build with
-// the tag invariants they make races on shared and reused memory likely to happen, and easy to see:
+// Package checked provides the mutexes and pools of a node. Normally they are the types of package sync. In a build
+// with the tag invariants they make races on shared and reused memory likely to happen, and easy to see:
 //
 //   - A mutex sometimes sleeps after it is unlocked, so that other threads get between two critical sections.
 //   - A pool panics if an object is released twice, and delays reuse so that the second release is noticed.

@@ -40,8 +40,8 @@ func (r spaceRemedy) String() string {
 	return fmt.Sprintf("%s (frees about %s)", r.action, bytesize.Format(r.bytes))
 }
 
-// rankRemedies lists the remedies by the bytes that they free. A larger volume comes before those that are not enough,
-// so the first one should end the shortage. Deleting data comes last, however much it frees.
+// rankRemedies lists the remedies by the bytes that they free. A larger volume comes before the remedies that do not
+// free enough, so the first remedy should end the shortage. Deleting data comes last, however much it frees.
 func rankRemedies(remedies []spaceRemedy, s *report.Shortage) string {
 	slices.SortStableFunc(remedies, func(a, b spaceRemedy) int { return cmp.Compare(b.bytes, a.bytes) })
 

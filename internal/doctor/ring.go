@@ -35,7 +35,7 @@ type replicaSet struct {
 	*Keyspace
 	datacenter string // empty for SimpleStrategy
 	factor     int
-	nodes      []*Node // those that can hold the replicas
+	nodes      []*Node // the nodes that can hold the replicas
 }
 
 func (c *Cluster) replicaSets() (out []replicaSet) {

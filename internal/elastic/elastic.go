@@ -63,10 +63,10 @@ type Scheduler struct {
 
 	mu      checked.Mutex
 	workers map[*worker]struct{}
-	running [kinds]int // workers, or for LongRead the slots in use
+	running [kinds]int // the number of workers; for LongRead, the number of slots in use
 	used    [kinds]time.Duration
 	backlog [kinds]atomic.Int32 // may be read without mu
-	waiting []*Task             // for a slot, in the order of arrival
+	waiting []*Task             // the tasks that wait for a slot, in the order of arrival
 }
 
 // worker is a call of Run.
@@ -82,7 +82,7 @@ func New(threads Threads, cores, procs int) *Scheduler {
 }
 
 // A thread with niceMax gets a tenth of a core that requests would fill. Each unit of backlog lowers its nice value by
-// niceStep, which makes it 2.4 times as heavy.
+// niceStep, which multiplies the thread's scheduling weight by 2.4.
 const (
 	niceMax  = 10
 	niceStep = 4

@@ -98,7 +98,7 @@ type frame struct {
 	vars   []any
 	result any
 
-	allocated, reserved int // the bytes that have been allocated, and those of them that Memory knows of
+	allocated, reserved int // the bytes that have been allocated, and how many of them are reserved in Memory
 	patternBytes        int // the size of the largest regular expression so far
 }
 

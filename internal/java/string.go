@@ -73,7 +73,7 @@ func stringMethods() table {
 	}
 }
 
-// builderMethods returns the methods that build a string from other values, including those of StringBuilder.
+// builderMethods returns the methods that build a string from other values, including the methods of StringBuilder.
 func builderMethods() table {
 	join := func(f *frame, separator str, c collection) str { return f.join(str{}, c, separator) }
 	fromChars := func(f *frame, l *list) str { return f.join(str{}, l, nil) }

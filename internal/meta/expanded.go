@@ -88,7 +88,7 @@ func tableBytes(t *schema.Table, limit int) (n int) {
 	return n
 }
 
-// functionBytes also bounds aggregates, whose types are those of their functions.
+// functionBytes also bounds aggregates, because an aggregate uses only the types of its functions.
 func functionBytes(f *schema.Function, limit int) int {
 	n := f.Returns.ExpandedBytes(limit)
 	for _, t := range f.Args {

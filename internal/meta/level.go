@@ -14,7 +14,7 @@ import (
 type Level uint32
 
 const (
-	// MinLevel is the lowest level that this build supports: that of release 0.6.0.
+	// MinLevel is the lowest level that this build supports: the level of release 0.6.0.
 	MinLevel Level = 4
 	// CurrentLevel is the level of this build. docs/format/README.md says when to raise it.
 	CurrentLevel Level = 4

@@ -313,7 +313,7 @@ func (r *PurgeRecord) capForNewMode(was, is PurgePolicy, now int64) {
 	if !was.RecordsLoads() && is.RecordsLoads() {
 		r.addCap(LoadCap{Before: suspended, Until: now + is.loadGrace()})
 	}
-	// Another mode lifts caps by time. The repair times may then be those of repairs that have missed loaded data.
+	// Another mode lifts caps by time. The repair times may then come from repairs that have missed loaded data.
 	beginsWaiting := !was.WaitsForRepair() && is.WaitsForRepair()
 	released := is.s.repairRecord(is.id).Released.Least(token.Whole())
 	if beginsWaiting && r.Lifted.Until > 0 && released <= r.Lifted.Until {

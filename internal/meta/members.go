@@ -122,7 +122,7 @@ func (s *State) exchangeAddress(before, now *Node) {
 }
 
 // NodesAt returns the members as they will be once they have registered their current addresses, which needs a
-// majority of voters. addresses returns those of a member, or false if they are unknown.
+// majority of voters. addresses returns the current addresses of a member, or false if they are unknown.
 func (s *State) NodesAt(addresses func(helenus.HostID) (broadcast, native helenus.Endpoint, ok bool)) []*Node {
 	moved := State{Nodes: slices.Clone(s.Nodes)}
 	for i := range moved.Nodes {

@@ -125,7 +125,7 @@ type Copied struct {
 type EndMovement struct{ Movement Epoch }
 
 // AbortMovement cancels a movement and goes back to the old ring. Its joining nodes remain members, and wait to join
-// again. Those that replace no member are paused.
+// again. Joining nodes that replace no member are paused.
 type AbortMovement struct {
 	Movement Epoch
 	// Pause lists the replacements to pause too, which may also be waiting for the movement. The others start again by

@@ -169,7 +169,8 @@ func (p PurgePolicy) highestHorizon(now int64) (highest int64) {
 // WriteStart says when a write began. Hints and batches keep it, because it decides whether they may still be applied.
 type WriteStart struct {
 	Millis int64 // since 1970
-	// Epoch is that of the write's coordinator. It orders the write and a repair even if clocks were wrong during either.
+	// Epoch is the epoch of the write's coordinator. It orders the write and a repair even if clocks were wrong during
+	// either.
 	Epoch Epoch
 }
 

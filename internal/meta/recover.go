@@ -83,7 +83,7 @@ func skipColumnIDs(in *schema.Schema) *schema.Schema {
 
 // changesContent reports whether the change c, which led from s to next, affects stored data or who has
 // access. A node that has applied such a change cannot silently switch to a recovered history that lacks it. Other
-// changes, such as those of voters, addresses and the progress of background work, can be lost without harm.
+// changes, such as changes to voters, addresses and the progress of background work, can be lost without harm.
 func changesContent(s, next *State, c Change) bool {
 	switch c.(type) {
 	case Recover:

@@ -9,7 +9,7 @@ import (
 	"helenus/internal/token"
 )
 
-// Refetch announces that a member is about to replace its data in some ranges of a table with that of the other
+// Refetch announces that a member is about to replace its data in some ranges of a table with the data of the other
 // replicas. It changes no replica, but rejects earlier writes to the table as the start of a movement does. A write
 // that the member has already acknowledged is then either on its other replicas before they stream, or rejected there
 // and sent again. See docs/design/recovery.md.

@@ -185,9 +185,9 @@ func (r *Repair) Covers(table schema.TableID, t token.Token) bool {
 // ViewSenders returns the members that must report their hints and batches before a repair of some tables records a
 // time, or nil if none of the tables is a materialized view.
 //
-// That time makes older updates obsolete. But those of a view come from the replicas of its table, and if only one of
-// them had a row's old view key, nobody else writes the dead marker. Any member may have been such a replica, or have
-// taken over the hints of one.
+// That time makes older updates obsolete. But the updates of a view come from the replicas of its base table, and if
+// only one of them had a row's old view key, nobody else writes the dead marker. Any member may have been such a
+// replica, or have taken over the hints of one.
 func (s *State) ViewSenders(tables []schema.TableID) []*Node {
 	for _, id := range tables {
 		if t := s.Schema.Table(id); t != nil && t.View != nil {
@@ -360,8 +360,8 @@ func ErrRepairAborted(id RepairID) error {
 }
 
 // RepairSteps batches many LowerRepair, EndRepair and BeginRepair changes into one log entry. An end or a beginning that
-// fails, such as that of a repair which overlaps a running one, is skipped without an error. The proposer can find out
-// which steps took effect from State.Repair and State.RepairedSince.
+// fails, such as the beginning of a repair that overlaps a running one, is skipped without an error. The proposer can
+// find out which steps took effect from State.Repair and State.RepairedSince.
 type RepairSteps struct {
 	Lowered []LowerRepair `cbor:",omitzero"`
 	Ended   []EndRepair
@@ -391,7 +391,7 @@ func (rs RepairSteps) apply(s *State) (*State, error) {
 	return s, nil
 }
 
-// endRepairs returns the State after some repairs have ended. It skips those that are not running.
+// endRepairs returns the State after some repairs have ended. It skips repairs that are not running.
 func (s *State) endRepairs(ends []EndRepair) *State {
 	n := s
 	var proven []Repair
@@ -421,8 +421,9 @@ func (s *State) endRepairs(ends []EndRepair) *State {
 	return n
 }
 
-// pruneRepairs runs after every change. It cancels the repairs whose replicas differ from those in old or whose node
-// was removed, and it removes dropped tables from the repairs and repair times. It modifies s, which must be unpublished.
+// pruneRepairs runs after every change. It cancels the repairs whose replicas differ from their replicas in old or
+// whose node was removed, and it removes dropped tables from the repairs and repair times. It modifies s, which must be
+// unpublished.
 func (s *State) pruneRepairs(old *State) {
 	if len(s.Repairs) > 0 {
 		kept := make([]Repair, 0, len(s.Repairs))

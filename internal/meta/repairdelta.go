@@ -17,7 +17,7 @@ type repairDelta struct {
 	Changed []encodedRepairRecord
 	Edits   []timesEdit
 	Removed []schema.TableID `cbor:",omitzero"`
-	// PurgeRecords are those of the later State, because repairs lift their caps.
+	// PurgeRecords is copied from the later State, because repairs lift their caps.
 	PurgeRecords []PurgeRecord `cbor:",omitzero"`
 }
 
@@ -74,7 +74,8 @@ func (r *RepairRecord) sameAs(other *RepairRecord) bool {
 		r.Discarded.Equal(other.Discarded)
 }
 
-// EncodeRepairDelta appends what State.WithRepairDeltas needs to turn the repair times of before into those of s.
+// EncodeRepairDelta appends what State.WithRepairDeltas needs to turn the repair times of before into the repair times
+// of s.
 func EncodeRepairDelta(dst []byte, before, s *State) []byte {
 	d := repairDelta{PurgeRecords: s.PurgeRecords}
 	indexes := map[[2]token.TimesID]uint32{} // tables that share their times also share the edit

@@ -12,8 +12,8 @@ import (
 type Security struct {
 	// Version counts the changes of this struct.
 	Version uint64
-	// Chain is the CA's certificate, followed by those of its issuers if it is an organization's intermediate CA. All
-	// certificates are in DER.
+	// Chain is the CA's certificate, followed by the certificates of its issuers if it is an organization's
+	// intermediate CA. All certificates are in DER.
 	Chain [][]byte
 	// Previous is the Chain that a CA rotation replaces, until the rotation is finished. Cross is the new CA's
 	// certificate signed by the previous CA, for clients that trust only that one. It is nil if both have the same
@@ -128,8 +128,8 @@ func (s *Security) Revoke(host helenus.HostID, erased bool) {
 	s.Nodes = slices.DeleteFunc(s.Nodes, func(k NodeKey) bool { return k.Host == host })
 }
 
-// SetSecurity replaces the State's Security. It is a compare-and-set: Security.Version must still be that of the
-// State's, or zero if the State has none.
+// SetSecurity replaces the State's Security. It is a compare-and-set: Security.Version must still equal the version of
+// the State's Security, or be zero if the State has no Security.
 type SetSecurity struct{ Security Security }
 
 // Depart ends the access of a decommissioned node; see State.Departing.

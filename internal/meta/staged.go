@@ -46,7 +46,8 @@ type Publish struct {
 	KeepsTables bool `cbor:",omitzero"`
 }
 
-// RoleImport holds roles, CIDR groups and identities that replace those of the same names. Others are kept.
+// RoleImport holds roles, CIDR groups and identities to import. Each replaces an existing one of the same name. The
+// other existing ones are kept.
 type RoleImport struct {
 	Roles      []*Role
 	Groups     map[string][]netip.Prefix
@@ -67,8 +68,8 @@ func (s *State) StagedPlacement(ks *schema.Keyspace) *ring.Placement {
 	return placementOf(ks.Replication, s.Topology)
 }
 
-// StagedInPlace reports whether there are staged tables, and their replicas are still those of the time of Stage. Once
-// it is false, the job must start again.
+// StagedInPlace reports whether there are staged tables, and their replicas are still the same as when Stage was
+// applied. Once it is false, the job must start again.
 func (s *State) StagedInPlace() bool {
 	if s.Staging == nil || s.Movement != nil || s.WritersEpoch > s.Staging.Epoch {
 		return false

@@ -11,9 +11,9 @@ import (
 
 // encodeTimes returns the stored form of some lists of repair times. It is exact: no time is rounded.
 //
-// The times in the lists change at mostly the same tokens, those of the ring, so these tokens are stored once, in
-// bounds. A list consists of runs of steps that begin at consecutive bounds. A run is stored as the number of bounds to
-// skip, the number of its steps, and the difference between each step's time and the previous one.
+// The times in the lists change at mostly the same tokens, namely the ring's tokens, so these tokens are stored once,
+// in bounds. A list consists of runs of steps that begin at consecutive bounds. A run is stored as the number of bounds
+// to skip, the number of its steps, and the difference between each step's time and the previous one.
 func encodeTimes(lists []token.Times) (bounds []token.Token, encoded [][]byte) {
 	index := map[token.Token]int{}
 	for _, times := range lists {

@@ -45,7 +45,8 @@ func New(name string, notBefore, notAfter time.Time) (*Authority, error) {
 	return &Authority{key, cert, [][]byte{cert.Raw}}, nil
 }
 
-// Parse parses an authority from PEM with its private key, its certificate and, optionally, those of its issuers.
+// Parse parses an authority from PEM with its private key, its certificate and, optionally, the certificates of its
+// issuers.
 func Parse(text []byte) (*Authority, error) {
 	pair, err := tls.X509KeyPair(text, text)
 	if err != nil {
@@ -64,7 +65,8 @@ func (a *Authority) PEM() ([]byte, error) { return Keystore(a.key, a.chain...) }
 // Certificate returns the authority's own certificate.
 func (a *Authority) Certificate() *x509.Certificate { return a.cert }
 
-// Chain returns the authority's certificate followed by those of its issuers, in DER. It must not be modified.
+// Chain returns the authority's certificate followed by the certificates of its issuers, in DER. It must not be
+// modified.
 func (a *Authority) Chain() [][]byte { return a.chain }
 
 // Trusted returns Chain as PEM, for use as a truststore.

@@ -104,9 +104,9 @@ func (r Roles) fetches(h *Handover) []RangeFetch {
 	return out
 }
 
-// withDonor makes one of the new replicas copy from a donor. fetches are those of the handover h. The choice prefers
-// the donor's successor, then its datacenter, then a replica that fetches anyway, and then the one with the fewest
-// donors.
+// withDonor makes one of the new replicas copy from a donor. fetches holds the fetches of the handover h. The choice
+// prefers the donor's successor, then its datacenter, then a replica that fetches anyway, and then the one with the
+// fewest donors.
 func withDonor(fetches []RangeFetch, h *Handover, donor *Node) []RangeFetch {
 	i := slices.IndexFunc(fetches, func(f RangeFetch) bool { return f.Predecessor == donor })
 	if i < 0 {

@@ -16,7 +16,7 @@ import (
 type Placement struct {
 	Topology  *Topology // the ring that reads use
 	Strategy  Strategy
-	replicas  [][]*Node  // replicas[i] are those of the range that ends at Topology.tokens[i]
+	replicas  [][]*Node  // replicas[i] holds the replicas of the range that ends at Topology.tokens[i]
 	otherRing *Placement // the other ring while data moves, else nil
 }
 
@@ -138,7 +138,7 @@ func (p *Placement) Ranges() []RangeReplicas {
 }
 
 // Samples yields one token from each part into which the ring's tokens divide the ranges. All tokens of a part have the
-// same replicas. Its cost depends on the size of the ranges, not on that of the ring.
+// same replicas. Its cost depends on the size of the ranges, not on the size of the ring.
 func (t *Topology) Samples(ranges []token.Range) iter.Seq[token.Token] {
 	return func(yield func(token.Token) bool) {
 		for _, r := range ranges {

@@ -91,7 +91,7 @@ func NewTopology(nodes []Node) *Topology {
 		}
 	}
 
-	// The sort is stable, so the first claim to a token is that of the node with the lowest host ID.
+	// The sort is stable, so the first claim to a token comes from the node with the lowest host ID.
 	slices.SortStableFunc(claims, func(a, b claim) int { return a.token.Compare(b.token) })
 	for i, c := range claims {
 		if i > 0 && claims[i-1].token == c.token {

@@ -11,7 +11,8 @@ import (
 )
 
 // Token is a position on the ring. Tokens of the same partitioner are ordered by Prefix, and then by Tail. Prefix
-// almost always decides, so a comparison is usually that of two integers. Each partitioner fills the fields as follows:
+// almost always decides, so comparing two tokens usually just compares two integers. Each partitioner fills the fields
+// as follows:
 //
 //	Murmur3Partitioner      Prefix is the int64 token with its sign bit flipped. Tail is empty.
 //	RandomPartitioner       Prefix is the high 64 bits of the token. Tail is the low 8 bytes.

@@ -15,7 +15,8 @@ type Edit struct {
 	Value any
 }
 
-// Apply edits a document whose root is a mapping. It keeps comments and the order of keys, but not the layout.
+// Apply edits a document whose root is a mapping. It keeps comments and the order of keys, but not the layout. It
+// returns nil, an empty document, if no key remains.
 func Apply(data []byte, edits []Edit) ([]byte, error) {
 	var root yaml.MapSlice
 	comments := yaml.CommentMap{}

@@ -123,7 +123,7 @@ func Marshal(v any) ([]byte, error) { return yaml.MarshalWithOptions(v, yaml.Use
 // Line returns the line on which the value starts. For a value in a mapping, it is the line of the key.
 func (n Node) Line() int { return n.line }
 
-// Column returns the column at which the value starts, or that of its key if the value is on a later line.
+// Column returns the column at which the value starts, or the column of its key if the value is on a later line.
 func (n Node) Column() int { return n.column }
 
 // IsNull reports whether the value is null or absent.
@@ -146,7 +146,7 @@ func (n Node) Items() []Node {
 	return []Node{n}
 }
 
-// Entries returns the keys of a mapping in the order of the file, followed by those that it merges. The caller must
+// Entries returns the keys of a mapping in the order of the file, followed by the keys that it merges. The caller must
 // not modify them.
 func (n Node) Entries() ([]Entry, error) {
 	if n.kind != null && n.kind != mapping {

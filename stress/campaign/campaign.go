@@ -72,7 +72,7 @@ type Campaign struct {
 	seeds     *ops.Seeds        // see loadSpec.Resume
 	ranges    *ops.Ranges       // likewise
 	workers   []*worker
-	// clientLoad is that of the busiest client in the last run.
+	// clientLoad is the load on the busiest client in the last run.
 	clientLoad ClientLoad
 }
 
@@ -451,8 +451,8 @@ func (c *Campaign) run(ctx context.Context, spec loadSpec, cfg stress.Config) (r
 	return res, err
 }
 
-// beyondSample draws partition numbers that are above those of any sample, and so many that they hardly repeat. They
-// stay below 2^48, because the generators ignore higher bits.
+// beyondSample draws partition numbers that are above the partition numbers of any sample, and so many that they hardly
+// repeat. They stay below 2^48, because the generators ignore higher bits.
 const beyondSample = "uniform(1000b..200000b)"
 
 // load builds the weighted mix of operations.

@@ -25,7 +25,7 @@ func mapLiteral(m map[string]string) string {
 	return "{" + strings.Join(parts, ", ") + "}"
 }
 
-// connect connects to the first reachable contact point, discovers the other nodes and selects those that get load.
+// connect connects to the first reachable contact point, discovers the other nodes and selects the nodes that get load.
 func (c *Campaign) connect(ctx context.Context) error {
 	contacts, err := c.Nodes.Contacts(c.env.Read)
 	if err != nil {

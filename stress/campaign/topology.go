@@ -23,10 +23,10 @@ type topology struct {
 type discovery struct {
 	datacenter, rack string
 	only             []string // if set, no other address gets load
-	keyspace         string   // whose replicas get the requests; empty without token-aware routing
+	keyspace         string   // requests go to this keyspace's replicas; empty without token-aware routing
 	// conn is used only by refresh. The control connection would not do, because its node can leave.
 	conn *client.Conn
-	// failures counts the failed refreshes, so that each is followed by one on another node.
+	// failures counts the failed refreshes, so that the refresh after a failure uses another node.
 	failures int
 }
 

@@ -180,7 +180,7 @@ func weights(known func(name string) (string, bool)) func(*Settings, string) err
 }
 
 // strategy returns a setter for the options of a replication or compaction strategy. renamed maps the keys of
-// cassandra-stress to those of CQL, such as strategy to class.
+// cassandra-stress to the keys of CQL, such as strategy to class.
 func strategy(into func(*Settings) *map[string]string, renamed map[string]string) func(*Settings, string) error {
 	return func(s *Settings, v string) error {
 		m := map[string]string{}

@@ -11,7 +11,8 @@ import (
 )
 
 // Print writes the block of settings with which a log of cassandra-stress begins, and from which report tools take the
-// command, the consistency level and the threads. It has those of its lines that mean the same here.
+// command, the consistency level and the threads. Print writes only the lines of that block that have the same meaning
+// here.
 func (s *Settings) Print(w io.Writer) {
 	heading := func(name string) { fmt.Fprintf(w, "%s:\n", name) }
 	line := func(name string, value any) { fmt.Fprintf(w, "  %s: %v\n", name, value) }

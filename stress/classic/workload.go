@@ -19,7 +19,7 @@ type Workload struct {
 	// Alternates draws each operation's kind by itself, instead of running several of one kind in a row.
 	Alternates bool
 
-	// The partitions are drawn from the distribution Dist, or else are those from First to Last in sequence. If
+	// The partitions are drawn from the distribution Dist, or else run from First to Last in sequence. If
 	// neither is set, the default of the command line applies.
 	Dist        string
 	First, Last int64

@@ -13,7 +13,7 @@ type Reach uint8
 
 // The reaches.
 const (
-	OwnRanges        Reach = iota // those of the partitions or tokens that it names
+	OwnRanges        Reach = iota // the ranges of the partitions or tokens that it names
 	RangesUntilLimit              // one range after another, until it has enough rows
 	AllRanges
 )
@@ -53,7 +53,7 @@ func (p *Profile) queryIndex(operation string) int {
 	return slices.IndexFunc(p.Queries, func(q Query) bool { return isNamed(operation, q.Name) })
 }
 
-// isNamed reports whether an operation has a name, with or without that of a profile in front.
+// isNamed reports whether an operation has a name, with or without a profile's name as its prefix.
 func isNamed(operation, name string) bool {
 	return strings.EqualFold(operation[strings.LastIndexByte(operation, '.')+1:], name)
 }

@@ -34,7 +34,7 @@ func HTML(w io.Writer, runs []*Series) error {
 
 var errNoPage = errors.New("the file exists and is not a ctl stress report; choose another name")
 
-// Runs extracts the runs from a page that HTML wrote, so that more can be added.
+// Runs extracts the runs from a page that HTML wrote, so that more can be added. An empty page has no runs.
 func Runs(html []byte) ([]*Series, error) {
 	if len(bytes.TrimSpace(html)) == 0 {
 		return nil, nil

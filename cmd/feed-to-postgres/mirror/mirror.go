@@ -82,7 +82,7 @@ type Topic struct {
 	Ends []int64 // of each partition; none if the topic does not exist
 }
 
-// lacks reports whether some offsets lie beyond the topic, so that they must be those of a former one.
+// lacks reports whether some offsets lie beyond the end of the topic, which means that they belong to a former topic.
 func (t Topic) lacks(offsets []int64) bool { return !slices.Equal(offsets, t.limit(offsets)) }
 
 // limit returns the nearest offsets that the topic has.
@@ -285,8 +285,8 @@ func (m *Mirror) addControl(r Record) error {
 	return nil
 }
 
-// hasReached reports whether the rows before a control event are applied. Any earlier, a deletion would remove the rows
-// that those renew, and miss those that they add (rule 2).
+// hasReached reports whether the rows before a control event are applied. If a deletion ran earlier, it would remove
+// rows that the pending records renew, and miss rows that they add (rule 2).
 func (m *Mirror) hasReached(offsets map[string][]int64) bool {
 	for topic, ends := range offsets {
 		for partition, end := range ends {

@@ -98,7 +98,7 @@ func expireColumn(value, times []byte, fields []int, hasExpired func(int64) bool
 		return nil, err
 	}
 
-	// Iterate backward, so that deleting an element does not shift those that are still to be visited.
+	// Iterate backward, so that deleting an element does not shift the elements that are still to be visited.
 	left := len(each)
 	for i, at := range slices.Backward(each) {
 		switch {

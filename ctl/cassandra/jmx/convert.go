@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// convert returns the Go value for an object, if it knows the serialized form of the given class, which is that of the
-// object or one of its superclasses.
+// convert returns the Go value for an object, if it knows the serialized form of the given class, which is the object's
+// class or one of its superclasses.
 func convert(class string, o *object) (v any, ok bool) {
 	switch class {
 	case "java.lang.Number", "java.lang.Boolean":

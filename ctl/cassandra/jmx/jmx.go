@@ -150,7 +150,7 @@ func (c *Client) Do(ctx context.Context, calls ...Call) ([]Result, error) {
 	return results, nil
 }
 
-// Close ends the idle sessions. Those in use end when their calls return.
+// Close ends the idle sessions. Sessions in use end when their calls return.
 func (c *Client) Close() {
 	c.mu.Lock()
 	idle := c.idle

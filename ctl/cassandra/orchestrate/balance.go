@@ -36,7 +36,7 @@ var ErrOutdated = errors.New("the ring or the replication has changed since the 
 // deleted rows would return.
 type cleanup struct {
 	Nodes []string `json:"nodes"` // the host IDs of the nodes whose ranges the move changes
-	// Done lists those that have been cleaned up. It is valid only while the ring has this Layout.
+	// Done lists the Nodes that have been cleaned up. It is valid only while the ring has this Layout.
 	Done   []string `json:"done,omitempty"`
 	Layout string   `json:"layout,omitempty"`
 }
@@ -124,7 +124,7 @@ func (b *balancer) expected(id string) *balance.Node {
 }
 
 // revise measures the ring again. It returns the remaining steps if they still help, and otherwise the steps of a new
-// plan. If the run ends unbalanced, it sets run.Reason.
+// plan. It returns no steps if the run should end. If the run ends unbalanced, it sets run.Reason.
 func (b *balancer) revise(
 	ctx context.Context, run *report.Balancing, steps []balance.Step, limit int,
 ) ([]balance.Step, error) {

@@ -63,7 +63,8 @@ func (re *repairer) fitBudget(s *plan.Session) {
 	s.Ranges = token.Normalize(ranges)
 }
 
-// adaptBudgets doubles the budgets that a quick session has mostly used, and halves those of one that has timed out.
+// adaptBudgets adjusts the budget of each table of a session that has ended. It doubles a budget if the session was
+// quick and used most of it, and halves it if the session timed out.
 func (re *repairer) adaptBudgets(end event) {
 	bytes := re.bytes(end.session.Tables, end.session.Ranges...)
 	wasQuick := end.outcome == plan.Done && end.took < subrangeTimeout/4

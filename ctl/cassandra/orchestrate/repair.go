@@ -34,7 +34,7 @@ const (
 	resumeWithin = 24 * time.Hour
 )
 
-// Repairable reports whether Cluster.Repair supports the options of r. It does not support those that leave out
+// Repairable reports whether Cluster.Repair supports the options of r. It does not support options that leave out
 // replicas, or that repair nothing.
 func Repairable(r report.RepairRequest) bool {
 	return len(r.Hosts)+len(r.Datacenters) == 0 &&
@@ -160,7 +160,8 @@ func (re *repairer) refresh(ctx context.Context) {
 		return
 	}
 	re.ringRead, re.blocked = time.Now(), checkNoMovement(re.members)
-	// A failed repair, or that of a ctl that was killed, may still be running. The busy nodes run this one's sessions.
+	// A failed repair, or a repair whose ctl was killed, may still be running. Busy nodes are skipped, because they run
+	// the sessions of the current repair.
 	for i := 0; !re.idle && re.blocked == nil && i < len(re.members); i++ {
 		if m := &re.members[i]; m.Liveness == report.Up && !re.busy[hostOf(m.HostID)] {
 			re.blocked = checkNoRepair(ctx, re.node(m.HostID), m.Address)

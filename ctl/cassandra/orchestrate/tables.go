@@ -98,8 +98,8 @@ func (re *repairer) readTables(ctx context.Context) error {
 	return nil
 }
 
-// selectKeyspaces returns the named keyspace. Without a name it returns all but those that are local to each node, and
-// those with traces and the repair history, which repairs themselves write to.
+// selectKeyspaces returns the named keyspace. Without a name it returns all keyspaces except the node-local ones and
+// the ones that hold traces and the repair history, which repairs themselves write to.
 func selectKeyspaces(all []report.Keyspace, name string) (out []report.Keyspace, err error) {
 	skipped := []string{"system", "system_schema", "system_traces", "system_distributed", "system_cluster_metadata",
 		"system_accord"}
@@ -166,7 +166,8 @@ func (re *repairer) readKeyspace(ctx context.Context, n operation.Node, k report
 	return nil
 }
 
-// isIndex reports whether a name is that of an index's own table, such as users.by_email. Those are not repaired.
+// isIndex reports whether a name belongs to an index's own table, such as users.by_email. Index tables are not
+// repaired.
 func isIndex(table string) bool { return strings.Contains(table, ".") }
 
 // replicaSets groups the wanted ranges that have several replicas by those replicas. It also returns the fraction of

@@ -111,6 +111,7 @@ func (f *File) Login(c *Cluster) (*Login, error) {
 	return l, nil
 }
 
+// readIfNamed reads an optional file. It returns nil if path is empty.
 func readIfNamed(path string) ([]byte, error) {
 	if path == "" {
 		return nil, nil

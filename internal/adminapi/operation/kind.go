@@ -3,7 +3,7 @@ package operation
 // Kind says what it means to run an operation on several nodes. ctl applies it to --all, --dc and --rack.
 type Kind uint8
 
-// The kinds. Queries, steps and uploads are PerNode; all other operations declare theirs.
+// The kinds. Queries, steps and uploads are PerNode; all other operations declare their kind.
 const (
 	// PerNode operations affect only the node that runs them, and any number of nodes may run them at once.
 	PerNode Kind = iota

@@ -17,8 +17,9 @@ import (
 
 // Operation is a Spec with static request and response types.
 //
-// The compiler generates each of its methods several times for each operation, in this package and again in those that
-// use the operation. It therefore has only two short methods, which are not inlined, and does not embed the Spec.
+// The compiler generates each of its methods several times for each operation, in this package and again in the
+// packages that use the operation. It therefore has only two short methods, which are not inlined, and does not embed
+// the Spec.
 type Operation[Request, Response any] struct {
 	Spec *Spec
 }

@@ -12,7 +12,8 @@ import (
 // itself.
 const sameEventWithin = time.Minute
 
-// Event is an event that one or more nodes have recorded. Its time is the earliest of theirs.
+// Event is an event that one or more nodes have recorded. Its time is the earliest time at which any of them recorded
+// it.
 type Event struct {
 	report.Event
 	SeenBy []string `json:"seen_by"` // addresses

@@ -9,8 +9,8 @@ type AuditLogRequest struct {
 	Options map[string]string `json:"options,omitempty"`
 }
 
-// AuditLog has the settings of the optional audit log: those in effect if it is enabled, and otherwise those of the
-// configuration file.
+// AuditLog has the settings of the optional audit log. If the log is enabled, they are the settings in effect.
+// Otherwise they come from the configuration file.
 type AuditLog struct {
 	Enabled            bool     `json:"enabled"`
 	Logger             string   `json:"logger"`
@@ -28,8 +28,8 @@ type AuditLog struct {
 	ExcludedUsers      []string `json:"excluded_users,omitempty"`
 }
 
-// QueryLog has the settings of the full query log: those in effect if it is enabled, and otherwise those of the
-// configuration file.
+// QueryLog has the settings of the full query log. If the log is enabled, they are the settings in effect. Otherwise
+// they come from the configuration file.
 type QueryLog struct {
 	Enabled       bool   `json:"enabled"`
 	Directory     string `json:"log_dir"`

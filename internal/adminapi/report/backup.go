@@ -115,8 +115,9 @@ func (h *BackupHealth) DrillProblem() string {
 type BackupNode struct {
 	HostID  string `json:"host_id"`
 	Address string `json:"address"`
-	// Archived is the time before which the node's commit log is in the bucket, and OldestBase that of the oldest of
-	// its tables' newest base backups. Either is null if it is not known or some table has no base backup.
+	// Archived is the time before which the node's commit log is in the bucket. OldestBase is the time of the oldest
+	// base backup, counting only the newest base backup of each table. Either is null if it is not known or some table
+	// has no base backup.
 	Archived     *time.Time `json:"archived,omitempty"`
 	OldestBase   *time.Time `json:"oldest_base,omitempty"`
 	PendingBytes int64      `json:"pending_bytes"` // SSTables that wait for their upload
@@ -139,7 +140,7 @@ type BackupStatus struct {
 	Nodes    []BackupNode   `json:"nodes"`            // the members that upload
 	// CheckAgeSeconds is the age of Health, which is the leader's last check if the backup is slow to list.
 	CheckAgeSeconds int64 `json:"check_age_seconds,omitempty"`
-	// OtherHistories are the numbers of the histories at the same URL, besides that of the settings.
+	// OtherHistories are the numbers of the histories at the same URL, besides the history that Settings names.
 	OtherHistories []int `json:"other_histories,omitempty"`
 }
 
@@ -179,7 +180,8 @@ type BackupListRequest struct {
 	// Keyspace and Table limit the windows and the dropped tables.
 	Keyspace string `json:"keyspace,omitempty"`
 	Table    string `json:"table,omitempty"`
-	// Datacenters must have a majority of backed-up replicas. Empty means those that were backed up at the time.
+	// Datacenters must have a majority of backed-up replicas. Empty means the datacenters that were backed up at the
+	// time.
 	Datacenters []string `json:"datacenters,omitempty"`
 }
 

@@ -61,7 +61,7 @@ type Balancing struct {
 	Ended   *time.Time    `json:"ended,omitempty"`
 	// Cleaning lists the nodes that are still deleting data that they no longer own.
 	Cleaning []string `json:"cleaning,omitempty"`
-	// DefersCleanup reports whether nodes put off their cleanup while the run is running, except those in Due.
+	// DefersCleanup reports whether nodes put off their cleanup while the run is running, except the nodes in Due.
 	DefersCleanup bool `json:"defers_cleanup,omitempty"`
 	// Due lists the host IDs of the nodes whose cleanup the next movement, or the end of the run, waits for.
 	Due []string `json:"due,omitempty"`

@@ -54,8 +54,8 @@ type FeedResume struct {
 	Limits FeedLimits `json:"limits,omitzero"`
 }
 
-// FeedUpdate changes the FeedSettings of the same names, except those that are zero here. Another URL resets
-// Credentials, and one of another kind also the settings whose defaults depend on that.
+// FeedUpdate changes the FeedSettings of the same names, except where its field is zero. A new URL resets Credentials.
+// A URL of another kind also resets the settings whose defaults depend on the kind.
 type FeedUpdate struct {
 	Name           string     `json:"name"`
 	Tables         []string   `json:"tables,omitempty"`
@@ -95,7 +95,7 @@ type Feeds struct {
 type Feed struct {
 	Settings FeedSettings `json:"settings"`
 	Health   FeedHealth   `json:"health"`
-	Nodes    []FeedNode   `json:"nodes"` // those of its datacenter
+	Nodes    []FeedNode   `json:"nodes"` // the nodes of the feed's datacenter
 }
 
 // FeedState says what a changefeed is doing.

@@ -11,7 +11,7 @@ type Identity struct {
 	ClusterID   string  `json:"cluster_id"` // empty until the node has found its cluster
 	ClusterName string  `json:"cluster_name"`
 	Self        Contact `json:"self"`
-	// HasLeft reports that the node was a member, and is none any more. Members is then empty.
+	// HasLeft reports that the node was a member, but no longer is. Members is then empty.
 	HasLeft bool `json:"has_left"`
 	// InTouch reports that the node is a member in service, gossips, and considers at least half of the members up.
 	// Any other node may have an outdated view of the cluster.
@@ -31,7 +31,7 @@ type Contact struct {
 	CQLAddress string `json:"cql_address"` // host:port
 }
 
-// SharesAddress reports whether a member on another port has the same address as a node.
+// SharesAddress reports whether some member has the same address as the given node, but a different port.
 func (id Identity) SharesAddress(node Contact) bool {
 	return slices.ContainsFunc(id.Members, func(m Contact) bool {
 		return m.Address == node.Address && m.Port != node.Port

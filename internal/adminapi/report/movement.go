@@ -82,7 +82,7 @@ func (r DatacenterRequest) Target() string { return "datacenter " + r.Name }
 // JoinRequest describes new nodes for a dry run of their bootstrap. Each is assumed to have as many tokens as the node
 // that receives the request.
 type JoinRequest struct {
-	Datacenter string   `json:"datacenter,omitempty"` // empty: that of the receiving node
+	Datacenter string   `json:"datacenter,omitempty"` // empty: the receiving node's datacenter
 	Racks      []string `json:"racks,omitempty"`      // one entry per new node
 	// Replaces is the address or host ID of a dead member that one new node replaces. It is an alternative to
 	// Datacenter and Racks.
@@ -111,7 +111,7 @@ func (r RebuildRequest) Target() string {
 	return target
 }
 
-// RecoverRequest says how a node may end its losses. The job fails with the remedy for those that remain.
+// RecoverRequest says how a node may end its losses. The job fails with the remedy for the losses that remain.
 type RecoverRequest struct {
 	Keyspace string `json:"keyspace,omitempty"` // empty: all
 	// LoseWrites replaces the affected ranges with the data of other replicas. Writes that only this node had are lost.

@@ -70,8 +70,8 @@ func (c Cause) Remedy() string {
 	}[c]
 }
 
-// Outliers returns the nodes that are beyond the tolerance for a cause of their own. Those with too much come first,
-// and the farthest first on each side.
+// Outliers returns the nodes that are beyond the tolerance for a cause of their own. Overloaded nodes come before
+// underloaded nodes, and within each group the largest deviation comes first.
 func (l NodeLoads) Outliers() []NodeLoad {
 	out := slices.DeleteFunc(slices.Clone(l.Nodes), func(n NodeLoad) bool {
 		return math.Abs(n.ActualRatio-1) <= l.Tolerance || n.MainCause == ""

@@ -9,12 +9,13 @@ type RestoreRequest struct {
 	// As is a new name: TABLE or KEYSPACE.TABLE for a table, and KEYSPACE for a keyspace.
 	As string `json:"as,omitempty"`
 	// Time is in Unix seconds; the restore has the writes from before it. Zero means the latest restorable time, which
-	// for a dropped table or keyspace is that of the DROP.
+	// for a dropped table or keyspace is the time of the DROP.
 	Time int64  `json:"time,omitempty"`
 	From string `json:"from,omitempty"` // the URL of a backup; empty means the cluster's own
 	// History is the number of the backup's history to restore from. It is needed only if Time is ambiguous.
 	History int `json:"history,omitempty"`
-	// Datacenters are those that the backup covers. Empty means all, or those of the cluster's own backup.
+	// Datacenters lists the datacenters that the backup covers. Empty means the datacenters that were backed up at the
+	// time.
 	Datacenters []string `json:"datacenters,omitempty"`
 	Roles       bool     `json:"roles,omitempty"`
 	Key         string   `json:"key,omitempty" secret:"true"` // the content of an age key file
@@ -57,7 +58,7 @@ const (
 	RestorePrepare  RestorePhase = "prepare"  // the tables are not staged yet
 	RestoreDownload RestorePhase = "download" // nodes load the backup
 	RestoreCollect  RestorePhase = "collect"  // replicas fetch the rows that other nodes have read from the logs
-	RestoreRepair   RestorePhase = "repair"   // each replica fetches the rows that only the others have
+	RestoreRepair   RestorePhase = "repair"   // each replica fetches the rows that only other replicas have
 	RestoreBuild    RestorePhase = "build"    // the tables are live, and their indexes and views are being built
 	RestoreCheck    RestorePhase = "check"    // a drill reads what it has restored
 )
@@ -65,11 +66,11 @@ const (
 // Restore is the progress or result of a restore or a drill.
 type Restore struct {
 	ID      string     `json:"id,omitempty"`
-	State   JobState   `json:"state,omitempty"`  // empty if there has been none
+	State   JobState   `json:"state,omitempty"`  // empty if no restore or drill has run
 	Target  string     `json:"target,omitempty"` // KEYSPACE[.TABLE]; empty means all
 	As      string     `json:"as,omitempty"`
 	From    string     `json:"from,omitempty"`
-	History int        `json:"history,omitempty"` // omitted for the first
+	History int        `json:"history,omitempty"` // omitted for the first history
 	Roles   bool       `json:"roles,omitempty"`
 	Time    time.Time  `json:"time,omitzero"`   // the restore point
 	Bytes   int64      `json:"bytes,omitempty"` // the size of the objects that it downloads
@@ -77,10 +78,10 @@ type Restore struct {
 	Ended   *time.Time `json:"ended,omitempty"`
 	Error   string     `json:"error,omitempty"` // why it failed or was cancelled
 	Drill   *Drill     `json:"drill,omitempty"`
-	// Warnings are those of its plan, such as the tables that are not restored.
+	// Warnings come from the RestorePlan, such as the tables that are not restored.
 	Warnings []string `json:"warnings,omitempty"`
 
-	// The remaining fields are set only while it is running.
+	// The remaining fields are set only while the restore or drill is running.
 	Latest     bool         `json:"latest,omitempty"` // the request was for the latest time
 	Phase      RestorePhase `json:"phase,omitempty"`
 	Step       int          `json:"step,omitempty"` // counted from 1

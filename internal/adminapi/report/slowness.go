@@ -14,7 +14,7 @@ const (
 // Slowness says that a node has been much slower than the others of its datacenter, for about a minute or more.
 type Slowness struct {
 	Resource Resource `json:"resource"`
-	Evidence string   `json:"evidence"` // compares the node's figure with that of its peers
+	Evidence string   `json:"evidence"` // compares the node's figure with the figures of its peers
 }
 
 // Vitals are a node's own measurements of the last minute. A negative value means that the resource was not used.

@@ -18,7 +18,7 @@ type Snapshot struct {
 	Directories []string `json:"directories"`
 }
 
-// SnapshotList has all snapshots of a node, including those of dropped tables.
+// SnapshotList has all snapshots of a node, including snapshots of dropped tables.
 type SnapshotList struct {
 	Snapshots []Snapshot `json:"snapshots"`
 	// TrueBytes is the sum of TrueSSTableBytes. Only Cassandra sets it, because it reports nothing but the sum.

@@ -7,7 +7,7 @@ import (
 
 // StatementsRequest asks for statement statistics.
 type StatementsRequest struct {
-	// Total selects all calls since the nodes started, instead of those of the last four to five minutes.
+	// Total selects all calls since the nodes started, instead of the calls of the last four to five minutes.
 	Total bool `json:"total,omitempty"`
 	// Limit is how many statements are listed, by descending total time. The others are summed. 0 lists all.
 	Limit int `json:"limit,omitempty"`
@@ -61,7 +61,7 @@ type Statement struct {
 	Text     string        `json:"text,omitempty"` // with ? for each value; cut off after 1 KiB
 	Kind     StatementKind `json:"kind"`
 	Keyspace string        `json:"keyspace,omitempty"`
-	Table    string        `json:"table,omitempty"` // for a batch, that of one of its statements
+	Table    string        `json:"table,omitempty"` // for a batch, the table of one of its statements
 	StatementCounts
 	// P99Micros is rounded up to the end of its bucket in Latencies.
 	P99Micros int64           `json:"p99_micros"`
@@ -125,7 +125,7 @@ type StatementCounts struct {
 	Filtered   int64 `json:"filtered"`   // rows that a filter rejected; a rejected partition counts as one
 	Tombstones int64 `json:"tombstones"` // scanned
 	Bytes      int64 `json:"bytes"`      // of results and mutations
-	// Partitions counts those that were written, named by a read, or returned by a scan.
+	// Partitions counts the partitions that were written, named by a read, or returned by a scan.
 	Partitions int64 `json:"partitions"`
 
 	Slow      int64 `json:"slow"` // calls that exceeded slow_query_log_timeout

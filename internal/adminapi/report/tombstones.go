@@ -57,7 +57,7 @@ type TableTrouble struct {
 	Suspension *Suspension `json:"suspension,omitempty"`
 	// Unpurged is set if the table is among the main causes for which unpurged data threatens to fill the node's disk.
 	Unpurged *Unpurged `json:"unpurged,omitempty"`
-	// StuckGarbage is set if the table is among those with most garbage that the node is not reclaiming.
+	// StuckGarbage is set if the table is one of the tables with the most garbage that the node is not reclaiming.
 	StuckGarbage   *StuckGarbage   `json:"stuck_garbage,omitempty"`
 	KeptTombstones *KeptTombstones `json:"kept_tombstones,omitempty"`
 	// PaxosRounds is set if the table's rounds exceed the table, and most have waited for a repair for over a day.
@@ -67,8 +67,8 @@ type TableTrouble struct {
 	StaleAwaits []string `json:"stale_awaits,omitempty"`
 }
 
-// ViewKey describes the column of a view's primary key that is not in that of its base table. Each update of the column
-// leaves a tombstone in the view. The names are quoted for CQL.
+// ViewKey describes the column of a view's primary key that is not in the base table's primary key. Each update of the
+// column leaves a tombstone in the view. The names are quoted for CQL.
 type ViewKey struct {
 	View    string `json:"view"` // with its keyspace, as is Base
 	Base    string `json:"base"`

@@ -78,7 +78,8 @@ type Conn struct {
 }
 
 // forgotten reports whether call is the placeholder that forget leaves for a canceled call. The placeholder keeps the
-// stream ID in use until the response arrives, so that the response is not mistaken for that of a newer request.
+// stream ID in use until the response arrives, so that the response is not mistaken for the response to a newer
+// request.
 func (c *Conn) forgotten(call *Call) bool { return call != nil && call.Done == nil }
 
 // Connect dials addr, negotiates the version and compression, and authenticates.

@@ -109,7 +109,7 @@ type Member struct {
 }
 
 // Members lists the nodes of a cluster. The first is the one that q queries, whose address is contact. Before Cassandra
-// 4.0 the peers have no port, and are assumed to use that of contact.
+// 4.0 the peers have no port, and are assumed to use the port of contact.
 func Members(ctx context.Context, q Querier, contact string) ([]Member, error) {
 	local, err := q.QueryRecords(ctx, "SELECT * FROM system.local")
 	if err != nil {

@@ -1,7 +1,7 @@
 // Package fold normalizes and tokenizes text for secondary indexes and LIKE.
 //
 // Rules selects the differences to ignore, such as letter case, and Analysis splits a text into terms. The ASCII
-// folding table matches that of Cassandra's indexes.
+// folding table is the one that Cassandra's indexes use.
 package fold
 
 import (

@@ -15,7 +15,7 @@ type Statement interface {
 
 // Marker is one bind marker: `?` has no name, `:x` is named "x".
 type Marker struct {
-	Index int // position among the statement's markers, or among those of the whole batch
+	Index int // position among the statement's markers, or among the markers of the whole batch
 	Name  string
 }
 

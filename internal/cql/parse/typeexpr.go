@@ -145,8 +145,7 @@ func (p *parser) vector() TypeExpr {
 // namedType parses [keyspace.]type.
 func (p *parser) namedType() TypeExpr { return TypeExpr{Kind: NamedType, Name: p.typeName()} }
 
-// typeName parses the name of a user-defined type, which cannot be that of a native
-// type unless quoted.
+// typeName parses the name of a user-defined type, which cannot be the name of a native type unless quoted.
 func (p *parser) typeName() QualifiedName {
 	first := p.tok
 	var n QualifiedName

@@ -133,7 +133,7 @@ func (d *Decoder) Buffer() []byte {
 	return d.buf[d.end:]
 }
 
-// fitEnvelope lowers a buffer size to that of the envelope that begins with b, if its header has arrived. Doubling
+// fitEnvelope lowers a buffer size to the size of the envelope that begins with b, if its header has arrived. Doubling
 // alone could take twice the memory that a large envelope needs.
 func fitEnvelope(size int, b []byte) int {
 	if len(b) < HeaderSize {

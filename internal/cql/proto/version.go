@@ -10,7 +10,7 @@ import (
 // Version is a version of the native protocol.
 type Version uint8
 
-// The protocol versions that this package knows. See Supported for those that the server accepts.
+// The protocol versions that this package knows. See Supported for the versions that the server accepts.
 const (
 	V3 Version = 3
 	V4 Version = 4

@@ -26,7 +26,7 @@ type Options struct {
 	SpeculativeRetry          string
 }
 
-// DefaultOptions are those of CREATE TABLE without WITH.
+// DefaultOptions returns the options of a CREATE TABLE without WITH.
 func DefaultOptions() Options {
 	return Options{
 		AdditionalWritePolicy: "99p",

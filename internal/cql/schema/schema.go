@@ -102,7 +102,7 @@ type Table struct {
 	Published bool `cbor:",omitzero"`
 	// HasMasks is true if any column is masked.
 	HasMasks bool `cbor:"-"`
-	// Virtual tables are those of virtual keyspaces, which clients cannot write.
+	// Virtual tables belong to virtual keyspaces, which clients cannot write.
 	Virtual bool `cbor:"-"`
 	// Rendered tables are not stored: their rows are computed when they are read. This applies to virtual tables and to
 	// most of the system keyspace.

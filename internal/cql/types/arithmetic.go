@@ -89,8 +89,8 @@ func calculateWhole(op byte, x, y int64) (int64, error) {
 // calculateFloat evaluates `x op y`. It also serves for float32 operands: for these operations, computing in float64
 // and then rounding gives the same result as computing in float32.
 func calculateFloat(op byte, x, y float64) float64 {
-	// The bits of a NaN decide its token if it is a partition key. They are those of Cassandra on amd64, where the
-	// first NaN among the operands is the result.
+	// The bits of a NaN decide its token if it is a partition key. The bits match what Cassandra produces on amd64,
+	// where the first NaN among the operands is the result.
 	if math.IsNaN(x) {
 		return x
 	}
@@ -122,7 +122,7 @@ func calculateFloat(op byte, x, y float64) float64 {
 const invalidOperationNaN = 0xfff8 << 48
 
 // ComputedFloat encodes the result of a function. Processors differ in the bits of the NaN that they produce, and
-// those would decide the token of a key. So every NaN becomes that of the CQL constant.
+// those bits would decide the token of a key. So every NaN is encoded like the CQL constant NaN.
 func ComputedFloat(v float32) []byte { return canonicalNaN(AppendFloat(nil, v)) }
 
 // ComputedDouble is like ComputedFloat.

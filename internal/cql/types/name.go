@@ -27,7 +27,7 @@ func (k Kind) String() string {
 const nativeKindMax = Empty
 
 // KindByName returns the kind of a native CQL type such as "int" or "varchar", ignoring case. ok is false for any other
-// name, including those of collections and user-defined types.
+// name, including the names of collections and user-defined types.
 func KindByName(name string) (k Kind, ok bool) {
 	if strings.EqualFold(name, "varchar") {
 		return Text, true

@@ -60,7 +60,7 @@ func (n *number) int64() int64 {
 	return n.whole
 }
 
-// int32 is like int64, but the ends of the range are those of int.
+// int32 is like int64, but for the range of a CQL int.
 func (n *number) int32() int32 {
 	if n.kind == Float || n.kind == Double {
 		return int32(Saturated(n.f, math.MinInt32, math.MaxInt32))

@@ -209,7 +209,7 @@ func (c DropColumns) apply(s *Catalog) (*Catalog, error) {
 
 		gone[name], changed = true, true
 		d := schema.DroppedColumn{ID: col.ID, Name: name, Kind: col.Kind, Type: expandUserTypes(col.Type),
-			// The drop time is never earlier than that of a previous drop of this column.
+			// The drop time is never earlier than the time of a previous drop of this column.
 			DroppedMicros: max(c.Micros, col.DroppedMicros)}
 		t.Dropped = slices.DeleteFunc(slices.Clone(t.Dropped),
 			func(d schema.DroppedColumn) bool { return d.Name == name })

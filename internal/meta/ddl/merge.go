@@ -56,8 +56,9 @@ func (ca *Catalog) Merge(in *schema.Keyspace) (_ *schema.Schema, err error) {
 	return ca.Schema.With(ks), nil
 }
 
-// CheckMergedFunctions returns an error if Merge has bound the aggregates or masks of in to other functions that have
-// taken the names of theirs. before and after are the keyspace without and with in; before may be nil.
+// CheckMergedFunctions returns an error if Merge has bound an incoming aggregate or column mask to an existing function
+// that has the same name as the incoming function, but another definition. before and after are the keyspace before and
+// after the merge; before may be nil.
 func CheckMergedFunctions(before, after, in *schema.Keyspace) error {
 	if before == nil {
 		return nil
@@ -73,7 +74,8 @@ func CheckMergedFunctions(before, after, in *schema.Keyspace) error {
 	}
 	for _, f := range in.SortedFunctions() {
 		for _, table := range MaskedWith(in, f.Name) {
-			// While a function masks the live columns, it can change only with the permission to alter their table.
+			// A function that already masks the live columns is trusted, because changing it requires the permission to
+			// alter their table.
 			trusted := stillMasks(f, in.Tables[table], before.Tables[table])
 			now := after.Functions[f.Signature()]
 			fits := now != nil && now.Returns.String() == f.Returns.String()
@@ -86,8 +88,8 @@ func CheckMergedFunctions(before, after, in *schema.Keyspace) error {
 	return nil
 }
 
-// stillMasks reports whether each column of t that is masked with an overload of f has a mask in the table live that
-// calls the same overload. live may be nil.
+// stillMasks reports whether each column of t that is masked with an overload of f is masked with the same overload in
+// the live table. live may be nil.
 func stillMasks(f *schema.Function, t, live *schema.Table) bool {
 	called := func(c *schema.Column) string {
 		if c == nil || c.Mask == nil || c.Mask.Keyspace != t.Keyspace || c.Mask.Name != f.Name {
@@ -111,7 +113,7 @@ func overloads(ks *schema.Keyspace, name string) (statements []string) {
 	return statements
 }
 
-// withoutReplaced drops the tables that those of in replace, and their views.
+// withoutReplaced drops each existing table that has the name of an incoming table, along with its views.
 func (ca *Catalog) withoutReplaced(in *schema.Keyspace) (*Catalog, error) {
 	ks := ca.Schema.Keyspaces[in.Name]
 	for _, t := range in.SortedTables() {
@@ -131,8 +133,8 @@ func (ca *Catalog) withoutReplaced(in *schema.Keyspace) (*Catalog, error) {
 	return ca.withKeyspace(ks), nil
 }
 
-// mergeTypes adds the types of in to the schema. It also returns in, changed to use the definitions of the types that
-// exist already.
+// mergeTypes adds the incoming types to the schema. It also returns the incoming keyspace, changed to use the existing
+// definition of each type that the schema keeps.
 func (ca *Catalog) mergeTypes(in *schema.Keyspace) (*Catalog, *schema.Keyspace, error) {
 	order := in.TypesInOrder()
 	for _, u := range slices.Backward(order) { // a type can be dropped only after the types that contain it
@@ -160,7 +162,7 @@ func (ca *Catalog) mergeTypes(in *schema.Keyspace) (*Catalog, *schema.Keyspace, 
 	return ca.withKeyspace(ks), in, nil
 }
 
-// addTables adds the tables and views of in to ks, which has no table of the same name as one of the tables.
+// addTables adds the incoming tables and views to ks. No table in ks may have the name of an incoming base table.
 func (ca *Catalog) addTables(ks, in *schema.Keyspace) (*schema.Keyspace, error) {
 	added := schema.New(map[string]*schema.Keyspace{in.Name: in})
 	for _, def := range in.SortedTables() {

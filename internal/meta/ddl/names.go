@@ -8,7 +8,8 @@ import (
 // indexNameLengthMax leaves space in the name of an index's directory for a hash.
 const indexNameLengthMax = 222
 
-// CheckNames returns an error if a new statement would create an object whose name is not safe as that of a directory.
+// CheckNames returns an error if a new statement would create an object whose name is not safe to use as a directory
+// name.
 func CheckNames(s Statement) error {
 	switch s := s.(type) {
 	case CreateKeyspace:

@@ -85,7 +85,7 @@ func checkThriftLayout(t *schema.Table) error {
 	case schema.ThriftComposite:
 		fits, needs = t.Compact == schema.Dense, "COMPACT STORAGE and clustering columns"
 	case schema.ThriftDeclared:
-		// DESCRIBE does not show the names of hidden columns, so they must be those that CREATE TABLE would choose.
+		// DESCRIBE does not show the names of hidden columns, so they must be the names that CREATE TABLE would choose.
 		dynamic := t.Compact == schema.Dense && len(t.Clustering) == 1 &&
 			canHide(t.Clustering[0], "column1") && canHide(t.Regulars[0], "value")
 		fits, needs = dynamic || t.Compact == schema.Sparse,
