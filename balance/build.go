@@ -37,7 +37,7 @@ func BuildPlan(r *Ring, goal Goal, acts []Action, m *Model) (*Plan, *Verdict, er
 	j.building = true
 	j.plan = p
 	j.run(p)
-	v := j.v
+	v := j.verdict
 	p.Goal.Mode = v.Mode
 	p.Ownership = v.Ownership
 	p.Summary = Summary{
@@ -84,9 +84,9 @@ func (ve *verifier) recordCleanups(s *Step, out *StepVerdict) {
 		s.Cleanup = slices.Clone(out.CleanupNeeded)
 	case CleanupDeferred:
 		for v, dirty := range ve.dirty {
-			waits := s.N < len(ve.plan.Steps) && ve.leftovers.defers(ve.r, int32(v))
+			waits := s.N < len(ve.plan.Steps) && ve.leftovers.defers(ve.replay, int32(v))
 			if dirty && ve.owning(v) && !waits {
-				s.Cleanup = append(s.Cleanup, ve.m.Ring.Nodes[v].ID)
+				s.Cleanup = append(s.Cleanup, ve.model.Ring.Nodes[v].ID)
 			}
 		}
 		slices.Sort(s.Cleanup)
@@ -104,19 +104,19 @@ func (ve *verifier) recordCleanups(s *Step, out *StepVerdict) {
 func (ve *verifier) diskAfter(s *Step, out *StepVerdict) {
 	s.DiskAfter = make(map[string]Amount, len(out.Disk))
 	for id := range out.Disk {
-		v := ve.m.ByID[id]
-		s.DiskAfter[id] = ve.m.show(ve.r.Stored[v].Add(ve.r.Uncleaned[v]))
+		v := ve.model.ByID[id]
+		s.DiskAfter[id] = ve.model.show(ve.replay.Stored[v].Add(ve.replay.Uncleaned[v]))
 	}
 }
 
 // ranges returns the ranges that a node replicates in any keyspace, with adjacent ranges merged.
 func (ve *verifier) ranges(node int32) [][2]string {
-	m := ve.m
+	m := ve.model
 	out := [][2]string{}
 	var ends []Position
 	for _, p := range m.Places {
 		if m.InDomain(int(node), p.Domain) {
-			ends = append(ends, ve.r.Layout(p.Domain).Tokens...)
+			ends = append(ends, ve.replay.Layout(p.Domain).Tokens...)
 		}
 	}
 	slices.SortFunc(ends, Position.Compare)
@@ -152,15 +152,15 @@ func (ve *verifier) ranges(node int32) [][2]string {
 
 func (ve *verifier) holds(node int32, at Position) bool {
 	var buf [16]int32
-	for _, p := range ve.m.Places {
-		if !ve.m.InDomain(int(node), p.Domain) {
+	for _, p := range ve.model.Places {
+		if !ve.model.InDomain(int(node), p.Domain) {
 			continue
 		}
-		l := ve.r.Layout(p.Domain)
+		l := ve.replay.Layout(p.Domain)
 		if len(l.Tokens) == 0 {
 			continue
 		}
-		if replicas, _ := p.Replicas(ve.m, l, p.Terms(l), l.HolderOf(at), buf[:0]); slices.Contains(replicas, node) {
+		if replicas, _ := p.Replicas(ve.model, l, p.Terms(l), l.HolderOf(at), buf[:0]); slices.Contains(replicas, node) {
 			return true
 		}
 	}

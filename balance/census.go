@@ -14,7 +14,7 @@ type ownershipSnapshot struct {
 // ownership computes the nodes' shares after the steps replayed so far, and reports whether every circle is balanced.
 // It considers only the nodes for which alive returns true.
 func (ve *verifier) ownership(alive func(int) bool) (ownershipSnapshot, bool) {
-	m, r := ve.m, ve.r
+	m, r := ve.model, ve.replay
 	circles := m.circles(ve.goal.Mode, alive)
 	c := ownershipSnapshot{shares: make(map[string]Share, len(m.Ring.Nodes)), mode: resolved(circles)}
 	loads := r.Loads(&ve.goal)
@@ -62,12 +62,12 @@ func (ve *verifier) ownership(alive func(int) bool) (ownershipSnapshot, bool) {
 
 // primaries returns the fraction of its datacenter's token space that each node owns as primary replica.
 func (ve *verifier) primaries() []float64 {
-	out := make([]float64, len(ve.m.Ring.Nodes))
-	size := ve.m.Size.Float()
-	for dc := range ve.m.DCs {
-		l := ve.r.Layout(dc)
+	out := make([]float64, len(ve.model.Ring.Nodes))
+	size := ve.model.Size.Float()
+	for dc := range ve.model.DCs {
+		l := ve.replay.Layout(dc)
 		for i, p := range l.Tokens {
-			w := Distance(l.Tokens[(i+len(l.Tokens)-1)%len(l.Tokens)], p, ve.m.Size).Float()
+			w := Distance(l.Tokens[(i+len(l.Tokens)-1)%len(l.Tokens)], p, ve.model.Size).Float()
 			if len(l.Tokens) == 1 {
 				w = size
 			}
@@ -80,20 +80,20 @@ func (ve *verifier) primaries() []float64 {
 // evenness fills in c.stats. It divides each node's load by the amount that the node would have if its
 // datacenter's load were divided by weight, and records the maximum, minimum and standard deviation of that ratio.
 func (ve *verifier) evenness(c *ownershipSnapshot, loads []Bytes, alive func(int) bool) {
-	sum, weight := make([]float64, len(ve.m.DCs)), make([]float64, len(ve.m.DCs))
-	for v := range ve.m.Ring.Nodes {
+	sum, weight := make([]float64, len(ve.model.DCs)), make([]float64, len(ve.model.DCs))
+	for v := range ve.model.Ring.Nodes {
 		if alive(v) {
-			sum[ve.m.DCOf[v]] += loads[v].Float()
-			weight[ve.m.DCOf[v]] += float64(ve.m.Ring.Nodes[v].Weight.Value())
+			sum[ve.model.DCOf[v]] += loads[v].Float()
+			weight[ve.model.DCOf[v]] += float64(ve.model.Ring.Nodes[v].Weight.Value())
 		}
 	}
 	n, squares := 0.0, 0.0
-	for v := range ve.m.Ring.Nodes {
-		dc := ve.m.DCOf[v]
+	for v := range ve.model.Ring.Nodes {
+		dc := ve.model.DCOf[v]
 		if !alive(v) || sum[dc] == 0 {
 			continue
 		}
-		x := loads[v].Float() / (sum[dc] * float64(ve.m.Ring.Nodes[v].Weight.Value()) / weight[dc])
+		x := loads[v].Float() / (sum[dc] * float64(ve.model.Ring.Nodes[v].Weight.Value()) / weight[dc])
 		c.stats.MaxOverMean = max(c.stats.MaxOverMean, x)
 		if n == 0 || x < c.stats.MinOverMean {
 			c.stats.MinOverMean = x

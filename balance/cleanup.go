@@ -15,7 +15,7 @@ func HasSpaceToDefer(freeBytes, storedBytes float64) bool { return freeBytes >= 
 // what a cleanup rewrites: the remaining data of each SSTable that overlaps one of them. Only a sampled ring has that
 // estimate.
 type Leftovers struct {
-	m     *Model
+	model *Model
 	goal  *Goal
 	lost  [][]RangeChange // per node
 	files [][]file        // per node
@@ -29,8 +29,8 @@ type file struct {
 
 // NewLeftovers starts at the ring before the plan. If a Load has no Files, all its SSTables span the ring.
 func NewLeftovers(r *Replay, g *Goal) *Leftovers {
-	nodes := r.m.Ring.Nodes
-	l := &Leftovers{m: r.m, goal: g, lost: make([][]RangeChange, len(nodes)), files: make([][]file, len(nodes))}
+	nodes := r.model.Ring.Nodes
+	l := &Leftovers{model: r.model, goal: g, lost: make([][]RangeChange, len(nodes)), files: make([][]file, len(nodes))}
 	for _, p := range r.places {
 		if p.Load == nil {
 			continue
@@ -90,7 +90,7 @@ func (l *Leftovers) Depth(node int) (most float64) {
 	for _, at := range l.files[node] {
 		sum := 0.0
 		for _, f := range l.files[node] {
-			if f.contains(at.Right, l.m.Size) {
+			if f.contains(at.Right, l.model.Size) {
 				sum += f.bytes
 			}
 		}
@@ -101,8 +101,8 @@ func (l *Leftovers) Depth(node int) (most float64) {
 
 // defers reports whether a node puts off its cleanup until the end of the plan, or until that blocks a step.
 func (l *Leftovers) defers(r *Replay, node int32) bool {
-	free := l.m.Ring.Nodes[node].DiskFree
-	if l.m.Ring.CleansBeforeReceiving && l.m.Ring.Sampled() && free != nil {
+	free := l.model.Ring.Nodes[node].DiskFree
+	if l.model.Ring.CleansBeforeReceiving && l.model.Ring.Sampled() && free != nil {
 		if bytes, _ := free.Float64(); !HasSpaceToDefer(bytes, r.Stored[node].Float()) {
 			return false
 		}
@@ -113,13 +113,13 @@ func (l *Leftovers) defers(r *Replay, node int32) bool {
 // blocks reports whether a new replica of c must clean up before it receives the range.
 func (l *Leftovers) blocks(node int32, c RangeChange) bool {
 	receives := l.Has(node) && !slices.Contains(c.Before, node)
-	return receives && (l.m.Ring.CleansBeforeReceiving || l.overlaps(node, c))
+	return receives && (l.model.Ring.CleansBeforeReceiving || l.overlaps(node, c))
 }
 
 // overlaps reports whether a node has leftovers in a range.
 func (l *Leftovers) overlaps(node int32, c RangeChange) bool {
 	return slices.ContainsFunc(l.lost[node], func(old RangeChange) bool {
-		return old.Place == c.Place && (old.contains(c.Right, l.m.Size) || c.contains(old.Right, l.m.Size))
+		return old.Place == c.Place && (old.contains(c.Right, l.model.Size) || c.contains(old.Right, l.model.Size))
 	})
 }
 

@@ -181,7 +181,7 @@ type RangeChange struct {
 
 // differ finds the ranges whose replicas differ between two layouts. It reuses its buffers.
 type differ struct {
-	m             *Model
+	model         *Model
 	before, after []int32
 	ends          []Position
 }
@@ -209,14 +209,14 @@ func (d *differ) diff(p *Placement, b, a *Layout, gone, came []Position, visit f
 	d.ends = slices.Compact(d.ends)
 
 	for _, right := range d.ends {
-		c := RangeChange{Place: p, Right: right, Left: d.m.leftOf(b, a, right)}
+		c := RangeChange{Place: p, Right: right, Left: d.model.leftOf(b, a, right)}
 		if len(b.Tokens) > 0 {
-			d.before, _ = p.Replicas(d.m, b, tb, b.HolderOf(right), d.before[:0])
+			d.before, _ = p.Replicas(d.model, b, tb, b.HolderOf(right), d.before[:0])
 		} else {
 			d.before = d.before[:0]
 		}
 		if len(a.Tokens) > 0 {
-			d.after, _ = p.Replicas(d.m, a, ta, a.HolderOf(right), d.after[:0])
+			d.after, _ = p.Replicas(d.model, a, ta, a.HolderOf(right), d.after[:0])
 		} else {
 			d.after = d.after[:0]
 		}
@@ -243,7 +243,7 @@ func (d *differ) addAffected(p *Placement, l, other *Layout, t Terms, at Positio
 			j += len(l.Tokens)
 		}
 		var seen int
-		d.before, seen = p.Replicas(d.m, l, t, j, d.before[:0])
+		d.before, seen = p.Replicas(d.model, l, t, j, d.before[:0])
 		if seen <= first+1 {
 			break
 		}
@@ -254,9 +254,9 @@ func (d *differ) addAffected(p *Placement, l, other *Layout, t Terms, at Positio
 		d.ends = append(d.ends, l.Tokens[(i-k+len(l.Tokens))%len(l.Tokens)])
 	}
 	left := l.Tokens[(i-first-1+2*len(l.Tokens))%len(l.Tokens)]
-	span := Distance(left, at, d.m.Size)
+	span := Distance(left, at, d.model.Size)
 	if first == len(l.Tokens)-1 {
-		span = d.m.Size // left equals at, so the span is the whole ring
+		span = d.model.Size // left equals at, so the span is the whole ring
 	}
 
 	k, ok := other.Index(at)
@@ -265,7 +265,7 @@ func (d *differ) addAffected(p *Placement, l, other *Layout, t Terms, at Positio
 	}
 	for n := 0; n < len(other.Tokens); n++ {
 		q := other.Tokens[(k-n+2*len(other.Tokens))%len(other.Tokens)]
-		if (q == left && span != d.m.Size) || (q != left && !Distance(left, q, d.m.Size).Less(span) && q != at) {
+		if (q == left && span != d.model.Size) || (q != left && !Distance(left, q, d.model.Size).Less(span) && q != at) {
 			break
 		}
 		d.ends = append(d.ends, q)

@@ -115,7 +115,7 @@ func (r *Replay) LargePartitions(g *Goal, node int, share float64) (sum float64)
 			if s.Table == "" || float64(s.Amount) < largeShare*share {
 				continue
 			}
-			replicas, _ := p.Replicas(r.m, l, p.Terms(l), l.HolderOf(s.At), nil)
+			replicas, _ := p.Replicas(r.model, l, p.Terms(l), l.HolderOf(s.At), nil)
 			if slices.Contains(replicas, int32(node)) {
 				sum += float64(s.Amount)
 			}
@@ -291,7 +291,7 @@ func (m *Model) limitByPartitions(g *Goal, c *Circle, now *Replay, perWeight flo
 
 // describeLarge names a partition of p. Samples have no keys, so it gives the command that prints a hot one.
 func (r *Replay) describeLarge(g *Goal, p *Placement, s Sample) string {
-	ring := r.m.Ring
+	ring := r.model.Ring
 	size := fmt.Sprintf("holds %.1f MiB", float64(s.Amount)/(1<<20))
 	command := "see ctl tablestats " + s.Table
 	if g.By == MeasureTraffic {
@@ -309,9 +309,9 @@ func (r *Replay) describeLarge(g *Goal, p *Placement, s Sample) string {
 // liveReplica returns the ID of a replica of a token that is not down, or a placeholder if there is none.
 func (r *Replay) liveReplica(p *Placement, at Position) string {
 	if l := r.Layout(p.Domain); len(l.Tokens) > 0 {
-		replicas, _ := p.Replicas(r.m, l, p.Terms(l), l.HolderOf(at), nil)
+		replicas, _ := p.Replicas(r.model, l, p.Terms(l), l.HolderOf(at), nil)
 		for _, v := range replicas {
-			if n := &r.m.Ring.Nodes[v]; !n.isDown() {
+			if n := &r.model.Ring.Nodes[v]; !n.isDown() {
 				return n.ID
 			}
 		}

@@ -37,7 +37,7 @@ type Action struct {
 // Replay simulates steps on a ring. It tracks exactly what each node stores and what each step streams. It is not safe
 // for concurrent use.
 type Replay struct {
-	m         *Model
+	model     *Model
 	places    []*Placement
 	differ    differ
 	Tokens    [][]Position
@@ -64,7 +64,7 @@ const (
 func NewReplay(m *Model) *Replay {
 	n := len(m.Ring.Nodes)
 	r := &Replay{
-		m:         m,
+		model:     m,
 		places:    m.Places,
 		domains:   map[int]*doubleLayout{},
 		Stored:    make([]Bytes, n),
@@ -73,7 +73,7 @@ func NewReplay(m *Model) *Replay {
 		Loss:      make([]Bytes, n),
 		mark:      make([]uint8, n),
 	}
-	r.differ.m = m
+	r.differ.model = m
 	for i := range m.Ring.Nodes {
 		r.Tokens = append(r.Tokens, append([]Position(nil), m.Ring.Nodes[i].Tokens...))
 	}
@@ -94,9 +94,9 @@ func NewReplay(m *Model) *Replay {
 func NewPartReplay(m *Model, domain int, places []*Placement, tokens [][]Position) *Replay {
 	n := len(tokens)
 	assert.That(n == len(m.Ring.Nodes), "balance: tokens for %d nodes in a ring of %d", n, len(m.Ring.Nodes))
-	r := &Replay{m: m, places: places, domains: map[int]*doubleLayout{}, Stored: make([]Bytes, n),
+	r := &Replay{model: m, places: places, domains: map[int]*doubleLayout{}, Stored: make([]Bytes, n),
 		Gain: make([]Bytes, n), Loss: make([]Bytes, n), mark: make([]uint8, n), Tokens: tokens}
-	r.differ.m = m
+	r.differ.model = m
 	r.addLayout(domain)
 	return r
 }
@@ -106,23 +106,23 @@ func (r *Replay) Layout(domain int) *Layout { return r.domains[domain].now }
 
 // Try calls see for every range that a step would change, without applying the step.
 func (r *Replay) Try(a Action, see func(RangeChange)) {
-	for _, domain := range [...]int{int(r.m.DCOf[a.Node]), AllDatacenters} {
+	for _, domain := range [...]int{int(r.model.DCOf[a.Node]), AllDatacenters} {
 		d := r.domains[domain]
 		if d == nil {
 			continue
 		}
-		d.next.apply(r.m, a)
+		d.next.apply(r.model, a)
 		for _, p := range r.places {
 			if p.Domain == domain {
 				r.differ.diff(p, d.now, d.next, a.From, a.To, see)
 			}
 		}
-		d.next.apply(r.m, a.Reverse())
+		d.next.apply(r.model, a.Reverse())
 	}
 }
 
 func (r *Replay) addLayout(id int) {
-	l := r.m.NewLayout(id, r.Tokens)
+	l := r.model.NewLayout(id, r.Tokens)
 	r.domains[id] = &doubleLayout{l, l.clone()}
 }
 
@@ -136,7 +136,7 @@ func (r *Replay) fill(sums []Bytes, p *Placement) {
 	for i, right := range l.Tokens {
 		left := l.Tokens[(i-1+len(l.Tokens))%len(l.Tokens)]
 		w := p.Between(left, right)
-		buf, _ = p.Replicas(r.m, l, t, i, buf[:0])
+		buf, _ = p.Replicas(r.model, l, t, i, buf[:0])
 		for _, v := range buf {
 			sums[v] = sums[v].Add(w)
 		}
@@ -161,13 +161,13 @@ func (r *Replay) Apply(a Action, see func(RangeChange)) Effect {
 
 	var e Effect
 	for id, d := range r.domains {
-		if r.m.InDomain(a.Node, id) {
-			d.next.apply(r.m, a)
+		if r.model.InDomain(a.Node, id) {
+			d.next.apply(r.model, a)
 		}
 	}
 
 	for _, p := range r.places {
-		if !r.m.InDomain(a.Node, p.Domain) {
+		if !r.model.InDomain(a.Node, p.Domain) {
 			continue
 		}
 		d := r.domains[p.Domain]
@@ -180,8 +180,8 @@ func (r *Replay) Apply(a Action, see func(RangeChange)) Effect {
 	}
 
 	for id, d := range r.domains {
-		if r.m.InDomain(a.Node, id) {
-			d.now.apply(r.m, a)
+		if r.model.InDomain(a.Node, id) {
+			d.now.apply(r.model, a)
 		}
 	}
 	held := len(r.Tokens[a.Node])
@@ -251,16 +251,16 @@ func (r *Replay) touch(v int32, mark uint8) {
 
 // Check returns an error if the step is impossible in the current state.
 func (r *Replay) Check(a Action) error {
-	n := &r.m.Ring.Nodes[a.Node]
+	n := &r.model.Ring.Nodes[a.Node]
 	for _, g := range a.From {
 		if !slices.Contains(r.Tokens[a.Node], g) {
-			return fmt.Errorf("wrong from: %s does not hold token %s", n.ID, r.m.Ring.FormatToken(g))
+			return fmt.Errorf("wrong from: %s does not hold token %s", n.ID, r.model.Ring.FormatToken(g))
 		}
 	}
 	for _, c := range a.To {
 		if owner := r.Owner(c); owner >= 0 {
-			return fmt.Errorf("occupied target: token %s belongs to %s", r.m.Ring.FormatToken(c),
-				r.m.Ring.Nodes[owner].ID)
+			return fmt.Errorf("occupied target: token %s belongs to %s", r.model.Ring.FormatToken(c),
+				r.model.Ring.Nodes[owner].ID)
 		}
 	}
 
@@ -285,10 +285,10 @@ func (r *Replay) Check(a Action) error {
 
 // checkLeave returns an error if removing the node would leave fewer nodes than a keyspace has replicas.
 func (r *Replay) checkLeave(node int) error {
-	for _, p := range r.m.Places {
-		if r.m.InDomain(node, p.Domain) && r.domains[p.Domain].now.NodeCount-1 < p.Factor {
+	for _, p := range r.model.Places {
+		if r.model.InDomain(node, p.Domain) && r.domains[p.Domain].now.NodeCount-1 < p.Factor {
 			return fmt.Errorf("RF above nodes: without %s there are %d nodes for the %d replicas of keyspace %q",
-				r.m.Ring.Nodes[node].ID, r.domains[p.Domain].now.NodeCount-1, p.Factor, p.Data[0].name)
+				r.model.Ring.Nodes[node].ID, r.domains[p.Domain].now.NodeCount-1, p.Factor, p.Data[0].name)
 		}
 	}
 	return nil

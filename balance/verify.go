@@ -48,10 +48,10 @@ const detailTokensMax = 2048
 // verifier replays a plan step by step and builds its Verdict. BuildPlan also uses it, to compute the details of the
 // steps of a new plan.
 type verifier struct {
-	m          *Model
+	model      *Model
 	goal       Goal
-	r          *Replay
-	v          *Verdict
+	replay     *Replay
+	verdict    *Verdict
 	start      []Bytes
 	dirty      []bool
 	leftovers  *Leftovers
@@ -83,7 +83,7 @@ func Verify(p *Plan, r *Ring) (*Verdict, error) {
 		p = &Plan{}
 	}
 	j.run(p)
-	return j.v, nil
+	return j.verdict, nil
 }
 
 func newVerifier(p *Plan, r *Ring) (*verifier, error) {
@@ -113,16 +113,16 @@ func newVerifier(p *Plan, r *Ring) (*verifier, error) {
 	}
 
 	j := &verifier{
-		m:            m,
+		model:        m,
 		goal:         goal,
-		r:            NewReplay(m),
-		v:            &Verdict{Valid: true},
+		replay:       NewReplay(m),
+		verdict:      &Verdict{Valid: true},
 		sized:        r.Measured(),
 		goalMismatch: unfit != nil,
 	}
-	j.start = slices.Clone(j.r.Stored)
+	j.start = slices.Clone(j.replay.Stored)
 	j.dirty, j.joined = make([]bool, len(m.Ring.Nodes)), make([]bool, len(m.Ring.Nodes))
-	j.leftovers = NewLeftovers(j.r, &j.goal)
+	j.leftovers = NewLeftovers(j.replay, &j.goal)
 
 	tokens := 0
 	for i := range m.Ring.Nodes {
@@ -132,49 +132,49 @@ func newVerifier(p *Plan, r *Ring) (*verifier, error) {
 	j.listRanges = tokens <= rangesTokensMax
 
 	if p.RingHash == "" {
-		j.v.Warnings = append(j.v.Warnings, "the plan has no ring hash: it may be stale")
+		j.verdict.Warnings = append(j.verdict.Warnings, "the plan has no ring hash: it may be stale")
 	} else if stale {
-		j.v.Outdated = true
+		j.verdict.Outdated = true
 		j.fail(0, "stale: the ring is no longer the one that the plan was made for")
 		if unfit != nil {
-			j.v.Reason += " (" + strings.TrimPrefix(unfit.Error(), "balance: goal: ") + ")"
+			j.verdict.Reason += " (" + strings.TrimPrefix(unfit.Error(), "balance: goal: ") + ")"
 		}
 	}
 	return j, nil
 }
 
 func (ve *verifier) fail(step int, format string, args ...any) {
-	if ve.v.Valid {
-		ve.v.Valid = false
-		ve.v.Step = step
-		ve.v.Reason = fmt.Sprintf(format, args...)
+	if ve.verdict.Valid {
+		ve.verdict.Valid = false
+		ve.verdict.Step = step
+		ve.verdict.Reason = fmt.Sprintf(format, args...)
 	}
 }
 
 func (ve *verifier) run(p *Plan) {
 	before, _ := ve.ownership(ve.owning)
-	ve.v.Ownership.Before, ve.v.Ownership.Stats.Before = before.shares, before.stats
+	ve.verdict.Ownership.Before, ve.verdict.Ownership.Stats.Before = before.shares, before.stats
 	for i := range p.Steps {
 		if !ve.step(i+1, &p.Steps[i]) {
 			break
 		}
 	}
 	after, balanced := ve.ownership(ve.owning)
-	ve.v.Ownership.After, ve.v.Ownership.Stats.After = after.shares, after.stats
-	ve.v.Balanced = balanced
-	ve.v.Mode = after.mode
-	ve.v.DeviationBound = after.bound
-	ve.v.Warnings = append(ve.v.Warnings, after.notes...)
-	ve.v.Bytes, ve.v.Distance = ve.m.show(ve.bytes), show(ve.distance.Big(), 0)
-	if ve.m.Ring.Sampled() {
-		ve.v.Rewritten = showFloat(ve.rewritten)
+	ve.verdict.Ownership.After, ve.verdict.Ownership.Stats.After = after.shares, after.stats
+	ve.verdict.Balanced = balanced
+	ve.verdict.Mode = after.mode
+	ve.verdict.DeviationBound = after.bound
+	ve.verdict.Warnings = append(ve.verdict.Warnings, after.notes...)
+	ve.verdict.Bytes, ve.verdict.Distance = ve.model.show(ve.bytes), show(ve.distance.Big(), 0)
+	if ve.model.Ring.Sampled() {
+		ve.verdict.Rewritten = showFloat(ve.rewritten)
 	}
-	ve.v.RackScore = ve.m.rackScore(ve.r)
-	ve.v.Warnings = append(ve.v.Warnings, ve.m.warnings(&ve.goal, ve.owning)...)
-	if (ve.goal.Racks == RacksRequire || ve.goal.Objective[0] == ByRack) && ve.v.RackScore > 0 {
-		ve.v.Warnings = append(ve.v.Warnings,
+	ve.verdict.RackScore = ve.model.rackScore(ve.replay)
+	ve.verdict.Warnings = append(ve.verdict.Warnings, ve.model.warnings(&ve.goal, ve.owning)...)
+	if (ve.goal.Racks == RacksRequire || ve.goal.Objective[0] == ByRack) && ve.verdict.RackScore > 0 {
+		ve.verdict.Warnings = append(ve.verdict.Warnings,
 			fmt.Sprintf("racks should alternate, but %d runs of consecutive tokens repeat a rack; "+
-				"racks of unequal size cannot alternate everywhere", ve.v.RackScore))
+				"racks of unequal size cannot alternate everywhere", ve.verdict.RackScore))
 	}
 	ve.finish(p)
 }
@@ -184,14 +184,14 @@ func (ve *verifier) run(p *Plan) {
 func (ve *verifier) unknownKeyspaces(p *Plan) {
 	// If a ring has no keyspaces, the model assumes one, whose name is empty.
 	known := map[string]bool{"": true}
-	for _, s := range ve.m.spaces {
+	for _, s := range ve.model.spaces {
 		known[s.name] = true
 	}
 	for i := range p.Steps {
 		for _, s := range p.Steps[i].Streams {
 			if !known[s.Keyspace] {
 				known[s.Keyspace] = true
-				ve.v.Warnings = append(ve.v.Warnings,
+				ve.verdict.Warnings = append(ve.verdict.Warnings,
 					fmt.Sprintf("step %d streams keyspace %s, which the ring does not have", i+1, s.Keyspace))
 			}
 		}
@@ -199,7 +199,7 @@ func (ve *verifier) unknownKeyspaces(p *Plan) {
 }
 
 // owning reports whether a node currently holds tokens.
-func (ve *verifier) owning(node int) bool { return len(ve.r.Tokens[node]) > 0 }
+func (ve *verifier) owning(node int) bool { return len(ve.replay.Tokens[node]) > 0 }
 
 // measurementError is by how much two measurements of a node's deviation may differ.
 const measurementError = 0.03
@@ -207,54 +207,54 @@ const measurementError = 0.03
 func (ve *verifier) finish(p *Plan) {
 	// Measured load may not allow any balanced ring. Such a plan must say how far it gets.
 	claimed := p.Ownership.Stats.After.Worst + measurementError
-	closest := ve.m.Ring.Sampled() && (ve.building || ve.v.Ownership.Stats.After.Worst <= claimed)
+	closest := ve.model.Ring.Sampled() && (ve.building || ve.verdict.Ownership.Stats.After.Worst <= claimed)
 	partial := ve.goal.MovesMax > 0 || ve.goal.BytesMax != "" || closest
 
-	if ve.goal.MovesMax > 0 && ve.v.Moves > ve.goal.MovesMax {
-		ve.fail(0, "%d moves exceed the limit of %d", ve.v.Moves, ve.goal.MovesMax)
+	if ve.goal.MovesMax > 0 && ve.verdict.Moves > ve.goal.MovesMax {
+		ve.fail(0, "%d moves exceed the limit of %d", ve.verdict.Moves, ve.goal.MovesMax)
 	}
-	if ve.goal.BytesMax != "" && Decimal(ve.v.Bytes).Rat().Cmp(Decimal(ve.goal.BytesMax).Rat()) > 0 {
-		ve.fail(0, "%s bytes exceed the limit of %s", ve.v.Bytes, ve.goal.BytesMax)
+	if ve.goal.BytesMax != "" && Decimal(ve.verdict.Bytes).Rat().Cmp(Decimal(ve.goal.BytesMax).Rat()) > 0 {
+		ve.fail(0, "%s bytes exceed the limit of %s", ve.verdict.Bytes, ve.goal.BytesMax)
 	}
-	if !ve.v.Balanced && !partial {
+	if !ve.verdict.Balanced && !partial {
 		ve.fail(0, "unbalanced end: %s deviates from its ideal share by %.4g%%", ve.worstName(),
-			100*ve.v.Ownership.Stats.After.Worst)
+			100*ve.verdict.Ownership.Stats.After.Worst)
 	}
 
 	for _, join := range ve.goal.Join {
-		if !ve.owning(ve.m.ByID[join.ID]) {
+		if !ve.owning(ve.model.ByID[join.ID]) {
 			ve.fail(0, "%s should join but does not", join.ID)
 		}
 	}
 	for _, id := range ve.goal.Leave {
-		if ve.owning(ve.m.ByID[id]) {
+		if ve.owning(ve.model.ByID[id]) {
 			ve.fail(0, "%s should leave but does not", id)
 		}
 	}
 	for node, dirty := range ve.dirty {
 		if dirty && ve.owning(node) {
-			ve.fail(0, "missing cleanup: %s never cleans up what it lost", ve.m.Ring.Nodes[node].ID)
+			ve.fail(0, "missing cleanup: %s never cleans up what it lost", ve.model.Ring.Nodes[node].ID)
 		}
 	}
 
 	if c := p.Claims; c != nil {
-		if c.Moves != nil && *c.Moves != ve.v.Moves {
-			ve.fail(0, "claims %d moves, has %d", *c.Moves, ve.v.Moves)
+		if c.Moves != nil && *c.Moves != ve.verdict.Moves {
+			ve.fail(0, "claims %d moves, has %d", *c.Moves, ve.verdict.Moves)
 		}
-		if c.Bytes != "" && !c.Bytes.same(ve.v.Bytes) {
-			ve.fail(0, "claims %s bytes, streams %s", c.Bytes, ve.v.Bytes)
+		if c.Bytes != "" && !c.Bytes.same(ve.verdict.Bytes) {
+			ve.fail(0, "claims %s bytes, streams %s", c.Bytes, ve.verdict.Bytes)
 		}
-		if c.RackScore != nil && *c.RackScore != ve.v.RackScore {
-			ve.fail(0, "claims rack score %d, ends with %d", *c.RackScore, ve.v.RackScore)
+		if c.RackScore != nil && *c.RackScore != ve.verdict.RackScore {
+			ve.fail(0, "claims rack score %d, ends with %d", *c.RackScore, ve.verdict.RackScore)
 		}
 	}
 }
 
 func (ve *verifier) worstName() string {
 	worst, name := -1.0, "a node"
-	for i := range ve.m.Ring.Nodes {
-		id := ve.m.Ring.Nodes[i].ID
-		if s, ok := ve.v.Ownership.After[id]; ok && math.Abs(s.Deviation) > worst {
+	for i := range ve.model.Ring.Nodes {
+		id := ve.model.Ring.Nodes[i].ID
+		if s, ok := ve.verdict.Ownership.After[id]; ok && math.Abs(s.Deviation) > worst {
 			worst = math.Abs(s.Deviation)
 			name = id
 		}
@@ -264,17 +264,17 @@ func (ve *verifier) worstName() string {
 
 // step replays one step, and returns false if it is impossible.
 func (ve *verifier) step(n int, s *Step) bool {
-	a, err := ve.m.action(s)
+	a, err := ve.model.action(s)
 	if err == nil && a.Kind == LeaveNode {
-		a.From = slices.Clone(ve.r.Tokens[a.Node])
+		a.From = slices.Clone(ve.replay.Tokens[a.Node])
 	}
 	if err == nil {
-		err = ve.r.Check(a)
+		err = ve.replay.Check(a)
 	}
 	if err != nil {
 		ve.fail(n, "%v", err)
-		if ve.v.Outdated {
-			ve.v.Reason += fmt.Sprintf(" (step %d: %v)", n, err)
+		if ve.verdict.Outdated {
+			ve.verdict.Reason += fmt.Sprintf(" (step %d: %v)", n, err)
 		}
 		return false
 	}
@@ -282,35 +282,35 @@ func (ve *verifier) step(n int, s *Step) bool {
 	out := StepVerdict{N: n}
 	ranges := ve.rangesBefore()
 	if ve.goal.Cleanup == CleanupDeferred {
-		ve.r.Try(a, func(c RangeChange) { ve.checkReceivers(n, c) })
+		ve.replay.Try(a, func(c RangeChange) { ve.checkReceivers(n, c) })
 	}
-	e := ve.r.Apply(a, ve.rangeVisitor(&out, s))
+	e := ve.replay.Apply(a, ve.rangeVisitor(&out, s))
 
 	if ve.building && ranges != nil {
 		s.Ranges = map[string]RangeDiff{}
 		for _, v := range e.touched {
-			s.Ranges[ve.m.Ring.Nodes[v].ID] = RangeDiff{ranges[v], ve.ranges(v)}
+			s.Ranges[ve.model.Ring.Nodes[v].ID] = RangeDiff{ranges[v], ve.ranges(v)}
 		}
 	}
 
 	if a.Kind == MoveNode || a.Kind == MoveToken {
-		ve.v.Moves++
-		d := Distance(a.From[0], a.To[0], ve.m.Size)
-		if back := ve.m.Size.Sub(d); back.Less(d) {
+		ve.verdict.Moves++
+		d := Distance(a.From[0], a.To[0], ve.model.Size)
+		if back := ve.model.Size.Sub(d); back.Less(d) {
 			d = back
 		}
 		ve.distance = ve.distance.Add(bytesIn(d, 1))
 	}
 
 	ve.bytes = ve.bytes.Add(e.Bytes)
-	out.Bytes = ve.m.show(e.Bytes)
+	out.Bytes = ve.model.show(e.Bytes)
 	if s.Bytes != "" && !s.Bytes.same(out.Bytes) && !ve.building {
-		ve.v.Warnings = append(ve.v.Warnings, fmt.Sprintf("step %d says %s bytes, streams %s", n, s.Bytes, out.Bytes))
+		ve.verdict.Warnings = append(ve.verdict.Warnings, fmt.Sprintf("step %d says %s bytes, streams %s", n, s.Bytes, out.Bytes))
 	}
 
 	ve.disk(n, &out, e)
 	ve.cleanup(n, s, a, &out, e)
-	ve.v.Steps = append(ve.v.Steps, out)
+	ve.verdict.Steps = append(ve.verdict.Steps, out)
 	return true
 }
 
@@ -319,7 +319,7 @@ func (ve *verifier) rangesBefore() [][][2]string {
 	if !ve.building || !ve.listRanges {
 		return nil
 	}
-	out := make([][][2]string, len(ve.m.Ring.Nodes))
+	out := make([][][2]string, len(ve.model.Ring.Nodes))
 	for v := range out {
 		out[v] = ve.ranges(int32(v))
 	}
@@ -335,13 +335,13 @@ func (ve *verifier) rangeVisitor(out *StepVerdict, s *Step) func(RangeChange) {
 			return
 		}
 		for _, space := range c.Place.Data {
-			w := ve.m.show(space.between(c.Left, c.Right))
+			w := ve.model.show(space.between(c.Left, c.Right))
 			for _, v := range c.After {
 				if slices.Contains(c.Before, v) {
 					continue
 				}
-				id := ve.m.Ring.Nodes[v].ID
-				out.received(space.name, id, space.between(c.Left, c.Right), ve.m)
+				id := ve.model.Ring.Nodes[v].ID
+				out.received(space.name, id, space.between(c.Left, c.Right), ve.model)
 				if ve.building {
 					s.Streams = append(s.Streams, ve.stream(space.name, c, v, w))
 				}
@@ -368,11 +368,11 @@ func (v *StepVerdict) received(keyspace, node string, w Bytes, m *Model) {
 // stream describes the transfer of range c to the node to. The source is a replica that loses the range, or the range's
 // primary replica if none loses it.
 func (ve *verifier) stream(keyspace string, c RangeChange, to int32, w Amount) Stream {
-	st := Stream{Keyspace: keyspace, To: ve.m.Ring.Nodes[to].ID, Bytes: w,
-		Range: [2]string{ve.m.Ring.FormatToken(c.Left), ve.m.Ring.FormatToken(c.Right)}}
+	st := Stream{Keyspace: keyspace, To: ve.model.Ring.Nodes[to].ID, Bytes: w,
+		Range: [2]string{ve.model.Ring.FormatToken(c.Left), ve.model.Ring.FormatToken(c.Right)}}
 	for i, v := range c.Before {
 		if i == 0 || !slices.Contains(c.After, v) {
-			st.From = ve.m.Ring.Nodes[v].ID
+			st.From = ve.model.Ring.Nodes[v].ID
 		}
 		if !slices.Contains(c.After, v) {
 			break
@@ -390,28 +390,28 @@ func (ve *verifier) checkReceivers(n int, c RangeChange) {
 		case !ve.leftovers.blocks(v, c):
 		case ve.building:
 			ve.cleanUpBefore(n, v)
-		case ve.m.Ring.CleansBeforeReceiving: // the cluster cleans up first, whatever the plan says
+		case ve.model.Ring.CleansBeforeReceiving: // the cluster cleans up first, whatever the plan says
 			ve.clean(v)
 		default:
 			ve.fail(n, "unsafe deferral: %s regains (%s, %s], which it lost and has not cleaned up",
-				ve.m.Ring.Nodes[v].ID, ve.m.Ring.FormatToken(c.Left), ve.m.Ring.FormatToken(c.Right))
+				ve.model.Ring.Nodes[v].ID, ve.model.Ring.FormatToken(c.Left), ve.model.Ring.FormatToken(c.Right))
 		}
 	}
 }
 
 // cleanUpBefore makes node v clean up before step n, by adding it to the cleanups of the previous step.
 func (ve *verifier) cleanUpBefore(n int, v int32) {
-	s, id := &ve.plan.Steps[n-2], ve.m.Ring.Nodes[v].ID
+	s, id := &ve.plan.Steps[n-2], ve.model.Ring.Nodes[v].ID
 	s.Cleanup = append(s.Cleanup, id)
 	if _, listed := s.DiskAfter[id]; listed {
-		s.DiskAfter[id] = ve.m.show(ve.r.Stored[v])
+		s.DiskAfter[id] = ve.model.show(ve.replay.Stored[v])
 	}
 	ve.clean(v)
 }
 
 func (ve *verifier) clean(v int32) {
-	ve.v.Cleanups++
-	ve.dirty[v], ve.r.Uncleaned[v] = false, Bytes{}
+	ve.verdict.Cleanups++
+	ve.dirty[v], ve.replay.Uncleaned[v] = false, Bytes{}
 	ve.rewritten += ve.leftovers.clean(v)
 }
 
@@ -422,11 +422,11 @@ func (ve *verifier) disk(n int, out *StepVerdict, e Effect) {
 		out.Disk = make(map[string]Amount, len(e.touched))
 	}
 	for _, v := range e.touched {
-		node := &ve.m.Ring.Nodes[v]
+		node := &ve.model.Ring.Nodes[v]
 		// Stored already excludes the ranges lost in this step, but they stay on disk until the cleanup.
-		held := ve.r.Stored[v].Add(ve.r.Loss[v]).Add(ve.r.Uncleaned[v])
+		held := ve.replay.Stored[v].Add(ve.replay.Loss[v]).Add(ve.replay.Uncleaned[v])
 		if ve.detail {
-			out.Disk[node.ID] = ve.m.show(held)
+			out.Disk[node.ID] = ve.model.show(held)
 		}
 
 		if held.cmp(ve.start[v]) <= 0 {
@@ -435,16 +435,16 @@ func (ve *verifier) disk(n int, out *StepVerdict, e Effect) {
 		extra := held.Sub(ve.start[v])
 		if ve.peak.cmp(extra) < 0 {
 			ve.peak = extra
-			ve.v.PeakDisk = &DiskPeak{node.ID, ve.m.show(extra)}
+			ve.verdict.PeakDisk = &DiskPeak{node.ID, ve.model.show(extra)}
 		}
 
 		if node.DiskFree == nil || !ve.sized {
 			continue
 		}
-		free := new(big.Rat).SetInt(new(big.Int).Mul(node.DiskFree, pow10(ve.m.Scale)))
+		free := new(big.Rat).SetInt(new(big.Int).Mul(node.DiskFree, pow10(ve.model.Scale)))
 		free.Mul(free, new(big.Rat).Sub(big.NewRat(1, 1), ve.goal.Headroom.Rat()))
 		if new(big.Rat).SetInt(extra.Big()).Cmp(free) > 0 {
-			ve.fail(n, "disk: %s needs %s bytes more and has %s free (headroom %s)", node.ID, ve.m.show(extra),
+			ve.fail(n, "disk: %s needs %s bytes more and has %s free (headroom %s)", node.ID, ve.model.show(extra),
 				node.DiskFree, orZero(ve.goal.Headroom))
 		}
 	}
@@ -462,20 +462,20 @@ func orZero(d Decimal) Decimal {
 func (ve *verifier) cleanup(n int, s *Step, a Action, out *StepVerdict, e Effect) {
 	mover := int32(a.Node)
 	if a.Kind == MoveNode || a.Kind == MoveToken {
-		out.Cleanup = append(out.Cleanup, ve.m.Ring.Nodes[mover].ID)
+		out.Cleanup = append(out.Cleanup, ve.model.Ring.Nodes[mover].ID)
 	}
 	for _, v := range e.touched {
-		if len(ve.r.Tokens[v]) == 0 || (a.Kind == JoinNode && v == mover) {
+		if len(ve.replay.Tokens[v]) == 0 || (a.Kind == JoinNode && v == mover) {
 			continue // a departed or new node has nothing to clean up
 		}
-		id := ve.m.Ring.Nodes[v].ID
+		id := ve.model.Ring.Nodes[v].ID
 		if v != mover {
 			out.Cleanup = append(out.Cleanup, id)
 		}
-		if ve.r.mark[v]&markLost != 0 {
+		if ve.replay.mark[v]&markLost != 0 {
 			out.CleanupNeeded = append(out.CleanupNeeded, id)
 			ve.dirty[v] = true
-			ve.r.Uncleaned[v] = ve.r.Uncleaned[v].Add(ve.r.Loss[v])
+			ve.replay.Uncleaned[v] = ve.replay.Uncleaned[v].Add(ve.replay.Loss[v])
 		}
 	}
 	slices.Sort(out.Cleanup)
@@ -487,7 +487,7 @@ func (ve *verifier) cleanup(n int, s *Step, a Action, out *StepVerdict, e Effect
 
 	named := make(map[string]bool, len(s.Cleanup))
 	for _, id := range s.Cleanup {
-		v, ok := ve.m.ByID[id]
+		v, ok := ve.model.ByID[id]
 		if !ok {
 			ve.fail(n, "cleanup of the unknown node %s", id)
 			continue

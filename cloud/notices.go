@@ -64,12 +64,12 @@ func (i *Instance) Notices(ctx context.Context) (out Notices, err error) {
 	}
 	out.Spot = optional("spot/instance-action") != ""
 	out.Terminating = optional("autoscaling/target-lifecycle-state") == "Terminated"
-	events, malformed := parseEvents(optional("events/maintenance/scheduled"))
-	if malformed != nil {
-		malformed = fmt.Errorf("cloud: cannot parse the scheduled events of %s: %w", i.url, malformed)
+	events, parseErr := parseEvents(optional("events/maintenance/scheduled"))
+	if parseErr != nil {
+		parseErr = fmt.Errorf("cloud: cannot parse the scheduled events of %s: %w", i.url, parseErr)
 	}
 	out.Events = events
-	return out, errors.Join(err, malformed)
+	return out, errors.Join(err, parseErr)
 }
 
 // parseEvents parses the scheduled maintenance events. An empty text means that there are none.

@@ -114,7 +114,7 @@ func (p *problem) anneal(acts []balance.Action, part int) (out []balance.Action)
 }
 
 func (p *problem) annealTries(moves int) int {
-	return moves * (annealTriesPerMoveMin + min(annealTriesPerMoveMax, annealTries/len(p.m.Ring.Nodes)))
+	return moves * (annealTriesPerMoveMin + min(annealTriesPerMoveMax, annealTries/len(p.model.Ring.Nodes)))
 }
 
 // newAnnealer prepares to anneal acts. It returns nil if there is nothing to reorder, or if the annealer's simplified
@@ -151,9 +151,9 @@ func (p *problem) newAnnealer(acts []balance.Action) *annealer {
 
 	byRack := p.racksMustAlternate()
 	for i := range acts {
-		c := annealClass{p.m.Ring.Nodes[acts[i].Node].Weight.Value(), -1}
+		c := annealClass{p.model.Ring.Nodes[acts[i].Node].Weight.Value(), -1}
 		if byRack {
-			c.rack = p.m.RackOf[acts[i].Node]
+			c.rack = p.model.RackOf[acts[i].Node]
 		}
 		a.moves[i].class = c
 		a.setCost(int32(i), a.moveCost(int32(i)))
@@ -167,10 +167,10 @@ func (p *problem) newAnnealer(acts []balance.Action) *annealer {
 func (p *problem) racksStay() bool {
 	stays := map[int32]bool{}
 	for _, v := range p.stay[:len(p.held)] {
-		stays[p.m.RackOf[v]] = true
+		stays[p.model.RackOf[v]] = true
 	}
 	return !slices.ContainsFunc(slices.Concat(p.stay[len(p.held):], p.leave),
-		func(v int) bool { return !stays[p.m.RackOf[v]] })
+		func(v int) bool { return !stays[p.model.RackOf[v]] })
 }
 
 // buildSpots creates the spots in ring order, and gives the moves initial times that reflect their order in acts.
@@ -182,7 +182,7 @@ func (a *annealer) buildSpots(p *problem, acts []balance.Action) {
 	var all []token
 	moves := make(map[balance.Position]bool, len(acts))
 	for i, x := range acts {
-		m, rack := &a.moves[i], p.m.RackOf[x.Node]
+		m, rack := &a.moves[i], p.model.RackOf[x.Node]
 		m.when = (float64(i) + 0.5) / float64(len(acts))
 		m.from = -1
 		m.to = -1
@@ -198,7 +198,7 @@ func (a *annealer) buildSpots(p *problem, acts []balance.Action) {
 	for i, at := range p.held {
 		if !moves[at] {
 			all = append(all, token{at,
-				annealSpot{move: int32(len(acts)), rack: p.m.RackOf[p.stay[i]], isTarget: true}})
+				annealSpot{move: int32(len(acts)), rack: p.model.RackOf[p.stay[i]], isTarget: true}})
 		}
 	}
 

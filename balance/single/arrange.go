@@ -130,7 +130,7 @@ func (p *problem) plainMoves(a *arrangement) (n int) {
 // the next, one of them must first move to a temporary token, so each such cycle counts as an extra move.
 func (p *problem) scoreArrangement(a *arrangement) {
 	a.moves = p.plainMoves(a)
-	if p.goal.Racks != balance.RacksIgnore && p.c.Rack < 0 {
+	if p.goal.Racks != balance.RacksIgnore && p.circle.Rack < 0 {
 		own := make([]int32, len(a.member))
 		for i, m := range a.member {
 			own[i] = int32(p.stay[m])
@@ -190,7 +190,7 @@ func (p *problem) sortArrangement(a *arrangement) {
 	a.at, a.member = at, member
 }
 
-func (p *problem) weight(member int) uint64 { return p.m.Ring.Nodes[p.stay[member]].Weight.Value() }
+func (p *problem) weight(member int) uint64 { return p.model.Ring.Nodes[p.stay[member]].Weight.Value() }
 
 // presentOrder returns candidate arrangements for nodes with different weights. Each candidate keeps the nodes in their
 // current order around the ring, and is anchored at the current token of a different node. Large rings use only a
@@ -333,12 +333,12 @@ func (p *problem) anchoredRotations() []rotation {
 func (p *problem) rackOrders() (out [][]int32) {
 	sizes := map[int32]int{}
 	for _, v := range p.stay {
-		sizes[p.m.RackOf[v]]++
+		sizes[p.model.RackOf[v]]++
 	}
 
 	var racks []int32
 	equal := true
-	for r := range p.m.Racks {
+	for r := range p.model.Racks {
 		if sizes[int32(r)] > 0 {
 			racks = append(racks, int32(r))
 			equal = equal && sizes[int32(r)] == sizes[racks[0]]
@@ -393,7 +393,7 @@ func (p *problem) assignByRack(at []balance.Position, kept []int, label []int32)
 	slots := map[int32][]int{}
 	for i := range at {
 		a.member[i] = -1
-		if k := kept[i]; k >= 0 && p.m.RackOf[p.stay[k]] == label[i] {
+		if k := kept[i]; k >= 0 && p.model.RackOf[p.stay[k]] == label[i] {
 			a.member[i] = k
 			stays[k] = true
 		} else {
@@ -404,7 +404,7 @@ func (p *problem) assignByRack(at []balance.Position, kept []int, label []int32)
 	movers := map[int32][]int{}
 	for m, v := range p.stay {
 		if !stays[m] {
-			movers[p.m.RackOf[v]] = append(movers[p.m.RackOf[v]], m)
+			movers[p.model.RackOf[v]] = append(movers[p.model.RackOf[v]], m)
 		}
 	}
 
@@ -424,7 +424,7 @@ func (p *problem) assignByRack(at []balance.Position, kept []int, label []int32)
 			from[i], to[i] = p.held[who[i]].Float(), at[list[i]].Float()
 		}
 
-		for i, k := range circular(from, to, p.m.Size.Float()) {
+		for i, k := range circular(from, to, p.model.Size.Float()) {
 			a.member[list[k]] = who[i]
 		}
 		for i := have; i < len(who); i++ {

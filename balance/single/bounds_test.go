@@ -21,7 +21,7 @@ func boundOf(t *testing.T, r *balance.Ring, g balance.Goal) (bound float64, ok b
 	}
 	for _, c := range w.planCircles() {
 		p := newProblem(w.Model, &w.Goal, c, w.Leaving)
-		if !p.even || p.racksMustAlternate() || p.c.Mode == balance.ModeReplicated {
+		if !p.even || p.racksMustAlternate() || p.circle.Mode == balance.ModeReplicated {
 			return 0, false
 		}
 		s := p.solveLarge()

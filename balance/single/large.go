@@ -320,7 +320,7 @@ func (p *problem) complete(t *target) []int {
 		slots = left
 	}
 
-	size := p.m.Size.Float()
+	size := p.model.Size.Float()
 	from, to := make([]float64, len(rest)), make([]float64, len(rest))
 	for i, r := range rest {
 		from[i], to[i] = p.held[t.movers[r]].Float(), t.at[slots[i]].Float()
@@ -351,17 +351,17 @@ func (p *problem) acts(t *target, match []int) (out []balance.Action) {
 
 // scoreAfter returns the rack score after acts.
 func (p *problem) scoreAfter(acts []balance.Action) int {
-	if p.goal.Racks == balance.RacksIgnore || p.c.Rack >= 0 || p.racks() < 2 {
+	if p.goal.Racks == balance.RacksIgnore || p.circle.Rack >= 0 || p.racks() < 2 {
 		return 0
 	}
-	tokens := make([][]balance.Position, len(p.m.Ring.Nodes))
+	tokens := make([][]balance.Position, len(p.model.Ring.Nodes))
 	for i, h := range p.held {
 		tokens[p.stay[i]] = []balance.Position{h}
 	}
 	for _, a := range acts {
 		tokens[a.Node] = a.To
 	}
-	return p.score(p.m.NewLayout(p.c.Domain, tokens).Owners)
+	return p.score(p.model.NewLayout(p.circle.Domain, tokens).Owners)
 }
 
 func countMoves(acts []balance.Action) (n int) {
@@ -474,7 +474,9 @@ func (p *problem) leastArc() float64 {
 }
 
 // tokenShare returns the largest fraction of the circle's data that one token can hold.
-func (p *problem) tokenShare() float64 { return float64(p.c.SlackUnit(p.m)) / p.axis.total.Float() }
+func (p *problem) tokenShare() float64 {
+	return float64(p.circle.SlackUnit(p.model)) / p.axis.total.Float()
+}
 
 // rotatedIntervals returns the intervals of an exactly evenly spaced ring whose first slot is arcs range widths after
 // the start of the ring. The result is meaningful only if the slots are evenly spaced under every placement, which

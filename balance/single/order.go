@@ -11,8 +11,8 @@ import (
 // regains. At each step, the orderer greedily takes the least wasteful move whose target is free. The
 // annealer improves the order afterward.
 type orderer struct {
-	p        *problem
-	r        *balance.Replay
+	problem  *problem
+	replay   *balance.Replay
 	now      *balance.Layout // the current layout
 	final    *balance.Layout
 	todo     []balance.Action
@@ -28,14 +28,14 @@ type orderer struct {
 
 // newLocalReplay starts a replay that contains only this circle's nodes, at their current tokens.
 func (p *problem) newLocalReplay() *balance.Replay {
-	tokens := make([][]balance.Position, len(p.m.Ring.Nodes))
+	tokens := make([][]balance.Position, len(p.model.Ring.Nodes))
 	for i, h := range p.held {
 		tokens[p.stay[i]] = []balance.Position{h}
 	}
 	for i, h := range p.leaveTokens {
 		tokens[p.leave[i]] = []balance.Position{h}
 	}
-	return balance.NewPartReplay(p.m, p.c.Domain, p.places, tokens)
+	return balance.NewPartReplay(p.model, p.circle.Domain, p.places, tokens)
 }
 
 // order returns the actions in a cheap order, and the bytes that they stream. If nodes block each other because each
@@ -45,9 +45,9 @@ func (p *problem) order(acts []balance.Action) (out []balance.Action, bytes floa
 	n := len(acts)
 	r := p.newLocalReplay()
 	o := &orderer{
-		p:       p,
-		r:       r,
-		now:     r.Layout(p.c.Domain),
+		problem: p,
+		replay:  r,
+		now:     r.Layout(p.circle.Domain),
 		todo:    acts,
 		done:    make([]bool, n),
 		parked:  make([]bool, n),
@@ -78,7 +78,7 @@ func (p *problem) order(acts []balance.Action) (out []balance.Action, bytes floa
 
 		o.done[i] = true
 		out = append(out, o.todo[i])
-		e := o.r.Apply(o.todo[i], nil)
+		e := o.replay.Apply(o.todo[i], nil)
 		o.block(o.todo[i])
 		bytes += e.Bytes.Float()
 		o.refresh(o.todo[i])
@@ -88,18 +88,18 @@ func (p *problem) order(acts []balance.Action) (out []balance.Action, bytes floa
 
 // computeFinalLayout sets o.final to the layout after all actions.
 func (o *orderer) computeFinalLayout() {
-	tokens := make([][]balance.Position, len(o.r.Tokens))
-	copy(tokens, o.r.Tokens)
+	tokens := make([][]balance.Position, len(o.replay.Tokens))
+	copy(tokens, o.replay.Tokens)
 	for _, a := range o.todo {
 		tokens[a.Node] = a.To
 	}
-	o.final = o.p.m.NewLayout(o.p.c.Domain, tokens)
+	o.final = o.problem.model.NewLayout(o.problem.circle.Domain, tokens)
 }
 
 // evaluate sets o.waste[i] and o.cost[i] to what move i would waste and stream if it ran next.
 func (o *orderer) evaluate(i int) {
 	o.waste[i], o.cost[i] = 0, 0
-	o.r.Try(o.todo[i], func(c balance.RangeChange) {
+	o.replay.Try(o.todo[i], func(c balance.RangeChange) {
 		waste, cost := o.rangeCost(c)
 		o.waste[i], o.cost[i] = o.waste[i]+waste, o.cost[i]+cost
 	})
@@ -110,7 +110,7 @@ func (o *orderer) evaluate(i int) {
 // piece is counted separately.
 func (o *orderer) rangeCost(c balance.RangeChange) (waste, cost float64) {
 	terms := c.Place.Terms(o.final)
-	size := o.p.m.Size
+	size := o.problem.model.Size
 	width := balance.Distance(c.Left, c.Right, size)
 	left := c.Left
 	if width.IsZero() {
@@ -132,7 +132,7 @@ func (o *orderer) rangeCost(c balance.RangeChange) (waste, cost float64) {
 				last = false
 				done = d
 			}
-			o.buf, _ = c.Place.Replicas(o.p.m, o.final, terms, at, o.buf)
+			o.buf, _ = c.Place.Replicas(o.problem.model, o.final, terms, at, o.buf)
 			if at++; at == len(o.final.Tokens) {
 				at = 0
 			}
@@ -182,7 +182,7 @@ func (o *orderer) next() int {
 func (o *orderer) possible(i int) bool {
 	a := &o.todo[i]
 	if len(a.To) == 0 {
-		for _, pl := range o.p.places {
+		for _, pl := range o.problem.places {
 			if o.now.NodeCount-1 < pl.Factor {
 				return false
 			}
@@ -231,7 +231,7 @@ func (o *orderer) park(out *[]balance.Action, bytes *float64) int {
 		a := o.todo[best]
 		spot := a.To[0]
 		for range len(o.now.Tokens) + len(o.final.Tokens) + 1 {
-			spot = balance.Advance(spot, balance.At(1), o.p.m.Size)
+			spot = balance.Advance(spot, balance.At(1), o.problem.model.Size)
 			_, taken := o.now.Index(spot)
 			if _, wanted := o.final.Index(spot); !taken && !wanted {
 				break
@@ -244,7 +244,7 @@ func (o *orderer) park(out *[]balance.Action, bytes *float64) int {
 		o.parked[best] = true
 		step := balance.Action{Kind: balance.MoveNode, Node: a.Node, From: a.From, To: []balance.Position{spot}}
 		*out = append(*out, step)
-		*bytes += o.r.Apply(step, nil).Bytes.Float()
+		*bytes += o.replay.Apply(step, nil).Bytes.Float()
 		o.block(step)
 		o.todo[best].From = step.To
 		o.evaluate(best)
@@ -267,7 +267,7 @@ func (o *orderer) refresh(a balance.Action) {
 func (o *orderer) around(a balance.Action) map[int]bool {
 	again := map[int]bool{}
 	reach := 1
-	for _, pl := range o.p.places {
+	for _, pl := range o.problem.places {
 		reach = max(reach, pl.Factor)
 	}
 	l := o.now
@@ -295,10 +295,10 @@ func (o *orderer) targets(first, last balance.Position, into map[int]bool) {
 	}
 	at, _ := slices.BinarySearchFunc(o.byTarget, first,
 		func(i int, p balance.Position) int { return o.todo[i].To[0].Compare(p) })
-	width := balance.Distance(first, last, o.p.m.Size)
+	width := balance.Distance(first, last, o.problem.model.Size)
 	for n := range o.byTarget {
 		i := o.byTarget[(at+n)%len(o.byTarget)]
-		if width.Less(balance.Distance(first, o.todo[i].To[0], o.p.m.Size)) {
+		if width.Less(balance.Distance(first, o.todo[i].To[0], o.problem.model.Size)) {
 			break
 		}
 		if !o.done[i] {

@@ -11,9 +11,9 @@ import (
 // problem is the input for planning one circle: its nodes, their current tokens, and how wide a range may be in the
 // balanced ring.
 type problem struct {
-	m    *balance.Model
-	goal *balance.Goal
-	c    balance.Circle
+	model  *balance.Model
+	goal   *balance.Goal
+	circle balance.Circle
 	// stay lists the nodes that are in the circle at the end, whether or not they move. The nodes that already have a
 	// token come first, in ring order, followed by the joining nodes. An index into stay is called a member.
 	stay        []int
@@ -37,8 +37,8 @@ type problem struct {
 // uniform is true and the coordinate is the token itself.
 type axis struct {
 	size    balance.Position
-	m       *balance.Model
-	c       *balance.Circle
+	model   *balance.Model
+	circle  *balance.Circle
 	total   balance.Bytes
 	uniform bool
 	cuts    []balance.Position // tokens at which the density changes, starting at 0
@@ -51,7 +51,7 @@ type axis struct {
 const axisBits = 126
 
 func newAxis(m *balance.Model, c *balance.Circle) axis {
-	a := axis{size: m.Size, m: m, c: c, uniform: true}
+	a := axis{size: m.Size, model: m, circle: c, uniform: true}
 	var spaces []*balance.KeyspaceData
 	for _, p := range m.Places {
 		if p.Domain == c.Domain || p.Domain == balance.AllDatacenters {
@@ -89,7 +89,7 @@ func (a *axis) upTo(p balance.Position) *big.Int {
 	if p.IsZero() {
 		return new(big.Int)
 	}
-	return a.c.Measure(a.m, balance.Position{}, p).Big()
+	return a.circle.Measure(a.model, balance.Position{}, p).Big()
 }
 
 // coordinate returns the position of token p on the axis.
@@ -120,7 +120,7 @@ func (a *axis) last(data *big.Int) balance.Position {
 	for i+1 < len(a.sums) && a.sums[i+1].Cmp(data) <= 0 { // skip stretches without data
 		i++
 	}
-	end := a.m.Size
+	end := a.model.Size
 	if i+1 < len(a.cuts) {
 		end = a.cuts[i+1]
 	}
@@ -147,7 +147,7 @@ func (a *axis) split(from, to balance.Position, num, den uint64) balance.Positio
 		}
 		return balance.Advance(from, d.Fraction(num, den), a.size)
 	}
-	d := a.c.Measure(a.m, from, to).Big()
+	d := a.circle.Measure(a.model, from, to).Big()
 	total := a.total.Big()
 	d.Mul(d, new(big.Int).SetUint64(num)).Quo(d, new(big.Int).SetUint64(den))
 	d.Add(d, a.upTo(from))
@@ -158,8 +158,8 @@ func (a *axis) split(from, to balance.Position, num, den uint64) balance.Positio
 }
 
 func newProblem(m *balance.Model, g *balance.Goal, c balance.Circle, leaving []bool) *problem {
-	p := &problem{m: m, goal: g, c: c, scratch: &sync.Pool{New: newChainScratch}, matchers: &sync.Pool{New: newMatcher}}
-	p.axis = newAxis(m, &p.c)
+	p := &problem{model: m, goal: g, circle: c, scratch: &sync.Pool{New: newChainScratch}, matchers: &sync.Pool{New: newMatcher}}
+	p.axis = newAxis(m, &p.circle)
 
 	inside := func(v int) bool {
 		return m.InDomain(v, c.Domain) && (c.Rack < 0 || m.RackOf[v] == c.Rack)
@@ -200,22 +200,22 @@ func newProblem(m *balance.Model, g *balance.Goal, c balance.Circle, leaving []b
 // stores one replica of all data, so the circle is planned as a ring of its own with a replication factor of 1.
 func (p *problem) localPlaces() {
 	p.exact = true
-	for _, pl := range p.m.Places {
+	for _, pl := range p.model.Places {
 		switch {
-		case pl.Domain != p.c.Domain && pl.Domain != balance.AllDatacenters:
+		case pl.Domain != p.circle.Domain && pl.Domain != balance.AllDatacenters:
 			continue
-		case p.c.Mode == balance.ModeRack:
+		case p.circle.Mode == balance.ModeRack:
 			p.places = append(p.places,
-				&balance.Placement{Domain: p.c.Domain, Factor: 1, RackAware: false, Data: pl.Data})
-			p.exact = p.exact && pl.RackAware && pl.Factor == p.m.RacksIn(p.c.Domain)
+				&balance.Placement{Domain: p.circle.Domain, Factor: 1, RackAware: false, Data: pl.Data})
+			p.exact = p.exact && pl.RackAware && pl.Factor == p.model.RacksIn(p.circle.Domain)
 		default:
 			p.places = append(p.places,
-				&balance.Placement{Domain: p.c.Domain, Factor: pl.Factor, RackAware: pl.RackAware, Data: pl.Data})
-			p.exact = p.exact && (pl.Domain == p.c.Domain || len(p.m.DCs) == 1)
+				&balance.Placement{Domain: p.circle.Domain, Factor: pl.Factor, RackAware: pl.RackAware, Data: pl.Data})
+			p.exact = p.exact && (pl.Domain == p.circle.Domain || len(p.model.DCs) == 1)
 		}
 	}
 	if len(p.places) == 0 { // this circle stores no data, so balance the tokens
-		p.places = append(p.places, p.m.TokensAsData(p.c.Domain))
+		p.places = append(p.places, p.model.TokensAsData(p.circle.Domain))
 		p.exact = false
 	}
 }
@@ -228,7 +228,7 @@ func (p *problem) bounds(num, den uint64) (lo, hi balance.Position) {
 	off := new(big.Rat).Mul(share, p.goal.Tolerance.Rat())
 	unit := big.NewRat(1, 1)
 	if !p.axis.uniform { // one token's data, in axis units
-		unit.SetFrac(new(big.Int).SetUint64(p.c.SlackUnit(p.m)), p.axis.total.Big())
+		unit.SetFrac(new(big.Int).SetUint64(p.circle.SlackUnit(p.model)), p.axis.total.Big())
 		unit.Mul(unit, new(big.Rat).SetInt(p.axis.size.Big()))
 	}
 	off.Add(off, new(big.Rat).Mul(unit, new(big.Rat).SetInt(new(big.Int).SetUint64(p.goal.Slack))))

@@ -14,7 +14,7 @@ import (
 //
 // The members are numbered as in problem.stay, followed by the leaving nodes.
 type small struct {
-	p           *problem
+	problem     *problem
 	node        []int              // per member, its index in the model; problem.stay comes first
 	at          []balance.Position // per member, its token; unset for joining nodes
 	class       []int              // per member, its index in classes, or -1 if it leaves
@@ -80,7 +80,7 @@ func (p *problem) solveSmall() (_ solution, ok bool) {
 // newSmall numbers the members and groups them into classes. Nodes of different racks share a class if racks affect
 // neither the goal nor the placement of data, because fewer classes mean fewer shapes to search.
 func (p *problem) newSmall() *small {
-	s := &small{p: p, statesMax: smallStatesMax, byMoves: p.goal.MovesFirst()}
+	s := &small{problem: p, statesMax: smallStatesMax, byMoves: p.goal.MovesFirst()}
 	if p.goal.Exhaustive {
 		s.statesMax *= exhaustiveTimes
 	}
@@ -89,7 +89,7 @@ func (p *problem) newSmall() *small {
 	for k, v := range p.stay {
 		c := smallClass{rack: -1, weight: p.weight(k)}
 		if byRack {
-			c.rack = p.m.RackOf[v]
+			c.rack = p.model.RackOf[v]
 		}
 		at := slices.IndexFunc(s.classes, func(o smallClass) bool { return o.rack == c.rack && o.weight == c.weight })
 		if at < 0 {
@@ -113,9 +113,9 @@ func (p *problem) newSmall() *small {
 	}
 
 	racks := map[int32]uint8{}
-	budgets := p.m.DiskBudgets(p.goal)
+	budgets := p.model.DiskBudgets(p.goal)
 	for _, v := range s.node {
-		r := p.m.RackOf[v]
+		r := p.model.RackOf[v]
 		if _, ok := racks[r]; !ok {
 			racks[r] = uint8(len(racks))
 		}
@@ -138,7 +138,7 @@ func (s *small) best(shapes []shape) (best outcome) {
 		shapes[i].bound = g.bound()
 	}
 
-	goal := s.p.goal
+	goal := s.problem.goal
 	racksBeforeBytes := slices.Index(goal.Objective, balance.ByRack) < slices.Index(goal.Objective, balance.ByBytes)
 	byScore := goal.RacksFirst() || (s.byMoves && racksBeforeBytes)
 	slices.SortStableFunc(shapes, func(a, b shape) int {
@@ -191,7 +191,7 @@ func (s *small) bestOf(shapes []shape) (best outcome) {
 func (s *small) try(x *shape, moves int, best *outcome) {
 	limit := math.Inf(1)
 	if best.found {
-		goal := s.p.goal
+		goal := s.problem.goal
 		bytesBeforeRacks := slices.Index(goal.Objective, balance.ByBytes) < slices.Index(goal.Objective, balance.ByRack)
 		switch {
 		case bytesBeforeRacks, goal.RacksFirst(), x.score == best.RackScore:
@@ -202,7 +202,7 @@ func (s *small) try(x *shape, moves int, best *outcome) {
 	}
 
 	likely := outcome{Figures: balance.Figures{Bytes: x.bound, Moves: x.moves, RackScore: x.score}, found: true}
-	if !s.byMoves && best.found && best.less(&likely, s.p.goal.Objective) {
+	if !s.byMoves && best.found && best.less(&likely, s.problem.goal.Objective) {
 		return
 	}
 
@@ -216,7 +216,7 @@ func (s *small) try(x *shape, moves int, best *outcome) {
 	g.budget = moves
 	if o := g.search(limit); o.found {
 		o.RackScore = x.score
-		if o.less(best, s.p.goal.Objective) {
+		if o.less(best, s.problem.goal.Objective) {
 			*best = o
 		}
 	}

@@ -14,7 +14,7 @@ import (
 // of the optimal plan, provided that at least one node keeps its token in that plan. The list is empty if it would
 // exceed smallShapesMax.
 func (s *small) rings() (out []shape, complete bool) {
-	p := s.p
+	p := s.problem
 	even, complete := s.evenRings()
 
 	seen, visits := map[string]bool{}, 0
@@ -46,7 +46,7 @@ func (s *small) rings() (out []shape, complete bool) {
 		return nil, false
 	}
 
-	if p.c.Mode == balance.ModeReplicated && !p.rackIndependent() {
+	if p.circle.Mode == balance.ModeReplicated && !p.rackIndependent() {
 		// Racks determine what the nodes store here, so only the shapes whose racks alternate best can be balanced.
 		least := math.MaxInt
 		for i := range out {
@@ -61,8 +61,8 @@ func (s *small) rings() (out []shape, complete bool) {
 // also decides the result complete of rings, which is false for goals and rings whose optimum may lie outside the
 // candidates.
 func (s *small) evenRings() (out [][]balance.Position, complete bool) {
-	p := s.p
-	replicated := p.c.Mode == balance.ModeReplicated
+	p := s.problem
+	replicated := p.circle.Mode == balance.ModeReplicated
 	if g := p.period(); p.even && replicated && g > 1 && p.axis.uniform {
 		out, complete = p.interleaved(g)
 		return out, complete && len(p.leave) == 0
@@ -75,7 +75,7 @@ func (s *small) evenRings() (out [][]balance.Position, complete bool) {
 	}
 	switch {
 	case p.freeTargets() && p.goal.Tolerance != roundingTolerance,
-		replicated && (p.goal.Racks == balance.RacksRequire || !p.rackIndependent() || !p.c.Divides(p.m)),
+		replicated && (p.goal.Racks == balance.RacksRequire || !p.rackIndependent() || !p.circle.Divides(p.model)),
 		!s.byMoves && (!p.axis.uniform || len(p.leave) > 0),
 		slices.ContainsFunc(p.axis.rates, func(rate *big.Int) bool { return rate.Sign() == 0 }):
 		return out, false
@@ -86,11 +86,11 @@ func (s *small) evenRings() (out [][]balance.Position, complete bool) {
 // members chooses a member for each slot, given the class of each slot. Within a class, it takes the nodes in their
 // current ring order, beginning with the member start.
 func (s *small) members(class []uint8, start int) (out []int) {
-	used := make([]bool, len(s.p.stay))
+	used := make([]bool, len(s.problem.stay))
 	for _, c := range class {
 		for k := range used {
-			if k < len(s.p.held) {
-				k = (start + k) % len(s.p.held)
+			if k < len(s.problem.held) {
+				k = (start + k) % len(s.problem.held)
 			}
 			if !used[k] && s.class[k] == int(c) {
 				used[k] = true
@@ -109,10 +109,10 @@ func (s *small) sequences(visit func([]uint8) bool) {
 	for c := range s.classes {
 		left[c] = s.classes[c].count
 	}
-	class := make([]uint8, 0, len(s.p.stay))
+	class := make([]uint8, 0, len(s.problem.stay))
 	var next func() bool
 	next = func() bool {
-		if len(class) == len(s.p.stay) {
+		if len(class) == len(s.problem.stay) {
 			return visit(class)
 		}
 		for c := range left {
@@ -145,10 +145,10 @@ func (s *small) shapeOf(at []balance.Position, class []uint8) shape {
 	x := shape{
 		at:    slices.Concat(at[from:], at[:from]),
 		class: slices.Concat(class[from:], class[:from]),
-		moves: len(s.p.held),
+		moves: len(s.problem.held),
 	}
 	for i, at := range x.at {
-		if k, ok := slices.BinarySearchFunc(s.p.held, at, balance.Position.Compare); ok &&
+		if k, ok := slices.BinarySearchFunc(s.problem.held, at, balance.Position.Compare); ok &&
 			s.class[k] == int(x.class[i]) {
 			x.moves--
 		}
@@ -167,12 +167,12 @@ func keyOf(at []balance.Position) string {
 
 // score returns the rack score of a shape.
 func (s *small) score(x *shape) int {
-	if s.p.goal.Racks == balance.RacksIgnore && s.p.c.Mode != balance.ModeReplicated {
+	if s.problem.goal.Racks == balance.RacksIgnore && s.problem.circle.Mode != balance.ModeReplicated {
 		return 0
 	}
 	own := make([]int32, len(x.at))
 	s.assign(x, func(member, slot int) { own[slot] = int32(s.node[member]) })
-	return s.p.score(own)
+	return s.problem.score(own)
 }
 
 // assign pairs each slot of x with the first unused member of the slot's class, and calls visit for each pair.

@@ -17,7 +17,7 @@ import (
 // of them, so a set of the ranges between them fits in a uint64, in which bit i stands for the range that ends at
 // at[i].
 type searchSpace struct {
-	s        *small
+	small    *small
 	shape    *shape
 	anyToken bool // nodes may move to any token in at, not only to their class's slots
 	budget   int  // maximum number of moves
@@ -73,7 +73,7 @@ func (h *smallHeap) Pop() any {
 // searchSpace builds the search graph for shape x. If anyToken is true, nodes may also move to tokens other than their
 // slots, to wait there temporarily.
 func (s *small) searchSpace(x *shape, anyToken bool) *searchSpace {
-	g := &searchSpace{s: s, shape: x, anyToken: anyToken}
+	g := &searchSpace{small: s, shape: x, anyToken: anyToken}
 	for i, p := range s.at {
 		if s.joins&(1<<i) == 0 {
 			g.at = append(g.at, p)
@@ -95,7 +95,7 @@ func (s *small) searchSpace(x *shape, anyToken bool) *searchSpace {
 		return g // search will skip it
 	}
 
-	for _, pl := range s.p.places {
+	for _, pl := range s.problem.places {
 		var w []float64
 		for i, right := range g.at {
 			w = append(w, pl.Between(g.at[(i+len(g.at)-1)%len(g.at)], right).Float())
@@ -130,7 +130,7 @@ func (ss *searchSpace) tooLarge() bool { return len(ss.at) > smallPositionsMax }
 // can wait temporarily. No other positions are needed: the cost of waiting between two tokens is linear in the
 // position, so it is lowest at one end.
 func (s *small) waitingPositions(at []balance.Position) []balance.Position {
-	size := s.p.m.Size
+	size := s.problem.model.Size
 	full := !slices.ContainsFunc(at, func(p balance.Position) bool { return !slices.Contains(s.at, p) })
 	// Waiting positions enlarge the search, so they are added only if the caller is trying extra moves, or if all slots
 	// are occupied and no node could move without them.
@@ -149,7 +149,7 @@ func (ss *searchSpace) find(p balance.Position) int {
 // holdings computes which ranges each member stores in a state, following Cassandra's replica placement. It stores the
 // bit set for placement k and member i in out[k*n+i], where n is the number of members.
 func (ss *searchSpace) holdings(state *smallState, out []uint64) {
-	s, m := ss.s, ss.s.p.m
+	s, m := ss.small, ss.small.problem.model
 	var at [smallPositionsMax]uint8
 	for i := range s.node {
 		if state[i] > 0 {
@@ -158,7 +158,7 @@ func (ss *searchSpace) holdings(state *smallState, out []uint64) {
 	}
 
 	n := len(s.node)
-	for k, pl := range s.p.places {
+	for k, pl := range s.problem.places {
 		holds := out[k*n : k*n+n]
 		clear(holds)
 		var seq, end [smallMembersMax]uint8
@@ -215,7 +215,7 @@ func (ss *searchSpace) bytesOf(place int, arcs uint64) (sum float64) {
 
 // bound returns a lower bound on the bytes needed to reach the shape.
 func (ss *searchSpace) bound() float64 {
-	holds := make([]uint64, len(ss.width)*len(ss.s.node))
+	holds := make([]uint64, len(ss.width)*len(ss.small.node))
 	ss.holdings(&ss.start, holds)
 	return ss.remainingBound(&ss.start, holds)
 }
@@ -230,9 +230,9 @@ func (ss *searchSpace) remainingBound(state *smallState, holds []uint64) (sum fl
 		}
 		var members, free []int
 		taken := uint64(0)
-		for i := range ss.s.node {
+		for i := range ss.small.node {
 			switch {
-			case ss.s.class[i] != c:
+			case ss.small.class[i] != c:
 			case !ss.anyToken && state[i] > 0 && slices.Contains(slots, int(state[i]-1)):
 				taken |= 1 << (state[i] - 1)
 				sum += ss.missingBytes(i, int(state[i]-1), holds)
@@ -316,7 +316,7 @@ func (ss *searchSpace) match(members, free []int, holds []uint64) (sum float64) 
 // missingBytes returns how many bytes a member would have to receive to take a slot, given the ranges that it stores
 // according to holds.
 func (ss *searchSpace) missingBytes(member, slot int, holds []uint64) (sum float64) {
-	n := len(ss.s.node)
+	n := len(ss.small.node)
 	for k := range ss.width {
 		sum += ss.bytesOf(k, ss.final[slot][k]&^holds[k*n+member])
 	}
@@ -326,18 +326,18 @@ func (ss *searchSpace) missingBytes(member, slot int, holds []uint64) (sum float
 // search uses A* to find the plan that streams least, breaking ties by fewer moves. It prunes plans above limit.
 func (ss *searchSpace) search(limit float64) (best outcome) {
 	if ss.tooLarge() {
-		ss.s.states = ss.s.statesMax + 1 // marks the search as incomplete
+		ss.small.states = ss.small.statesMax + 1 // marks the search as incomplete
 		return best
 	}
 
-	first := &smallNode{state: ss.start, holds: make([]uint64, len(ss.width)*len(ss.s.node))}
+	first := &smallNode{state: ss.start, holds: make([]uint64, len(ss.width)*len(ss.small.node))}
 	ss.holdings(&ss.start, first.holds)
 	ss.held = first.holds
 	first.rest = ss.remainingBound(&ss.start, first.holds)
 	open := smallHeap{first}
 	reached := map[smallKey]*smallNode{ss.key(first): first}
 
-	for len(open) > 0 && ss.s.states <= ss.s.statesMax {
+	for len(open) > 0 && ss.small.states <= ss.small.statesMax {
 		node := heap.Pop(&open).(*smallNode)
 		if reached[ss.key(node)] != node {
 			continue
@@ -368,7 +368,7 @@ func (ss *searchSpace) search(limit float64) (best outcome) {
 }
 
 func (ss *searchSpace) key(n *smallNode) smallKey {
-	if ss.s.byMoves && ss.anyToken {
+	if ss.small.byMoves && ss.anyToken {
 		return smallKey{n.state, n.moves}
 	}
 	return smallKey{state: n.state}
@@ -377,14 +377,14 @@ func (ss *searchSpace) key(n *smallNode) smallKey {
 // isPlaced reports whether a member needs no further step: it is at one of its class's slots or, if it is a leaving
 // node, has left.
 func (ss *searchSpace) isPlaced(member int, state *smallState) bool {
-	if ss.s.class[member] < 0 {
+	if ss.small.class[member] < 0 {
 		return state[member] == 0
 	}
-	return state[member] > 0 && slices.Contains(ss.slots[ss.s.class[member]], int(state[member]-1))
+	return state[member] > 0 && slices.Contains(ss.slots[ss.small.class[member]], int(state[member]-1))
 }
 
 func (ss *searchSpace) isFinal(state *smallState) bool {
-	for i := range ss.s.node {
+	for i := range ss.small.node {
 		if !ss.isPlaced(i, state) {
 			return false
 		}
@@ -395,13 +395,13 @@ func (ss *searchSpace) isFinal(state *smallState) bool {
 // expand visits the states that are one step from n.
 func (ss *searchSpace) expand(n *smallNode, visit func(*smallNode)) {
 	taken := uint64(0)
-	for i := range ss.s.node {
+	for i := range ss.small.node {
 		if n.state[i] > 0 {
 			taken |= 1 << (n.state[i] - 1)
 		}
 	}
-	for i := range ss.s.node {
-		c := ss.s.class[i]
+	for i := range ss.small.node {
+		c := ss.small.class[i]
 		switch {
 		case c < 0:
 			if n.state[i] > 0 && ss.mayLeave(i, &n.state) {
@@ -434,8 +434,8 @@ func (ss *searchSpace) step(n *smallNode, member, to int, visit func(*smallNode)
 	next.state[member] = uint8(to)
 
 	left := 0
-	for i := range ss.s.node {
-		if ss.s.class[i] >= 0 && next.state[i] > 0 && !ss.isPlaced(i, &next.state) {
+	for i := range ss.small.node {
+		if ss.small.class[i] >= 0 && next.state[i] > 0 && !ss.isPlaced(i, &next.state) {
 			left++
 		}
 	}
@@ -443,7 +443,7 @@ func (ss *searchSpace) step(n *smallNode, member, to int, visit func(*smallNode)
 		return
 	}
 
-	ss.s.states++
+	ss.small.states++
 	next.holds = make([]uint64, len(n.holds))
 	ss.holdings(&next.state, next.holds)
 	if !ss.fits(n.holds, next.holds) {
@@ -453,7 +453,7 @@ func (ss *searchSpace) step(n *smallNode, member, to int, visit func(*smallNode)
 	next.bytes = n.bytes
 	for k := range n.holds {
 		if came := next.holds[k] &^ n.holds[k]; came != 0 {
-			next.bytes += ss.bytesOf(k/len(ss.s.node), came)
+			next.bytes += ss.bytesOf(k/len(ss.small.node), came)
 		}
 	}
 	next.rest = ss.remainingBound(&next.state, next.holds)
@@ -463,8 +463,8 @@ func (ss *searchSpace) step(n *smallNode, member, to int, visit func(*smallNode)
 // fits reports whether every member stays within its disk budget during a step, when it has both the ranges from before
 // the step (was) and the ranges from after it (will). It assumes that each step is followed by a cleanup.
 func (ss *searchSpace) fits(was, will []uint64) bool {
-	n := len(ss.s.node)
-	for i, budget := range ss.s.diskBudgets {
+	n := len(ss.small.node)
+	for i, budget := range ss.small.diskBudgets {
 		more := 0.0
 		for k := range ss.width {
 			at := k*n + i
@@ -480,13 +480,13 @@ func (ss *searchSpace) fits(was, will []uint64) bool {
 // mayLeave reports whether member can leave in the given state without leaving fewer nodes than a keyspace has
 // replicas.
 func (ss *searchSpace) mayLeave(member int, state *smallState) bool {
-	m := ss.s.p.m
-	for _, pl := range ss.s.p.places {
-		if !m.InDomain(ss.s.node[member], pl.Domain) {
+	m := ss.small.problem.model
+	for _, pl := range ss.small.problem.places {
+		if !m.InDomain(ss.small.node[member], pl.Domain) {
 			continue
 		}
 		nodes := 0
-		for i, v := range ss.s.node {
+		for i, v := range ss.small.node {
 			if state[i] > 0 && m.InDomain(v, pl.Domain) {
 				nodes++
 			}
@@ -501,7 +501,7 @@ func (ss *searchSpace) mayLeave(member int, state *smallState) bool {
 // acts returns the actions that lead to n.
 func (ss *searchSpace) acts(n *smallNode) (out []balance.Action) {
 	for ; n.from != nil; n = n.from {
-		for i, v := range ss.s.node {
+		for i, v := range ss.small.node {
 			was, now := n.from.state[i], n.state[i]
 			if was == now {
 				continue

@@ -56,7 +56,7 @@ func (p *problem) solveByHeuristics() solution {
 		return p.solveArranged()
 	}
 	s := p.solveLarge()
-	if p.c.Mode == balance.ModeReplicated {
+	if p.circle.Mode == balance.ModeReplicated {
 		r, ok := p.solveReplicated()
 		switch {
 		case ok && r.less(&s.outcome, p.goal.Objective):
@@ -71,8 +71,8 @@ func (p *problem) solveByHeuristics() solution {
 // racksMustAlternate reports whether the plan must make the circle's racks alternate around the ring. That is so if the
 // goal requires it, or if the goal balances stored data and the order of racks affects what each node stores.
 func (p *problem) racksMustAlternate() bool {
-	return p.c.Rack < 0 && p.racks() > 1 &&
-		(p.goal.RacksFirst() || (p.c.Mode == balance.ModeReplicated && !p.rackIndependent()))
+	return p.circle.Rack < 0 && p.racks() > 1 &&
+		(p.goal.RacksFirst() || (p.circle.Mode == balance.ModeReplicated && !p.rackIndependent()))
 }
 
 // keptIn finds the keepers of the ring with the slots at. kept[i] is the member that currently holds the token at[i],
@@ -103,19 +103,19 @@ func (p *problem) evenFrom(first balance.Position) []balance.Position {
 // score returns the rack score (see balance.RackRepeats) of a ring whose tokens belong, in order, to the nodes in own.
 // If the circle spans several datacenters, their scores are added.
 func (p *problem) score(own []int32) (score int) {
-	if p.c.Domain != balance.AllDatacenters {
-		return balance.RackRepeats(p.m, own, p.m.RackWindow(p.c.Domain, p.racks()))
+	if p.circle.Domain != balance.AllDatacenters {
+		return balance.RackRepeats(p.model, own, p.model.RackWindow(p.circle.Domain, p.racks()))
 	}
-	for dc := range p.m.DCs {
+	for dc := range p.model.DCs {
 		var part []int32
 		racks := map[int32]bool{}
 		for _, v := range own {
-			if int(p.m.DCOf[v]) == dc {
+			if int(p.model.DCOf[v]) == dc {
 				part = append(part, v)
-				racks[p.m.RackOf[v]] = true
+				racks[p.model.RackOf[v]] = true
 			}
 		}
-		score += balance.RackRepeats(p.m, part, p.m.RackWindow(dc, len(racks)))
+		score += balance.RackRepeats(p.model, part, p.model.RackWindow(dc, len(racks)))
 	}
 	return score
 }
@@ -124,7 +124,7 @@ func (p *problem) score(own []int32) (score int) {
 func (p *problem) racks() int {
 	racks := map[int32]bool{}
 	for _, v := range p.stay {
-		racks[p.m.RackOf[v]] = true
+		racks[p.model.RackOf[v]] = true
 	}
 	return len(racks)
 }

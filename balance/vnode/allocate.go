@@ -39,7 +39,7 @@ func allocatorFor(r *balance.Ring, j balance.Join, count int, g balance.Goal) (*
 
 // allocator places the tokens of one node.
 type allocator struct {
-	w          *Planner
+	planner    *Planner
 	tokens     [][]balance.Position // of all nodes, before the allocation
 	node       int
 	objectives []*objective       // the first objective is for the node's circle
@@ -49,7 +49,7 @@ type allocator struct {
 
 // objective is one way to count the nodes' shares. An allocator minimizes the sum of the costs of its objectives.
 type objective struct {
-	r      *balance.Replay
+	replay *balance.Replay
 	node   int
 	weight float64   // multiplies the costs
 	ideal  []float64 // ideal share of each node in bytes; 0 outside the circle
@@ -73,8 +73,8 @@ const rackWeight = 0.1
 
 // allocate chooses count tokens for the node.
 func (a *allocator) allocate(count int) ([]balance.Position, error) {
-	w, v := a.w, a.node
-	own := a.objectives[0].r
+	w, v := a.planner, a.node
+	own := a.objectives[0].replay
 	a.candidates()
 	for k := range count {
 		a.aimAt(k+1, count)
@@ -100,14 +100,14 @@ func (a *allocator) allocate(count int) ([]balance.Position, error) {
 func (pl *Planner) newAllocator(tokens [][]balance.Position, v int) *allocator {
 	c := pl.circleOf(v)
 	own := pl.newObjective(c, tokens, v, 1)
-	return &allocator{w: pl, tokens: tokens, node: v, objectives: []*objective{own}, now: own.r.Layout(c.Domain)}
+	return &allocator{planner: pl, tokens: tokens, node: v, objectives: []*objective{own}, now: own.replay.Layout(c.Domain)}
 }
 
 // evenOutRack makes the allocator also even out the ranges that the nodes of its rack would have if each rack stored
 // one replica.
 func (a *allocator) evenOutRack() {
-	c := a.w.circleOf(a.node)
-	nodes := a.w.Model.Ring.Nodes
+	c := a.planner.circleOf(a.node)
+	nodes := a.planner.Model.Ring.Nodes
 	rack := &balance.Circle{
 		Domain: c.Domain,
 		Mode:   balance.ModeRack,
@@ -116,7 +116,7 @@ func (a *allocator) evenOutRack() {
 			func(v int) bool { return nodes[v].Rack != nodes[a.node].Rack },
 		),
 	}
-	a.objectives = append(a.objectives, a.w.newObjective(rack, a.tokens, a.node, rackWeight))
+	a.objectives = append(a.objectives, a.planner.newObjective(rack, a.tokens, a.node, rackWeight))
 }
 
 // aimAt sets the targets for the k-th of n tokens.
@@ -128,7 +128,7 @@ func (a *allocator) aimAt(k, n int) {
 
 func (a *allocator) apply(step balance.Action) {
 	for _, x := range a.objectives {
-		x.r.Apply(step, nil)
+		x.replay.Apply(step, nil)
 	}
 }
 
@@ -143,7 +143,7 @@ func (pl *Planner) newObjective(c *balance.Circle, tokens [][]balance.Position, 
 	for _, p := range places {
 		r.Fill(p)
 	}
-	x := &objective{r: r, node: v, weight: weight, ideal: make([]float64, n), marked: make([]bool, n)}
+	x := &objective{replay: r, node: v, weight: weight, ideal: make([]float64, n), marked: make([]bool, n)}
 	for i := range x.gains {
 		x.gains[i] = make([]float64, n)
 	}
@@ -200,7 +200,7 @@ func (a *allocator) candidates() {
 		own := a.now.Owners[i]
 		held := 1.0
 		if x := a.objectives[0]; x.ideal[own] > 0 {
-			held = x.r.Stored[own].Float() / x.ideal[own]
+			held = x.replay.Stored[own].Float() / x.ideal[own]
 		}
 		all[i] = arc{p, -a.width(i).Float() * held * held}
 	}
@@ -213,9 +213,9 @@ func (a *allocator) candidates() {
 // width returns the width of the range that ends at token i.
 func (a *allocator) width(i int) balance.Position {
 	pos := a.now.Tokens
-	width := balance.Distance(pos[(i+len(pos)-1)%len(pos)], pos[i], a.w.Model.Size)
+	width := balance.Distance(pos[(i+len(pos)-1)%len(pos)], pos[i], a.planner.Model.Size)
 	if width.IsZero() {
-		return a.w.Model.Size
+		return a.planner.Model.Size
 	}
 	return width
 }
@@ -287,11 +287,11 @@ func (a *allocator) within(end balance.Position) (at balance.Position, cost floa
 	for _, x := range a.objectives {
 		x.forgetProbes()
 		for k, quarter := range []uint64{1, 3} {
-			x.probe(balance.Advance(left, width.Fraction(quarter, 4), a.w.Model.Size), x.gains[k])
+			x.probe(balance.Advance(left, width.Fraction(quarter, 4), a.planner.Model.Size), x.gains[k])
 		}
 	}
 	f, cost := a.lowest()
-	return balance.Advance(left, width.Fraction(uint64(f*(1<<20)), 1<<20), a.w.Model.Size), cost, true
+	return balance.Advance(left, width.Fraction(uint64(f*(1<<20)), 1<<20), a.planner.Model.Size), cost, true
 }
 
 func (ob *objective) forgetProbes() {
@@ -306,7 +306,7 @@ func (ob *objective) forgetProbes() {
 // probe adds to into[v] the bytes that each node v would gain if the new token were at p. Losses are negative.
 func (ob *objective) probe(p balance.Position, into []float64) {
 	step := balance.Action{Kind: balance.MoveToken, Node: ob.node, To: []balance.Position{p}}
-	ob.r.Try(step, func(c balance.RangeChange) {
+	ob.replay.Try(step, func(c balance.RangeChange) {
 		w := c.Place.Between(c.Left, c.Right).Float()
 		for _, v := range c.After {
 			if !slices.Contains(c.Before, v) {
@@ -337,7 +337,7 @@ func (a *allocator) lowest() (f, cost float64) {
 		for _, x := range a.objectives {
 			for _, v := range x.seen {
 				g0, g1 := x.gains[0][v], x.gains[1][v]
-				sum += x.cost(v, x.r.Stored[v].Float()+g0+float64(float64((g1-g0)*(f-0.25))*2))
+				sum += x.cost(v, x.replay.Stored[v].Float()+g0+float64(float64((g1-g0)*(f-0.25))*2))
 			}
 		}
 		return sum
@@ -360,7 +360,7 @@ func (a *allocator) lowest() (f, cost float64) {
 	cost = at(f)
 	for _, x := range a.objectives {
 		for _, v := range x.seen {
-			cost -= x.cost(v, x.r.Stored[v].Float())
+			cost -= x.cost(v, x.replay.Stored[v].Float())
 		}
 	}
 	return f, cost
@@ -382,7 +382,7 @@ func (ob *objective) cost(v int32, held float64) float64 {
 func (a *allocator) total() (sum float64) {
 	for _, x := range a.objectives {
 		for v := range x.ideal {
-			sum += x.cost(int32(v), x.r.Stored[v].Float())
+			sum += x.cost(int32(v), x.replay.Stored[v].Float())
 		}
 	}
 	return sum

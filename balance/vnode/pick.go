@@ -10,7 +10,7 @@ import (
 // picker holds the state of Pick, which chooses the most useful moves of a full plan when the goal allows only some of
 // them.
 type picker struct {
-	w       *Planner
+	planner *Planner
 	acts    []balance.Action
 	norm    int
 	circles []*objective // per circle, the current and ideal sizes of its nodes
@@ -33,7 +33,7 @@ const pickEffort = 1 << 28
 // shares. It minimizes the sum of the nodes' relative deviations, each raised to the power norm.
 func (pl *Planner) Pick(acts []balance.Action, limit, norm int) (out []balance.Action) {
 	tokens := make([][]balance.Position, len(pl.Model.Ring.Nodes))
-	p := &picker{w: pl, acts: acts, norm: norm, taken: map[balance.Position]bool{}, changed: make([]int, len(tokens))}
+	p := &picker{planner: pl, acts: acts, norm: norm, taken: map[balance.Position]bool{}, changed: make([]int, len(tokens))}
 	for v := range tokens {
 		tokens[v] = pl.Model.Ring.Nodes[v].Tokens
 		for _, t := range tokens[v] {
@@ -79,7 +79,7 @@ func (pl *Planner) Pick(acts []balance.Action, limit, norm int) (out []balance.A
 
 		done[best] = true
 		out = append(out, acts[best])
-		p.circles[p.circle[best]].r.Apply(acts[best], nil)
+		p.circles[p.circle[best]].replay.Apply(acts[best], nil)
 		delete(p.taken, acts[best].From[0])
 		p.taken[acts[best].To[0]] = true
 		for _, v := range p.nodes[best] {
@@ -92,7 +92,7 @@ func (pl *Planner) Pick(acts []balance.Action, limit, norm int) (out []balance.A
 // possible reports whether the action's node holds the source token and the target is free.
 func (p *picker) possible(i int) bool {
 	a := &p.acts[i]
-	return !p.taken[a.To[0]] && slices.Contains(p.circles[p.circle[i]].r.Tokens[a.Node], a.From[0])
+	return !p.taken[a.To[0]] && slices.Contains(p.circles[p.circle[i]].replay.Tokens[a.Node], a.From[0])
 }
 
 // updateGain computes p.gain[i], unless none of the nodes that action i affects has changed since it was last computed.
@@ -106,16 +106,16 @@ func (p *picker) updateGain(i, picked int) {
 		return
 	}
 	c, a := p.circles[p.circle[i]], p.acts[i]
-	c.r.Apply(a, nil)
+	c.replay.Apply(a, nil)
 	p.at[i] = picked
 	p.gain[i] = 0
 	p.nodes[i] = p.nodes[i][:0]
-	for _, v := range c.r.Touched {
-		now := c.r.Stored[v]
-		p.gain[i] += p.deviation(c, v, now.Add(c.r.Loss[v]).Sub(c.r.Gain[v]).Float()) - p.deviation(c, v, now.Float())
+	for _, v := range c.replay.Touched {
+		now := c.replay.Stored[v]
+		p.gain[i] += p.deviation(c, v, now.Add(c.replay.Loss[v]).Sub(c.replay.Gain[v]).Float()) - p.deviation(c, v, now.Float())
 		p.nodes[i] = append(p.nodes[i], v)
 	}
-	c.r.Apply(a.Reverse(), nil)
+	c.replay.Apply(a.Reverse(), nil)
 }
 
 // deviation returns the relative deviation that node v would have if it stored held bytes, raised to the power p.norm.

@@ -16,7 +16,7 @@ import (
 // may grow or shrink within its limits. The rerouter pushes flow around cycles of negative cost until there are none
 // (Klein 1967).
 type rerouter struct {
-	s        *shifter
+	shifter  *shifter
 	arcs     []route
 	of       [][]int // per token, its arcs
 	minBytes float64 // the smallest number of bytes that is worth a shift
@@ -41,7 +41,7 @@ const reroutesMax = 60
 
 // reroute changes the shifts so that they stream fewer bytes. It never takes a node outside its limits.
 func (s *shifter) reroute() {
-	r := &rerouter{s: s, of: make([][]int, len(s.at))}
+	r := &rerouter{shifter: s, of: make([][]int, len(s.at))}
 	extra := len(s.held)
 	r.dist, r.via = make([]float64, extra+1), make([]int, extra+1)
 
@@ -81,7 +81,7 @@ func (s *shifter) reroute() {
 
 // measure updates an arc's residual capacity and cost.
 func (r *rerouter) measure(k int) {
-	a, s := &r.arcs[k], r.s
+	a, s := &r.arcs[k], r.shifter
 	switch {
 	case a.token >= 0:
 		back := s.shifted(a.token, !a.forward)
@@ -105,8 +105,8 @@ func (s *shifter) shifted(i int, forward bool) float64 {
 	if !forward {
 		from, to = to, from
 	}
-	d := balance.Distance(from, to, s.m.Size)
-	if s.m.Size.Half().Less(d) {
+	d := balance.Distance(from, to, s.model.Size)
+	if s.model.Size.Half().Less(d) {
 		return 0
 	}
 	return d.Float()
@@ -170,7 +170,7 @@ func (r *rerouter) cancel(cycle []int) {
 			tokens = append(tokens, t)
 		}
 	}
-	n := len(r.s.at)
+	n := len(r.shifter.at)
 	if slices.ContainsFunc(tokens, func(t int) bool { return slices.Contains(tokens, (t+1)%n) }) {
 		// Two adjacent tokens may move toward each other, so each may use only half of the gap between them.
 		amount /= 2
@@ -178,13 +178,13 @@ func (r *rerouter) cancel(cycle []int) {
 
 	for _, k := range cycle {
 		if a := &r.arcs[k]; a.token >= 0 {
-			r.s.apply(a.token, a.forward, amount/a.rate)
+			r.shifter.apply(a.token, a.forward, amount/a.rate)
 			// If the token is now almost back at its start, put it there exactly. Even a tiny shift would add a step to
 			// the plan.
 			for _, forward := range []bool{true, false} {
-				if left := r.s.shifted(a.token, !forward); left > 0 && left*a.rate < r.minBytes/100 {
-					r.s.apply(a.token, forward, left)
-					r.s.at[a.token] = r.s.start[a.token]
+				if left := r.shifter.shifted(a.token, !forward); left > 0 && left*a.rate < r.minBytes/100 {
+					r.shifter.apply(a.token, forward, left)
+					r.shifter.at[a.token] = r.shifter.start[a.token]
 				}
 			}
 		}

@@ -14,7 +14,7 @@ import (
 // Each node has a lower and an upper limit on its size, which follow from its ideal share and the tolerance. The
 // shifter's aim is to bring all nodes within their limits.
 type shifter struct {
-	m      *balance.Model
+	model  *balance.Model
 	at     []balance.Position // tokens of the domain in ring order, as shifted
 	start  []balance.Position
 	own    []int32
@@ -38,7 +38,7 @@ type share struct {
 func newShifter(m *balance.Model, domain int, places []*balance.Placement, tokens [][]balance.Position) *shifter {
 	l := m.NewLayout(domain, tokens)
 	s := &shifter{
-		m:      m,
+		model:  m,
 		at:     slices.Clone(l.Tokens),
 		start:  slices.Clone(l.Tokens),
 		own:    l.Owners,
@@ -107,7 +107,7 @@ func (s *shifter) maxShift(i int, forward bool) float64 {
 	if forward {
 		left, right = i, (i+1)%n
 	}
-	d := balance.Distance(s.at[left], s.at[right], s.m.Size)
+	d := balance.Distance(s.at[left], s.at[right], s.model.Size)
 	if !s.least[right].Less(d) {
 		return 0
 	}
@@ -184,9 +184,9 @@ func (s *shifter) apply(i int, forward bool, way float64) {
 	d := balance.PositionOfFloat(way)
 	sign := 1.0
 	if forward {
-		s.at[i] = balance.Advance(s.at[i], d, s.m.Size)
+		s.at[i] = balance.Advance(s.at[i], d, s.model.Size)
 	} else {
-		s.at[i], sign = balance.Retreat(s.at[i], d, s.m.Size), -1
+		s.at[i], sign = balance.Retreat(s.at[i], d, s.model.Size), -1
 	}
 	for _, e := range s.effect[i] {
 		s.held[e.node] += float64(e.rate * sign * d.Float())
@@ -337,13 +337,13 @@ func (s *shifter) acts() []balance.Action {
 		done[i] = true
 
 		ahead, back := (i+1)%n, (i+n-1)%n
-		way := balance.Distance(s.start[i], s.at[i], s.m.Size)
-		if balance.Distance(s.start[i], s.start[ahead], s.m.Size).Less(way) && way.Less(s.m.Size.Half()) {
+		way := balance.Distance(s.start[i], s.at[i], s.model.Size)
+		if balance.Distance(s.start[i], s.start[ahead], s.model.Size).Less(way) && way.Less(s.model.Size.Half()) {
 			visit(ahead)
 		}
 		if wayBack := balance.Distance(s.at[i], s.start[i],
-			s.m.Size); balance.Distance(s.start[back], s.start[i], s.m.Size).Less(wayBack) &&
-			wayBack.Less(s.m.Size.Half()) {
+			s.model.Size); balance.Distance(s.start[back], s.start[i], s.model.Size).Less(wayBack) &&
+			wayBack.Less(s.model.Size.Half()) {
 			visit(back)
 		}
 

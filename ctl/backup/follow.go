@@ -20,7 +20,7 @@ import (
 
 // follower shows the progress of a restore or a drill.
 type follower struct {
-	c          *cli.Context
+	cli        *cli.Context
 	job        report.RestoreJob
 	keyFiles   []string
 	background bool
@@ -38,7 +38,7 @@ func followCmds(c *cli.Context, parent, what string, job report.RestoreJob) []*c
 		return cli.Query(c, func(ctx context.Context) (report.Restore, error) { return o.Ask(ctx, c.Node(), job) },
 			printRestore)
 	}
-	f := &follower{c: c, job: job}
+	f := &follower{cli: c, job: job}
 	watch := &cobra.Command{
 		Long: `Without an ID, the command fails if nothing is running, so that it never reports the result of
 an earlier job. With the ID that --background printed, it also succeeds if that job is done.
@@ -70,7 +70,7 @@ func (f *follower) readKey() (keys string, _ error) {
 		if strings.Contains(name, privatePrefix) {
 			return "", cli.Usagef("--key needs the name of a file, not the key itself")
 		}
-		text, err := f.c.ReadInput(name)
+		text, err := f.cli.ReadInput(name)
 		if err == nil {
 			_, err = bucket.ParseKeys(string(text))
 		}
@@ -126,9 +126,9 @@ func (f *follower) follow(ctx context.Context, n operation.Node, now report.Rest
 	printed := ""
 	for id := now.ID; now.State == report.Running && !f.background; {
 		// Unless it is overwritten, a line is printed only when more than the time estimate has changed.
-		if line := progressLine(now, f.c.Terminal); line != printed && f.c.Output == "text" {
+		if line := progressLine(now, f.cli.Terminal); line != printed && f.cli.Output == "text" {
 			printed = line
-			f.c.ShowProgress(progressLine(now, true))
+			f.cli.ShowProgress(progressLine(now, true))
 		}
 		if !pause.For(ctx, cli.PollInterval) {
 			return fmt.Errorf("stopped waiting, but the job continues; see %s: %w", watch, ctx.Err())
@@ -139,10 +139,10 @@ func (f *follower) follow(ctx context.Context, n operation.Node, now report.Rest
 			return cli.Errorf("the job has ended and another has started; the leader's log has its result")
 		}
 	}
-	if f.c.Terminal && printed != "" {
-		fmt.Fprintln(f.c.Out)
+	if f.cli.Terminal && printed != "" {
+		fmt.Fprintln(f.cli.Out)
 	}
-	if err := f.c.Print(now, func(w io.Writer) { printRestore(w, now) }); err != nil {
+	if err := f.cli.Print(now, func(w io.Writer) { printRestore(w, now) }); err != nil {
 		return err
 	}
 	if now.State == report.Failed || now.State == report.Cancelled {

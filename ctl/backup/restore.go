@@ -26,7 +26,7 @@ type restoring struct {
 }
 
 func restoreCmd(c *cli.Context) *cobra.Command {
-	r := &restoring{follower: follower{c: c}}
+	r := &restoring{follower: follower{cli: c}}
 	cmd := &cobra.Command{
 		Long: `Without an argument, all keyspaces are restored. The command prints a plan and asks before it
 starts. Nothing live changes until the end, when the restored tables replace those of the same
@@ -69,22 +69,22 @@ func (r *restoring) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if r.c.Output != "text" && !r.yes && !r.dryRun {
-		return cli.Usagef("-o %s needs --yes or --dry-run", r.c.Output)
+	if r.cli.Output != "text" && !r.yes && !r.dryRun {
+		return cli.Usagef("-o %s needs --yes or --dry-run", r.cli.Output)
 	}
 
-	n := r.c.Node()
+	n := r.cli.Node()
 	if now, err := operation.RestoreStatus.Ask(ctx, n, r.job); err != nil {
 		return err
 	} else if !r.dryRun && r.isRunning(now) {
-		fmt.Fprintln(r.c.Err, "This restore is already running.")
+		fmt.Fprintln(r.cli.Err, "This restore is already running.")
 		return r.attach(ctx, n, now.ID, r.request.Key)
 	}
 
-	if r.c.Output == "text" || r.dryRun {
+	if r.cli.Output == "text" || r.dryRun {
 		plan, err := verifiedIf(r.request.Key, operation.RestorePlan).Ask(ctx, n, r.request)
 		if err == nil {
-			err = r.c.Print(plan, func(w io.Writer) { printPlan(w, plan) })
+			err = r.cli.Print(plan, func(w io.Writer) { printPlan(w, plan) })
 		}
 		if err != nil || r.dryRun {
 			return err
@@ -92,7 +92,7 @@ func (r *restoring) run(ctx context.Context) (err error) {
 	}
 
 	if !r.yes {
-		if err := confirm(ctx, r.c); err != nil {
+		if err := confirm(ctx, r.cli); err != nil {
 			return err
 		}
 	}
@@ -229,7 +229,7 @@ func printPlan(w io.Writer, p report.RestorePlan) {
 
 func drillCmd(c *cli.Context) *cobra.Command {
 	var request report.DrillRequest
-	x := &follower{c: c, job: report.RestoreJob{Drill: true}}
+	x := &follower{cli: c, job: report.RestoreJob{Drill: true}}
 	cmd := &cobra.Command{
 		Long: `A drill restores some token ranges of some tables to the latest time, in scratch space. It reads
 every row, checks that the nodes' older live data is contained in them, and discards them.

@@ -45,7 +45,7 @@ const (
 
 // balancing holds the flags of ctl balance. Its methods define and run the subcommands.
 type balancing struct {
-	c      *cli.Context
+	cli    *cli.Context
 	source source
 	goal   balance.Goal
 	// flagGoal is goal without what the cluster has added, and file is the plan that an argument names.
@@ -71,7 +71,7 @@ type goalTexts struct {
 }
 
 func balanceCmd(c *cli.Context) *cobra.Command {
-	b := &balancing{c: c}
+	b := &balancing{cli: c}
 	cmd := cli.Parent(append(b.runs(),
 		cli.Define("plan", "Plan the token moves that balance the ring",
 			"ctl balance plan --tolerance 5%\nctl balance plan --contact 10.0.0.1 -o commands > balance.sh", b.plan()),
@@ -319,11 +319,11 @@ func (b *balancing) do(
 
 // readInput validates the flags, and reads the plan file if there is one.
 func (b *balancing) readInput(cmd *cobra.Command, args, outputs []string) error {
-	if b.c.Output == "text" {
-		b.c.Output = "table"
+	if b.cli.Output == "text" {
+		b.cli.Output = "table"
 	}
-	if !slices.Contains(outputs, b.c.Output) {
-		return cli.Usagef("ctl balance %s does not support output format %q; use one of: %s", cmd.Name(), b.c.Output,
+	if !slices.Contains(outputs, b.cli.Output) {
+		return cli.Usagef("ctl balance %s does not support output format %q; use one of: %s", cmd.Name(), b.cli.Output,
 			strings.Join(outputs, ", "))
 	}
 	if !slices.Contains([]string{"auto", "always", "never"}, b.color) {
@@ -332,7 +332,7 @@ func (b *balancing) readInput(cmd *cobra.Command, args, outputs []string) error 
 	if len(args) > 0 && args[0] == "-" && (b.source.paste == "-" || b.source.file == "-") {
 		return cli.Usagef("the plan and the ring cannot both come from standard input")
 	}
-	if b.c.Output == "commands" && !b.source.given() {
+	if b.cli.Output == "commands" && !b.source.given() {
 		return cli.Usagef("-o commands prints a nodetool script for Cassandra, and requires --contact, " +
 			"--paste or --ring-file; or use ctl balance run")
 	}
@@ -346,7 +346,7 @@ func (b *balancing) readInput(cmd *cobra.Command, args, outputs []string) error 
 		return nil
 	}
 
-	data, err := b.c.ReadInput(b.planName)
+	data, err := b.cli.ReadInput(b.planName)
 	if err == nil {
 		b.file, err = balance.ParsePlan(data)
 	}
@@ -361,7 +361,7 @@ func (b *balancing) withRing(cmd *cobra.Command, act func(context.Context, *bala
 			b.goal.Headroom = cmp.Or(b.goal.Headroom, b.file.Goal.Headroom)
 		}
 	}
-	r, err := b.source.ring(cmd, b.c, &b.goal)
+	r, err := b.source.ring(cmd, b.cli, &b.goal)
 	if err == nil {
 		err = b.checkRingData(cmd, r)
 	}

@@ -17,7 +17,7 @@ import (
 
 // cassandraRun is ctl balance run on a Cassandra cluster.
 type cassandraRun struct {
-	c       *cli.Context
+	cli     *cli.Context
 	cluster *orchestrate.Cluster
 	pacing  orchestrate.Pacing
 }
@@ -27,7 +27,7 @@ type cassandraRun struct {
 func (b *balancing) openCassandra(
 	ctx context.Context, r *report.BalanceRequest, background bool,
 ) (*cassandraRun, error) {
-	if is, err := orchestrate.IsCassandra(ctx, b.c.AnyNode()); !is {
+	if is, err := orchestrate.IsCassandra(ctx, b.cli.AnyNode()); !is {
 		return nil, err
 	}
 	if background || r.LoadMax != 0 || b.goal.Cleanup == balance.CleanupDeferred {
@@ -36,7 +36,7 @@ func (b *balancing) openCassandra(
 	if b.goal.BytesMax != "" {
 		return nil, cli.Usagef("on Cassandra, use --max-bytes only with plan")
 	}
-	run := &cassandraRun{c: b.c, pacing: orchestrate.Pacing{Delay: time.Duration(r.DelaySeconds) * time.Second}}
+	run := &cassandraRun{cli: b.cli, pacing: orchestrate.Pacing{Delay: time.Duration(r.DelaySeconds) * time.Second}}
 	for _, text := range r.Windows {
 		w, err := window.Parse(text)
 		if err != nil {
@@ -45,7 +45,7 @@ func (b *balancing) openCassandra(
 		run.pacing.Windows = append(run.pacing.Windows, w)
 	}
 	var err error
-	run.cluster, err = orchestrate.OpenFor(ctx, b.c)
+	run.cluster, err = orchestrate.OpenFor(ctx, b.cli)
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +60,7 @@ func (r *cassandraRun) run(ctx context.Context, ring *balance.Ring, p *balance.P
 	if err != nil {
 		return err
 	}
-	return r.c.Print(result, func(w io.Writer) { printBalancing(w, result) })
+	return r.cli.Print(result, func(w io.Writer) { printBalancing(w, result) })
 }
 
 // close does nothing if r is nil.

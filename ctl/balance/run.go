@@ -28,12 +28,12 @@ import (
 // runs returns the subcommands that control balancing inside a Helenus cluster.
 func (b *balancing) runs() []*cobra.Command {
 	order := func(name string) *cobra.Command {
-		return cli.Query(b.c, func(ctx context.Context) (report.Balancing, error) {
-			return operation.BalanceOrder.Ask(ctx, b.c.Node(), report.BalanceOrder{Order: name})
+		return cli.Query(b.cli, func(ctx context.Context) (report.Balancing, error) {
+			return operation.BalanceOrder.Ask(ctx, b.cli.Node(), report.BalanceOrder{Order: name})
 		}, printBalancing)
 	}
-	status := cli.Query(b.c, func(ctx context.Context) (report.Balancing, error) {
-		return operation.BalanceStatus.Ask(ctx, b.c.Node(), report.Empty{})
+	status := cli.Query(b.cli, func(ctx context.Context) (report.Balancing, error) {
+		return operation.BalanceStatus.Ask(ctx, b.cli.Node(), report.Empty{})
 	}, printBalancing)
 	return []*cobra.Command{
 		cli.Define("run [PLAN]", "Balance the ring, one token move at a time",
@@ -148,22 +148,22 @@ func (b *balancing) runWith(cmd *cobra.Command, o *runOptions) error {
 	case b.source.sizes != "":
 		return cli.Usagef("--sizes: a Helenus cluster measures its own sizes; choose what to balance with --by")
 	}
-	b.c.Announce(ctx)
+	b.cli.Announce(ctx)
 
 	// A new run replaces one that cannot be read, and reports any other error.
-	if run, err := operation.BalanceStatus.Ask(ctx, b.c.Node(), report.Empty{}); err == nil && !run.State.Over() {
+	if run, err := operation.BalanceStatus.Ask(ctx, b.cli.Node(), report.Empty{}); err == nil && !run.State.Over() {
 		if !b.asksFor(&run, o) {
 			return cli.Errorf("a run with other settings is in progress: follow it with ctl balance run and no " +
 				"arguments, or stop it with ctl balance abort")
 		}
-		if b.c.Output == "table" {
-			fmt.Fprintln(b.c.Out, "following the run that started at", run.Started.Format(time.RFC3339))
+		if b.cli.Output == "table" {
+			fmt.Fprintln(b.cli.Out, "following the run that started at", run.Started.Format(time.RFC3339))
 		}
 		return b.follow(ctx, run, o.background)
 	}
 	return b.planAndStart(cmd, o, func(ctx context.Context, ring *balance.Ring, p *balance.Plan) error {
 		o.request.Moves = live.PlannedMoves(ring, p.Steps)
-		run, err := operation.BalanceRun.Ask(ctx, b.c.Node(), o.request)
+		run, err := operation.BalanceRun.Ask(ctx, b.cli.Node(), o.request)
 		if err != nil {
 			return err
 		}
@@ -215,8 +215,8 @@ func (b *balancing) planAndStart(
 		}
 		o.request.Goal = string(goal)
 
-		if b.c.Output == "table" && b.file == nil && !o.dryRun {
-			fmt.Fprintf(b.c.Err, "Planning the moves for %s; nothing is moved until the plan is printed.\n",
+		if b.cli.Output == "table" && b.file == nil && !o.dryRun {
+			fmt.Fprintf(b.cli.Err, "Planning the moves for %s; nothing is moved until the plan is printed.\n",
 				plural(len(ring.Nodes), "node"))
 		}
 		p, err := cli.Interruptible(ctx, func() (*balance.Plan, error) { return b.planToRun(ring) })
@@ -228,10 +228,10 @@ func (b *balancing) planAndStart(
 			return b.showNewPlan(ring, p)
 		}
 
-		if b.c.Output == "table" {
-			fmt.Fprintln(b.c.Out, b.headline(ring, p))
-			b.printVerdict(b.c.Out)
-			notes(b.c.Out, p.Warnings)
+		if b.cli.Output == "table" {
+			fmt.Fprintln(b.cli.Out, b.headline(ring, p))
+			b.printVerdict(b.cli.Out)
+			notes(b.cli.Out, p.Warnings)
 		}
 		if planner.MissesGoal(ring, p) && !o.yes {
 			if err := b.confirmMiss(ctx, p); err != nil {
@@ -250,9 +250,9 @@ func (b *balancing) planAndStart(
 
 // confirmMiss asks whether to run a plan that misses its goal.
 func (b *balancing) confirmMiss(ctx context.Context, p *balance.Plan) error {
-	fmt.Fprintf(b.c.Err, "After %s, a node would still be %.1f%% from its share. Run the plan anyway? [y/N] ",
+	fmt.Fprintf(b.cli.Err, "After %s, a node would still be %.1f%% from its share. Run the plan anyway? [y/N] ",
 		plural(p.Summary.Moves, "move"), 100*p.Ownership.Stats.After.Worst)
-	if err := b.c.Confirm(ctx, "the plan misses the tolerance, so nothing was moved"); err != nil {
+	if err := b.cli.Confirm(ctx, "the plan misses the tolerance, so nothing was moved"); err != nil {
 		return cli.Exit(exitImpossible, err)
 	}
 	return nil
@@ -273,11 +273,11 @@ func (b *balancing) planToRun(r *balance.Ring) (*balance.Plan, error) {
 func (b *balancing) follow(ctx context.Context, run report.Balancing, background bool) error {
 	var printed []string
 	for !background {
-		if b.c.Output == "table" {
+		if b.cli.Output == "table" {
 			for _, line := range moveLines(run) {
 				if !slices.Contains(printed, line) {
 					printed = append(printed, line)
-					fmt.Fprintln(b.c.Out, line)
+					fmt.Fprintln(b.cli.Out, line)
 				}
 			}
 		}
@@ -290,7 +290,7 @@ func (b *balancing) follow(ctx context.Context, run report.Balancing, background
 		}
 
 		var err error
-		run, err = operation.BalanceStatus.Ask(ctx, b.c.Node(), report.Empty{})
+		run, err = operation.BalanceStatus.Ask(ctx, b.cli.Node(), report.Empty{})
 		var unreachable *operation.Unreachable
 		if errors.As(err, &unreachable) {
 			return cli.Errorf("%s stopped responding, but balancing continues; run ctl balance status on another node",
@@ -301,7 +301,7 @@ func (b *balancing) follow(ctx context.Context, run report.Balancing, background
 		}
 	}
 
-	if err := b.c.Print(run, func(w io.Writer) { printBalancing(w, run) }); err != nil {
+	if err := b.cli.Print(run, func(w io.Writer) { printBalancing(w, run) }); err != nil {
 		return err
 	}
 	if run.State == report.BalanceFailed {

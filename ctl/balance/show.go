@@ -190,7 +190,7 @@ func duration(seconds float64) string {
 
 // style returns the terminal's capabilities, from the flags and the environment.
 func (b *balancing) style() picture.Style {
-	env := b.c.Getenv
+	env := b.cli.Getenv
 	s := picture.Style{ASCII: b.ascii}
 	locale := ""
 	for _, name := range []string{"LC_ALL", "LC_CTYPE", "LANG"} {
@@ -205,7 +205,7 @@ func (b *balancing) style() picture.Style {
 	case "always":
 		s.Color = true
 	case "auto":
-		s.Color = b.c.Terminal && env("NO_COLOR") == "" && env("TERM") != "dumb"
+		s.Color = b.cli.Terminal && env("NO_COLOR") == "" && env("TERM") != "dumb"
 	}
 	if n, err := strconv.Atoi(env("COLUMNS")); err == nil && n >= 40 && n <= 400 {
 		s.Width = n
@@ -223,20 +223,20 @@ func (b *balancing) showNewPlan(r *balance.Ring, p *balance.Plan) error {
 
 // showPlan prints a plan in the format chosen by --output.
 func (b *balancing) showPlan(r *balance.Ring, p *balance.Plan) error {
-	switch b.c.Output {
+	switch b.cli.Output {
 	case "commands":
 		text, err := b.script(r, p)
 		if err == nil {
-			_, err = io.WriteString(b.c.Out, text)
+			_, err = io.WriteString(b.cli.Out, text)
 		}
 		return err
 	case "svg":
 		v := picture.New(r, withSteps(p), p.Ownership, p.Goal.Mode, b.bytes(r, p))
-		_, err := io.WriteString(b.c.Out, v.SVG(b.headline(r, p)))
+		_, err := io.WriteString(b.cli.Out, v.SVG(b.headline(r, p)))
 		return err
 	}
 
-	return b.c.Print(p, func(w io.Writer) {
+	return b.cli.Print(p, func(w io.Writer) {
 		fmt.Fprintln(w, b.headline(r, p))
 		b.printVerdict(w)
 		if len(p.Steps) > 0 {
@@ -434,12 +434,12 @@ func (b *balancing) showRing(r *balance.Ring) error {
 	line = b.measureOf(r, &b.goal) + line
 
 	v := picture.New(r, nil, verdict.Ownership, verdict.Mode, amountFormatOf(r, total))
-	if b.c.Output == "svg" {
-		_, err := io.WriteString(b.c.Out, v.SVG(line))
+	if b.cli.Output == "svg" {
+		_, err := io.WriteString(b.cli.Out, v.SVG(line))
 		return err
 	}
 
-	return b.c.Print(r, func(w io.Writer) {
+	return b.cli.Print(r, func(w io.Writer) {
 		fmt.Fprintln(w, line)
 		b.printVerdict(w)
 		fmt.Fprintln(w)
@@ -455,7 +455,7 @@ func (b *balancing) showRing(r *balance.Ring) error {
 func (b *balancing) showVerdict(r *balance.Ring, p *balance.Plan, verdict *balance.Verdict) error {
 	p.Ownership = verdict.Ownership
 	show := b.bytes(r, p)
-	return b.c.Print(verdict, func(w io.Writer) {
+	return b.cli.Print(verdict, func(w io.Writer) {
 		word := "valid"
 		if !verdict.Valid {
 			word = "not valid: " + reason(verdict)
@@ -487,7 +487,7 @@ type growth struct {
 }
 
 func (b *balancing) showGrowth(r *balance.Ring, stages []planner.Growth) error {
-	return b.c.Print(growth{"helenus.balance.growth/1", stages}, func(w io.Writer) {
+	return b.cli.Print(growth{"helenus.balance.growth/1", stages}, func(w io.Writer) {
 		total := 0.0
 		if v := currentVerdict(r, b.goal.Mode); v != nil {
 			for _, s := range v.Ownership.Before {

@@ -148,11 +148,11 @@ func (b *balancing) askGoal(
 	if b.source.given() {
 		return cli.Usagef("the goal is stored in the cluster at --host; omit --contact, --paste and --ring-file")
 	}
-	return cli.PrintResult(ctx, b.c, func(ctx context.Context) (report.BalanceGoalStatus, error) {
+	return cli.PrintResult(ctx, b.cli, func(ctx context.Context) (report.BalanceGoalStatus, error) {
 		if change == nil {
-			return operation.BalanceGoal.Ask(ctx, b.c.Node(), report.Empty{})
+			return operation.BalanceGoal.Ask(ctx, b.cli.Node(), report.Empty{})
 		}
-		return operation.SetBalanceGoal.Ask(ctx, b.c.Node(), *change)
+		return operation.SetBalanceGoal.Ask(ctx, b.cli.Node(), *change)
 	}, text)
 }
 

@@ -63,7 +63,7 @@ func (c *Context) announce(ctx context.Context, n operation.Node, format string)
 
 // announcingNode names the cluster and the node before it starts a job or asks for a preview.
 type announcingNode struct {
-	c     *Context
+	cli   *Context
 	node  operation.Node
 	scope scope
 }
@@ -77,9 +77,9 @@ func (n announcingNode) Do(ctx context.Context, s *operation.Spec, request any) 
 	switch {
 	case !isAnnounced(s):
 	case n.scope == everything || !s.IsAboutCluster(request):
-		err = n.c.announce(ctx, n.c.Target(), onNode)
+		err = n.cli.announce(ctx, n.cli.Target(), onNode)
 	default:
-		err = n.c.announce(ctx, n.c.AnyNode(), inCluster)
+		err = n.cli.announce(ctx, n.cli.AnyNode(), inCluster)
 	}
 	// The request would only wait for the same failure. Any other must not keep it from being tried.
 	if errors.As(err, new(*operation.Unreachable)) {

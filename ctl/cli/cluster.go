@@ -108,11 +108,11 @@ func (r *route) aimAtThisMachine(ctx context.Context, address string, hasHost bo
 	m, isMember := r.login.find(ctx, address, adminAddresses)
 	if isMember && !r.isSelected && !r.login.stored.HasCredentials() {
 		// A lab adds only its port. If it is gone, another cluster's node at that address must still be reached.
-		r.c.setAddress(address)
+		r.cli.setAddress(address)
 		return false
 	}
 	r.named = &target{address: m.Admin, isLocal: true}
-	return isMember && r.c.Access.Socket == "" && r.login.covers(ctx, m.Admin, adminAddresses)
+	return isMember && r.cli.Access.Socket == "" && r.login.covers(ctx, m.Admin, adminAddresses)
 }
 
 // checkLocalNode is for a command that goes to this machine's node without an entry of ctl.yaml. If the operator has

@@ -89,9 +89,9 @@ func (c *Context) ApplyConfig(cmd *cobra.Command) error {
 // setFlags sets the flags that are not given yet to the values that lookup finds, and adds them to given.
 func setFlags(
 	flags *pflag.FlagSet, given map[string]bool, lookup func(*pflag.Flag) (from, value string, ok bool),
-) (failed error) {
+) (setErr error) {
 	flags.VisitAll(func(flag *pflag.Flag) {
-		if given[flag.Name] || failed != nil || overridden(flags, flag.Name) {
+		if given[flag.Name] || setErr != nil || overridden(flags, flag.Name) {
 			return
 		}
 		from, value, ok := lookup(flag)
@@ -102,10 +102,10 @@ func setFlags(
 		given[flag.Name] = true
 		// FlagSet.Set would mark the flag as given on the command line.
 		if err := flag.Value.Set(value); err != nil {
-			failed = Usagef("%s: --%s %s: %v", from, flag.Name, value, err)
+			setErr = Usagef("%s: --%s %s: %v", from, flag.Name, value, err)
 		}
 	})
-	return failed
+	return setErr
 }
 
 // variable returns the environment variable for a flag and its value. CTL_CQL_USERNAME applies to one command, and

@@ -19,7 +19,7 @@ import (
 // the command sends and not the command, because one command can send several kinds: config set --persist changes the
 // whole cluster, and config set only one node.
 type gate struct {
-	c        *Context
+	cli      *Context
 	cmd      *cobra.Command
 	gateway  operation.Node
 	members  []report.Member // sorted by datacenter and rack
@@ -31,7 +31,7 @@ type gate struct {
 }
 
 func newGate(c *Context, cmd *cobra.Command, gateway operation.Node, members []report.Member) *gate {
-	g := &gate{c: c, cmd: cmd, gateway: gateway, members: members}
+	g := &gate{cli: c, cmd: cmd, gateway: gateway, members: members}
 	for range members {
 		g.finished = append(g.finished, make(chan struct{}))
 	}
@@ -64,9 +64,9 @@ func (g *gate) admit(ctx context.Context, index int, kind operation.Kind) error 
 	case kind == operation.ClusterWide:
 		g.refuse(Usagef("nothing was changed: this use of %s applies to the whole cluster, so omit --all, --dc and "+
 			"--rack", g.cmd.CommandPath()))
-	case kind == operation.Disruptive && len(g.members) > 1 && !g.c.Selection.Force:
+	case kind == operation.Disruptive && len(g.members) > 1 && !g.cli.Selection.Force:
 		g.leaseOnce(ctx)
-	case kind == operation.Heavy && !g.c.Selection.ParallelRacks:
+	case kind == operation.Heavy && !g.cli.Selection.ParallelRacks:
 		return g.awaitEarlierRacks(ctx, index)
 	}
 	return g.refused()
@@ -136,7 +136,7 @@ func (g *gate) close(ctx context.Context) {
 	_, err := operation.EndMaintenance.Ask(ctx, g.gateway,
 		report.LeaseRelease{Members: HostIDs(g.members), Owner: g.owner})
 	if err != nil {
-		fmt.Fprintf(g.c.Err, "ctl: the nodes stay leased until they restart, or until ctl maintenance end --all "+
+		fmt.Fprintf(g.cli.Err, "ctl: the nodes stay leased until they restart, or until ctl maintenance end --all "+
 			"--owner %s: %v\n", g.owner, err)
 	}
 }

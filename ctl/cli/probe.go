@@ -50,7 +50,7 @@ func (r *route) probe(ctx context.Context, l link) (*link, error) {
 }
 
 func (r *route) linkTo(address string) link {
-	return link{address: address, node: r.c.exactNodeAt(address)}
+	return link{address: address, node: r.cli.exactNodeAt(address)}
 }
 
 // probed is the outcome of a probe.
@@ -146,7 +146,7 @@ func (r *route) refresh(ctx context.Context, from *link) {
 	l.mu.Lock()
 	l.roster = updated.Roster
 	l.mu.Unlock()
-	if !l.stored.TLS || !r.c.keepsTrust() {
+	if !l.stored.TLS || !r.cli.keepsTrust() {
 		return
 	}
 
@@ -165,14 +165,14 @@ func (r *route) isSuccessor(ctx context.Context, authority []byte, from *link) b
 	if len(authority) == 0 || len(stored) == 0 || bytes.Equal(authority, stored) {
 		return false
 	}
-	cr, err := r.c.credentials(true)
+	cr, err := r.cli.credentials(true)
 	if err != nil {
 		return false
 	}
 
 	// The request has no credentials, so any response of the node, even a refusal, shows that TLS has worked.
 	anonymous := Credentials{TLS: TLSOptions{Enabled: true, CA: authority, ServerName: cr.TLS.ServerName}}
-	client, err := r.c.clientWith(from.address, anonymous)
+	client, err := r.cli.clientWith(from.address, anonymous)
 	if err != nil {
 		return false
 	}
@@ -194,12 +194,12 @@ func (r *route) findMember(
 		return r.login.find(ctx, address, kind)
 	}
 	// Other credentials may be meant for another cluster, and must not be sent to this one.
-	if m, ok := find(); ok || !r.c.usesWholeLogin() {
+	if m, ok := find(); ok || !r.cli.usesWholeLogin() {
 		return m, ok, nil
 	}
 
 	// Any member can tell, so the search has no target.
-	untargeted := newRoute(r.c, r.cluster, r.isSelected)
+	untargeted := newRoute(r.cli, r.cluster, r.isSelected)
 	untargeted.login = r.login
 	_, err := untargeted.connect(ctx)
 	m, ok := find()

@@ -28,7 +28,7 @@ import (
 //
 // A route is safe for concurrent use.
 type route struct {
-	c          *Context
+	cli        *Context
 	cluster    *ctlconfig.Cluster
 	isSelected bool    // by --cluster or CTL_CLUSTER, and not as the default
 	entry      string  // host:port of the cluster's address
@@ -77,7 +77,7 @@ type followedJob struct {
 }
 
 func newRoute(c *Context, cluster *ctlconfig.Cluster, isSelected bool) *route {
-	return &route{c: c, cluster: cluster, isSelected: isSelected, entry: entryPoint(cluster),
+	return &route{cli: c, cluster: cluster, isSelected: isSelected, entry: entryPoint(cluster),
 		jobs: map[string]*followedJob{}}
 }
 
@@ -197,7 +197,7 @@ func (r *route) pick(l *link) *target {
 	if r.cluster.SSH != "" {
 		name += " on " + r.cluster.SSH
 	}
-	fmt.Fprintf(r.c.Err, "Cluster %s, node %s; name another with -h.\n", r.cluster.Name, SingleLine(name))
+	fmt.Fprintf(r.cli.Err, "Cluster %s, node %s; name another with -h.\n", r.cluster.Name, SingleLine(name))
 
 	t := targetAt(l)
 	t.isPicked = true
@@ -216,7 +216,7 @@ func (r *route) localTarget(ctx context.Context, l *link) (*target, error) {
 	// The addresses are unknown, or a NAT hides them, or the node has left. Only its socket can be believed, because
 	// any user can listen on a port.
 	_, port, _ := net.SplitHostPort(r.entry)
-	socket := r.c.socketNode(net.JoinHostPort(defaultHost, port))
+	socket := r.cli.socketNode(net.JoinHostPort(defaultHost, port))
 	local, localErr := operation.Verified(operation.Identity).Ask(ctx, socket, report.Empty{})
 	if localErr != nil || local.ClusterID == "" {
 		return nil, ctx.Err()
@@ -251,7 +251,7 @@ func (r *route) localAddress(ctx context.Context) (address string, count int) {
 		if !isOwn || m.Admin == "" {
 			continue
 		}
-		if own.String() == defaultHost && m.Admin == net.JoinHostPort(defaultHost, strconv.Itoa(r.c.Port)) {
+		if own.String() == defaultHost && m.Admin == net.JoinHostPort(defaultHost, strconv.Itoa(r.cli.Port)) {
 			return m.Admin, 1
 		}
 		address = m.Admin

@@ -22,7 +22,7 @@ const clusterName = "lab"
 type registration struct {
 	isRegistered bool
 	other        string // the cluster that a command without flags goes to, unless that is the lab or none
-	problem      error  // why the lab is not registered
+	err          error  // why the lab is not registered
 }
 
 // register adds a running lab to ctl.yaml. The lab works without that, so a failure is only reported.
@@ -30,15 +30,15 @@ func register(ctx context.Context, c *cli.Context, nodes []*upNode) registration
 	var r registration
 	f, err := c.ConfigFile()
 	if err != nil {
-		return registration{problem: err}
+		return registration{err: err}
 	}
 	selected := c.Getenv("CTL_CLUSTER")
 	if usual, _ := f.Cluster(""); usual != nil {
 		selected = cmp.Or(selected, usual.Name)
 	}
 
-	r.problem = store(ctx, c, f, nodes)
-	r.isRegistered = r.problem == nil
+	r.err = store(ctx, c, f, nodes)
+	r.isRegistered = r.err == nil
 	if selected != clusterName || !r.isRegistered {
 		r.other = selected
 	}
@@ -139,8 +139,8 @@ func (r registration) flags(first addresses) string {
 // warn tells the user if commands without flags do not go to the lab.
 func (r registration) warn(c *cli.Context, w io.Writer, flags string) {
 	hasNoFile := c.Getenv("CTL_CONFIG") == os.DevNull || c.Getenv("CTL_CONFIG")+c.Getenv("HOME") == ""
-	if r.problem != nil && !hasNoFile {
-		fmt.Fprintf(w, "\nThe lab is not registered as the cluster %s: %v\n", clusterName, r.problem)
+	if r.err != nil && !hasNoFile {
+		fmt.Fprintf(w, "\nThe lab is not registered as the cluster %s: %v\n", clusterName, r.err)
 	}
 	if r.other == "" {
 		return

@@ -61,7 +61,7 @@ func awaitUp(ctx context.Context, c *cli.Context, stall *stallTimer, nodes []*up
 	}
 
 	var who *upNode
-	var reason error
+	var notReadyErr error
 	for {
 		n, err := firstUnready(ctx, c, running)
 		var left leftError
@@ -80,7 +80,7 @@ func awaitUp(ctx context.Context, c *cli.Context, stall *stallTimer, nodes []*up
 
 		// After a timeout, report why the node was not ready before, instead of "context canceled".
 		if who == nil || ctx.Err() == nil {
-			who, reason = n, err
+			who, notReadyErr = n, err
 		}
 		for _, n := range running {
 			if err := n.checkAlive(); err != nil {
@@ -90,7 +90,7 @@ func awaitUp(ctx context.Context, c *cli.Context, stall *stallTimer, nodes []*up
 
 		stall.observe(copiedBytes(ctx, c, running))
 		if !pause.For(ctx, upPoll) {
-			return fmt.Errorf("node %d, process %d: %w; last lines of %s:\n%s", who.number, who.process.PID, reason,
+			return fmt.Errorf("node %d, process %d: %w; last lines of %s:\n%s", who.number, who.process.PID, notReadyErr,
 				who.logFile(), who.logTail(logTailLines))
 		}
 	}

@@ -351,7 +351,7 @@ func (l *Loader) start(ctx context.Context, uploads *errgroup.Group, s *source, 
 
 // piece is the content of one upload.
 type piece struct {
-	t      *sstable.Table
+	table  *sstable.Table
 	tokens token.Range
 	id     string // identifies it in the journal
 	share  int64  // how much of its source's size it accounts for in the progress
@@ -361,7 +361,7 @@ type piece struct {
 // left counts the pieces of the source that are not loaded yet.
 func (l *Loader) startPiece(ctx context.Context, uploads *errgroup.Group, s *source, p piece, left *atomic.Int64) {
 	uploads.Go(func() error {
-		defer func() { _ = p.t.Unref() }() // at worst, a temporary file remains
+		defer func() { _ = p.table.Unref() }() // at worst, a temporary file remains
 		if l.journal.Has(p.id) {
 			l.resumed.Add(p.share)
 		} else if err := l.upload(ctx, s.request, p); err != nil {
@@ -384,7 +384,7 @@ func (l *Loader) upload(ctx context.Context, r report.LoadRequest, p piece) erro
 			return nil
 		}
 	}
-	x, err := p.t.Excerpt(ranges)
+	x, err := p.table.Excerpt(ranges)
 	if err != nil || x == nil {
 		return err
 	}

@@ -31,7 +31,7 @@ func Module() cli.Module { return module((*command).connect) }
 // module is Module with another way to reach the clusters.
 func module(connect func(*command, context.Context) (disconnect func(), err error)) cli.Module {
 	return cli.Module{Commands: func(c *cli.Context) []*cobra.Command {
-		m := &command{c: c, dial: connect}
+		m := &command{cli: c, dial: connect}
 		parent := cli.Parent(
 			cli.Define("check [KEYSPACE[.TABLE]...]",
 				"List what will not carry over, and which tables need their writers paused",
@@ -54,7 +54,7 @@ func module(connect func(*command, context.Context) (disconnect func(), err erro
 // command holds the flags that the subcommands share.
 type command struct {
 	Migration
-	c     *cli.Context
+	cli   *cli.Context
 	dial  func(*command, context.Context) (func(), error)
 	files Files
 
@@ -110,12 +110,12 @@ func (co *command) runE(run func(context.Context) error) func(*cobra.Command, []
 			return cli.Usagef("--parallel must be from 1 to %d", load.ParallelMax)
 		}
 		if co.StateDir == "" {
-			if co.c.Getenv("HOME") == "" {
+			if co.cli.Getenv("HOME") == "" {
 				return cli.Usagef("--state-dir is required, because HOME is not set")
 			}
-			co.StateDir = filepath.Join(co.c.Getenv("HOME"), ".helenus", "migrate")
+			co.StateDir = filepath.Join(co.cli.Getenv("HOME"), ".helenus", "migrate")
 		}
-		co.Include, co.Progress = args, co.c.Err
+		co.Include, co.Progress = args, co.cli.Err
 		disconnect, err := co.dial(co, cmd.Context())
 		if err != nil {
 			return err
@@ -137,7 +137,7 @@ func withPort(address, port string) string {
 
 // connect sets up both clusters from the flags.
 func (co *command) connect(ctx context.Context) (disconnect func(), err error) {
-	c, j := co.c, cli.JMX{Address: withPort(co.address, "7199"), SSH: co.ssh, Username: co.jmxUsername}
+	c, j := co.cli, cli.JMX{Address: withPort(co.address, "7199"), SSH: co.ssh, Username: co.jmxUsername}
 	if !co.tls.Enabled && !co.jmxTLS && co.tls.CAFile+co.tls.CertFile != "" {
 		return nil, cli.Usagef("--source-certfile and --source-usercert require --source-ssl or --source-jmx-ssl")
 	}
@@ -184,11 +184,11 @@ func (co *command) connect(ctx context.Context) (disconnect func(), err error) {
 
 // targetAt implements Cluster.Direct. It assumes that all nodes have the same admin port.
 func (co *command) targetAt(address string) operation.Node {
-	address = net.JoinHostPort(address, strconv.Itoa(co.c.Port))
-	if !co.c.ReachesDirectly(address) { // with ssh, all data would pass through that host anyway
+	address = net.JoinHostPort(address, strconv.Itoa(co.cli.Port))
+	if !co.cli.ReachesDirectly(address) { // with ssh, all data would pass through that host anyway
 		return nil
 	}
-	node, err := co.c.Client(address)
+	node, err := co.cli.Client(address)
 	if err != nil {
 		return nil
 	}
@@ -220,7 +220,7 @@ func (co *command) password(prefix, username, file string) (string, error) {
 	} else if file == "" {
 		return "", nil
 	}
-	password, err := co.c.ReadPassword(file, username)
+	password, err := co.cli.ReadPassword(file, username)
 	if err != nil {
 		return "", cli.Usagef("%s-password-file: %v", prefix, err)
 	}
@@ -230,7 +230,7 @@ func (co *command) password(prefix, username, file string) (string, error) {
 func (co *command) connector(
 	o cli.TLSOptions, username, password string,
 ) (func(context.Context, string) (*client.Conn, error), error) {
-	dial, err := co.c.CQLDialer(o)
+	dial, err := co.cli.CQLDialer(o)
 	if dial == nil {
 		dial = func(ctx context.Context, address string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", address)
@@ -255,7 +255,7 @@ func (co *command) checkCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := co.c.Print(f, f.write); err != nil || len(f.Problems) == 0 {
+			if err := co.cli.Print(f, f.write); err != nil || len(f.Problems) == 0 {
 				return err
 			}
 			return cli.ErrReported
@@ -300,7 +300,7 @@ again to load the data. Tables that need a pause are loaded into hidden copies; 
 				if err != nil {
 					return err
 				}
-				return co.c.Print(f, func(w io.Writer) {
+				return co.cli.Print(f, func(w io.Writer) {
 					f.write(w)
 					fmt.Fprintln(w, "\nCreated the schema. Make all clients write to both clusters, then "+
 						"load the data.")
@@ -365,7 +365,7 @@ func (co *command) loadData(ctx context.Context, o LoadOptions) error {
 		}
 		return err
 	}
-	return co.c.Print(r, func(w io.Writer) {
+	return co.cli.Print(r, func(w io.Writer) {
 		fmt.Fprintf(w, "Loaded %s from %d SSTable(s). %d table(s) are complete.\n",
 			bytesize.Format(r.Bytes), r.SSTables, len(r.Loaded))
 		if len(r.Waiting) > 0 {
@@ -430,13 +430,13 @@ func (co *command) verify(ctx context.Context, o VerifyOptions) error {
 		if !c.Equal() {
 			unequal++
 		}
-		if co.c.Output == "text" { // a large table takes long, so each is printed when it is done
-			c.write(co.c.Out)
+		if co.cli.Output == "text" { // a large table takes long, so each is printed when it is done
+			c.write(co.cli.Out)
 		}
 	}); err != nil {
 		return err
 	}
-	if err := co.c.Print(all, func(io.Writer) {}); err != nil || unequal == 0 {
+	if err := co.cli.Print(all, func(io.Writer) {}); err != nil || unequal == 0 {
 		return err
 	}
 	return cli.Exit(cli.ExitFailure, fmt.Errorf("%d of %d comparisons differ or are incomplete", unequal, len(all)))

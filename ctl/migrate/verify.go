@@ -200,9 +200,9 @@ type verifier struct {
 	splits   atomic.Int64
 
 	// verification.progress guards these fields. result and unread point into it.
-	result  *Comparison
-	unread  *[]*span
-	failure error // the first error that left a span unread
+	result   *Comparison
+	unread   *[]*span
+	firstErr error // the first error that left a span unread
 }
 
 // run scans the unread spans, several at a time. One that fails stays unread, and does not stop the others.
@@ -216,7 +216,7 @@ func (v *verifier) run(ctx context.Context, parallel int) error {
 		})
 	}
 	_ = g.Wait() // never fails
-	if v.failure == nil || ctx.Err() != nil {
+	if v.firstErr == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
 	share := 0.0
@@ -225,7 +225,7 @@ func (v *verifier) run(ctx context.Context, parallel int) error {
 			share += v.partitioner.Share(r.Left, r.Right)
 		}
 	}
-	return fmt.Errorf("%d range(s) with %.3g %% of the tokens, such as %w", len(*v.unread), 100*share, v.failure)
+	return fmt.Errorf("%d range(s) with %.3g %% of the tokens, such as %w", len(*v.unread), 100*share, v.firstErr)
 }
 
 // compareSpan compares as much of a span as it can. depth is the number of times that it has been halved.
@@ -243,7 +243,7 @@ func (v *verifier) compareSpan(ctx context.Context, s *span, depth int) {
 			return
 		}
 	}
-	v.progress.update(func() { v.failure = cmp.Or(v.failure, fmt.Errorf("(%s, %s]: %w", s.Left, s.Right, err)) })
+	v.progress.update(func() { v.firstErr = cmp.Or(v.firstErr, fmt.Errorf("(%s, %s]: %w", s.Left, s.Right, err)) })
 }
 
 // halve shortens a span to its first half, and returns the second. It returns nil if the span is too short.
@@ -295,9 +295,9 @@ func (v *verifier) compareRange(
 	var next [2]func() (*record, error, bool)
 	var heads pair
 	advance := func(side int) {
-		var failed error
-		heads[side], failed, _ = next[side]()
-		err = cmp.Or(err, failed)
+		var readErr error
+		heads[side], readErr, _ = next[side]()
+		err = cmp.Or(err, readErr)
 	}
 
 	for side, s := range v.sides {

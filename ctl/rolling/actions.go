@@ -195,7 +195,7 @@ func (r *rolling) shell(ctx context.Context, command string, m report.Member) er
 	line := strings.ReplaceAll(command, "{host}", host.String())
 	out := &lineWriter{print: func(text string) { r.printf("  %s | %s", m.Name(), text) }}
 	defer out.flush()
-	cmd := r.c.Shell(ctx, line)
+	cmd := r.cli.Shell(ctx, line)
 	cmd.Stdout = out
 	cmd.Stderr = out
 	// A daemon that the command has started may keep the output open.

@@ -118,7 +118,7 @@ func (r *rolling) addExecFlag(cmd *cobra.Command) {
 
 // subcommand returns the command of an action, and the state that its flags are bound to.
 func subcommand(c *cli.Context, a action) (*cobra.Command, *rolling) {
-	r := &rolling{leaser: leaser{c: c}, action: a}
+	r := &rolling{leaser: leaser{cli: c}, action: a}
 	cmd := &cobra.Command{Args: cli.MaxArgs(0), RunE: func(cmd *cobra.Command, _ []string) error {
 		if !r.which.Given() {
 			return cli.Usagef("select nodes with --all, --dc or --rack")

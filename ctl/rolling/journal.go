@@ -58,7 +58,7 @@ func digest(values ...any) string {
 // openJournal locks and loads the journal of this run, or starts one. The caller must close it.
 func (r *rolling) openJournal(clusterID string) (*journal, error) {
 	j := &journal{progress: progress{Format: journalFormat, Owner: cli.NewLeaseOwner("rolling-" + string(r.action))}}
-	dir := r.c.StateDir()
+	dir := r.cli.StateDir()
 	if dir == "" {
 		r.printf("This run cannot be resumed, because neither HOME nor XDG_STATE_HOME is set.")
 	} else {

@@ -16,7 +16,7 @@ import (
 
 // leaser takes and ends the maintenance leases of one owner.
 type leaser struct {
-	c       *cli.Context
+	cli     *cli.Context
 	node    operation.Node // the one at --host, which relays all requests
 	owner   string
 	level   string
@@ -36,7 +36,7 @@ const pollInterval = time.Second
 func (l *leaser) printf(format string, args ...any) {
 	l.printing.Lock()
 	defer l.printing.Unlock()
-	fmt.Fprintf(l.c.Out, format+"\n", args...)
+	fmt.Fprintf(l.cli.Out, format+"\n", args...)
 }
 
 // describe names a node, or several.
@@ -138,7 +138,7 @@ func (l *leaser) check(ctx context.Context, members []report.Member) error {
 		return refusal{verdict}
 	}
 	if verdict.Warning != "" {
-		l.warning.Do(func() { fmt.Fprintf(l.c.Err, "Warning: %s\n", verdict.Warning) })
+		l.warning.Do(func() { fmt.Fprintf(l.cli.Err, "Warning: %s\n", verdict.Warning) })
 	}
 	return err
 }
@@ -152,7 +152,7 @@ func (l *leaser) warnOfSlowNode(text string) {
 	finding, _, _ := strings.Cut(text, ": ")
 	if text != "" && finding != l.lastSlow {
 		l.lastSlow = finding
-		fmt.Fprintf(l.c.Err, "Warning: %s\n", text)
+		fmt.Fprintf(l.cli.Err, "Warning: %s\n", text)
 	}
 }
 

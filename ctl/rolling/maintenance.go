@@ -38,7 +38,7 @@ func (m *maintenance) command(run func(context.Context, []report.Member) error) 
 		if len(args) > 0 && m.which.Given() {
 			return cli.Usagef("select nodes either by address, or with --all, --dc and --rack")
 		}
-		m.node = m.c.AnyNode()
+		m.node = m.cli.AnyNode()
 		var members []report.Member
 		// The node at --host may be the one that is being restarted.
 		err := m.until(cmd.Context(), "the node at --host", isRestarting, func() (err error) {
@@ -66,7 +66,7 @@ func (m *maintenance) selected(ctx context.Context, names []string) (out []repor
 		return members, err
 	}
 	if len(names) == 0 {
-		info, err := operation.Info.Ask(ctx, m.c.Target(), report.Empty{})
+		info, err := operation.Info.Ask(ctx, m.cli.Target(), report.Empty{})
 		if err != nil {
 			return nil, err
 		}
@@ -83,7 +83,7 @@ func (m *maintenance) selected(ctx context.Context, names []string) (out []repor
 }
 
 func beginCmd(c *cli.Context) *cobra.Command {
-	m := &maintenance{leaser: leaser{c: c}}
+	m := &maintenance{leaser: leaser{cli: c}}
 	cmd := m.command(m.take)
 	cmd.Long = `Without an address or a selection, the node is the one at --host. The command stops nothing.
 A leased node counts as down for all other maintenance until ctl maintenance end, even while
@@ -105,7 +105,7 @@ func (m *maintenance) take(ctx context.Context, members []report.Member) error {
 	if m.dryRun {
 		m.timeout = 0
 	}
-	m.c.Announce(ctx)
+	m.cli.Announce(ctx)
 	retries := func(err error) bool { return outlookOf(err) != report.OutlookNever && isTransient(err) }
 	err := m.until(ctx, "the lease of "+describe(members...), retries, func() error {
 		if err := m.check(ctx, members); err != nil || m.dryRun {
@@ -123,7 +123,7 @@ func (m *maintenance) take(ctx context.Context, members []report.Member) error {
 }
 
 func endCmd(c *cli.Context) *cobra.Command {
-	m := &maintenance{leaser: leaser{c: c}}
+	m := &maintenance{leaser: leaser{cli: c}}
 	cmd := m.command(m.release)
 	cmd.Long = `Without an address or a selection, the node is the one at --host. Nodes that --owner has not
 leased are ignored, so repeating the command is safe. Run it only after the last restart or
@@ -143,7 +143,7 @@ Exit codes: 0 if the leases have ended or none was found, 3 if a node does not s
 }
 
 func (m *maintenance) release(ctx context.Context, members []report.Member) error {
-	m.c.Announce(ctx)
+	m.cli.Announce(ctx)
 	var leased []report.Member
 	err := m.until(ctx, "the leased nodes to serve", isTransient, func() (err error) {
 		leased, err = m.leased(ctx, members)

@@ -41,9 +41,9 @@ type rolling struct {
 }
 
 func (r *rolling) run(ctx context.Context) error {
-	r.node = r.c.AnyNode()
+	r.node = r.cli.AnyNode()
 	r.prepared = map[string]bool{}
-	r.c.Announce(ctx)
+	r.cli.Announce(ctx)
 
 	cluster, err := operation.Metadata.Ask(ctx, r.node, report.Empty{})
 	if err != nil {
@@ -94,7 +94,7 @@ func (r *rolling) run(ctx context.Context) error {
 // confirmSlowNodes asks the operator, if there is one, before a run that would make a quorum depend on a slow node. It
 // checks all groups now, because nobody may be watching when their turn comes.
 func (r *rolling) confirmSlowNodes(ctx context.Context, groups [][]report.Member) error {
-	if r.yes || r.force || !r.c.IsAttended() {
+	if r.yes || r.force || !r.cli.IsAttended() {
 		return nil
 	}
 	ring, err := operation.Status.Ask(ctx, r.node, report.KeyspaceRequest{})
@@ -109,8 +109,8 @@ func (r *rolling) confirmSlowNodes(ctx context.Context, groups [][]report.Member
 		}
 		if verdict.Slow != "" {
 			r.warnOfSlowNode(verdict.Slow)
-			fmt.Fprint(r.c.Err, "Go on? [y/N] ")
-			return r.c.Confirm(ctx, "no node was stopped")
+			fmt.Fprint(r.cli.Err, "Go on? [y/N] ")
+			return r.cli.Confirm(ctx, "no node was stopped")
 		}
 	}
 	return nil

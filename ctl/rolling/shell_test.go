@@ -9,7 +9,7 @@ import (
 )
 
 func TestAddressIsNotACommand(t *testing.T) {
-	r := &rolling{leaser: leaser{c: new(cli.Context)}}
+	r := &rolling{leaser: leaser{cli: new(cli.Context)}}
 	file := t.TempDir() + "/ran"
 	for _, address := range []string{"10.0.0.1$(>" + file + ")", "fe80::1%$(>" + file + ")", "-oProxyCommand=x"} {
 		err := r.shell(t.Context(), "echo {host}", report.Member{Address: address})

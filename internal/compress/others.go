@@ -59,18 +59,18 @@ type deflate struct{ writers, readers sync.Pool }
 
 type deflateWriter struct {
 	sink fixedSink
-	z    *zlib.Writer
+	zlib *zlib.Writer
 }
 
 type deflateReader struct {
 	src  bytes.Reader
-	z    io.ReadCloser
+	zlib io.ReadCloser
 	tail [1]byte
 }
 
 func newDeflate() *deflate {
 	d := &deflate{}
-	d.writers.New = func() any { return &deflateWriter{z: zlib.NewWriter(nil)} }
+	d.writers.New = func() any { return &deflateWriter{zlib: zlib.NewWriter(nil)} }
 	d.readers.New = func() any { return &deflateReader{} }
 	return d
 }
@@ -88,11 +88,11 @@ func (d *deflate) Compress(dst, src []byte) (int, error) {
 	w := d.writers.Get().(*deflateWriter)
 	defer d.writers.Put(w)
 	w.sink = fixedSink{buf: dst}
-	w.z.Reset(&w.sink)
-	if _, err := w.z.Write(src); err != nil {
+	w.zlib.Reset(&w.sink)
+	if _, err := w.zlib.Write(src); err != nil {
 		return 0, err
 	}
-	err := w.z.Close()
+	err := w.zlib.Close()
 	n := w.sink.n
 	w.sink = fixedSink{}
 	return n, err
@@ -104,21 +104,21 @@ func (d *deflate) Decompress(dst, src []byte) (int, error) {
 	r.src.Reset(src)
 	defer r.src.Reset(nil)
 	var err error
-	if r.z == nil {
-		r.z, err = zlib.NewReader(&r.src)
+	if r.zlib == nil {
+		r.zlib, err = zlib.NewReader(&r.src)
 	} else {
-		err = r.z.(zlib.Resetter).Reset(&r.src, nil)
+		err = r.zlib.(zlib.Resetter).Reset(&r.src, nil)
 	}
 	if err != nil {
-		r.z = nil
+		r.zlib = nil
 		return 0, corrupt(NameDeflate, err)
 	}
-	n, err := io.ReadFull(r.z, dst)
+	n, err := io.ReadFull(r.zlib, dst)
 	if err != nil {
 		return 0, corrupt(NameDeflate, err)
 	}
 	// Reading to EOF also verifies the Adler-32 checksum.
-	if m, err := r.z.Read(r.tail[:]); m != 0 || err != io.EOF {
+	if m, err := r.zlib.Read(r.tail[:]); m != 0 || err != io.EOF {
 		return 0, corrupt(NameDeflate, errors.Join(errTail, err))
 	}
 	return n, nil

@@ -16,13 +16,13 @@ const (
 // Task paces one read. It costs nothing until the first call of Yield. It must be used by one goroutine at a time, and
 // a nil Task does nothing.
 type Task struct {
-	s       *Scheduler
-	granted chan struct{}
-	hasSlot bool
-	expiry  *time.Timer // frees the slot after holdMax
-	since   time.Time   // when the Task got its slot, plus the time that it has yielded since
-	ran     time.Duration
-	yielded time.Duration
+	scheduler *Scheduler
+	granted   chan struct{}
+	hasSlot   bool
+	expiry    *time.Timer // frees the slot after holdMax
+	since     time.Time   // when the Task got its slot, plus the time that it has yielded since
+	ran       time.Duration
+	yielded   time.Duration
 }
 
 // NewTask returns a Task, which can be used again after End.
@@ -30,7 +30,7 @@ func (s *Scheduler) NewTask() *Task {
 	if s == nil {
 		return nil
 	}
-	return &Task{s: s, granted: make(chan struct{}, 1)}
+	return &Task{scheduler: s, granted: make(chan struct{}, 1)}
 }
 
 // Yield must be called after at most a millisecond of work. It blocks while it is the turn of other work.
@@ -45,7 +45,7 @@ func (t *Task) Yield() {
 		t.Pause()
 		t.awaitSlot()
 	case t.yielded < min(t.ran+ran, yieldedMax):
-		t.s.threads.Yield()
+		t.scheduler.threads.Yield()
 		lost := time.Since(now)
 		t.yielded, t.since = t.yielded+lost, t.since.Add(lost)
 	}
@@ -59,7 +59,7 @@ func (t *Task) Pause() {
 	if !t.HasSlot() {
 		return
 	}
-	s, ran := t.s, time.Since(t.since)
+	s, ran := t.scheduler, time.Since(t.since)
 	t.hasSlot, t.ran = false, t.ran+ran
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -78,7 +78,7 @@ func (t *Task) End() {
 }
 
 func (t *Task) awaitSlot() {
-	s := t.s
+	s := t.scheduler
 	s.mu.Lock()
 	s.waiting = append(s.waiting, t)
 	s.admitLocked()

@@ -30,12 +30,12 @@ func (s *State) findBaseRepair(view schema.TableID) (int, bool) {
 // baseRepairedBefore returns the Unix second before which the repairs of its base table allow a view to purge
 // tombstones. It is Never for other tables.
 func (p PurgePolicy) baseRepairedBefore() int64 {
-	if p.t.View == nil {
+	if p.table.View == nil {
 		return Never
 	}
 	var settled int64
-	if i, ok := p.s.findBaseRepair(p.id); ok {
-		settled = p.s.BaseRepairs[i].Settled
+	if i, ok := p.state.findBaseRepair(p.id); ok {
+		settled = p.state.BaseRepairs[i].Settled
 	}
 	return settled - PurgeMargin
 }

@@ -77,10 +77,10 @@ func (ResumePurging) Kind() string { return "resume_purging" }
 // RecordsLoads reports whether SSTables may be loaded into the table only after a BeginLoad. A staged table and one in
 // the mode schema.GCLoading need none, because they purge nothing until their job has loaded everything.
 func (p PurgePolicy) RecordsLoads() bool {
-	if p.t == nil || p.t.Staged || p.t.Options.GCMode() == schema.GCLoading {
+	if p.table == nil || p.table.Staged || p.table.Options.GCMode() == schema.GCLoading {
 		return false
 	}
-	ks := p.s.Schema.Keyspaces[p.t.Keyspace]
+	ks := p.state.Schema.Keyspaces[p.table.Keyspace]
 	return ks != nil && !ddl.IsLocal(ks)
 }
 
@@ -137,7 +137,7 @@ func (p PurgePolicy) liftsAt(c LoadCap) int64 {
 	switch {
 	case p.Mode() == schema.GCDisabled, p.WaitsForRepair():
 		return Never
-	case p.s.NeedsRepair(p.t.Keyspace):
+	case p.state.NeedsRepair(p.table.Keyspace):
 		// The replicas may have got different data. As after a delete, the operator has gc_grace_seconds to repair them.
 		return c.Until + max(0, p.grace()-LoadGraceMax)
 	}
@@ -186,7 +186,7 @@ func (b BeginLoad) apply(s *State) (*State, error) {
 		return nil, helenus.Invalid("the name of a load must have 1 to %d bytes", loadNameMax)
 	case !running && len(r.Running) >= loadsMax:
 		return nil, helenus.Invalid("table %s already has %d unfinished loads: end them with ctl endload %s %s",
-			p.t.QualifiedName(), len(r.Running), p.t.Keyspace, p.t.Name)
+			p.table.QualifiedName(), len(r.Running), p.table.Keyspace, p.table.Name)
 	case !running:
 		r.Running = slices.Insert(r.Running, i, Load{Name: b.Name, Cap: Never})
 	}
@@ -315,7 +315,7 @@ func (r *PurgeRecord) capForNewMode(was, is PurgePolicy, now int64) {
 	}
 	// Another mode lifts caps by time. The repair times may then come from repairs that have missed loaded data.
 	beginsWaiting := !was.WaitsForRepair() && is.WaitsForRepair()
-	released := is.s.repairRecord(is.id).Released.Least(token.Whole())
+	released := is.state.repairRecord(is.id).Released.Least(token.Whole())
 	if beginsWaiting && r.Lifted.Until > 0 && released <= r.Lifted.Until {
 		r.addCap(r.Lifted)
 	}
@@ -324,7 +324,7 @@ func (r *PurgeRecord) capForNewMode(was, is PurgePolicy, now int64) {
 
 func (s *State) policyToLoad(id schema.TableID) (PurgePolicy, error) {
 	p := s.PurgePolicyOf(id)
-	if p.t == nil {
+	if p.table == nil {
 		return p, helenus.Invalid("cannot load into the table with id %s: it does not exist", id)
 	}
 	return p, nil

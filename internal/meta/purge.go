@@ -25,19 +25,21 @@ const Never = math.MaxInt64
 //
 // Times are in seconds since 1970, unless their names say otherwise.
 type PurgePolicy struct {
-	s  *State
-	id schema.TableID
-	t  *schema.Table // nil if s does not have the table
+	state *State
+	id    schema.TableID
+	table *schema.Table // nil if state does not have the table
 
 	restored Epoch // see AfterRestore
 }
 
 // PurgePolicy returns the policy of a table with the definition t.
-func (s *State) PurgePolicy(t *schema.Table) PurgePolicy { return PurgePolicy{s: s, id: t.ID, t: t} }
+func (s *State) PurgePolicy(t *schema.Table) PurgePolicy {
+	return PurgePolicy{state: s, id: t.ID, table: t}
+}
 
 // PurgePolicyOf returns the policy of the table with an ID. A table that s does not have purges nothing.
 func (s *State) PurgePolicyOf(id schema.TableID) PurgePolicy {
-	return PurgePolicy{s: s, id: id, t: s.Schema.Table(id)}
+	return PurgePolicy{state: s, id: id, table: s.Schema.Table(id)}
 }
 
 // AfterRestore returns the policy for a node that has started with the given epoch after a restore of all nodes. Zero
@@ -54,16 +56,16 @@ func (p PurgePolicy) AfterRestore(restored Epoch) PurgePolicy {
 // so they use schema.GCTimeout instead, which waits only for gc_grace_seconds. So does a table that sets
 // gc_grace_seconds to 0 and does not set tombstone_gc.
 func (p PurgePolicy) Mode() string {
-	if p.t == nil {
+	if p.table == nil {
 		return schema.GCDisabled
 	}
-	mode := p.t.Options.GCMode()
+	mode := p.table.Options.GCMode()
 	switch {
-	case p.t.Staged, mode == schema.GCLoading: // rows that a tombstone deletes may still arrive
+	case p.table.Staged, mode == schema.GCLoading: // rows that a tombstone deletes may still arrive
 		return schema.GCDisabled
 	case mode != "" && mode != schema.GCRepair:
 		return mode
-	case !p.s.NeedsRepair(p.t.Keyspace), mode == "" && p.grace() == 0:
+	case !p.state.NeedsRepair(p.table.Keyspace), mode == "" && p.grace() == 0:
 		return schema.GCTimeout
 	}
 	return schema.GCRepair
@@ -72,7 +74,7 @@ func (p PurgePolicy) Mode() string {
 // WaitsForRepair reports whether the mode is schema.GCRepair.
 func (p PurgePolicy) WaitsForRepair() bool { return p.Mode() == schema.GCRepair }
 
-func (p PurgePolicy) grace() int64 { return int64(p.t.Options.GCGraceSeconds) }
+func (p PurgePolicy) grace() int64 { return int64(p.table.Options.GCGraceSeconds) }
 
 // NeedsRepair reports whether the tombstones of a keyspace wait for repairs by default. They do in a user keyspace
 // whose replication factor is above 1, either before or after a running movement.
@@ -102,7 +104,7 @@ func (p PurgePolicy) Horizon(now int64) token.Times {
 		return token.Times{Plus: min(now, loadCap)}
 	case mode == schema.GCTimeout:
 		return token.Times{Plus: min(now-p.grace(), loadCap)}
-	case p.s.PrecedesRollback(p.restored):
+	case p.state.PrecedesRollback(p.restored):
 		return token.Times{}
 	}
 	// A repair covers only the data that the replicas had. The grace period protects against old data that arrives
@@ -117,7 +119,7 @@ func (p PurgePolicy) PastGraceBefore(now int64) int64 { return now - p.grace() }
 // released returns the times before which repairs have released the table's tombstones.
 func (p PurgePolicy) released(now int64) (times token.Times) {
 	// A time from a clock that was far ahead would release tombstones that no repair has seen. It will be discarded.
-	if r := p.s.repairRecord(p.id); r.latestReleased <= latestPlausible(now) {
+	if r := p.state.repairRecord(p.id); r.latestReleased <= latestPlausible(now) {
 		times = r.released
 	}
 	// With a slow clock, a delete that is written after the comparison can appear to precede the repair. Without the
@@ -129,7 +131,7 @@ func (p PurgePolicy) released(now int64) (times token.Times) {
 // repairedBefore returns the time before which a token's data is the same on all replicas, whatever the errors of the
 // clocks. It is never before the token's purge horizon, even if its repair time has been discarded.
 func (p PurgePolicy) repairedBefore(at token.Token) int64 {
-	r := p.s.repairRecord(p.id)
+	r := p.state.repairRecord(p.id)
 	return max(r.Times.At(at), r.released.At(at)) - PurgeMargin
 }
 
@@ -201,12 +203,12 @@ const (
 
 // Late returns what a replica must do with a hint or replayed batch for a token. It goes by epochs, and uses no clock.
 func (p PurgePolicy) Late(at token.Token, began WriteStart) Lateness {
-	if began.Epoch < p.s.cutoffAt(p.id, at) {
+	if began.Epoch < p.state.cutoffAt(p.id, at) {
 		return LateRefused
 	}
 	// If the write were accepted, it could reach one replica after the comparison, and the repair would wrongly cover
 	// it. It cannot be refused yet either, because the repair may fail or be lowered.
-	if r := p.s.repairAt(p.id, at); r != nil && began.Epoch < r.Cutoff.Epoch {
+	if r := p.state.repairAt(p.id, at); r != nil && began.Epoch < r.Cutoff.Epoch {
 		return LateDeferred
 	}
 	return LateAccepted
@@ -227,7 +229,7 @@ func (p PurgePolicy) Expired(began WriteStart, nowMillis int64) bool {
 
 // LateWriteLifetime returns the seconds after which the table's hints and batches expire, if they do.
 func (p PurgePolicy) LateWriteLifetime() (seconds int64, expires bool) {
-	if p.t == nil || p.WaitsForRepair() {
+	if p.table == nil || p.WaitsForRepair() {
 		return 0, false
 	}
 	return p.grace(), true
@@ -245,7 +247,7 @@ type ObsoleteCells struct {
 func (p PurgePolicy) Obsolete(at token.Token) ObsoleteCells {
 	return ObsoleteCells{
 		Before:        p.repairedBefore(at) * 1e6,
-		PendingBefore: (p.s.RepairingBefore(p.id, at) - PurgeMargin) * 1e6,
+		PendingBefore: (p.state.RepairingBefore(p.id, at) - PurgeMargin) * 1e6,
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 // CheckHorizon verifies that a purge horizon, as returned by Horizon for the same time, allows no more than the table's
 // options, loads and repair times do.
 func (p PurgePolicy) CheckHorizon(now int64, horizon token.Times) error {
-	s, t := p.s, p.t
+	s, t := p.state, p.table
 	mode := t.Options.GCMode()
 	grace := int64(t.Options.GCGraceSeconds)
 	latest := now - grace
@@ -52,7 +52,7 @@ func (p PurgePolicy) CheckHorizon(now int64, horizon token.Times) error {
 // IsDispensable reports whether there is a reason to drop a late write to a token: a repair or a horizon has passed it,
 // or it is older than the table's gc_grace_seconds or the lifetime, in seconds, with which it was stored.
 func (p PurgePolicy) IsDispensable(at token.Token, began WriteStart, lifetime, nowMillis int64) bool {
-	if int64(began.Epoch) < p.s.repairRecord(p.id).Cutoffs.At(at) {
+	if int64(began.Epoch) < p.state.repairRecord(p.id).Cutoffs.At(at) {
 		return true
 	}
 	for _, a := range p.record().Earlier {

@@ -61,8 +61,8 @@ func (a Allowance) isBrief() bool { return a.ByAge && a.Delay < oneDay }
 
 // record returns the table's PurgeRecord, or an empty one. The caller must not modify its lists.
 func (p PurgePolicy) record() PurgeRecord {
-	if i, ok := p.s.findPurgeRecord(p.id); ok {
-		return p.s.PurgeRecords[i]
+	if i, ok := p.state.findPurgeRecord(p.id); ok {
+		return p.state.PurgeRecords[i]
 	}
 	return PurgeRecord{Table: p.id, Lifted: LoadCap{Before: Never}}
 }
@@ -71,7 +71,7 @@ func (p PurgePolicy) record() PurgeRecord {
 func (p PurgePolicy) current() Allowance {
 	switch p.Mode() {
 	case schema.GCRepair:
-		released := p.s.repairRecord(p.id).latestReleased - PurgeMargin
+		released := p.state.repairRecord(p.id).latestReleased - PurgeMargin
 		return Allowance{Limit: min(released, p.record().loadCap()), Delay: p.grace()}
 	case schema.GCTimeout:
 		// Loads do not count, because nothing stops a node that has not heard of them.
@@ -195,7 +195,7 @@ func (s *State) recordPurgeHorizons(old *State, now int64) {
 		for _, t := range ks.SortedTables() {
 			was := old.PurgePolicyOf(t.ID)
 			is := s.PurgePolicy(t)
-			if was.t == nil {
+			if was.table == nil {
 				continue
 			}
 			switch {

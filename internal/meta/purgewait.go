@@ -54,7 +54,7 @@ func (p PurgePolicy) Wait(horizon, now int64) PurgeWait {
 		return w
 	}
 
-	repairs := p.s.repairRecord(p.id)
+	repairs := p.state.repairRecord(p.id)
 	first := repairs.Since
 	if first == neverRepaired {
 		w.SecondRepair = true

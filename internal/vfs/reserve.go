@@ -223,7 +223,7 @@ type modTimer interface {
 
 type reservedFS struct {
 	FS
-	r *Reserve
+	reserve *Reserve
 }
 
 // Create implements FS.
@@ -236,41 +236,41 @@ func (r reservedFS) CreateNew(name string) (File, error) { return r.open(name, r
 func (r reservedFS) OpenReadWrite(name string) (File, error) { return r.open(name, r.FS.OpenReadWrite) }
 
 func (r reservedFS) open(name string, open func(string) (File, error)) (f File, err error) {
-	if r.r.bulk(name) {
+	if r.reserve.bulk(name) {
 		return open(name)
 	}
-	if err := r.r.retry(name, 0, func() error { f, err = open(name); return err }); err != nil {
+	if err := r.reserve.retry(name, 0, func() error { f, err = open(name); return err }); err != nil {
 		return nil, err
 	}
-	return &reservedFile{f, r.r, name}, nil
+	return &reservedFile{f, r.reserve, name}, nil
 }
 
 // Rename implements FS.
 func (r reservedFS) Rename(oldName, newName string) error {
-	return r.r.retry(newName, 0, func() error { return r.FS.Rename(oldName, newName) })
+	return r.reserve.retry(newName, 0, func() error { return r.FS.Rename(oldName, newName) })
 }
 
 // Link implements FS.
 func (r reservedFS) Link(oldName, newName string) error {
-	return r.r.retry(newName, 0, func() error { return r.FS.Link(oldName, newName) })
+	return r.reserve.retry(newName, 0, func() error { return r.FS.Link(oldName, newName) })
 }
 
 // MkdirAll implements FS.
 func (r reservedFS) MkdirAll(dir string) error {
-	return r.r.retry(dir, 0, func() error { return r.FS.MkdirAll(dir) })
+	return r.reserve.retry(dir, 0, func() error { return r.FS.MkdirAll(dir) })
 }
 
 // reservedFile is a File whose writes may use the reserve. It does not retry Sync, because the written data may be lost
 // after a failed Sync.
 type reservedFile struct {
 	File
-	r    *Reserve
-	name string
+	reserve *Reserve
+	name    string
 }
 
 // Write implements File.
 func (f *reservedFile) Write(p []byte) (done int, err error) {
-	err = f.r.retry(f.name, int64(len(p)), func() error {
+	err = f.reserve.retry(f.name, int64(len(p)), func() error {
 		n, err := f.File.Write(p[done:])
 		done += n
 		return err
@@ -280,7 +280,7 @@ func (f *reservedFile) Write(p []byte) (done int, err error) {
 
 // WriteAt implements File.
 func (f *reservedFile) WriteAt(p []byte, off int64) (n int, err error) {
-	err = f.r.retry(f.name, int64(len(p)), func() error { n, err = f.File.WriteAt(p, off); return err })
+	err = f.reserve.retry(f.name, int64(len(p)), func() error { n, err = f.File.WriteAt(p, off); return err })
 	return n, err
 }
 
@@ -293,7 +293,7 @@ func (f *reservedFile) writeDurablyAt(b []byte, offset int64) (int, error) {
 
 // Preallocate implements File.
 func (f *reservedFile) Preallocate(size int64) error {
-	return f.r.retry(f.name, size, func() error {
+	return f.reserve.retry(f.name, size, func() error {
 		before, err := f.Size()
 		if err != nil {
 			return err

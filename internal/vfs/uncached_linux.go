@@ -59,7 +59,7 @@ func (f *realFile) uncached() Appender {
 		return nil
 	}
 	return &directWriter{
-		f:       f,
+		file:    f,
 		filling: directBuffers.Get().(*directBuffer),
 		writing: directBuffers.Get().(*directBuffer),
 	}
@@ -82,7 +82,7 @@ func (f *realFile) setDirect(on bool) error {
 
 // directWriter fills one buffer while a goroutine writes the other.
 type directWriter struct {
-	f                *realFile
+	file             *realFile
 	filling, writing *directBuffer // nil after Close
 	filled           int
 	wg               sync.WaitGroup
@@ -110,7 +110,7 @@ func (w *directWriter) Write(p []byte) (int, error) {
 
 // write falls back to buffered I/O if the file system rejects the alignment.
 func (w *directWriter) write(b []byte) error {
-	n, err := w.f.Write(b)
+	n, err := w.file.Write(b)
 	if errors.Is(err, unix.EINVAL) {
 		return w.writeCached(b[n:])
 	}
@@ -118,9 +118,9 @@ func (w *directWriter) write(b []byte) error {
 }
 
 func (w *directWriter) writeCached(b []byte) error {
-	err := w.f.setDirect(false)
+	err := w.file.setDirect(false)
 	if err == nil {
-		_, err = w.f.Write(b)
+		_, err = w.file.Write(b)
 	}
 	return err
 }
@@ -134,7 +134,7 @@ func (w *directWriter) Sync() error {
 	if w.err != nil {
 		return w.err
 	}
-	return w.f.Sync()
+	return w.file.Sync()
 }
 
 func (w *directWriter) Close() error {
@@ -144,5 +144,5 @@ func (w *directWriter) Close() error {
 		directBuffers.Put(w.writing)
 		w.filling, w.writing = nil, nil
 	}
-	return w.f.Close()
+	return w.file.Close()
 }

@@ -67,8 +67,8 @@ func (w *Watch) FS(fsys FS, bulk func(name string) bool) FS {
 
 type watchedFS struct {
 	FS
-	w    *Watch
-	bulk func(name string) bool
+	watch *Watch
+	bulk  func(name string) bool
 }
 
 // Create implements FS.
@@ -81,59 +81,59 @@ func (w watchedFS) CreateNew(name string) (File, error) { return w.open(name, w.
 func (w watchedFS) OpenReadWrite(name string) (File, error) { return w.open(name, w.FS.OpenReadWrite) }
 
 func (w watchedFS) open(name string, open func(string) (File, error)) (File, error) {
-	defer w.w.end(w.w.begin(name))
+	defer w.watch.end(w.watch.begin(name))
 	f, err := open(name)
 	if err != nil || w.bulk(name) {
 		return f, err
 	}
-	return &watchedFile{f, w.w, name}, nil
+	return &watchedFile{f, w.watch, name}, nil
 }
 
 // Rename implements FS.
 func (w watchedFS) Rename(oldName, newName string) error {
-	defer w.w.end(w.w.begin(newName))
+	defer w.watch.end(w.watch.begin(newName))
 	return w.FS.Rename(oldName, newName)
 }
 
 // Remove implements FS.
 func (w watchedFS) Remove(name string) error {
-	defer w.w.end(w.w.begin(name))
+	defer w.watch.end(w.watch.begin(name))
 	return w.FS.Remove(name)
 }
 
 // Link implements FS.
 func (w watchedFS) Link(oldName, newName string) error {
-	defer w.w.end(w.w.begin(newName))
+	defer w.watch.end(w.watch.begin(newName))
 	return w.FS.Link(oldName, newName)
 }
 
 // MkdirAll implements FS.
 func (w watchedFS) MkdirAll(dir string) error {
-	defer w.w.end(w.w.begin(dir))
+	defer w.watch.end(w.watch.begin(dir))
 	return w.FS.MkdirAll(dir)
 }
 
 // SyncDir implements FS.
 func (w watchedFS) SyncDir(dir string) error {
-	defer w.w.end(w.w.begin(dir))
+	defer w.watch.end(w.watch.begin(dir))
 	return w.FS.SyncDir(dir)
 }
 
 type watchedFile struct {
 	File
-	w    *Watch
-	name string
+	watch *Watch
+	name  string
 }
 
 // Write implements File.
 func (f *watchedFile) Write(p []byte) (int, error) {
-	defer f.w.end(f.w.begin(f.name))
+	defer f.watch.end(f.watch.begin(f.name))
 	return f.File.Write(p)
 }
 
 // WriteAt implements File.
 func (f *watchedFile) WriteAt(p []byte, off int64) (int, error) {
-	defer f.w.end(f.w.begin(f.name))
+	defer f.watch.end(f.watch.begin(f.name))
 	return f.File.WriteAt(p, off)
 }
 
@@ -142,24 +142,24 @@ func (f *watchedFile) writeDurablyAt(b []byte, offset int64) (int, error) {
 	if !ok {
 		return 0, nil
 	}
-	defer f.w.end(f.w.begin(f.name))
+	defer f.watch.end(f.watch.begin(f.name))
 	return d.writeDurablyAt(b, offset)
 }
 
 // Preallocate implements File.
 func (f *watchedFile) Preallocate(size int64) error {
-	defer f.w.end(f.w.begin(f.name))
+	defer f.watch.end(f.watch.begin(f.name))
 	return f.File.Preallocate(size)
 }
 
 // Truncate implements File.
 func (f *watchedFile) Truncate(size int64) error {
-	defer f.w.end(f.w.begin(f.name))
+	defer f.watch.end(f.watch.begin(f.name))
 	return f.File.Truncate(size)
 }
 
 // Sync implements File.
 func (f *watchedFile) Sync() error {
-	defer f.w.end(f.w.begin(f.name))
+	defer f.watch.end(f.watch.begin(f.name))
 	return f.File.Sync()
 }

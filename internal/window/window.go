@@ -24,7 +24,7 @@ const dayMinutes = 24 * 60
 
 // Parse reads a window.
 func Parse(text string) (w Window, err error) {
-	wrong := fmt.Errorf("invalid time window %q: expected a form like 22:00-06:00 or Mon-Fri 08:00-18:00 (UTC)", text)
+	errInvalid := fmt.Errorf("invalid time window %q: expected a form like 22:00-06:00 or Mon-Fri 08:00-18:00 (UTC)", text)
 	days, times, found := strings.Cut(text, " ")
 	if !found {
 		days, times = "Sun-Sat", text
@@ -35,7 +35,7 @@ func Parse(text string) (w Window, err error) {
 	}
 	from, to := slices.Index(dayNames[:], first), slices.Index(dayNames[:], last)
 	if from < 0 || to < 0 {
-		return w, wrong
+		return w, errInvalid
 	}
 	for day := from; ; day = (day + 1) % 7 {
 		w.days[day] = true
@@ -48,7 +48,7 @@ func Parse(text string) (w Window, err error) {
 	w.from, w.to = fromHour*60+fromMinute, toHour*60+toMinute
 	if err != nil || times != fmt.Sprintf("%02d:%02d-%02d:%02d", fromHour, fromMinute, toHour, toMinute) ||
 		fromMinute > 59 || toMinute > 59 || w.from >= dayMinutes || w.to > dayMinutes {
-		return Window{}, wrong
+		return Window{}, errInvalid
 	}
 	return w, nil
 }

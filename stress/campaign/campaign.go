@@ -110,13 +110,13 @@ func Run(ctx context.Context, s *classic.Settings, env Env) error {
 }
 
 // finish prints the last line of cassandra-stress, by which report tools judge a log, and closes the files.
-func (c *Campaign) finish(load error) error {
+func (c *Campaign) finish(loadErr error) error {
 	last := "END"
-	if load != nil || c.logs.failure() != nil {
+	if loadErr != nil || c.logs.failure() != nil {
 		last = "FAILURE"
 	}
 	fmt.Fprintln(c.out, last)
-	return c.logs.end(load)
+	return c.logs.end(loadErr)
 }
 
 // RunPreset runs the built-in load once, and writes its reports. The result is nil if the load did not start.

@@ -60,7 +60,7 @@ func Capacity(ctx context.Context, s *classic.Settings, env Env, aim CapacityOpt
 	}
 	defer c.Close()
 
-	t := &trials{c: c, aim: aim, search: capacity.NewSearch(aim.First)}
+	t := &trials{campaign: c, aim: aim, search: capacity.NewSearch(aim.First)}
 	if err := t.resolveGoals(); err != nil {
 		return c.logs.end(err)
 	}
@@ -89,7 +89,7 @@ func Capacity(ctx context.Context, s *classic.Settings, env Env, aim CapacityOpt
 
 // trials is the state of a capacity search.
 type trials struct {
-	c            *Campaign
+	campaign     *Campaign
 	aim          CapacityOptions
 	search       *capacity.Search
 	last         *report.Series // the last trial
@@ -124,8 +124,8 @@ func (t *trials) find(ctx context.Context) error {
 			return errors.New("the goals are not met even at one operation per second")
 		}
 
-		fmt.Fprintln(t.c.out, "confirmation run")
-		t.c.settle(ctx)
+		fmt.Fprintln(t.campaign.out, "confirmation run")
+		t.campaign.settle(ctx)
 		res, err := t.try(ctx, 3*t.aim.Trial, report.Trial{Rate: rate, Steady: true})
 		if err != nil {
 			return err
@@ -143,7 +143,7 @@ func (t *trials) find(ctx context.Context) error {
 // resolveGoals matches the operation names in the goals, such as read in read.p99<10ms, with the operations of the
 // load. It fails if a goal names an unknown operation.
 func (t *trials) resolveGoals() error {
-	kinds, err := t.c.Operations()
+	kinds, err := t.campaign.Operations()
 	if err != nil {
 		return err
 	}
@@ -152,7 +152,7 @@ func (t *trials) resolveGoals() error {
 
 // try runs one trial, evaluates it and updates the reports.
 func (t *trials) try(ctx context.Context, long time.Duration, trial report.Trial) (*stress.Result, error) {
-	c := t.c
+	c := t.campaign
 	if c.Truncate == "always" {
 		if err := c.truncate(ctx); err != nil {
 			return nil, err
@@ -343,7 +343,7 @@ func (t *trials) currentResult() *report.Capacity {
 			"the interval applies to the end")
 	}
 
-	k.LimitedBy = t.c.Bottleneck(t.last)
+	k.LimitedBy = t.campaign.Bottleneck(t.last)
 	say("Limited by", "%s", k.LimitedBy)
 	return k
 }

@@ -213,11 +213,11 @@ func TestExternalLimits(t *testing.T) {
 		{values{machineBusy: 70, stolen: 25}, 1, "steals"},
 	} {
 		search := &trials{
-			c:    &Campaign{topology: topology{addresses: []string{"10.0.0.1:9042"}}},
-			last: &report.Series{Server: []report.ServerPoint{{Node: "10.0.0.1", Values: c.seen}}},
+			campaign: &Campaign{topology: topology{addresses: []string{"10.0.0.1:9042"}}},
+			last:     &report.Series{Server: []report.ServerPoint{{Node: "10.0.0.1", Values: c.seen}}},
 		}
-		search.c.clientLoad = ownLoad(&stress.Result{Rate: 800, ClientCPU: c.clientCPU})
-		if limit := search.c.Bottleneck(search.last); !strings.Contains(limit, c.limit) {
+		search.campaign.clientLoad = ownLoad(&stress.Result{Rate: 800, ClientCPU: c.clientCPU})
+		if limit := search.campaign.Bottleneck(search.last); !strings.Contains(limit, c.limit) {
 			t.Errorf("%v: limited by %q, want %q", c.seen, limit, c.limit)
 		}
 	}

@@ -157,15 +157,15 @@ func (l *logs) graph(g *classic.Graph, series *report.Series) error {
 	return errors.Join(report.HTML(f, append(runs, &named)), f.Close())
 }
 
-// end closes the files, and returns their errors joined with load, the error of the load. If there are file errors and
-// load is ErrFailed, it returns only the file errors. Callers print nothing for an error that matches ErrFailed, so
-// joining the two would hide the file errors.
-func (l *logs) end(load error) error {
-	files := l.close()
-	if files != nil && errors.Is(load, ErrFailed) {
-		return files
+// end closes the files, and returns their errors joined with loadErr. If there are file errors and loadErr is
+// ErrFailed, it returns only the file errors. Callers print nothing for an error that matches ErrFailed, so joining the
+// two would hide the file errors.
+func (l *logs) end(loadErr error) error {
+	closeErr := l.close()
+	if closeErr != nil && errors.Is(loadErr, ErrFailed) {
+		return closeErr
 	}
-	return errors.Join(load, files)
+	return errors.Join(loadErr, closeErr)
 }
 
 // failure returns the errors of the files so far.

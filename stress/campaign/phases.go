@@ -18,13 +18,13 @@ import (
 // duringCommand runs the shell command of the --during option while the load runs, and records when it started and
 // ended.
 type duringCommand struct {
-	c     *Campaign
-	text  string
-	mark  report.Mark
-	err   error
-	done  chan struct{}
-	stop  context.CancelFunc
-	begun time.Time
+	campaign *Campaign
+	text     string
+	mark     report.Mark
+	err      error
+	done     chan struct{}
+	stop     context.CancelFunc
+	begun    time.Time
 }
 
 // duringDelay is how long the load runs before the --during command starts, if the load has no fixed duration.
@@ -40,7 +40,7 @@ func (c *Campaign) startDuring(ctx context.Context) *duringCommand {
 	if c.Duration > 0 {
 		after = c.Duration / 4
 	}
-	d := &duringCommand{c: c, text: c.Own.During, done: make(chan struct{}), begun: c.env.Now()}
+	d := &duringCommand{campaign: c, text: c.Own.During, done: make(chan struct{}), begun: c.env.Now()}
 	ctx, d.stop = context.WithCancel(ctx)
 	go func() {
 		defer close(d.done)
@@ -74,7 +74,7 @@ func (d *duringCommand) end(s *report.Series) error {
 	}
 	d.stop()
 
-	w := d.c.out
+	w := d.campaign.out
 	if d.mark.Text != "" {
 		s.Marks = append(s.Marks, d.mark)
 		fmt.Fprintf(w, "%-8s %8s %10s %9s %9s %9s %9s %7s\n", "", "seconds", "op/s", "p50 ms", "p99 ms", "p99.9 ms",

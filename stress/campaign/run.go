@@ -246,8 +246,8 @@ func (c *Campaign) printErrors(res *stress.Result) {
 
 // watcher prints and records the intervals of a run.
 type watcher struct {
-	c   *Campaign
-	out io.Writer
+	campaign *Campaign
+	out      io.Writer
 	// stopWhenStable is set if the run has no fixed length. It then ends once the standard error of the rate is small.
 	stopWhenStable bool
 	stop           chan struct{}
@@ -262,7 +262,7 @@ type watcher struct {
 
 func (c *Campaign) watch(stop chan struct{}) *watcher {
 	return &watcher{
-		c:              c,
+		campaign:       c,
 		out:            c.out,
 		stop:           stop,
 		stopWhenStable: c.Partitions == 0 && c.Duration == 0 && len(c.Own.Shape) == 0,
@@ -272,7 +272,7 @@ func (c *Campaign) watch(stop chan struct{}) *watcher {
 
 // follow runs a load, collecting its intervals and the nodes' metrics in w.series.
 func (w *watcher) follow(ctx context.Context, load loadSpec, cfg stress.Config) (*stress.Result, error) {
-	c := w.c
+	c := w.campaign
 	cfg.Progress = w.interval
 	cfg.Begin = func() { w.began = c.env.Now() }
 	o := c.observe(ctx)
@@ -288,7 +288,7 @@ func (w *watcher) follow(ctx context.Context, load loadSpec, cfg stress.Config) 
 
 // progress estimates how much of the load is done.
 func (w *watcher) progress(i stress.Interval) report.Progress {
-	c := w.c
+	c := w.campaign
 	switch {
 	case c.Duration > 0:
 		return report.ByTime(i.Elapsed, c.Duration)
@@ -306,19 +306,19 @@ func (w *watcher) progress(i stress.Interval) report.Progress {
 }
 
 func (w *watcher) interval(i stress.Interval) {
-	w.c.bar.Show(w.progress(i).Text(i))
+	w.campaign.bar.Show(w.progress(i).Text(i))
 	if i.All.Operations+i.All.Errors == 0 {
 		w.series.Add(i)
 		return
 	}
 
 	share := w.error.Add(float64(i.All.Rows) / i.Span.Seconds())
-	if every := w.c.Log.HeaderEvery; every > 0 && i.Elapsed-w.headings >= every {
+	if every := w.campaign.Log.HeaderEvery; every > 0 && i.Elapsed-w.headings >= every {
 		w.headings = i.Elapsed
 		fmt.Fprintln(w.out, report.Heading())
 	}
 
-	line := report.Line{Span: i.Span, Elapsed: i.Elapsed, Error: share, Service: w.c.Rate.Throttle > 0}
+	line := report.Line{Span: i.Span, Elapsed: i.Elapsed, Error: share, Service: w.campaign.Rate.Throttle > 0}
 	if len(i.Kinds) > 1 {
 		for k := range i.Kinds {
 			line.Kind = i.Kinds[k].Kind
@@ -335,11 +335,11 @@ func (w *watcher) interval(i stress.Interval) {
 	line.Total = i.Operations + i.Errors
 	fmt.Fprintln(w.out, line.String())
 
-	w.c.logs.interval(w.began.Add(i.Elapsed), i)
+	w.campaign.logs.interval(w.began.Add(i.Elapsed), i)
 	w.series.Add(i)
 
 	n := w.error.Count()
-	enough := (n >= w.c.Least && share < w.c.Uncertainty) || n >= w.c.Most
+	enough := (n >= w.campaign.Least && share < w.campaign.Uncertainty) || n >= w.campaign.Most
 	if w.stopWhenStable && !w.stopped && enough {
 		w.stopped = true
 		close(w.stop)

@@ -35,17 +35,17 @@ const (
 
 // observer polls the nodes' metrics while a load runs.
 type observer struct {
-	c     *Campaign
-	began time.Time
-	mu    sync.Mutex
-	seen  []report.ServerPoint
-	stop  context.CancelFunc
-	done  sync.WaitGroup
+	campaign *Campaign
+	began    time.Time
+	mu       sync.Mutex
+	seen     []report.ServerPoint
+	stop     context.CancelFunc
+	done     sync.WaitGroup
 }
 
 // observe starts polling each node that gets load.
 func (c *Campaign) observe(ctx context.Context) *observer {
-	o := &observer{c: c, began: c.env.Now()}
+	o := &observer{campaign: c, began: c.env.Now()}
 	ctx, o.stop = context.WithCancel(ctx)
 	for _, a := range c.addresses {
 		o.done.Go(func() { o.follow(ctx, a) })
@@ -59,9 +59,9 @@ func (c *Campaign) observe(ctx context.Context) *observer {
 // pollClientCPU samples the CPU usage of the machine that generates the load. That machine can be the bottleneck,
 // especially if the nodes run on it too.
 func (o *observer) pollClientCPU(ctx context.Context) {
-	busy, all := processorTime(o.c.env.Read)
+	busy, all := processorTime(o.campaign.env.Read)
 	for all > 0 && pause.For(ctx, observeEvery) {
-		b, a := processorTime(o.c.env.Read)
+		b, a := processorTime(o.campaign.env.Read)
 		if a > all {
 			o.add("this client", map[string]float64{ownBusy: math.Round((b - busy) / (a - all) * 100)})
 		}
@@ -94,7 +94,7 @@ func (o *observer) add(node string, values map[string]float64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.seen = append(o.seen,
-		report.ServerPoint{Time: math.Round(o.c.env.Now().Sub(o.began).Seconds()*10) / 10, Node: node, Values: values})
+		report.ServerPoint{Time: math.Round(o.campaign.env.Now().Sub(o.began).Seconds()*10) / 10, Node: node, Values: values})
 }
 
 // end stops polling and returns the samples.
@@ -105,19 +105,19 @@ func (o *observer) end() []report.ServerPoint {
 }
 
 func (o *observer) follow(ctx context.Context, address string) {
-	conn, err := stress.Connect(ctx, o.c.config(), address)
+	conn, err := stress.Connect(ctx, o.campaign.config(), address)
 	if err != nil {
 		return // the load will report the connection error
 	}
 	defer func() { _ = conn.Close() }() // never fails
 	host, _, _ := net.SplitHostPort(address)
 	var last usage
-	hasMetrics := o.c.env.Metrics != nil
+	hasMetrics := o.campaign.env.Metrics != nil
 	for {
 		values := readVirtualTables(ctx, conn)
 		if hasMetrics {
-			now := readUsage(o.c.env.Metrics(ctx, host))
-			now.at = o.c.env.Now()
+			now := readUsage(o.campaign.env.Metrics(ctx, host))
+			now.at = o.campaign.env.Now()
 			// Stop asking a node that returns no metrics. It is probably Cassandra, which serves JMX on that port.
 			hasMetrics = now.process > 0
 			maps.Copy(values, now.since(last))

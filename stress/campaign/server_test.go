@@ -35,16 +35,16 @@ helenus_host_disk_busy_seconds_total{directory="/b"} %g
 		now := page(100+c.process, 1000+c.machine, 50+c.disk, 7+c.stolen)
 		now.at = first.at.Add(10 * time.Second)
 		points := []report.ServerPoint{{Node: "n", Values: first.since(usage{})}, {Node: "n", Values: now.since(first)}}
-		search := trials{c: &Campaign{}, last: &report.Series{Server: points}}
-		if got := search.c.Bottleneck(search.last); !strings.Contains(got, c.want) {
+		search := trials{campaign: &Campaign{}, last: &report.Series{Server: points}}
+		if got := search.campaign.Bottleneck(search.last); !strings.Contains(got, c.want) {
 			t.Errorf("%q, not %q", got, c.want)
 		}
 	}
 	own := &report.Series{Server: []report.ServerPoint{{Node: "this client", Values: map[string]float64{ownBusy: 93}}}}
 	for node, want := range map[string]string{"10.0.0.1:9042": "CPU: the client's machine is 93% busy",
 		"127.0.0.2:9042": "CPU: this machine, which runs the client and all nodes, is 93% busy"} {
-		search := trials{c: &Campaign{topology: topology{addresses: []string{node}}}, last: own}
-		if got := search.c.Bottleneck(search.last); !strings.HasPrefix(got, want) {
+		search := trials{campaign: &Campaign{topology: topology{addresses: []string{node}}}, last: own}
+		if got := search.campaign.Bottleneck(search.last); !strings.HasPrefix(got, want) {
 			t.Errorf("bottleneck with the node at %s = %q, want the prefix %q", node, got, want)
 		}
 	}

@@ -40,11 +40,11 @@ func ParseGoals(text string) (Goals, error) {
 
 func parseGoal(text string) (Goal, error) {
 	g := Goal{Text: text}
-	wrong := fmt.Errorf("invalid goal %q; expected one like p99<10ms, read.p99.9<20ms, mean<2ms or errors<0.1%%", text)
+	errInvalid := fmt.Errorf("invalid goal %q; expected one like p99<10ms, read.p99.9<20ms, mean<2ms or errors<0.1%%", text)
 
 	what, limit, ok := strings.Cut(text, "<")
 	if !ok {
-		return g, wrong
+		return g, errInvalid
 	}
 	what = strings.ToLower(strings.TrimSpace(what))
 	limit = strings.TrimSpace(strings.TrimPrefix(limit, "="))
@@ -55,7 +55,7 @@ func parseGoal(text string) (Goal, error) {
 			share /= 100
 		}
 		if err != nil || share < 0 || share > 1 {
-			return g, wrong
+			return g, errInvalid
 		}
 		g.Kind = strings.TrimSuffix(name, ".")
 		g.Errors = share
@@ -66,7 +66,7 @@ func parseGoal(text string) (Goal, error) {
 	var err error
 	g.Latency, err = time.ParseDuration(limit)
 	if err != nil || g.Latency <= 0 {
-		return g, wrong
+		return g, errInvalid
 	}
 
 	// Both the operation name and the percentile (p99.9) can contain dots.
@@ -77,7 +77,7 @@ func parseGoal(text string) (Goal, error) {
 		}
 	}
 	if at < 0 {
-		return g, wrong
+		return g, errInvalid
 	}
 
 	g.Kind = strings.TrimSuffix(what[:at], ".")
@@ -94,7 +94,7 @@ func parseGoal(text string) (Goal, error) {
 			p = 99.9
 		}
 		if err != nil || p <= 0 || p > 100 {
-			return g, wrong
+			return g, errInvalid
 		}
 		g.Quantile = p / 100
 	}

@@ -150,7 +150,7 @@ func markers(params []proto.Column, g *gen.Table) ([]int, error) {
 
 type insertAction struct {
 	*insertKind
-	o                           *operation
+	op                          *operation
 	rows                        *gen.Table
 	partitions, selects, filled gen.Dist
 	visits                      []visit
@@ -165,7 +165,7 @@ func (k *insertKind) newAction(o *operation) action {
 	i := &k.table.Insert
 	a := &insertAction{
 		insertKind: k,
-		o:          o,
+		op:         o,
 		rows:       k.table.mustGenerator(),
 		single:     k.text.request(&k.load.opt, i.Level, i.Serial),
 	}
@@ -205,7 +205,7 @@ func (a *insertAction) begin() *proto.Request {
 	i := &a.table.Insert
 	reserved := a.load.take(max(a.partitions.Next(), 1))
 	for n := range reserved {
-		v, ok := a.load.seeds.write(a.o.streamsFor(i.Condition != ""))
+		v, ok := a.load.seeds.write(a.op.streamsFor(i.Condition != ""))
 		if !ok {
 			a.load.giveBack(reserved - n)
 			break
@@ -213,7 +213,7 @@ func (a *insertAction) begin() *proto.Request {
 
 		first, end := a.table.Slice.of(v.share(a.rows.Partition(v.seed)))
 		probability, filled := share(i.Select, a.selects), share(i.Filled, a.filled)
-		a.rows.Pick(a.o.random, first, end, probability, func(row int) {
+		a.rows.Pick(a.op.random, first, end, probability, func(row int) {
 			a.cells = a.rows.Row(row, filled)
 			for _, at := range a.indexes {
 				a.buf.add(a.cells[at])
@@ -222,7 +222,7 @@ func (a *insertAction) begin() *proto.Request {
 		})
 
 		if len(a.visits) == 0 {
-			a.o.setToken(a.rows, a.rows.Clustering(0))
+			a.op.setToken(a.rows, a.rows.Clustering(0))
 		}
 		a.visits = append(a.visits, v)
 	}

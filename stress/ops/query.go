@@ -120,7 +120,7 @@ func (k *queryKind) afterPrepare() (err error) {
 
 type queryAction struct {
 	*queryKind
-	o       *operation
+	op      *operation
 	rows    *gen.Table
 	check   *checker
 	buf     valueBuffer
@@ -136,7 +136,7 @@ type queryAction struct {
 func (k *queryKind) newAction(o *operation) action {
 	a := &queryAction{
 		queryKind: k,
-		o:         o,
+		op:        o,
 		rows:      k.table.mustGenerator(),
 		request:   k.text.request(&k.load.opt, k.query.Level, k.query.Serial),
 	}
@@ -180,20 +180,20 @@ func (o *operation) choose(rows *gen.Table, draw *streams) (seed int64, count in
 }
 
 func (a *queryAction) begin() *proto.Request {
-	seed, count, ok := a.o.choose(a.rows, a.o.streamsFor(a.ifNotExists))
+	seed, count, ok := a.op.choose(a.rows, a.op.streamsFor(a.ifNotExists))
 	if !ok {
 		return nil
 	}
 	if a.check != nil {
 		a.check.rows.Partition(seed)
 	}
-	a.row = a.o.step.Row
+	a.row = a.op.step.Row
 	if a.load.opt.Script == nil {
-		a.row = a.o.random.IntN(count)
+		a.row = a.op.random.IntN(count)
 	}
 	a.generate(a.row)
 	a.bind(count)
-	a.o.setToken(a.rows, a.cells)
+	a.op.setToken(a.rows, a.cells)
 	a.request.Params.Values = a.values
 	if a.load.opt.Inline {
 		a.inline()
@@ -221,7 +221,7 @@ func (a *queryAction) bind(count int) {
 	a.buf.reset()
 	for _, at := range a.indexes {
 		if at >= len(a.rows.Keys) && count > 1 {
-			a.generate(a.o.random.IntN(count))
+			a.generate(a.op.random.IntN(count))
 		}
 		a.buf.add(a.cells[at])
 	}

@@ -26,7 +26,7 @@ type Step struct {
 
 // checkStep compares a response with the rows that the script expects.
 func (a *queryAction) checkStep(r *proto.Response) stress.OpResult {
-	want := a.o.step.Rows
+	want := a.op.step.Rows
 	done := stress.OpResult{Partitions: 1, Rows: max(want, 1)}
 	switch {
 	case len(a.text.known.Load().Columns()) == 0: // a write

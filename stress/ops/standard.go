@@ -121,7 +121,7 @@ func (k *standardKind) afterPrepare() error      { return nil }
 
 type standardAction struct {
 	*standardKind
-	o       *operation
+	op      *operation
 	rows    *gen.Table
 	add     gen.Dist
 	request *proto.Request
@@ -136,7 +136,7 @@ func (k *standardKind) newAction(o *operation) action {
 	if err != nil {
 		panic(err) // Load.Standard has already checked this
 	}
-	a := &standardAction{standardKind: k, o: o, rows: rows, request: k.text.request(&k.load.opt, nil, nil)}
+	a := &standardAction{standardKind: k, op: o, rows: rows, request: k.text.request(&k.load.opt, nil, nil)}
 	if k.kind == CounterWrite {
 		a.add = k.Add.New()
 		a.add.Seed(o.random.Int64())
@@ -153,7 +153,7 @@ func (a *standardAction) begin() *proto.Request {
 		if a.load.take(1) == 0 {
 			return nil
 		}
-		v, ok := a.load.seeds.write(&a.o.draw)
+		v, ok := a.load.seeds.write(&a.op.draw)
 		if !ok {
 			a.load.giveBack(1)
 			return nil
@@ -161,7 +161,7 @@ func (a *standardAction) begin() *proto.Request {
 		a.visit = v
 		v.share(1)
 		a.rows.Partition(v.seed)
-	} else if _, _, ok := a.o.choose(a.rows, &a.o.draw); !ok {
+	} else if _, _, ok := a.op.choose(a.rows, &a.op.draw); !ok {
 		return nil
 	}
 
@@ -182,7 +182,7 @@ func (a *standardAction) begin() *proto.Request {
 	}
 	a.buf.add(a.cells[0])
 
-	a.o.setToken(a.rows, a.cells)
+	a.op.setToken(a.rows, a.cells)
 	a.request.Params.Values = a.buf.values(a.request.Params.Values[:0])
 	return a.request
 }

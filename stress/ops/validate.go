@@ -50,7 +50,7 @@ func (k *validateKind) afterPrepare() error { return nil }
 
 type validateAction struct {
 	*validateKind
-	o            *operation
+	op           *operation
 	rows         *gen.Table
 	check        *checker
 	all, between *proto.Request
@@ -61,7 +61,7 @@ type validateAction struct {
 func (k *validateKind) newAction(o *operation) action {
 	a := &validateAction{
 		validateKind: k,
-		o:            o,
+		op:           o,
 		rows:         k.table.mustGenerator(),
 		all:          k.whole.request(&k.load.opt, nil, nil),
 	}
@@ -73,18 +73,18 @@ func (k *validateKind) newAction(o *operation) action {
 }
 
 func (a *validateAction) begin() *proto.Request {
-	_, count, ok := a.o.choose(a.rows, &a.o.draw)
+	_, count, ok := a.op.choose(a.rows, &a.op.draw)
 	if !ok {
 		return nil
 	}
 
 	order := a.inOrder()
 	a.cells = a.rows.Clustering(0)
-	a.o.setToken(a.rows, a.cells)
+	a.op.setToken(a.rows, a.cells)
 
 	request := a.all
 	request.Params.Values = request.Params.Values[:0]
-	if len(order) > 0 && len(order[0]) > 1 && a.o.random.IntN(2) == 0 {
+	if len(order) > 0 && len(order[0]) > 1 && a.op.random.IntN(2) == 0 {
 		request = a.between
 		request.Params.Values = request.Params.Values[:0]
 	}
@@ -93,7 +93,7 @@ func (a *validateAction) begin() *proto.Request {
 		request.Params.Values = append(request.Params.Values, proto.Value{Bytes: c})
 	}
 	if request == a.between {
-		i, j := a.o.random.IntN(len(order[0])), a.o.random.IntN(len(order[0]))
+		i, j := a.op.random.IntN(len(order[0])), a.op.random.IntN(len(order[0]))
 		order[0] = order[0][min(i, j) : max(i, j)+1]
 		low, high := a.rows.Level(0)[order[0][0]], a.rows.Level(0)[order[0][len(order[0])-1]]
 		if a.table.Schema.Clusterings[0].Reversed {

@@ -130,11 +130,11 @@ func Parse(file string, data []byte) (*Profile, error) {
 	r := &reader{file: file, names: map[string]bool{}}
 	node, err := yaml.Parse(data)
 	if err != nil {
-		mistake := &Error{File: file, Text: err.Error()}
+		parseErr := &Error{File: file, Text: err.Error()}
 		if e := (*yaml.Error)(nil); errors.As(err, &e) {
-			mistake.At, mistake.Text = Place{e.Line, e.Column}, e.Text
+			parseErr.At, parseErr.Text = Place{e.Line, e.Column}, e.Text
 		}
-		return nil, mistake
+		return nil, parseErr
 	}
 
 	p := &Profile{File: file, Columns: map[string]gen.Shape{}}

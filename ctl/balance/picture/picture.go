@@ -80,7 +80,7 @@ func New(
 		Before: spread(own.Stats.Before),
 		After:  spread(own.Stats.After),
 	}
-	b := builder{v: v, ring: r, own: own, bytes: bytes}
+	b := builder{scene: v, ring: r, own: own, bytes: bytes}
 	b.nodes(p)
 	b.group()
 	if p != nil {
@@ -93,7 +93,7 @@ func spread(e balance.Evenness) Spread { return Spread{e.MaxOverMean, e.MinOverM
 
 // builder makes a Scene.
 type builder struct {
-	v     *Scene
+	scene *Scene
 	ring  *balance.Ring
 	own   balance.Ownership
 	bytes func(balance.Amount) string
@@ -209,21 +209,21 @@ func (b *builder) group() {
 		return cmp.Compare(x.first(), y.first())
 	})
 	for i := range b.all {
-		if name := rackName(&b.all[i]); !slices.Contains(b.v.Racks, name) {
-			b.v.Racks = append(b.v.Racks, name)
+		if name := rackName(&b.all[i]); !slices.Contains(b.scene.Racks, name) {
+			b.scene.Racks = append(b.scene.Racks, name)
 		}
 	}
-	slices.Sort(b.v.Racks)
+	slices.Sort(b.scene.Racks)
 	b.at = map[string][2]int{}
 	for i := range b.all {
 		d := &b.all[i]
-		if n := len(b.v.DCs); n == 0 || b.v.DCs[n-1].Name != d.dc {
-			b.v.DCs = append(b.v.DCs, DC{Name: d.dc})
+		if n := len(b.scene.DCs); n == 0 || b.scene.DCs[n-1].Name != d.dc {
+			b.scene.DCs = append(b.scene.DCs, DC{Name: d.dc})
 		}
-		dc := &b.v.DCs[len(b.v.DCs)-1]
+		dc := &b.scene.DCs[len(b.scene.DCs)-1]
 		d.Number = i + 1
-		d.RackIndex = slices.Index(b.v.Racks, rackName(d))
-		b.at[d.ID] = [2]int{len(b.v.DCs) - 1, len(dc.Nodes)}
+		d.RackIndex = slices.Index(b.scene.Racks, rackName(d))
+		b.at[d.ID] = [2]int{len(b.scene.DCs) - 1, len(dc.Nodes)}
 		dc.Nodes = append(dc.Nodes, d.Node)
 	}
 }
@@ -265,7 +265,7 @@ func (b *builder) steps(p *balance.Plan) {
 		if s.From != "" && s.To != "" {
 			title += " from " + s.From + " to " + s.To
 		}
-		dc := &b.v.DCs[at[0]]
+		dc := &b.scene.DCs[at[0]]
 		dc.Moves = append(dc.Moves, Move{s.N, at[1], from, to, title + ", " + b.bytes(s.Bytes)})
 
 		for _, st := range s.Streams {
@@ -283,7 +283,7 @@ func (b *builder) steps(p *balance.Plan) {
 		if !ok1 || !ok2 || from[0] != to[0] {
 			continue // a stream between datacenters belongs to neither ring
 		}
-		dc := &b.v.DCs[to[0]]
+		dc := &b.scene.DCs[to[0]]
 		amount := balance.Amount(new(big.Float).SetFloat64(sums[key]).Text('f', 0))
 		dc.Chords = append(dc.Chords,
 			Chord{from[1], to[1], sums[key], key[0] + " to " + key[1] + ": " + b.bytes(amount)})

@@ -39,11 +39,11 @@ func (dr *drawing) shares(d *DC) {
 		tags = append(tags, t)
 	}
 
-	if dr.v.Plan {
+	if dr.scene.Plan {
 		dr.chords(d, barStart-4, chordsBar, func(node int) (float64, bool) { return spots[node], true })
 	}
 	for i := range d.Nodes {
-		if dr.v.Plan {
+		if dr.scene.Plan {
 			dr.bar(d, i, false, spots[i]-0.4*part, spots[i], "now", ` opacity="0.35"`)
 			dr.bar(d, i, true, spots[i], spots[i]+0.4*part, "after", "")
 		} else {
@@ -62,6 +62,6 @@ func (dr *drawing) bar(d *DC, node int, after bool, left, right float64, when, m
 	n, load := &d.Nodes[node], d.loadOf(node, after)
 	if height := barIdeal * min(load, barMost); height >= 0.1 {
 		dr.band(barStart+height/2, height, arc{left, right, node}, more, svgColors[n.RackIndex%len(svgColors)],
-			fmt.Sprintf("%s (%s) %s: holds %.2f times its ideal share", n.ID, dr.v.Racks[n.RackIndex], when, load))
+			fmt.Sprintf("%s (%s) %s: holds %.2f times its ideal share", n.ID, dr.scene.Racks[n.RackIndex], when, load))
 	}
 }

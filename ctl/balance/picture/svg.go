@@ -40,7 +40,7 @@ const svgStyle = `<style>
 // drawing accumulates SVG markup.
 type drawing struct {
 	strings.Builder
-	v *Scene
+	scene *Scene
 }
 
 func (dr *drawing) put(format string, args ...any) { fmt.Fprintf(&dr.Builder, format, args...) }
@@ -64,7 +64,7 @@ func at(radius, place float64) string {
 
 // SVG draws all datacenters side by side, as a self-contained document.
 func (sc *Scene) SVG(title string) string {
-	w := &drawing{v: sc}
+	w := &drawing{scene: sc}
 	perRow := min(len(sc.DCs), 3)
 	rows := (len(sc.DCs) + perRow - 1) / perRow
 	legendRows := (len(sc.Racks) + 3) / 4
@@ -129,7 +129,7 @@ func (dr *drawing) band(radius, thick float64, a arc, class, fill, title string)
 // rings draws a datacenter arc by arc.
 func (dr *drawing) rings(d *DC) {
 	ring := func(after bool, radius float64, when string) {
-		layers := dr.v.layers(d)
+		layers := dr.scene.layers(d)
 		thick := ringWidth / float64(len(layers))
 		for i, rack := range layers {
 			for _, a := range d.arcs(after, rack) {
@@ -137,20 +137,20 @@ func (dr *drawing) rings(d *DC) {
 				dr.band(radius-ringWidth/2+thick*(float64(i)+0.5), thick, a, ` class="a"`,
 					svgColors[n.RackIndex%len(svgColors)],
 					fmt.Sprintf("%s (%s)%s: this range covers %.2f%% of the ring; the node holds %.2f times "+
-						"its ideal share", n.ID, dr.v.Racks[n.RackIndex], when, 100*a.width(), d.loadOf(a.node, after)))
+						"its ideal share", n.ID, dr.scene.Racks[n.RackIndex], when, 100*a.width(), d.loadOf(a.node, after)))
 			}
 		}
 	}
-	if !dr.v.Plan {
+	if !dr.scene.Plan {
 		ring(false, outerRadius, "")
-		dr.names(d, false, dr.v.ByRack)
+		dr.names(d, false, dr.scene.ByRack)
 		return
 	}
 	dr.chords(d, chordRadius, chordsMax, d.spot)
 	ring(false, innerRadius, " before")
 	ring(true, outerRadius, " after")
 	dr.moves(d)
-	dr.names(d, true, dr.v.ByRack)
+	dr.names(d, true, dr.scene.ByRack)
 }
 
 // chords draws the largest streams, at most limit of them, as curves inside the circle. A curve's width grows with the
@@ -483,7 +483,7 @@ func wrap(s string, width int) []string {
 // heatRings draws loads in fixed bins, for rings with too many tokens to draw each range.
 func (dr *drawing) heatRings(d *DC) {
 	ring := func(after bool, radius float64, when string) {
-		for i, l := range dr.v.extremes(d, binCount, after) {
+		for i, l := range dr.scene.extremes(d, binCount, after) {
 			if l == 0 {
 				continue
 			}
@@ -493,7 +493,7 @@ func (dr *drawing) heatRings(d *DC) {
 					l))
 		}
 	}
-	if dr.v.Plan {
+	if dr.scene.Plan {
 		ring(false, innerRadius, " before")
 		ring(true, outerRadius, " after")
 		return
@@ -526,15 +526,15 @@ func (dr *drawing) middle(d *DC) {
 	if d.Name != "" {
 		lines = append([]string{d.Name}, lines...)
 	}
-	if dr.v.Plan {
+	if dr.scene.Plan {
 		when := "inside: now, outside: after"
 		if d.hasVnodes() {
 			when = "light: now, solid: after"
 		}
-		lines = append(lines, fmt.Sprintf("max/mean %.2fx to %.2fx", dr.v.Before.MaxOverMean, dr.v.After.MaxOverMean),
+		lines = append(lines, fmt.Sprintf("max/mean %.2fx to %.2fx", dr.scene.Before.MaxOverMean, dr.scene.After.MaxOverMean),
 			when)
 	} else {
-		lines = append(lines, fmt.Sprintf("max/mean %.2fx", dr.v.Before.MaxOverMean))
+		lines = append(lines, fmt.Sprintf("max/mean %.2fx", dr.scene.Before.MaxOverMean))
 	}
 	dr.put(`<rect class="v" x="%s" y="%s" width="170" height="%d" rx="10"/>`+"\n", num(center-85),
 		num(center-float64(len(lines))*10-8), len(lines)*20+8)
@@ -563,20 +563,20 @@ func (dr *drawing) legend(y float64, binned, bars bool) {
 		return
 	}
 
-	for i, name := range dr.v.Racks {
+	for i, name := range dr.scene.Racks {
 		text(24+float64(i%4)*170, y+legendRow*float64(i/4), svgColors[i%len(svgColors)], name)
 	}
 
 	words := ""
 	switch {
-	case bars && dr.v.Plan:
+	case bars && dr.scene.Plan:
 		words = "Bars: ownership per node. Dashed circle: ideal share. Lines: streams, wider for more data."
 	case bars:
 		words = "Bars: ownership per node. Dashed circle: ideal share."
-	case dr.v.Plan:
+	case dr.scene.Plan:
 		words = "Arrows: moves, numbered in order. Lines: streams, wider for more data."
 	default:
 		return
 	}
-	dr.put(`<text class="t s" x="24" y="%s">%s</text>`+"\n", num(y+legendRow*float64((len(dr.v.Racks)+3)/4)+11), words)
+	dr.put(`<text class="t s" x="24" y="%s">%s</text>`+"\n", num(y+legendRow*float64((len(dr.scene.Racks)+3)/4)+11), words)
 }

@@ -239,11 +239,11 @@ func (r *reader) gossip(ctx context.Context) {
 
 // nodeReport is what one node reports about itself.
 type nodeReport struct {
-	down    error // set if the node is unreachable
-	err     error // why its sizes are missing
-	sizes   map[string][]rangeSize
-	disks   map[string]usage
-	largest map[string]largestPartition // the largest partition of each keyspace
+	connectErr error // set if the node is unreachable
+	err        error // why its sizes are missing
+	sizes      map[string][]rangeSize
+	disks      map[string]usage
+	largest    map[string]largestPartition // the largest partition of each keyspace
 }
 
 // queryNodes connects to all nodes concurrently, to find out which are up and, if estimates is set, to read their
@@ -269,7 +269,7 @@ func (r *reader) queryNode(ctx context.Context, p *peer, estimates bool) (a node
 		if s, err = r.connect(ctx, p.native); err != nil {
 			var refused *helenus.Error
 			if !errors.As(err, &refused) { // a CQL error, such as bad credentials, shows that the node is up
-				a.down = err
+				a.connectErr = err
 			}
 			a.err = err
 			return a
@@ -287,7 +287,7 @@ func (r *reader) queryNode(ctx context.Context, p *peer, estimates bool) (a node
 func (r *reader) markDown(reports []nodeReport) {
 	for i := range reports {
 		p := &r.peers[i]
-		if reports[i].down == nil {
+		if reports[i].connectErr == nil {
 			continue
 		}
 		if p.node.State == "" {
@@ -295,7 +295,7 @@ func (r *reader) markDown(reports []nodeReport) {
 		}
 		p.node.State = "D" + p.node.State[1:]
 		r.note("treating %s as down because it does not accept CQL connections at %s: %v", p.node.ID, p.native,
-			reports[i].down)
+			reports[i].connectErr)
 	}
 }
 

@@ -86,7 +86,7 @@ type repairer struct {
 	progressed time.Time // when stallTimeout began to run
 	ringRead   time.Time // zero: read it now
 	unsaved    bool      // the journal is out of date
-	blocked    error     // why no session may start
+	blockedErr error     // why no session may start
 	idle       bool      // no earlier repair is running any more
 	problem    string    // the last failure
 
@@ -152,22 +152,22 @@ func (re *repairer) collect(ctx context.Context) error {
 
 // refresh reads the ring from time to time, and decides whether sessions may start.
 func (re *repairer) refresh(ctx context.Context) {
-	if time.Since(re.ringRead) < ringInterval && re.blocked == nil {
+	if time.Since(re.ringRead) < ringInterval && re.blockedErr == nil {
 		return
 	}
 	if err := re.readTables(ctx); err != nil {
-		re.blocked = err
+		re.blockedErr = err
 		return
 	}
-	re.ringRead, re.blocked = time.Now(), checkNoMovement(re.members)
+	re.ringRead, re.blockedErr = time.Now(), checkNoMovement(re.members)
 	// A failed repair, or a repair whose ctl was killed, may still be running. Busy nodes are skipped, because they run
 	// the sessions of the current repair.
-	for i := 0; !re.idle && re.blocked == nil && i < len(re.members); i++ {
+	for i := 0; !re.idle && re.blockedErr == nil && i < len(re.members); i++ {
 		if m := &re.members[i]; m.Liveness == report.Up && !re.busy[hostOf(m.HostID)] {
-			re.blocked = checkNoRepair(ctx, re.node(m.HostID), m.Address)
+			re.blockedErr = checkNoRepair(ctx, re.node(m.HostID), m.Address)
 		}
 	}
-	re.idle = re.idle || re.blocked == nil
+	re.idle = re.idle || re.blockedErr == nil
 }
 
 // checkNoRepair returns nil if a node neither coordinates a repair nor validates data for one, and otherwise says so.

@@ -219,8 +219,8 @@ func (rs *repairScope) replicaSets(ranges []report.TokenRange) (*plan.Ring, map[
 func (re *repairer) planInput() *plan.Cluster {
 	c := &plan.Cluster{Now: time.Now(), Tables: re.tables, Busy: re.busy,
 		Intensity: intensity, Nodes: map[helenus.HostID]plan.Node{}}
-	if re.blocked != nil {
-		c.PauseReason = re.blocked.Error()
+	if re.blockedErr != nil {
+		c.PauseReason = re.blockedErr.Error()
 	}
 	for _, m := range re.members {
 		c.Nodes[hostOf(m.HostID)] = plan.Node{Name: m.Address, Alive: m.Liveness == report.Up}

@@ -29,9 +29,9 @@ const (
 
 // File is a parsed ctl.yaml. Its keys are case-insensitive.
 type File struct {
-	Path string // empty if there is no file
-	home string
-	v    *viper.Viper
+	Path  string // empty if there is no file
+	home  string
+	viper *viper.Viper
 }
 
 // Cluster says how to reach a cluster.
@@ -70,20 +70,20 @@ func Find(getenv func(string) string) string {
 
 // Read parses the file at path, or returns an empty File if path is "". home replaces a leading "~" in values.
 func Read(path, home string) (*File, error) {
-	f := &File{Path: path, home: home, v: viper.NewWithOptions(viper.KeyDelimiter(delimiter))}
+	f := &File{Path: path, home: home, viper: viper.NewWithOptions(viper.KeyDelimiter(delimiter))}
 	if path == "" {
 		return f, nil
 	}
-	f.v.SetConfigFile(path)
-	f.v.SetConfigType("yaml")
-	err := f.v.ReadInConfig()
+	f.viper.SetConfigFile(path)
+	f.viper.SetConfigType("yaml")
+	err := f.viper.ReadInConfig()
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%s does not exist", path)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	for key := range f.v.AllSettings() {
+	for key := range f.viper.AllSettings() {
 		if key != "cluster" && key != "clusters" && key != "defaults" {
 			return nil, fmt.Errorf("%s: unknown key %s; valid keys are cluster, clusters and defaults", path, key)
 		}
@@ -94,12 +94,12 @@ func Read(path, home string) (*File, error) {
 // Clusters returns the file's clusters, sorted by name.
 func (f *File) Clusters() []Cluster {
 	out := []Cluster{}
-	for _, name := range slices.Sorted(maps.Keys(f.v.GetStringMap("clusters"))) {
+	for _, name := range slices.Sorted(maps.Keys(f.viper.GetStringMap("clusters"))) {
 		c := Cluster{
 			Name:    name,
 			Address: f.text("clusters", name, keyAddress),
 			SSH:     f.text("clusters", name, keySSH),
-			Default: strings.EqualFold(name, f.v.GetString("cluster")),
+			Default: strings.EqualFold(name, f.viper.GetString("cluster")),
 		}
 		c.isStored = f.wasStored(&c)
 		out = append(out, c)
@@ -110,7 +110,7 @@ func (f *File) Clusters() []Cluster {
 // Cluster returns the named cluster. If name is "", it returns the default cluster, or nil if there is none.
 func (f *File) Cluster(name string) (*Cluster, error) {
 	if name == "" {
-		name = f.v.GetString("cluster")
+		name = f.viper.GetString("cluster")
 	}
 	if name == "" {
 		return nil, nil
@@ -132,7 +132,7 @@ func (f *File) Cluster(name string) (*Cluster, error) {
 }
 
 func (f *File) text(key ...string) string {
-	return f.expand(cast.ToString(f.v.Get(strings.Join(key, delimiter))))
+	return f.expand(cast.ToString(f.viper.Get(strings.Join(key, delimiter))))
 }
 
 func (f *File) expand(text string) string {
@@ -157,7 +157,7 @@ func (f *File) Flag(c *Cluster, command []string, flag string) (string, bool) {
 				return "", false
 			}
 			key := strings.Join(slices.Concat(place, command[:words], []string{flag}), delimiter)
-			switch value := f.v.Get(key).(type) {
+			switch value := f.viper.Get(key).(type) {
 			case nil, map[string]any: // unset, or the section of a subcommand with the flag's name
 			case []any:
 				return strings.Join(cast.ToStringSlice(value), ","), true
@@ -171,7 +171,7 @@ func (f *File) Flag(c *Cluster, command []string, flag string) (string, bool) {
 
 // Unknown returns the first key in the file for which known returns false, or "" if all keys are valid.
 func (f *File) Unknown(known func(command []string, flag string) bool) string {
-	for _, key := range slices.Sorted(slices.Values(f.v.AllKeys())) {
+	for _, key := range slices.Sorted(slices.Values(f.viper.AllKeys())) {
 		words := strings.Split(key, delimiter)
 		switch {
 		case words[0] == "defaults":

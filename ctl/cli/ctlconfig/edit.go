@@ -59,7 +59,7 @@ func Save(path, name string, l Login) (isDefault bool, err error) {
 	}
 
 	var edits []yaml.Edit
-	current := f.v.GetString("cluster")
+	current := f.viper.GetString("cluster")
 	if current == "" {
 		edits = append(edits, yaml.Edit{Path: []string{"cluster"}, Value: name})
 	}
@@ -123,7 +123,7 @@ func (f *File) othersUsing(login, except string) []Cluster {
 // ClearDefault leaves the ctl.yaml at path without a default cluster, if that is the named one.
 func ClearDefault(path, name string) error {
 	f, text, err := readOwn(path, name)
-	if err != nil || !strings.EqualFold(f.v.GetString("cluster"), name) {
+	if err != nil || !strings.EqualFold(f.viper.GetString("cluster"), name) {
 		return err
 	}
 	return rewrite(path, text, []yaml.Edit{{Path: []string{"cluster"}}})

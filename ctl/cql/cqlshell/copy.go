@@ -211,7 +211,7 @@ const (
 // importer is the state of a running COPY FROM.
 type importer struct {
 	*copyCommand
-	s      *Shell
+	shell  *Shell
 	insert *client.Prepared
 
 	mu        sync.Mutex // guards rows, bad and error output
@@ -225,7 +225,7 @@ func (s *Shell) importRows(ctx context.Context, o *copyCommand) (rows, bad int, 
 		return 0, 0, fmt.Errorf("can't open %s: %w", o.file, cause(err))
 	}
 	defer f.Close()
-	x := &importer{copyCommand: o, s: s}
+	x := &importer{copyCommand: o, shell: s}
 	marks := strings.Repeat(", ?", len(o.columns))[2:]
 	x.insert, err = s.conn.Prepare(ctx,
 		fmt.Sprintf("INSERT INTO %s (%s) VALUES (%s)", o.table, strings.Join(o.columns, ", "), marks), "")
@@ -274,7 +274,7 @@ func (im *importer) note(line int, err error) {
 	}
 	im.bad++
 	if im.bad <= importErrorsMax {
-		fmt.Fprintf(im.s.opts.Err, "%s:%d:%s\n", im.file, line, errorText(err))
+		fmt.Fprintf(im.shell.opts.Err, "%s:%d:%s\n", im.file, line, errorText(err))
 	}
 }
 
@@ -309,9 +309,9 @@ func (im *importer) write(ctx context.Context, fields []string) error {
 
 	var err error
 	if plain {
-		r := im.s.conn.ExecuteRequest(im.insert, values...)
-		r.Params.Consistency = im.s.consistency
-		_, err = im.s.conn.DoPrepared(ctx, im.insert, r)
+		r := im.shell.conn.ExecuteRequest(im.insert, values...)
+		r.Params.Consistency = im.shell.consistency
+		_, err = im.shell.conn.DoPrepared(ctx, im.insert, r)
 		return err
 	}
 
@@ -329,10 +329,10 @@ func (im *importer) write(ctx context.Context, fields []string) error {
 		names = append(names, name)
 	}
 
-	r := im.s.conn.QueryRequest(fmt.Sprintf("INSERT INTO %s (%s) VALUES (%s)", im.table, strings.Join(names, ", "),
+	r := im.shell.conn.QueryRequest(fmt.Sprintf("INSERT INTO %s (%s) VALUES (%s)", im.table, strings.Join(names, ", "),
 		strings.Join(terms, ", ")), bound...)
-	r.Params.Consistency = im.s.consistency
-	_, err = im.s.conn.Do(ctx, r)
+	r.Params.Consistency = im.shell.consistency
+	_, err = im.shell.conn.Do(ctx, r)
 	return err
 }
 

@@ -173,7 +173,7 @@ func tooManyDigits(text string) error {
 // ParseBare converts unquoted text, as from a file or a command line, to a value of type t. It tries each kind of
 // constant that t accepts.
 func (t *Type) ParseBare(text string) ([]byte, error) {
-	var first error
+	var firstErr error
 	for kind := StringConst; kind <= DurationConst; kind++ {
 		if !t.Accepts(kind) {
 			continue
@@ -182,14 +182,14 @@ func (t *Type) ParseBare(text string) ([]byte, error) {
 		if err == nil {
 			return v, nil
 		}
-		if first == nil {
-			first = err
+		if firstErr == nil {
+			firstErr = err
 		}
 	}
-	if first == nil {
-		first = &ConstantError{Kind: StringConst, Text: text, Type: t}
+	if firstErr == nil {
+		firstErr = &ConstantError{Kind: StringConst, Text: text, Type: t}
 	}
-	return nil, first
+	return nil, firstErr
 }
 
 func (t *Type) parseHex(text string) ([]byte, error) {

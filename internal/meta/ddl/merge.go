@@ -18,39 +18,39 @@ import (
 //   - An index or view whose name is taken gets a numeric suffix.
 //   - Missing types, functions and aggregates are created. An existing type is replaced only if nothing uses it any
 //     more. Otherwise it must be able to read the values of the added type, as it can after ALTER TYPE.
-func (ca *Catalog) Merge(in *schema.Keyspace) (_ *schema.Schema, err error) {
-	if ca.Schema.Keyspaces[in.Name] == nil {
-		replication := map[string]string{"class": in.Replication.Class}
-		maps.Copy(replication, in.Replication.Options)
-		if ca, err = (CreateKeyspace{Name: in.Name, Properties: []Property{
+func (ca *Catalog) Merge(incoming *schema.Keyspace) (_ *schema.Schema, err error) {
+	if ca.Schema.Keyspaces[incoming.Name] == nil {
+		replication := map[string]string{"class": incoming.Replication.Class}
+		maps.Copy(replication, incoming.Replication.Options)
+		if ca, err = (CreateKeyspace{Name: incoming.Name, Properties: []Property{
 			{Name: "replication", IsMap: true, Map: replication},
-			{Name: "durable_writes", Text: fmt.Sprint(in.DurableWrites)},
+			{Name: "durable_writes", Text: fmt.Sprint(incoming.DurableWrites)},
 		}}).apply(ca); err != nil {
 			return nil, err
 		}
-		ca = ca.withKeyspace(copyNotes(ca.Schema.Keyspaces[in.Name], in, "KEYSPACE", "", "", ""))
+		ca = ca.withKeyspace(copyNotes(ca.Schema.Keyspaces[incoming.Name], incoming, "KEYSPACE", "", "", ""))
 	}
 
-	if ca, err = ca.withoutReplaced(in); err != nil {
+	if ca, err = ca.withoutReplaced(incoming); err != nil {
 		return nil, err
 	}
-	if ca, in, err = ca.mergeTypes(in); err != nil {
+	if ca, incoming, err = ca.mergeTypes(incoming); err != nil {
 		return nil, err
 	}
 
-	ks := ca.Schema.Keyspaces[in.Name]
-	for _, f := range in.SortedFunctions() {
+	ks := ca.Schema.Keyspaces[incoming.Name]
+	for _, f := range incoming.SortedFunctions() {
 		if ks.Functions[f.Signature()] == nil && ks.Aggregates[f.Signature()] == nil {
 			ks = ks.WithFunction(f)
 		}
 	}
-	for _, a := range in.SortedAggregates() {
+	for _, a := range incoming.SortedAggregates() {
 		if ks.Functions[a.Signature()] == nil && ks.Aggregates[a.Signature()] == nil {
 			ks = ks.WithAggregate(a)
 		}
 	}
 
-	if ks, err = ca.addTables(ks, in); err != nil {
+	if ks, err = ca.addTables(ks, incoming); err != nil {
 		return nil, err
 	}
 	return ca.Schema.With(ks), nil
@@ -59,29 +59,29 @@ func (ca *Catalog) Merge(in *schema.Keyspace) (_ *schema.Schema, err error) {
 // CheckMergedFunctions returns an error if Merge has bound an incoming aggregate or column mask to an existing function
 // that has the same name as the incoming function, but another definition. before and after are the keyspace before and
 // after the merge; before may be nil.
-func CheckMergedFunctions(before, after, in *schema.Keyspace) error {
+func CheckMergedFunctions(before, after, incoming *schema.Keyspace) error {
 	if before == nil {
 		return nil
 	}
 	const remedy = "choose another keyspace, or drop that function"
-	for _, def := range in.SortedAggregates() {
+	for _, def := range incoming.SortedAggregates() {
 		if a := after.Aggregates[def.Signature()]; a != nil {
 			if bound := *a; bindAggregate(after, &bound) != nil || !bound.Returns.Equal(a.Returns) {
 				return invalid("Cannot add aggregate %s.%s: its state or final function exists with another "+
-					"definition; %s", in.Name, a.Name, remedy)
+					"definition; %s", incoming.Name, a.Name, remedy)
 			}
 		}
 	}
-	for _, f := range in.SortedFunctions() {
-		for _, table := range MaskedWith(in, f.Name) {
+	for _, f := range incoming.SortedFunctions() {
+		for _, table := range MaskedWith(incoming, f.Name) {
 			// A function that already masks the live columns is trusted, because changing it requires the permission to
 			// alter their table.
-			trusted := stillMasks(f, in.Tables[table], before.Tables[table])
+			trusted := stillMasks(f, incoming.Tables[table], before.Tables[table])
 			now := after.Functions[f.Signature()]
 			fits := now != nil && now.Returns.String() == f.Returns.String()
-			if !fits || (!trusted && !slices.Equal(overloads(after, f.Name), overloads(in, f.Name))) {
+			if !fits || (!trusted && !slices.Equal(overloads(after, f.Name), overloads(incoming, f.Name))) {
 				return invalid("Cannot add table %s.%s: function %s, which masks a column, exists with another "+
-					"definition; %s", in.Name, table, f.Name, remedy)
+					"definition; %s", incoming.Name, table, f.Name, remedy)
 			}
 		}
 	}
@@ -114,9 +114,9 @@ func overloads(ks *schema.Keyspace, name string) (statements []string) {
 }
 
 // withoutReplaced drops each existing table that has the name of an incoming table, along with its views.
-func (ca *Catalog) withoutReplaced(in *schema.Keyspace) (*Catalog, error) {
-	ks := ca.Schema.Keyspaces[in.Name]
-	for _, t := range in.SortedTables() {
+func (ca *Catalog) withoutReplaced(incoming *schema.Keyspace) (*Catalog, error) {
+	ks := ca.Schema.Keyspaces[incoming.Name]
+	for _, t := range incoming.SortedTables() {
 		if old := ks.Tables[t.Name]; t.View == nil && old != nil && old.View == nil {
 			for _, v := range ca.Schema.ViewsOf(old) {
 				ks = ks.WithoutTable(v.Name)
@@ -124,7 +124,7 @@ func (ca *Catalog) withoutReplaced(in *schema.Keyspace) (*Catalog, error) {
 			ks = withoutNotes(ks, "TABLE", "COLUMN", t.Name, "").WithoutTable(t.Name)
 		}
 	}
-	for _, t := range in.SortedTables() {
+	for _, t := range incoming.SortedTables() {
 		if t.View == nil && ks.Tables[t.Name] != nil {
 			return nil, invalid("Cannot add table %s: a materialized view has that name; drop the view or choose "+
 				"another name", t.QualifiedName())
@@ -135,43 +135,43 @@ func (ca *Catalog) withoutReplaced(in *schema.Keyspace) (*Catalog, error) {
 
 // mergeTypes adds the incoming types to the schema. It also returns the incoming keyspace, changed to use the existing
 // definition of each type that the schema keeps.
-func (ca *Catalog) mergeTypes(in *schema.Keyspace) (*Catalog, *schema.Keyspace, error) {
-	order := in.TypesInOrder()
+func (ca *Catalog) mergeTypes(incoming *schema.Keyspace) (*Catalog, *schema.Keyspace, error) {
+	order := incoming.TypesInOrder()
 	for _, u := range slices.Backward(order) { // a type can be dropped only after the types that contain it
-		if old := ca.Schema.Keyspaces[in.Name].Types[u.Name]; old != nil && !old.Equal(u) {
-			if next, inUse := (DropType{Keyspace: in.Name, Name: u.Name}).apply(ca); inUse == nil {
+		if old := ca.Schema.Keyspaces[incoming.Name].Types[u.Name]; old != nil && !old.Equal(u) {
+			if next, errInUse := (DropType{Keyspace: incoming.Name, Name: u.Name}).apply(ca); errInUse == nil {
 				ca = next
 			}
 		}
 	}
-	ks := ca.Schema.Keyspaces[in.Name]
+	ks := ca.Schema.Keyspaces[incoming.Name]
 	for _, u := range order {
-		u = in.Types[u.Name] // its fields may have been updated
+		u = incoming.Types[u.Name] // its fields may have been updated
 		switch old := ks.Types[u.Name]; {
 		case old == nil:
-			ks = copyNotes(ks.WithType(u), in, "TYPE", "FIELD", u.Name, u.Name)
+			ks = copyNotes(ks.WithType(u), incoming, "TYPE", "FIELD", u.Name, u.Name)
 		case old.Equal(u):
 		case len(old.Elems) < len(u.Elems), !slices.EqualFunc(old.Elems[:len(u.Elems)], u.Elems, (*types.Type).Equal),
-			len(old.Elems) > len(u.Elems) && len(keyedBy(in, u.Name)) > 0:
+			len(old.Elems) > len(u.Elems) && len(keyedBy(incoming, u.Name)) > 0:
 			return nil, nil, invalid("Cannot add type %s.%s: a type of that name with other fields is in use; "+
-				"choose another keyspace, or drop what uses the type", in.Name, u.Name)
+				"choose another keyspace, or drop what uses the type", incoming.Name, u.Name)
 		default:
-			in = ca.withKeyspace(in).withUserType(old).Schema.Keyspaces[in.Name]
+			incoming = ca.withKeyspace(incoming).withUserType(old).Schema.Keyspaces[incoming.Name]
 		}
 	}
-	return ca.withKeyspace(ks), in, nil
+	return ca.withKeyspace(ks), incoming, nil
 }
 
 // addTables adds the incoming tables and views to ks. No table in ks may have the name of an incoming base table.
-func (ca *Catalog) addTables(ks, in *schema.Keyspace) (*schema.Keyspace, error) {
-	added := schema.New(map[string]*schema.Keyspace{in.Name: in})
-	for _, def := range in.SortedTables() {
+func (ca *Catalog) addTables(ks, incoming *schema.Keyspace) (*schema.Keyspace, error) {
+	added := schema.New(map[string]*schema.Keyspace{incoming.Name: incoming})
+	for _, def := range incoming.SortedTables() {
 		t := *def
 		if t.View != nil {
 			if base := added.Table(t.View.Base); base == nil || base.View != nil {
 				return nil, invalid("Cannot add materialized view %s without its table", t.QualifiedName())
 			}
-			for i := 1; ks.Tables[t.Name] != nil || (t.Name != def.Name && in.Tables[t.Name] != nil); i++ {
+			for i := 1; ks.Tables[t.Name] != nil || (t.Name != def.Name && incoming.Tables[t.Name] != nil); i++ {
 				t.Name = fmt.Sprintf("%s_%d", def.Name, i)
 			}
 		}
@@ -187,7 +187,7 @@ func (ca *Catalog) addTables(ks, in *schema.Keyspace) (*schema.Keyspace, error) 
 		if err := checkTable(t.Finish()); err != nil {
 			return nil, err
 		}
-		ks = copyNotes(ks.WithTable(&t), in, "TABLE", "COLUMN", def.Name, t.Name)
+		ks = copyNotes(ks.WithTable(&t), incoming, "TABLE", "COLUMN", def.Name, t.Name)
 	}
 	return ks, nil
 }
