@@ -44,7 +44,8 @@ func (d Decimal) parse() (num *big.Int, scale int, err error) {
 		return nil, 0, fmt.Errorf("%q is not a number", string(d))
 	}
 
-	if scale -= exp; scale < 0 {
+	scale -= exp
+	if scale < 0 {
 		num.Mul(num, pow10(-scale))
 		scale = 0
 	}

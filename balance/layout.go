@@ -144,7 +144,8 @@ func (p *Placement) Terms(l *Layout) Terms {
 func (p *Placement) Replicas(m *Model, l *Layout, t Terms, i int, dst []int32) (replicas []int32, seen int) {
 	for seen < len(l.Owners) && len(dst) < t.want {
 		own := l.Owners[i]
-		if i++; i == len(l.Owners) {
+		i++
+		if i == len(l.Owners) {
 			i = 0
 		}
 		seen++

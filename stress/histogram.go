@@ -149,7 +149,8 @@ func (c *Counts) Quantile(q float64) int64 {
 			continue
 		}
 		for j, n := range p {
-			if seen += n; seen >= rank {
+			seen += n
+			if seen >= rank {
 				return min(bucketEnd(i<<partBits+j), c.Max)
 			}
 		}

@@ -201,7 +201,8 @@ func (w *work) within(acts []balance.Action) []balance.Action {
 	sum := 0.0
 	unit := math.Pow10(w.Model.Scale)
 	for i, a := range acts {
-		if sum += r.Apply(a, nil).Bytes.Float() / unit; sum > w.Goal.BytesMax.Float() {
+		sum += r.Apply(a, nil).Bytes.Float() / unit
+		if sum > w.Goal.BytesMax.Float() {
 			return acts[:i]
 		}
 	}

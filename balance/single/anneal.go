@@ -230,7 +230,8 @@ func (a *annealer) storedInterval(pl *annealPlace, move, spot int32, seen *int32
 	at := spot
 
 	for back := int32(1); int(back) < len(a.spots); back++ {
-		if at--; at < 0 {
+		at--
+		if at < 0 {
 			at = int32(len(a.spots) - 1)
 			wrap = pl.total
 		}
@@ -246,7 +247,8 @@ func (a *annealer) storedInterval(pl *annealPlace, move, spot int32, seen *int32
 			a.racks = append(a.racks, s.rack)
 			others++
 		default:
-			if repeats++; repeats <= pl.repeats {
+			repeats++
+			if repeats <= pl.repeats {
 				others++
 			}
 		}
@@ -435,7 +437,8 @@ func (a *annealer) markAffectedAt(spot int32, from, to float64) {
 		from, to = to, from
 	}
 	for d := int32(1); d <= a.span; d++ {
-		if spot++; int(spot) == len(a.spots) {
+		spot++
+		if int(spot) == len(a.spots) {
 			spot = 0
 		}
 		if s := &a.spots[spot]; s.reach >= d {
@@ -455,7 +458,8 @@ func (a *annealer) accept(allowance float64) bool {
 	}
 	for k, i := range a.affected {
 		a.trial[k] = a.moveCost(i)
-		if left -= a.trial[k].bytes; left < 0 {
+		left -= a.trial[k].bytes
+		if left < 0 {
 			return false
 		}
 	}

@@ -276,7 +276,8 @@ func circular(sources, sinks []float64, total float64) []int {
 	slices.SortFunc(all, func(a, b stretch) int { return a.excess - b.excess })
 	half, median := total/2, 0
 	for _, s := range all {
-		if half -= s.length; half <= 0 {
+		half -= s.length
+		if half <= 0 {
 			median = s.excess
 			break
 		}

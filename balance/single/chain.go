@@ -157,7 +157,8 @@ func (p *problem) tightChains(y []balance.Position, limit int) []rotation {
 		slices.Sort(group)
 		tried := 0
 		for _, start := range group {
-			if tried++; most > 0 && tried > len(group)-most+1 {
+			tried++
+			if most > 0 && tried > len(group)-most+1 {
 				break
 			}
 			keep := p.chainFrom(y, start, group)

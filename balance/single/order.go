@@ -133,7 +133,8 @@ func (o *orderer) rangeCost(c balance.RangeChange) (waste, cost float64) {
 				done = d
 			}
 			o.buf, _ = c.Place.Replicas(o.problem.model, o.final, terms, at, o.buf)
-			if at++; at == len(o.final.Tokens) {
+			at++
+			if at == len(o.final.Tokens) {
 				at = 0
 			}
 		}

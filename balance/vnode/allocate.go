@@ -258,7 +258,8 @@ func (pl *Planner) jump(tokens [][]balance.Position, v int) (out balance.Action,
 	for _, p := range tokens[v] {
 		a.apply(balance.Action{Kind: balance.MoveToken, Node: v, From: []balance.Position{p}})
 		at, cost, found := a.find()
-		if cost += a.total(); found && cost < least && at != p {
+		cost += a.total()
+		if found && cost < least && at != p {
 			least, ok = cost, true
 			out = balance.Action{
 				Kind: balance.MoveToken,

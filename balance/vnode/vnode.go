@@ -203,7 +203,8 @@ func (pl *Planner) evenOut(c *balance.Circle, tokens [][]balance.Position) (acts
 		if s.countOutside() == 0 {
 			return acts
 		}
-		if shifts++; shifts <= shiftRounds {
+		shifts++
+		if shifts <= shiftRounds {
 			s.run(pl.shifts.detours)
 			if pl.shifts.reroute {
 				s.reroute()
@@ -214,7 +215,8 @@ func (pl *Planner) evenOut(c *balance.Circle, tokens [][]balance.Position) (acts
 			}
 		}
 		a, ok := pl.jumpOf(s, tokens)
-		if jumps++; !ok || jumps > jumpsPerNode*len(c.Nodes) {
+		jumps++
+		if !ok || jumps > jumpsPerNode*len(c.Nodes) {
 			return acts
 		}
 		acts = pl.appendMoves(acts, []balance.Action{a}, tokens)

@@ -218,7 +218,8 @@ func quantity(text string, units map[string]float64, least, most float64, exampl
 	digits := strings.TrimRightFunc(text, func(r rune) bool { return !unicode.IsDigit(r) })
 	x, err := strconv.ParseFloat(digits, 64)
 	unit, known := units[strings.ToLower(strings.TrimSpace(text[len(digits):]))]
-	if x *= unit; err != nil || !known || x < least || x > most {
+	x *= unit
+	if err != nil || !known || x < least || x > most {
 		return 0, fmt.Errorf("expected %s", example)
 	}
 	return x, nil

@@ -166,7 +166,8 @@ func (c *compiler) typ() typ {
 
 func (c *compiler) dimensions(t typ) typ {
 	for ; c.is("[") && c.peek(1).text == "]"; c.at += 2 {
-		if t += "[]"; strings.Count(string(t), "[") > depthMax {
+		t += "[]"
+		if strings.Count(string(t), "[") > depthMax {
 			c.fail("nests deeper than %d levels", depthMax)
 		}
 	}

@@ -57,7 +57,8 @@ func checkGrowth[T any](kind string, old, next map[string]*T, size func(object *
 			return helenus.Invalid("The definition of %s %s would exceed %d MiB with its user-defined types expanded. "+
 				"Use shorter names, or fewer columns, fields or levels of nesting.", kind, name, expandedBytesMax>>20)
 		}
-		if grown += after - before; grown > stateBytesMax {
+		grown += after - before
+		if grown > stateBytesMax {
 			return errStateTooLarge
 		}
 	}

@@ -55,7 +55,8 @@ func (c *Campaign) warmUp(ctx context.Context) error {
 	if c.Partitions > 0 {
 		n = min(n, c.Partitions/4)
 	}
-	if n *= int64(len(c.addresses)); n == 0 {
+	n *= int64(len(c.addresses))
+	if n == 0 {
 		return nil
 	}
 

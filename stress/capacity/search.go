@@ -309,7 +309,8 @@ func (s *Search) Estimate() Estimate {
 	quantile := func(share float64) float64 {
 		sum := 0.0
 		for i, v := range all {
-			if sum += v; sum >= share {
+			sum += v
+			if sum >= share {
 				return s.at(i)
 			}
 		}

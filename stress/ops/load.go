@@ -293,7 +293,8 @@ func (o *operation) pick() int {
 	}
 	x := o.random.Float64() * sum
 	for k, w := range o.load.weights {
-		if x -= w; x < 0 && w > 0 {
+		x -= w
+		if x < 0 && w > 0 {
 			return k
 		}
 	}

@@ -334,7 +334,8 @@ func (c *Cluster) cleanUp(ctx context.Context, owed *cleanup) error {
 		}
 		m := c.member(owed.Nodes[i])
 		if err := c.cleanUpNode(ctx, m); err != nil {
-			if tries++; tries == triesMax || ctx.Err() != nil {
+			tries++
+			if tries == triesMax || ctx.Err() != nil {
 				return fmt.Errorf("clean up %s: %w", m.Address, err)
 			}
 			c.say("the cleanup of %s failed, and will be retried: %v", m.Address, err)

@@ -349,7 +349,8 @@ func isTerm(text string) bool {
 		case strings.IndexByte("[{(", c) >= 0:
 			depth++
 		case strings.IndexByte("]})", c) >= 0:
-			if depth--; depth == 0 {
+			depth--
+			if depth == 0 {
 				return i == len(text)-1
 			}
 		}
