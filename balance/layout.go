@@ -197,7 +197,8 @@ func (d *differ) diff(p *Placement, b, a *Layout, gone, came []Position, visit f
 	tb, ta := p.Terms(b), p.Terms(a)
 	d.ends = d.ends[:0]
 	if tb != ta || len(b.Tokens) == 0 || len(a.Tokens) == 0 {
-		d.ends = append(append(d.ends, b.Tokens...), a.Tokens...)
+		d.ends = append(d.ends, b.Tokens...)
+		d.ends = append(d.ends, a.Tokens...)
 	} else {
 		for _, g := range gone {
 			d.addAffected(p, b, a, tb, g)

@@ -209,8 +209,10 @@ func checkScriptWords(r *balance.Ring, p *balance.Plan) error {
 	}
 	for i := range p.Steps {
 		s := &p.Steps[i]
-		names = append(append(names, s.Node), s.Cleanup...)
-		tokens = append(append(tokens, s.From, s.To), s.Tokens...)
+		names = append(names, s.Node)
+		names = append(names, s.Cleanup...)
+		tokens = append(tokens, s.From, s.To)
+		tokens = append(tokens, s.Tokens...)
 	}
 	for _, name := range names {
 		if strings.HasPrefix(name, "-") || strings.Contains(escape.Line(name), `\`) {

@@ -96,7 +96,8 @@ func (j *jsonFormat) openInline(bracket byte) {
 
 func (j *jsonFormat) field(name string) {
 	j.next()
-	j.b = append(append(j.b, '"'), name...)
+	j.b = append(j.b, '"')
+	j.b = append(j.b, name...)
 	if j.lines {
 		j.text(`":`)
 	} else {
@@ -112,7 +113,9 @@ func (j *jsonFormat) number(name string, n int64) {
 // word writes a field whose value needs no escaping.
 func (j *jsonFormat) word(name, value string) {
 	j.field(name)
-	j.b = append(append(append(j.b, '"'), value...), '"')
+	j.b = append(j.b, '"')
+	j.b = append(j.b, value...)
+	j.b = append(j.b, '"')
 }
 
 // textOf writes a value of any type as a JSON string.

@@ -49,7 +49,7 @@ func routeClassic(args []string) []string {
 	if isOwn || !isClassic {
 		return args
 	}
-	return append(append(slices.Clone(args[:at+1]), classicCommand, "--"), rest...)
+	return slices.Concat(args[:at+1], []string{classicCommand, "--"}, rest)
 }
 
 // isFlagValue reports whether word follows a global flag that takes a value.

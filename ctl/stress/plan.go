@@ -62,7 +62,9 @@ func initCmd(c *cli.Context) *cobra.Command {
 			if err := checkConnectOptions(args[1:]); err != nil {
 				return err
 			}
-			s, err := classic.Parse(append(append([]string{"read", "n=1"}, args[1:]...), "-log", "no-settings"))
+			readArgs := append([]string{"read", "n=1"}, args[1:]...)
+			readArgs = append(readArgs, "-log", "no-settings")
+			s, err := classic.Parse(readArgs)
 			if err != nil {
 				return classicUsageError(err)
 			}

@@ -214,14 +214,17 @@ func screen(c *overview.Cluster, width, height int, s style) []string {
 	if len(tables) > 0 && tables[0].Reads+tables[0].Writes > 0 {
 		forNodes -= forTables.minHeight()
 	}
-	lines = append(append(lines, ""), nodeLines(c, max(forNodes, nodesMin), width, s)...)
+	lines = append(lines, "")
+	lines = append(lines, nodeLines(c, max(forNodes, nodesMin), width, s)...)
 
 	shareLines(height-len(lines), &forWork, &forStatements, &forTables, &forEvents)
 	if forTables.shown > 0 {
-		lines = append(append(lines, ""), tableLines(tables[:forTables.shown], width, s)...)
+		lines = append(lines, "")
+		lines = append(lines, tableLines(tables[:forTables.shown], width, s)...)
 	}
 	if forStatements.shown > 0 {
-		lines = append(append(lines, ""), statementLines(&c.Statements, forStatements.shown, width, s)...)
+		lines = append(lines, "")
+		lines = append(lines, statementLines(&c.Statements, forStatements.shown, width, s)...)
 	}
 
 	if forWork.shown > 0 {
@@ -236,7 +239,8 @@ func screen(c *overview.Cluster, width, height int, s style) []string {
 	}
 
 	if forEvents.shown > 0 {
-		lines = append(append(lines, ""), eventLines(c.Events[:forEvents.shown], width, s)...)
+		lines = append(lines, "")
+		lines = append(lines, eventLines(c.Events[:forEvents.shown], width, s)...)
 	}
 
 	return lines[:min(len(lines), max(height, 1))]

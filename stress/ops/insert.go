@@ -3,6 +3,7 @@ package ops
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 
 	"helenus/internal/cql/proto"
@@ -79,7 +80,7 @@ func (t *Table) writesEverything() bool {
 // InsertStatement returns the statement that writes a row: an UPDATE, or an INSERT if the table has only key columns.
 func InsertStatement(s *profile.Schema, condition string) string {
 	var where, set []string
-	for _, c := range append(append([]profile.Column{}, s.Keys...), s.Clusterings...) {
+	for _, c := range slices.Concat(s.Keys, s.Clusterings) {
 		where = append(where, types.QuoteName(c.Name))
 	}
 	for _, c := range s.Values {

@@ -95,7 +95,7 @@ func (k *queryKind) conditional(text string) error {
 
 	s := k.table.Schema
 	var where []string
-	for _, c := range append(append([]profile.Column{}, s.Keys...), s.Clusterings...) {
+	for _, c := range slices.Concat(s.Keys, s.Clusterings) {
 		where = append(where, types.QuoteName(c.Name)+" = ?")
 	}
 	k.reads = &statement{text: fmt.Sprintf("SELECT %s FROM %s WHERE %s", strings.Join(columns, ", "), s.FullName(),

@@ -62,7 +62,9 @@ func (a *queryAction) inline() {
 		case types.Int:
 			text = strconv.AppendUint(text, uint64(binary.BigEndian.Uint32(v.Bytes)), 10)
 		default:
-			text = append(append(append(text, '\''), v.Bytes...), '\'')
+			text = append(text, '\'')
+			text = append(text, v.Bytes...)
+			text = append(text, '\'')
 		}
 	}
 	a.request.Text = append(text, rest...)

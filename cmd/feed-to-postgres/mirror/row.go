@@ -159,7 +159,8 @@ func join(original []byte, members []member) []byte {
 			b = append(b, ", "...)
 		}
 		if m.quoted != nil {
-			b = append(append(b, m.quoted...), ": "...)
+			b = append(b, m.quoted...)
+			b = append(b, ": "...)
 		}
 		b = append(b, m.value...)
 	}

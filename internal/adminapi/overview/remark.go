@@ -123,7 +123,10 @@ func (c *Cluster) Remarks() []Remark {
 		}
 	}
 
-	return append(append(append(trouble, warnings...), notices...), c.moving()...)
+	remarks := trouble
+	remarks = append(remarks, warnings...)
+	remarks = append(remarks, notices...)
+	return append(remarks, c.moving()...)
 }
 
 // diagnose returns the doctor's critical findings and its warnings. It sends no requests.

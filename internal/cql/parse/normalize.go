@@ -111,7 +111,8 @@ func (n *normalizer) collapse(l *lexer, opening token) token {
 		if opening.kind == kwIn {
 			n.out = append(n.out, " ("...)
 		}
-		n.out = append(append(n.out, ellipsis...), l.src[t.start:t.end]...)
+		n.out = append(n.out, ellipsis...)
+		n.out = append(n.out, l.src[t.start:t.end]...)
 		*l = ahead
 		return t
 	}

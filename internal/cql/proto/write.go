@@ -51,7 +51,8 @@ func appendAddress(dst []byte, a netip.Addr) []byte {
 		a = netip.IPv4Unspecified()
 	}
 	b := a.Unmap().AsSlice()
-	return append(append(dst, byte(len(b))), b...)
+	dst = append(dst, byte(len(b)))
+	return append(dst, b...)
 }
 
 func appendInet(dst []byte, a netip.AddrPort) []byte {

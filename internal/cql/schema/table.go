@@ -169,7 +169,8 @@ func appendByName(dst, columns []*Column) []*Column {
 			b = b[1:]
 		}
 	}
-	return append(append(dst, a...), b...)
+	dst = append(dst, a...)
+	return append(dst, b...)
 }
 
 // compareSigned compares strings by their bytes taken as signed numbers.

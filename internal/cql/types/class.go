@@ -93,7 +93,8 @@ func (t *Type) appendClass(b []byte, frozen bool) []byte {
 		b = append(b, marshal+"FrozenType("...)
 	}
 
-	b = append(append(b, marshal...), classNames[t.Kind]...)
+	b = append(b, marshal...)
+	b = append(b, classNames[t.Kind]...)
 	switch t.Kind {
 	case List, Set, Map:
 		b = append(appendClasses(append(b, '('), t.Elems, frozen || t.Frozen), ')')
@@ -104,7 +105,9 @@ func (t *Type) appendClass(b []byte, frozen bool) []byte {
 		b = strconv.AppendInt(append(b, " , "...), int64(t.Dimension), 10)
 		b = append(b, ')')
 	case UDT:
-		b = append(append(append(b, '('), t.Keyspace...), ',')
+		b = append(b, '(')
+		b = append(b, t.Keyspace...)
+		b = append(b, ',')
 		b = hex.AppendEncode(b, []byte(t.Name))
 		for i, e := range t.Elems {
 			b = hex.AppendEncode(append(b, ','), []byte(t.FieldNames[i]))

@@ -55,7 +55,9 @@ func (t *Type) appendLiteral(b, v []byte) []byte {
 }
 
 func appendQuoted(b []byte, s string) []byte {
-	return append(append(append(b, '\''), strings.ReplaceAll(s, "'", "''")...), '\'')
+	b = append(b, '\'')
+	b = append(b, strings.ReplaceAll(s, "'", "''")...)
+	return append(b, '\'')
 }
 
 func (t *Type) appendScalar(b, v []byte) []byte {
@@ -133,7 +135,8 @@ func (t *Type) appendFields(b, v []byte, open, closing byte) []byte {
 			b = append(b, ", "...)
 		}
 		if t.Kind == UDT {
-			b = append(append(b, QuoteName(t.fieldName(i))...), ": "...)
+			b = append(b, QuoteName(t.fieldName(i))...)
+			b = append(b, ": "...)
 		}
 		b = ft.appendLiteral(b, e)
 	}
@@ -173,7 +176,9 @@ func appendJavaFloat(b []byte, f float64, size int) []byte {
 		mantissa, exponent, _ = strings.Cut(strconv.FormatFloat(f, 'e', 7, size), "e")
 	}
 	n, _ := strconv.Atoi(exponent)
-	return strconv.AppendInt(append(append(b, mantissa...), 'E'), int64(n), 10)
+	b = append(b, mantissa...)
+	b = append(b, 'E')
+	return strconv.AppendInt(b, int64(n), 10)
 }
 
 // appendJavaWhole formats a whole number from 1e7 to 2^63 as Java 11 and 17 do. They do not look for its shortest form,
@@ -192,7 +197,8 @@ func appendJavaWhole(b []byte, f float64, size int) []byte {
 		unit *= 10
 	}
 	digits := strconv.FormatUint((uint64(f)+unit/2)/unit*unit, 10)
-	b = append(append(b, digits[0], '.', digits[1]), strings.TrimRight(digits[2:], "0")...)
+	b = append(b, digits[0], '.', digits[1])
+	b = append(b, strings.TrimRight(digits[2:], "0")...)
 	return strconv.AppendInt(append(b, 'E'), int64(len(digits)-1), 10)
 }
 
@@ -217,12 +223,15 @@ func appendDecimalText(b, v []byte) []byte {
 		for ; point <= 0; point++ {
 			digits = append([]byte{'0'}, digits...)
 		}
-		return append(append(append(b, digits[:point]...), '.'), digits[point:]...)
+		b = append(b, digits[:point]...)
+		b = append(b, '.')
+		return append(b, digits[point:]...)
 	}
 
 	b = append(b, digits[0])
 	if len(digits) > 1 {
-		b = append(append(b, '.'), digits[1:]...)
+		b = append(b, '.')
+		b = append(b, digits[1:]...)
 	}
 
 	if exponent == 0 {

@@ -43,12 +43,16 @@ func (t *Type) appendJSONScalar(b, v []byte) []byte {
 		return t.appendScalar(b, v)
 	case Timestamp:
 		at := appendTimestamp(nil, signedWord(v))
-		return append(append(append(b, '"'), bytes.Replace(at, []byte("T"), []byte(" "), 1)...), '"')
+		b = append(b, '"')
+		b = append(b, bytes.Replace(at, []byte("T"), []byte(" "), 1)...)
+		return append(b, '"')
 	}
 	if t.Kind == Blob || t.Kind == Custom {
 		return append(t.appendLiteral(append(b, '"'), v), '"')
 	}
-	return append(append(append(b, '"'), t.Text(v)...), '"')
+	b = append(b, '"')
+	b = append(b, t.Text(v)...)
+	return append(b, '"')
 }
 
 func (t *Type) appendJSONArray(b, v []byte) []byte {
