@@ -154,8 +154,9 @@ func (c *Circle) SlackUnit(m *Model) uint64 {
 	}
 	n := uint64(0)
 	for _, p := range m.Places {
-		if (p.Domain == c.Domain || p.Domain == AllDatacenters) &&
-			(c.Mode != ModeReplicated || p.Factor < len(c.Nodes)) {
+		inDomain := p.Domain == c.Domain || p.Domain == AllDatacenters
+		onEveryNode := c.Mode == ModeReplicated && p.Factor >= len(c.Nodes)
+		if inDomain && !onEveryNode {
 			for _, s := range p.Data {
 				n += slices.Max(s.density)
 			}

@@ -267,7 +267,9 @@ func (d *differ) addAffected(p *Placement, l, other *Layout, t Terms, at Positio
 	}
 	for n := 0; n < len(other.Tokens); n++ {
 		q := other.Tokens[(k-n+2*len(other.Tokens))%len(other.Tokens)]
-		if (q == left && span != d.model.Size) || (q != left && !Distance(left, q, d.model.Size).Less(span) && q != at) {
+		reachedLeft := q == left && span != d.model.Size
+		outsideSpan := q != left && !Distance(left, q, d.model.Size).Less(span) && q != at
+		if reachedLeft || outsideSpan {
 			break
 		}
 		d.ends = append(d.ends, q)

@@ -157,10 +157,13 @@ func (w *work) partial() (*balance.Plan, error) {
 	w.Goal.MovesMax, w.Goal.BytesMax = 0, ""
 	p, err := w.full()
 	w.Goal = goal
-	if err == nil && (goal.MovesMax == 0 || p.Summary.Moves <= goal.MovesMax) &&
-		(goal.BytesMax == "" || p.Summary.Bytes.Float() <= goal.BytesMax.Float()) {
-		p.Goal.MovesMax, p.Goal.BytesMax = goal.MovesMax, goal.BytesMax
-		return p, nil
+	if err == nil {
+		movesFit := goal.MovesMax == 0 || p.Summary.Moves <= goal.MovesMax
+		bytesFit := goal.BytesMax == "" || p.Summary.Bytes.Float() <= goal.BytesMax.Float()
+		if movesFit && bytesFit {
+			p.Goal.MovesMax, p.Goal.BytesMax = goal.MovesMax, goal.BytesMax
+			return p, nil
+		}
 	}
 
 	if len(goal.Join)+len(goal.Leave) > 0 {

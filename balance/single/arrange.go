@@ -369,7 +369,9 @@ func (p *problem) rackOrders() (out [][]int32) {
 		best, lack := racks[0], math.Inf(-1)
 		for _, r := range racks {
 			l := float64((i+1)*sizes[r])/float64(n) - float64(given[r])
-			if given[r] < sizes[r] && l > lack && (i == 0 || r != base[i-1] || lack == math.Inf(-1)) {
+			repeatsRack := i > 0 && r == base[i-1]
+			allowed := !repeatsRack || lack == math.Inf(-1)
+			if given[r] < sizes[r] && l > lack && allowed {
 				best, lack = r, l
 			}
 		}

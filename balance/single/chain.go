@@ -50,8 +50,12 @@ func (p *problem) chains(limit int) []rotation {
 	if n > sizeHuge {
 		batch = hugeStarts // Huge rings get a single small batch, so a longer chain may be missed.
 	}
-	for from := 0; from < len(y) && (most == 0 || (from <= len(y)-most && n <= sizeHuge)); from += batch {
-		p.each(min(batch, len(y)-from), func(i int) { best[from+i] = p.chainFrom(y, from+i, nil) })
+	for from := 0; from < len(y); from += batch {
+		triedEnough := from > len(y)-most || n > sizeHuge
+		if most > 0 && triedEnough {
+			break
+		}
+		p.each(min(batch, len(y)-from), func(i int) { best[from+i] = p.chainFrom(y, from+i, nil /* among */) })
 		for i := from; i < min(from+batch, len(y)); i++ {
 			done[i] = true
 			most = max(most, len(best[i]))
@@ -90,7 +94,7 @@ func (p *problem) nearest(limit int) []rotation {
 		return cmp.Compare(math.Abs(off[a]-median), math.Abs(off[b]-median))
 	})
 	out := make([]rotation, min(len(order), limit))
-	p.each(len(out), func(i int) { out[i] = rotation{p.chainFrom(y, order[i], nil)} })
+	p.each(len(out), func(i int) { out[i] = rotation{p.chainFrom(y, order[i], nil /* among */)} })
 	return distinct(out)
 }
 
@@ -188,6 +192,7 @@ func distinct(all []rotation) (out []rotation) {
 	if len(all) < 2 {
 		return all
 	}
+	const fnvOffset, fnvPrime = 14695981039346656037, 1099511628211
 	seen := make(map[uint64]bool)
 	for _, r := range all {
 		kept := make([]int, len(r.keep))
@@ -195,9 +200,9 @@ func distinct(all []rotation) (out []rotation) {
 			kept[i] = k.index
 		}
 		slices.Sort(kept)
-		h := uint64(14695981039346656037)
+		h := uint64(fnvOffset)
 		for _, k := range kept {
-			h = (h ^ uint64(k)) * 1099511628211
+			h = (h ^ uint64(k)) * fnvPrime
 		}
 		if !seen[h] {
 			seen[h] = true
@@ -246,8 +251,12 @@ func (p *problem) chainFrom(y []balance.Position, start int, among []int) []keep
 			continue
 		}
 		slot := p.firstSlot(d)
-		scratch.tokens = append(scratch.tokens,
-			chainToken{d.Sub(p.lo.Times(slot)), p.hi.Times(slot).Sub(d), int32(i), int32(slot)})
+		scratch.tokens = append(scratch.tokens, chainToken{
+			rising:  d.Sub(p.lo.Times(slot)),
+			falling: p.hi.Times(slot).Sub(d),
+			index:   int32(i),
+			slot:    int32(slot),
+		})
 	}
 	slices.SortFunc(scratch.tokens, chainToken.cmp)
 
@@ -348,7 +357,7 @@ func (s *chainScratch) add(t *chainToken) {
 		at++
 	}
 	head[1] = max(head[1], at)
-	l := link{t.index, t.slot, -1}
+	l := link{index: t.index, slot: t.slot, before: -1}
 	if at > 0 {
 		l.before = s.tails[at-1]
 	}
@@ -362,7 +371,7 @@ func (s *chainScratch) add(t *chainToken) {
 // longest returns the keepers of the longest chain found. The token with index start is prepended as slot 0.
 func (s *chainScratch) longest(start int) []keeper {
 	out := make([]keeper, len(s.tails)+1)
-	out[0] = keeper{start, 0}
+	out[0] = keeper{index: start, slot: 0}
 	if k := len(s.tails); k > 0 {
 		for i := s.tails[k-1]; i >= 0; i, k = s.links[i].before, k-1 {
 			out[k] = keeper{int(s.links[i].index), int(s.links[i].slot)}
@@ -380,7 +389,7 @@ func (p *problem) ring(r rotation) (at []balance.Position, kept []int) {
 		kept[i] = -1
 	}
 	for i, k := range r.keep {
-		next := keeper{r.keep[0].index, n}
+		next := keeper{index: r.keep[0].index, slot: n}
 		if i+1 < len(r.keep) {
 			next = r.keep[i+1]
 		}

@@ -172,8 +172,10 @@ func (o *orderer) countReplicas(c balance.RangeChange) (wasted, came int) {
 func (o *orderer) next() int {
 	best := -1
 	for i := range o.todo {
-		if !o.done[i] && o.possible(i) &&
-			(best < 0 || (o.waste[i] < o.waste[best] && !balance.NearlyEqual(o.waste[i], o.waste[best]))) {
+		if o.done[i] || !o.possible(i) {
+			continue
+		}
+		if best < 0 || (o.waste[i] < o.waste[best] && !balance.NearlyEqual(o.waste[i], o.waste[best])) {
 			best = i
 		}
 	}

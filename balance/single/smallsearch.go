@@ -355,9 +355,11 @@ func (ss *searchSpace) search(limit float64) (best outcome) {
 				return
 			}
 			k := ss.key(next)
-			if old := reached[k]; old != nil &&
-				(old.bytes < next.bytes || (old.bytes == next.bytes && old.moves <= next.moves)) {
-				return
+			if old := reached[k]; old != nil {
+				oldIsAsGood := old.bytes < next.bytes || (old.bytes == next.bytes && old.moves <= next.moves)
+				if oldIsAsGood {
+					return
+				}
 			}
 			reached[k] = next
 			next.index = len(reached)

@@ -71,8 +71,11 @@ func (p *problem) solveByHeuristics() solution {
 // racksMustAlternate reports whether the plan must make the circle's racks alternate around the ring. That is so if the
 // goal requires it, or if the goal balances stored data and the order of racks affects what each node stores.
 func (p *problem) racksMustAlternate() bool {
-	return p.circle.Rack < 0 && p.racks() > 1 &&
-		(p.goal.RacksFirst() || (p.circle.Mode == balance.ModeReplicated && !p.rackIndependent()))
+	spansRacks := p.circle.Rack < 0 && p.racks() > 1
+	if !spansRacks {
+		return false
+	}
+	return p.goal.RacksFirst() || (p.circle.Mode == balance.ModeReplicated && !p.rackIndependent())
 }
 
 // keptIn finds the keepers of the ring with the slots at. kept[i] is the member that currently holds the token at[i],

@@ -329,7 +329,9 @@ func (b *balancing) readInput(cmd *cobra.Command, args, outputs []string) error 
 	if !slices.Contains([]string{"auto", "always", "never"}, b.color) {
 		return cli.Usagef("invalid --color %q; use auto, always or never", b.color)
 	}
-	if len(args) > 0 && args[0] == "-" && (b.source.paste == "-" || b.source.file == "-") {
+	planFromStdin := len(args) > 0 && args[0] == "-"
+	ringFromStdin := b.source.paste == "-" || b.source.file == "-"
+	if planFromStdin && ringFromStdin {
 		return cli.Usagef("the plan and the ring cannot both come from standard input")
 	}
 	if b.cli.Output == "commands" && !b.source.given() {

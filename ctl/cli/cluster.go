@@ -41,7 +41,8 @@ func (c *Context) selectCluster(
 
 	hostAddress, _ := adminclient.OwnAddress(ctx, c.Host)
 	isImplied := c.AsNodetool() || given["port"] || given["socket"]
-	isThisMachine := hostAddress.IsLoopback() && (given["host"] || isImplied) && chosen.SSH == ""
+	isHostChosen := given["host"] || isImplied
+	isThisMachine := hostAddress.IsLoopback() && isHostChosen && chosen.SSH == ""
 	_, isEntryNear := adminclient.OwnAddress(ctx, entryHost)
 	if isThisMachine && !isEntryNear && !(r.isSelected && chosen.IsStored()) {
 		return nil, nil
@@ -57,7 +58,8 @@ func (c *Context) selectCluster(
 
 	// A nodetool script means the usual port, also while a lab on other ports is the default cluster.
 	port := entryPort
-	if given["port"] || (isThisMachine && c.AsNodetool() && !r.isSelected) {
+	isLocalNodetool := isThisMachine && c.AsNodetool() && !r.isSelected
+	if given["port"] || isLocalNodetool {
 		port = strconv.Itoa(c.Port)
 	}
 	switch {

@@ -260,7 +260,8 @@ func (c *Context) Client(address string) (*adminclient.Client, error) {
 
 	a := &c.Access
 	named := cr.Username != "" || cr.TLS.CertFile+cr.TLS.KeyFile != ""
-	local := isOwn(address) || a.Socket != "" || (c.ssh != "" && !cr.TLS.Enabled)
+	plainTunnel := c.ssh != "" && !cr.TLS.Enabled
+	local := isOwn(address) || a.Socket != "" || plainTunnel
 	switch {
 	case named && a.Socket != "":
 		return nil, Usagef("--socket logs in as your operating system user; omit --username and --usercert")

@@ -73,7 +73,8 @@ func (c *Context) FindCQL(ctx context.Context) (CQLAccess, error) {
 		access.TLS.Enabled = true
 	}
 	hasTrust := access.TLS.IgnoreVariables || access.TLS.CAFile != ""
-	if access.TLS.Enabled && !hasTrust && (access.isStored || c.Getenv("SSL_CERTFILE") == "") {
+	needsCA := access.TLS.Enabled && !hasTrust
+	if needsCA && (access.isStored || c.Getenv("SSL_CERTFILE") == "") {
 		access.TLS.CA = c.reportedCA(ctx, n)
 		access.TLS.IgnoreVariables = access.isStored
 	}

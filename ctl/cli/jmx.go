@@ -226,9 +226,9 @@ func wrongPort(err error) error {
 // not count, because it would only happen again.
 func mayBeJMX(err error) bool {
 	var alert *net.OpError
-	return errors.As(err, new(*operation.Unreachable)) && !notConnected(err) &&
-		!errors.As(err, new(*tls.CertificateVerificationError)) &&
-		(!errors.As(err, &alert) || alert.Op != "remote error")
+	isTLSAlert := errors.As(err, &alert) && alert.Op == "remote error"
+	isBadCertificate := errors.As(err, new(*tls.CertificateVerificationError))
+	return errors.As(err, new(*operation.Unreachable)) && !notConnected(err) && !isBadCertificate && !isTLSAlert
 }
 
 func notConnected(err error) bool {

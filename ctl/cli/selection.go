@@ -75,8 +75,9 @@ func (s *Selection) Members(ctx context.Context, n operation.Node) ([]report.Mem
 		return nil, err
 	}
 	out := slices.DeleteFunc(slices.Clone(ring.Members), func(m report.Member) bool {
-		return (len(s.Datacenters) > 0 && !slices.Contains(s.Datacenters, m.Datacenter)) ||
-			(len(s.Racks) > 0 && !slices.Contains(s.Racks, m.Rack))
+		otherDatacenter := len(s.Datacenters) > 0 && !slices.Contains(s.Datacenters, m.Datacenter)
+		otherRack := len(s.Racks) > 0 && !slices.Contains(s.Racks, m.Rack)
+		return otherDatacenter || otherRack
 	})
 	if len(out) == 0 {
 		return nil, noMatch(s.Datacenters, s.Racks)

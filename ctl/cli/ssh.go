@@ -75,7 +75,8 @@ func sshSocket(host, socket string) adminclient.Dialer {
 		// If the node is restarting, a forwarded connection could find it back, and would be asked for a password.
 		code := nc.ssh.ProcessState.ExitCode()
 		isFinal := code == sshFailed || code == tunnelRefused
-		if err != nil && (isFinal || socket != "" || ctx.Err() != nil) {
+		mayForward := !isFinal && socket == "" && ctx.Err() == nil
+		if err != nil && !mayForward {
 			return nil, err
 		}
 		return sshForward(host)(ctx, address)

@@ -175,8 +175,9 @@ func runShell(ctx context.Context, c *cli.Context, args []string, o cqlOptions) 
 		terminal.Complete(s.Complete)
 	}
 	succeeded, err := s.Run(ctx)
-	// the shell has printed the error
-	if errors.Is(err, context.Canceled) || (err == nil && !succeeded && terminal == nil) {
+	scriptFailed := err == nil && !succeeded && terminal == nil
+	// The shell has printed the error.
+	if errors.Is(err, context.Canceled) || scriptFailed {
 		return cli.Exit(cli.ExitFailure, nil)
 	}
 	return err

@@ -69,7 +69,8 @@ func planUp(c *cli.Context, l lab, f *upFlags) ([]*upNode, error) {
 
 	var errs []error
 	for _, n := range nodes {
-		n.wanted = f.node == n.number || (f.node == 0 && (!n.left || f.given.Changed("nodes")))
+		wantedByDefault := !n.left || f.given.Changed("nodes")
+		n.wanted = f.node == n.number || (f.node == 0 && wantedByDefault)
 		if n.wanted && !n.wasRunning {
 			errs = append(errs, n.at.checkFree())
 		}

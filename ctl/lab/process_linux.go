@@ -34,7 +34,12 @@ func runsSince(stat []byte) (start string, ok bool) {
 	// See proc(5). The second field is the command name in parentheses and may contain any character, so skip past it.
 	// The state is field 3, the thread count is field 20 and the start time is field 22.
 	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-	if len(fields) < 20 || fields[0] == "X" || (fields[0] == "Z" && (fields[17] == "0" || fields[17] == "1")) {
+	if len(fields) < 20 {
+		return "", false
+	}
+	state, threads := fields[0], fields[17]
+	exitedZombie := state == "Z" && (threads == "0" || threads == "1")
+	if state == "X" || exitedZombie {
 		return "", false
 	}
 	return fields[19], true

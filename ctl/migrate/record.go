@@ -48,7 +48,8 @@ func projections(t *table, source *catalog) (out []*projection) {
 			}
 			// Before 5.0, Cassandra reports no times for collections and user-defined types.
 			_, native := types.KindByName(c.typ)
-			timed := c.typ != "counter" && (native || source.release >= 5) && !t.has("super")
+			reportsTimes := native || source.release >= 5
+			timed := c.typ != "counter" && reportsTimes && !t.has("super")
 			p.cells, p.timed = append(p.cells, c), append(p.timed, timed)
 			p.width++
 			p.selection += ", " + types.QuoteName(c.name)
@@ -276,9 +277,13 @@ func (p pair) difference(i int, ignoreWriteTime bool) string {
 
 // sameExpiry reports whether two TTLs can mean the same expiry time. Each was computed during its record's request.
 func (p pair) sameExpiry(a, b int64) bool {
+	if a == 0 || b == 0 { // no TTL
+		return a == b
+	}
 	gap := time.Duration(a-b) * time.Second
-	return ((a == 0) == (b == 0) &&
-		gap >= p[1].sent.Sub(p[0].received)-ttlSlack && gap <= p[1].received.Sub(p[0].sent)+ttlSlack) || (a == 0 && b == 0)
+	minGap := p[1].sent.Sub(p[0].received) - ttlSlack
+	maxGap := p[1].received.Sub(p[0].sent) + ttlSlack
+	return gap >= minGap && gap <= maxGap
 }
 
 // digest identifies the difference between two versions of a row. Cells that are equal do not affect it.

@@ -93,7 +93,8 @@ func (r *ring) ownership(p token.Partitioner, ranges []report.TokenRange) (map[s
 		parsed := token.Range{Left: left, Right: right}
 		for _, member := range r.local {
 			if slices.ContainsFunc(one.Replicas, func(at report.Replica) bool {
-				return at.Address == member.Address && (at.Port == member.Port || at.Port == 0 || member.Port == 0)
+				portMatches := at.Port == member.Port || at.Port == 0 || member.Port == 0
+				return at.Address == member.Address && portMatches
 			}) {
 				owned[member.HostID] = append(owned[member.HostID], parsed)
 			}

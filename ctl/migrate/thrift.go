@@ -33,7 +33,9 @@ func (t *table) thriftOption() []string {
 // hasOwnHiddenTypes reports whether the undeclared columns of a sparse table have other types than CQL gives them.
 func (t *table) hasOwnHiddenTypes() bool {
 	name, value := t.hiddenName, t.hiddenValue.typ
-	usual := name.typ == "text" && !name.descending && (value == "blob" || value == "counter")
+	usualName := name.typ == "text" && !name.descending
+	usualValue := value == "blob" || value == "counter"
+	usual := usualName && usualValue
 	return name.typ != "" && !usual
 }
 

@@ -144,8 +144,11 @@ func repairCassandra(ctx context.Context, c *cli.Context, r report.RepairRequest
 // selection is complete, as with --all: the primary ranges then cover the ring, and repairing more would repair each
 // range several times.
 func takesPrimaryRanges(r report.RepairRequest, s *cli.Selection) bool {
-	whole := s.Given() && len(s.Racks) == 0 && (len(s.Datacenters) == 0 || r.Local)
-	return (whole && len(r.Hosts)+len(r.Datacenters) == 0) || (r.Primary && r.StartToken+r.EndToken == "")
+	coversDatacenters := len(s.Datacenters) == 0 || r.Local
+	whole := s.Given() && len(s.Racks) == 0 && coversDatacenters
+	implied := whole && len(r.Hosts)+len(r.Datacenters) == 0
+	requested := r.Primary && r.StartToken+r.EndToken == ""
+	return implied || requested
 }
 
 // withAddresses replaces the host names in hosts with their IP addresses, preferring IPv4. It leaves host IDs alone. It

@@ -28,8 +28,9 @@ func configCmd(c *cli.Context) *cobra.Command {
 
 			some := report.Settings{Settings: []report.Setting{}}
 			for _, s := range all.Settings {
-				if (!hot || s.Hot) && (len(args) == 0 ||
-					slices.ContainsFunc(args, func(a string) bool { return strings.HasPrefix(s.Name, a) })) {
+				hasPrefix := func(prefix string) bool { return strings.HasPrefix(s.Name, prefix) }
+				nameMatches := len(args) == 0 || slices.ContainsFunc(args, hasPrefix)
+				if nameMatches && (!hot || s.Hot) {
 					some.Settings = append(some.Settings, s)
 				}
 			}

@@ -128,7 +128,9 @@ func listSnapshotsCmd(c *cli.Context) *cobra.Command {
 		all, err := operation.ListSnapshots.Ask(ctx, c.Node(), report.Empty{})
 		list := report.SnapshotList{Snapshots: []report.Snapshot{}, TrueBytes: all.TrueBytes}
 		for _, x := range all.Snapshots {
-			if (ephemeral || !x.Ephemeral) && (x.Expires == nil || !withoutTTL) {
+			hiddenAsEphemeral := x.Ephemeral && !ephemeral
+			hiddenByTTL := x.Expires != nil && withoutTTL
+			if !hiddenAsEphemeral && !hiddenByTTL {
 				list.Snapshots = append(list.Snapshots, x)
 			}
 		}

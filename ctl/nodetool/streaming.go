@@ -52,7 +52,8 @@ func getStreamingCmd(c *cli.Context, setting, what string) *cobra.Command {
 	cmd.Flags().BoolVarP(&f.mebibytes, "mib", "m", false, "Print the limit in MiB/s")
 	cmd.Flags().BoolVarP(&f.exact, "precise-mbit", "d", false, "Print the exact value in megabits/s, with decimals")
 	cmd.PreRunE = func(*cobra.Command, []string) error {
-		if (f.whole && (f.mebibytes || f.exact)) || (f.mebibytes && f.exact) {
+		wholeAndAnother := f.whole && (f.mebibytes || f.exact)
+		if wholeAndAnother || (f.mebibytes && f.exact) {
 			return cli.Usagef("You cannot use more than one flag with this command")
 		}
 		return nil

@@ -55,7 +55,10 @@ func moduleOn(fsys vfs.FS) cli.Module {
 // rewriteArgs translates the syntax of Cassandra's tools that pflag lacks: several keys after one -k or -x that follows
 // the path, and the options -o and -u of sstablepartitions, which are global flags in ctl.
 func rewriteArgs(args []string) []string {
-	if len(args) < 3 || args[0] != "sstable" || (args[1] != "dump" && args[1] != "partitions") {
+	if len(args) < 3 || args[0] != "sstable" {
+		return args
+	}
+	if args[1] != "dump" && args[1] != "partitions" {
 		return args
 	}
 	numeric := map[string]string{"-o": "--min-tombstones", "-u": "--current-timestamp"}
@@ -140,14 +143,16 @@ func (tl *tool) findAt(path string) ([]transfer.Location, error) {
 	}
 
 	out, err := transfer.List(tl.fs, path)
-	if err != nil || (!tl.recursive && !tl.snapshots && !tl.backups) {
+	descends := tl.recursive || tl.snapshots || tl.backups
+	if err != nil || !descends {
 		return out, err
 	}
 
 	names, err := tl.fs.List(path)
 	for _, name := range names {
+		unwanted := (name == "snapshots" && !tl.snapshots) || (name == "backups" && !tl.backups)
 		// Cassandra keeps secondary indexes in hidden directories. Their SSTables are not ordered by token.
-		if (name == "snapshots" && !tl.snapshots) || (name == "backups" && !tl.backups) || name[0] == '.' {
+		if unwanted || name[0] == '.' {
 			continue
 		}
 

@@ -116,7 +116,8 @@ func withBuiltinHint(c *cli.Context, args []string, err error) error {
 	for _, cmd := range builtinCmd(c).Commands() {
 		isOwnFlag := func(arg string) bool {
 			name, _, _ := strings.Cut(strings.TrimPrefix(arg, "--"), "=")
-			return arg == "-n" || arg == "-d" || (strings.HasPrefix(arg, "--") && cmd.Flags().Lookup(name) != nil)
+			isLongFlag := strings.HasPrefix(arg, "--") && cmd.Flags().Lookup(name) != nil
+			return arg == "-n" || arg == "-d" || isLongFlag
 		}
 		if cmd.Name() == args[0] && !classic.Is(args[1:]) && slices.ContainsFunc(args, isOwnFlag) {
 			return fmt.Errorf("%w\n%s takes the options of cassandra-stress; for the built-in load, run: "+

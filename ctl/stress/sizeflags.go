@@ -147,6 +147,7 @@ func (f *sizeFlags) register(flags *pflag.FlagSet) {
 func (f *sizeFlags) check(c *cli.Context, cmd *cobra.Command, args []string) error {
 	planning := !f.live && !f.printMachines
 	tfvars := planning && !f.verify && c.Output == "tfvars"
+	sampleTooSmall := f.experiment.Sample.Rows < 1000 && f.experiment.Sample.Bytes < 1<<20
 	switch {
 	case !tfvars && !slices.Contains([]string{"text", "json", "yaml"}, c.Output):
 		return cli.Usagef(
@@ -166,7 +167,7 @@ func (f *sizeFlags) check(c *cli.Context, cmd *cobra.Command, args []string) err
 		return cli.Usagef("invalid --survive %q; use zone, node or none", f.need.Survive)
 	case f.choice.Count < 1 || f.choice.NodesPerZone < 0 || max(f.choice.Count, f.choice.NodesPerZone) > 1000:
 		return cli.Usagef("--top and --nodes-per-zone must be between 1 and 1000")
-	case f.experiment.Trial < time.Second || (f.experiment.Sample.Rows < 1000 && f.experiment.Sample.Bytes < 1<<20):
+	case f.experiment.Trial < time.Second || sampleTooSmall:
 		return cli.Usagef("--trial must be at least 1s, and --sample at least 1k rows or 1MiB")
 	case f.extent.Duration < sizing.DurationMin:
 		return cli.Usagef("--duration must be at least %s", sizing.DurationMin)
@@ -226,7 +227,7 @@ func quantity(text string, units map[string]float64, least, most float64, exampl
 }
 
 func parseCount(text string) (float64, error) {
-	return quantity(text, map[string]float64{"": 1, "k": 1e3, "m": 1e6, "b": 1e9}, 0.01, 1e15,
+	return quantity(text, map[string]float64{"": 1, "k": 1e3, "m": 1e6, "b": 1e9}, 0.01 /* least */, 1e15, /* most */
 		"a positive number such as 1.5, 20k, 3m or 1b")
 }
 
@@ -265,7 +266,8 @@ func byDatacenter(parse func(string) (float64, error)) func(string) (sizing.ByDa
 }
 
 func parsePercent(text string) (float64, error) {
-	return quantity(text, map[string]float64{"%": 0.01}, 1e-6, 1, "a percentage above 0% and up to 100%, such as 60%")
+	return quantity(text, map[string]float64{"%": 0.01}, 1e-6 /* least */, 1, /* most */
+		"a percentage above 0% and up to 100%, such as 60%")
 }
 
 func parseTime(text string) (time.Duration, error) {
@@ -273,8 +275,8 @@ func parseTime(text string) (time.Duration, error) {
 		return 0, nil
 	}
 	const day = 24 * 3600
-	seconds, err := quantity(text, map[string]float64{"s": 1, "min": 60, "h": 3600, "d": day, "y": 365 * day}, 0,
-		100*365*day, "a time such as 30min, 12h, 90d or 2y")
+	units := map[string]float64{"s": 1, "min": 60, "h": 3600, "d": day, "y": 365 * day}
+	seconds, err := quantity(text, units, 0 /* least */, 100*365*day /* most */, "a time such as 30min, 12h, 90d or 2y")
 	return time.Duration(seconds) * time.Second, err
 }
 
@@ -291,6 +293,6 @@ func parseAmount(text string) (sizing.Amount, error) {
 		"gb":  1e9,
 		"tb":  1e12,
 		"pb":  1e15,
-	}, 0, 1e18, "rows such as 20m or 2b, or bytes such as 500GiB or 1.5TB")
+	}, 0 /* least */, 1e18 /* most */, "rows such as 20m or 2b, or bytes such as 500GiB or 1.5TB")
 	return sizing.Amount{Bytes: bytes}, err
 }

@@ -50,8 +50,8 @@ const (
 // The size assumed when the terminal's is unknown.
 const defaultWidth, defaultHeight = 100, 40
 
-// printWidth is the width of output that is printed once. It is enough for all columns.
-const printWidth = 160
+// The size of output that is printed once. It is enough for all columns and rows.
+const printWidth, printHeight = 160, 1 << 20
 
 // eventsMax and statementsMax limit the events and the statements on the screen.
 const eventsMax, statementsMax = 5, 10
@@ -71,7 +71,7 @@ func topCmd(c *cli.Context) *cobra.Command {
 					return err
 				}
 				return c.Print(now, func(w io.Writer) {
-					fmt.Fprint(w, strings.Join(screen(now, printWidth, 1<<20, style{}), "\n"), "\n")
+					fmt.Fprint(w, strings.Join(screen(now, printWidth, printHeight, style{}), "\n"), "\n")
 				})
 			}
 			return watch(cmd.Context(), c, delay)
@@ -176,6 +176,8 @@ func screen(c *overview.Cluster, width, height int, s style) []string {
 	lines := []string{title + "  " + s.soft(c.At.Format("15:04:05")+" UTC"), ""}
 
 	series := &c.Series
+	const figuresWidth, sparklineMin = 48, 10 // the figures precede the sparkline
+	sparklineWidth := max(min(width, defaultWidth)-figuresWidth, sparklineMin)
 	for _, row := range []struct {
 		name            string
 		rates, p50, p99 []float32
@@ -185,7 +187,7 @@ func screen(c *overview.Cluster, width, height int, s style) []string {
 	} {
 		lines = append(lines, fmt.Sprintf("%s %9s/s  p50: %7s  p99: %7s  %s", row.name,
 			overview.Rate(c.Latest(row.rates)), overview.Micros(c.Latest(row.p50)), overview.Micros(c.Latest(row.p99)),
-			s.good(sparkline(row.rates, max(min(width, defaultWidth)-48, 10)))))
+			s.good(sparkline(row.rates, sparklineWidth))))
 	}
 	if failed := c.Latest(series.Errors); failed > 0 {
 		lines = append(lines, s.bad("errors")+fmt.Sprintf(" %9s/s", overview.Rate(failed)))
@@ -338,7 +340,8 @@ func nodeColumns() []nodeColumn {
 
 // nodeRows returns a header and one line per node, with as many columns as fit into width.
 func nodeRows(nodes []overview.Node, width int, s style) []string {
-	for rank := 6; ; rank-- {
+	const highestRank = 6 // in nodeColumns
+	for rank := highestRank; ; rank-- {
 		columns := slices.DeleteFunc(nodeColumns(), func(c nodeColumn) bool { return c.rank > rank })
 		rows := cli.Columns{}
 		add := func(text func(nodeColumn) string) {

@@ -228,7 +228,8 @@ func (d *Dir) locate(ctx context.Context, name string) (string, error) {
 		return "", errors.New("invalid object name")
 	}
 	info, err := d.fs.Stat(d.root)
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) || (err == nil && !info.IsDir) {
+	isFile := err == nil && !info.IsDir
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) || isFile {
 		err = fmt.Errorf("%w; check that its disk is mounted, or create %s on each node", ErrNoBucket, d.root)
 	}
 	return path.Join(d.root, name), cmp.Or(ctx.Err(), err)

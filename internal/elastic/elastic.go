@@ -119,7 +119,7 @@ func (s *Scheduler) nice(kind Kind) int { return max(0, niceMax-niceStep*int(s.b
 
 func (s *Scheduler) runWith(nice int, kind Kind, work func()) {
 	s.threads.Run(nice, func(thread ThreadID) {
-		w := &worker{kind, thread, s.threads.CPUTime(thread)}
+		w := &worker{kind: kind, thread: thread, began: s.threads.CPUTime(thread)}
 		s.mu.Lock()
 		s.workers[w] = struct{}{}
 		s.running[kind]++
@@ -175,7 +175,7 @@ func (s *Scheduler) Usage() []Usage {
 	defer s.mu.Unlock()
 	all := make([]Usage, kinds)
 	for k := range kinds {
-		all[k] = Usage{k, s.used[k], s.running[k], s.disk.delayed(k)}
+		all[k] = Usage{Kind: k, CPUTime: s.used[k], Tasks: s.running[k], DiskDelay: s.disk.delayed(k)}
 	}
 	for w := range s.workers {
 		all[w.kind].CPUTime += s.threads.CPUTime(w.thread) - w.began

@@ -289,13 +289,16 @@ func generateDigits(rest, unit, margin *big.Int, exp10, width int, twoDigits boo
 		if n > 0 && margin.Sign() <= 0 {
 			low, high = true, true
 		}
-		if first := exp10 - int(integer(digits == 0 && !high)); n == 0 && (twoDigits || first < -3 || first >= 8) {
+		first := exp10 - int(integer(digits == 0 && !high))
+		needsSecondDigit := twoDigits || first < -3 || first >= 8
+		if n == 0 && needsSecondDigit {
 			low, high = false, false
 		}
 	}
 
 	half := rest.Lsh(rest, 1).Cmp(tenUnits)
-	if high && (!low || half > 0 || (half == 0 && digits%2 == 1)) {
+	roundsUp := half > 0 || (half == 0 && digits%2 == 1) // ties go to the even digit
+	if high && (!low || roundsUp) {
 		digits++
 	}
 	return inf.NewDec(digits, inf.Scale(n-1-exp10))

@@ -154,7 +154,8 @@ func (c *compiler) conditional() operand {
 	y := c.conditional()
 	c.path = c.path.join(after)
 	t := c.conditionalType(x, y)
-	poly := x.poly || y.poly || (t != t.unboxed() && (x.typ == tNull || y.typ == tNull))
+	boxedWithNull := t != t.unboxed() && (x.typ == tNull || y.typ == tNull)
+	poly := x.poly || y.poly || boxedWithNull
 	x, y = converted(x, t), converted(y, t)
 	out := folded(t, func(f *frame) any {
 		f.step(1)

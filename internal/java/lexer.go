@@ -97,9 +97,13 @@ func scan(src string, i int) (token, int, error) {
 		return scanQuoted(src, i)
 	case r >= '0' && r <= '9', r == '.' && i+1 < len(src) && src[i+1] >= '0' && src[i+1] <= '9':
 		j := i + 1
-		for j < len(src) && (isWordByte(src[j]) || src[j] == '.' || ((src[j] == '+' || src[j] == '-') &&
-			strings.IndexByte("eE", src[j-1]) >= 0 && !strings.HasPrefix(src[i:], "0x"))) {
-			j++
+		isHex := strings.HasPrefix(src[i:], "0x")
+		for ; j < len(src); j++ {
+			isSign := src[j] == '+' || src[j] == '-'
+			isExponentSign := isSign && !isHex && strings.IndexByte("eE", src[j-1]) >= 0
+			if !isWordByte(src[j]) && src[j] != '.' && !isExponentSign {
+				break
+			}
 		}
 		return token{kind: number, text: src[i:j], start: i}, j, nil
 	case r == '_' || r == '$' || unicode.IsLetter(r):
@@ -187,8 +191,10 @@ func numberLiteral(s string, negated bool) any {
 			bits = 64
 		}
 		n, err := strconv.ParseUint(digits, 0, bits)
-		switch limit := uint64(1) << (bits - 1); {
-		case err != nil, s[0] != '0' && (n > limit || (n == limit && !negated)):
+		limit := uint64(1) << (bits - 1)
+		overflows := n > limit || (n == limit && !negated)
+		switch {
+		case err != nil, s[0] != '0' && overflows:
 			return nil
 		case long:
 			return int64(n)

@@ -95,7 +95,8 @@ func (b bindings) infer(param, arg typ) {
 // apply substitutes the variables in t. It reports false if one is unbound or violates its constraint.
 func (b bindings) apply(t typ) (typ, bool) {
 	if v := typeVariable(t); v != "" {
-		return b[v], b[v] != "" && !strings.HasSuffix(string(b[v]), "<>") && (t != "K" || b[v].scalar())
+		isBound := b[v] != "" && !strings.HasSuffix(string(b[v]), "<>")
+		return b[v], isBound && (t != "K" || b[v].scalar())
 	}
 	class, args := t.split()
 	for i := range args {
@@ -117,8 +118,8 @@ const (
 
 // applicable returns m with its types resolved for a call, or nil if m does not accept the arguments in this phase.
 func (m *method) applicable(owner typ, args []operand, phase int) *resolved {
-	if m.variadic != (phase == variadicPhase) || (len(args) != len(m.params) && (!m.variadic ||
-		len(args) < len(m.params)-1)) {
+	arityFits := len(args) == len(m.params) || (m.variadic && len(args) >= len(m.params)-1)
+	if m.variadic != (phase == variadicPhase) || !arityFits {
 		return nil
 	}
 	if phase == loosePhase && m.signature == "E List.remove(int)" {
@@ -143,7 +144,11 @@ func (m *method) applicable(owner typ, args []operand, phase int) *resolved {
 		} else if t == "Object" && x.typ.printable() {
 			t = x.typ.boxed()
 		}
-		if !ok || t == "Object" || (!x.typ.subtype(t) && (phase == strictPhase || !x.typ.convertible(t))) {
+		if !ok || t == "Object" {
+			return nil
+		}
+		accepts := x.typ.subtype(t) || (phase != strictPhase && x.typ.convertible(t))
+		if !accepts {
 			return nil
 		}
 		r.params = append(r.params, t)

@@ -43,10 +43,13 @@ func parseRegex(pattern str) *regex {
 	var out strings.Builder
 	for previous := ""; rest != ""; {
 		t := regexToken.FindString(rest)
-		if t == "" || (previous == "(" && t[0] == '?') || (t[0] == '[' && (t == "[^]" || classRange.MatchString(t))) {
+		specialGroup := previous == "(" && strings.HasPrefix(t, "?")
+		unsupportedClass := strings.HasPrefix(t, "[") && (t == "[^]" || classRange.MatchString(t))
+		if t == "" || specialGroup || unsupportedClass {
 			unsupported("the pattern %q at %q", pattern, rest)
 		}
-		r.branches = r.branches || t == "|" || (previous == ")" && strings.ContainsAny(t[:1], "*+?{"))
+		quantifiesGroup := previous == ")" && strings.ContainsAny(t[:1], "*+?{")
+		r.branches = r.branches || t == "|" || quantifiesGroup
 		previous = t
 		rest = rest[len(t):]
 

@@ -199,8 +199,9 @@ func characterMethods() table {
 		"static char Character.toLowerCase(char)": func(c char) char { return mapChar(c, unicode.LowerCase) },
 		"static boolean Character.isDigit(char)":  isDigit,
 		"static boolean Character.isWhitespace(char)": func(c char) bool {
-			return (c >= 9 && c <= 13) || (c >= 28 && c <= 31) || (unicode.Is(unicode.Z, rune(c)) && c != 0xa0 &&
-				c != 0x2007 && c != 0x202f)
+			isControlSpace := (c >= 9 && c <= 13) || (c >= 28 && c <= 31)
+			isNoBreakSpace := c == 0xa0 || c == 0x2007 || c == 0x202f
+			return isControlSpace || (unicode.Is(unicode.Z, rune(c)) && !isNoBreakSpace)
 		},
 	}
 	for name, categories := range map[string][]*unicode.RangeTable{
@@ -225,7 +226,8 @@ func stable(r rune) rune {
 	for _, block := range [][2]rune{{0x870, 0x8ff}, {0xc5c, 0xc5d}, {0xcdc, 0xcdd}, {0x10fc, 0x10fc}, {0x1700, 0x171f},
 		{0x1b4c, 0x1b4c}, {0x1c89, 0x1c8a}, {0x2c2f, 0x2c2f}, {0x2c5f, 0x2c5f}, {0x9ffd, 0x9fff}, {0xa7c0, 0xa7c1},
 		{0xa7cb, 0xa7f4}, {0xab69, 0xab69}, {0x10000, unicode.MaxRune}} {
-		if r >= block[0] && r <= block[1] && (r <= 0xffff || unicode.In(r, unicode.Lu, unicode.Ll)) {
+		inBlock := r >= block[0] && r <= block[1]
+		if inBlock && (r <= 0xffff || unicode.In(r, unicode.Lu, unicode.Ll)) {
 			unsupported("classifying or changing the case of the character U+%04X", r)
 		}
 	}

@@ -65,7 +65,8 @@ func (d EditDenylist) apply(s *State) (*State, error) {
 		removed[string(key)] = true
 	}
 	next := slices.DeleteFunc(slices.Clone(s.Denylist), func(p DeniedPartition) bool {
-		return p.Keyspace == d.Keyspace && p.Table == d.Table && (d.Clear || removed[string(p.Key)])
+		sameTable := p.Keyspace == d.Keyspace && p.Table == d.Table
+		return sameTable && (d.Clear || removed[string(p.Key)])
 	})
 
 	for _, key := range d.Add {

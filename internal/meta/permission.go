@@ -224,7 +224,8 @@ func (r Resource) Exists(s *State) bool {
 	if kind == AllFunctions && table != "" {
 		return hasFunction(ks, r)
 	}
-	return ks != nil && (table == "" || table == "*" || ks.Tables[table] != nil)
+	wholeKeyspace := table == "" || table == "*"
+	return ks != nil && (wholeKeyspace || ks.Tables[table] != nil)
 }
 
 // hasFunction reports whether a keyspace has the function or aggregate that r names.

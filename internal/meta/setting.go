@@ -30,10 +30,12 @@ func (SetSetting) Kind() string { return "set_setting" }
 
 func (ss SetSetting) apply(s *State) (*State, error) {
 	_, exists := s.Settings[ss.Name]
+	tooLarge := ss.Value != nil && len(ss.Name)+len(*ss.Value) > settingBytesMax
+	tooMany := !exists && len(s.Settings) >= settingsMax
 	switch {
 	case ss.Value == nil && !exists:
 		return s, nil
-	case ss.Value != nil && (len(ss.Name)+len(*ss.Value) > settingBytesMax || (!exists && len(s.Settings) >= settingsMax)):
+	case tooLarge || tooMany:
 		return nil, helenus.Invalid("the cluster stores at most %d settings of %d bytes each", settingsMax,
 			settingBytesMax)
 	}

@@ -262,7 +262,11 @@ func (times Times) Min(y Times) Times {
 
 // add appends a step, unless it has the same time as the tokens before it.
 func (times *Times) add(s Step) {
-	if n := len(times.Steps); (n == 0 && s.Time != 0) || (n > 0 && times.Steps[n-1].Time != s.Time) {
+	previous := int64(0)
+	if n := len(times.Steps); n > 0 {
+		previous = times.Steps[n-1].Time
+	}
+	if s.Time != previous {
 		times.Steps = append(times.Steps, s)
 	}
 }
@@ -271,7 +275,8 @@ func (times *Times) add(s Step) {
 func (times Times) Valid() bool {
 	was := int64(0)
 	for i, s := range times.Steps {
-		if s.Time == was || s.Time < 0 || (i > 0 && !times.Steps[i-1].Left.Less(s.Left)) {
+		outOfOrder := i > 0 && !times.Steps[i-1].Left.Less(s.Left)
+		if s.Time == was || s.Time < 0 || outOfOrder {
 			return false
 		}
 		was = s.Time

@@ -47,7 +47,8 @@ func escapes(name string) bool {
 		if element == ".." && inside {
 			return true
 		}
-		inside = inside || (element != ".." && element != "." && element != "")
+		isName := element != ".." && element != "." && element != ""
+		inside = inside || isName
 	}
 	return false
 }

@@ -171,7 +171,8 @@ func (r *Reserve) draw(name string, needBytes, slackBytes int64) bool {
 	release := max(0, needBytes-int64(u.Free)) + slackBytes
 	// Keep the last quarter of the reserve for small writes, so that a commit log segment cannot take the space that
 	// metadata needs.
-	if err != nil || size == 0 || (needBytes > r.sizeBytes/4 && size-release < r.sizeBytes/4) {
+	takesLastQuarter := needBytes > r.sizeBytes/4 && size-release < r.sizeBytes/4
+	if err != nil || size == 0 || takesLastQuarter {
 		return false
 	}
 

@@ -126,7 +126,8 @@ type Place struct {
 
 // Same reports whether two places are the same file or directory.
 func (p Place) Same(o Place) bool {
-	return p.Path == o.Path || (p.inode != 0 && p.inode == o.inode && p.device == o.device)
+	sameInode := p.inode != 0 && p.inode == o.inode && p.device == o.device
+	return p.Path == o.Path || sameInode
 }
 
 // Usage is the space of a volume in bytes.

@@ -61,7 +61,9 @@ func (w Window) Open(now time.Time) bool {
 	if w.from < w.to {
 		return w.days[today] && w.from <= minute && minute < w.to
 	}
-	return (w.days[today] && minute >= w.from) || (w.days[(today+6)%7] && minute < w.to)
+	beganToday := w.days[today] && minute >= w.from
+	beganYesterday := w.days[(today+6)%7] && minute < w.to
+	return beganToday || beganYesterday
 }
 
 // Change returns the next time after now at which the result of Open may change.

@@ -159,7 +159,11 @@ func (g *Goal) outcome(r *stress.Result) Outcome {
 			o.Value = max(o.Value, float64(t.Response.Quantile(g.Quantile)))
 		}
 	}
-	o.Met = (g.errors && o.Value <= g.Errors) || (!g.errors && o.Value <= float64(g.Latency))
+	limit := float64(g.Latency)
+	if g.errors {
+		limit = g.Errors
+	}
+	o.Met = o.Value <= limit
 	return o
 }
 
@@ -185,7 +189,11 @@ func (gs Goals) Fit(load []Operation) error {
 			if strings.EqualFold(o.Name, g.Kind) {
 				g.of = append(g.of, o.Name)
 			}
-			if (o.Reads && g.Kind == "read") || (!o.Reads && g.Kind == "write") {
+			kind := "write"
+			if o.Reads {
+				kind = "read"
+			}
+			if g.Kind == kind {
 				all = append(all, o.Name)
 			}
 		}

@@ -291,8 +291,8 @@ func (s *Settings) completePopulation() error {
 	if most <= 0 {
 		most = 1_000_000
 	}
-	onlyWrites := s.Command == "write" || s.Command == "counter_write" ||
-		(s.Command == "user" && len(s.Mix) == 1 && strings.EqualFold(s.Mix[0].Name, "insert"))
+	onlyInserts := s.Command == "user" && len(s.Mix) == 1 && strings.EqualFold(s.Mix[0].Name, "insert")
+	onlyWrites := s.Command == "write" || s.Command == "counter_write" || onlyInserts
 	switch {
 	case s.given.seq && s.given.dist:
 		return usageError("-pop", "-pop: seq= and dist= cannot be combined")
@@ -339,7 +339,8 @@ func (s *Settings) completeRate() error {
 		return nil
 	}
 
-	if paced || (s.Partitions > 0 && (s.Command == "write" || s.Command == "counter_write")) {
+	isWrite := s.Command == "write" || s.Command == "counter_write"
+	if paced || (s.Partitions > 0 && isWrite) {
 		r.Threads = threadsDefault
 		return nil
 	}

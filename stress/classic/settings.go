@@ -240,7 +240,8 @@ const defaultPort = "9042"
 
 // IsDefault reports whether the user has left the contact points open.
 func (n *Nodes) IsDefault() bool {
-	return !n.Listed && n.File == "" && (n.Port == "" || n.Port == defaultPort)
+	isDefaultPort := n.Port == "" || n.Port == defaultPort
+	return !n.Listed && n.File == "" && isDefaultPort
 }
 
 // Contacts returns the contact points as host:port. It calls read for the file that lists them, if there is one.

@@ -17,7 +17,8 @@ func (s Spec) Uniform() (_ Spec, differs bool) {
 	low, high := Bounds(d)
 	_, sequential := d.(*sequence)
 	b, ok := d.(*bounded)
-	if sequential || low == high || (ok && b.curve == uniform{float64(low), float64(high + 1)}) {
+	isUniform := ok && b.curve == uniform{float64(low), float64(high + 1)}
+	if sequential || low == high || isUniform {
 		return s, false
 	}
 	return MustSpec(fmt.Sprintf("uniform(%d..%d)", low, high)), true

@@ -124,7 +124,8 @@ func (p *params) next(what string) string {
 func (p *params) number(what string) float64 {
 	text := p.next(what)
 	f, err := strconv.ParseFloat(text, 64)
-	if p.err == nil && (err != nil || math.IsNaN(f) || math.IsInf(f, 0)) {
+	invalid := err != nil || math.IsNaN(f) || math.IsInf(f, 0)
+	if p.err == nil && invalid {
 		p.fail("%s %q is not a number", what, text)
 	}
 	return f

@@ -245,7 +245,11 @@ func compareJava(t *types.Type, a, b []byte) int {
 		for i := range min(len(a), len(b)) {
 			signed := t.Kind == types.Blob || i%8 == 0
 			if x, y := a[i], b[i]; x != y {
-				if (signed && int8(x) < int8(y)) || (!signed && x < y) {
+				less := x < y
+				if signed {
+					less = int8(x) < int8(y)
+				}
+				if less {
 					return -1
 				}
 				return 1

@@ -209,8 +209,9 @@ func Define(ctx context.Context, conn *client.Conn, p *profile.Profile) error {
 		var e *helenus.Error
 		_, err := conn.Query(ctx, s.Text)
 		// Cassandra reports an existing type as an invalid request.
-		if err == nil || (errors.As(err, &e) &&
-			(e.Code == helenus.CodeAlreadyExists || strings.Contains(e.Message, "already exists"))) {
+		exists := errors.As(err, &e) &&
+			(e.Code == helenus.CodeAlreadyExists || strings.Contains(e.Message, "already exists"))
+		if err == nil || exists {
 			return nil
 		}
 		return fmt.Errorf("%s: %s: %w", s.At.In(p.File), what, err)

@@ -86,8 +86,8 @@ func InsertStatement(s *profile.Schema, condition string) string {
 	for _, c := range s.Values {
 		name := types.QuoteName(c.Name)
 		value := "?"
-		if c.Type.Kind == types.Counter || ((c.Type.Kind == types.Set || c.Type.Kind == types.List) &&
-			c.Type.IsMultiCell()) {
+		appendable := (c.Type.Kind == types.Set || c.Type.Kind == types.List) && c.Type.IsMultiCell()
+		if c.Type.Kind == types.Counter || appendable {
 			value = name + " + ?"
 		}
 		set = append(set, name+" = "+value)

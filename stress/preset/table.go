@@ -57,7 +57,8 @@ func (t *Table) check() error {
 func isName(s string) bool {
 	for i, c := range []byte(s) {
 		letter := c|0x20 >= 'a' && c|0x20 <= 'z'
-		if !letter && (i == 0 || (c != '_' && (c < '0' || c > '9'))) {
+		digitOrUnderscore := c == '_' || (c >= '0' && c <= '9')
+		if !letter && (i == 0 || !digitOrUnderscore) {
 			return false
 		}
 	}

@@ -138,7 +138,7 @@ func Parse(file string, data []byte) (*Profile, error) {
 	}
 
 	p := &Profile{File: file, Columns: map[string]gen.Shape{}}
-	r.each(node, "the profile", false, map[string]func(yaml.Entry){
+	r.each(node, "the profile", false /* ignoreCase */, map[string]func(yaml.Entry){
 		"specname": r.text(&p.Name),
 		"keyspace": func(e yaml.Entry) {
 			r.text(&p.Keyspace)(e)
@@ -200,8 +200,8 @@ func (r *reader) name(e yaml.Entry) string {
 }
 
 // each calls the handler in keys for each entry of the mapping n, and records an error for an unknown key. what names
-// the mapping in errors. If lower is true, keys are case-insensitive.
-func (r *reader) each(n yaml.Node, what string, lower bool, keys map[string]func(yaml.Entry)) {
+// the mapping in errors. If ignoreCase is true, keys are case-insensitive.
+func (r *reader) each(n yaml.Node, what string, ignoreCase bool, keys map[string]func(yaml.Entry)) {
 	entries, err := n.Entries()
 	if err != nil {
 		r.fail(valueOf(n), "%s must be a mapping", what)
@@ -209,7 +209,7 @@ func (r *reader) each(n yaml.Node, what string, lower bool, keys map[string]func
 	}
 	for _, e := range entries {
 		key := e.Key
-		if lower {
+		if ignoreCase {
 			key = strings.ToLower(key)
 		}
 		f := keys[key]
@@ -243,7 +243,8 @@ func (r *reader) statement(into *Statement) func(yaml.Entry) {
 func parsed[T any](r *reader, into *T, parse func(string) (T, error)) func(yaml.Entry) {
 	return func(e yaml.Entry) {
 		s, ok := e.Value.Scalar()
-		if e.Value.IsNull() || (ok && strings.TrimSpace(s) == "") {
+		isBlank := ok && strings.TrimSpace(s) == ""
+		if e.Value.IsNull() || isBlank {
 			return
 		}
 		v, err := parse(strings.TrimSpace(s))
@@ -265,7 +266,7 @@ func pointer[T any](parse func(string) (T, error)) func(string) (*T, error) {
 func (r *reader) column(n yaml.Node, p *Profile) {
 	var name string
 	var s gen.Shape
-	r.each(n, "a columnspec entry", true, map[string]func(yaml.Entry){
+	r.each(n, "a columnspec entry", true /* ignoreCase */, map[string]func(yaml.Entry){
 		"name":       r.text(&name),
 		"size":       parsed(r, &s.Size, gen.ParseSpec),
 		"population": parsed(r, &s.Population, gen.ParseSpec),
@@ -288,7 +289,7 @@ func (r *reader) insert(n yaml.Node, i *Insert) {
 	if n.IsNull() {
 		return
 	}
-	r.each(n, "insert", true, map[string]func(yaml.Entry){
+	r.each(n, "insert", true /* ignoreCase */, map[string]func(yaml.Entry){
 		"partitions": parsed(r, &i.Partitions, gen.ParseSpec),
 		"visits":     parsed(r, &i.Visits, gen.ParseSpec),
 		"revisit":    parsed(r, &i.Revisit, gen.ParseSpec),
@@ -325,7 +326,7 @@ func (r *reader) queries(n yaml.Node, p *Profile) {
 		}
 
 		fields := ""
-		r.each(e.Value, "query "+e.Key, true, map[string]func(yaml.Entry){
+		r.each(e.Value, "query "+e.Key, true /* ignoreCase */, map[string]func(yaml.Entry){
 			"cql":                    r.text(&q.CQL),
 			"fields":                 r.text(&fields),
 			"consistencylevel":       parsed(r, &q.Level, pointer(helenus.ParseConsistency)),
@@ -357,7 +358,7 @@ func (r *reader) scans(n yaml.Node, p *Profile) {
 	}
 	for _, e := range entries {
 		s := Scan{Name: r.name(e), Columns: "*", PageSize: pageSizeDefault}
-		r.each(e.Value, "token range query "+e.Key, false, map[string]func(yaml.Entry){
+		r.each(e.Value, "token range query "+e.Key, false /* ignoreCase */, map[string]func(yaml.Entry){
 			"columns": r.text(&s.Columns),
 			"page_size": parsed(r, &s.PageSize, func(text string) (int32, error) {
 				n, err := strconv.ParseInt(text, 10, 32)

@@ -240,7 +240,8 @@ func (r *reader) checkOwns() error {
 	copies := float64(int(sum + 0.5))
 	// Allow for each percentage having been rounded to one decimal place.
 	off := 0.0006 * float64(len(r.members)+1)
-	if sum > 0 && (copies < 1 || sum < copies-off || sum > copies+off) {
+	notWhole := copies < 1 || sum < copies-off || sum > copies+off
+	if sum > 0 && notWhole {
 		return fmt.Errorf("paste: the ownership of the %d nodes adds up to %.1f%%, "+
 			"which is not a whole number of replicas; nodes are missing", len(r.members), 100*sum)
 	}

@@ -149,7 +149,9 @@ func (r *reader) inferReplication() (balance.Keyspace, bool) {
 		simple = simple && nextOwners(t, next)
 	}
 
-	if even && (!simple || len(k.DCs) == len(r.dcs())) && !(simple && r.rackRepeats()) {
+	// If the replicas fit both strategies, a datacenter without replicas or a repeated rack points to SimpleStrategy.
+	preferSimple := func() bool { return len(k.DCs) != len(r.dcs()) || r.rackRepeats() }
+	if even && !(simple && preferSimple()) {
 		return k, true
 	}
 	if simple {

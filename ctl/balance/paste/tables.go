@@ -61,7 +61,7 @@ func (r *reader) ringTable(dc string) error {
 	for r.at++; r.at < len(r.lines); r.at++ {
 		line := r.lines[r.at]
 		f := strings.Fields(line)
-		if rows == 0 && wrap == "" && (len(f) == 0 || len(f) == 1) {
+		if rows == 0 && wrap == "" && len(f) <= 1 {
 			if len(f) == 1 {
 				wrap = cleanToken(f[0])
 			}
@@ -218,7 +218,8 @@ func (r *reader) statusRow(dc string, f []string, one bool) error {
 
 	rest := f[2:]
 	load, used, ok := size(rest[:min(2, len(rest))])
-	if (used == 1 && len(rest) > 1 && rest[0] != "?") || !ok {
+	lacksUnit := used == 1 && len(rest) > 1 && rest[0] != "?"
+	if lacksUnit || !ok {
 		return short()
 	}
 	rest = rest[used:]

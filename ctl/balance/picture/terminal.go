@@ -133,8 +133,13 @@ func (c *canvas) text(col, row int, text string, color int, bold, force bool) bo
 		return false
 	}
 	for k := -1; k <= n && !force; k++ {
-		if at := col + k; at >= 0 && at < c.cols &&
-			(c.cells[row*c.cols+at] != 0 || (k >= 0 && k < n && c.dots[row*c.cols+at] != 0)) {
+		at := col + k
+		if at < 0 || at >= c.cols {
+			continue
+		}
+		i := row*c.cols + at
+		coversDots := k >= 0 && k < n && c.dots[i] != 0
+		if c.cells[i] != 0 || coversDots {
 			return false
 		}
 	}

@@ -179,7 +179,9 @@ func (n *Node) failure(call jmx.Call, e *jmx.Exception) error {
 // map, with the keys in their jmx tags. It parses numbers from strings, because Cassandra reports many as text. Null
 // leaves the variable unchanged, and so do NaN and infinity, which JSON cannot represent.
 func assign(to reflect.Value, value any) error {
-	if f, ok := value.(float64); value == nil || (ok && (math.IsNaN(f) || math.IsInf(f, 0))) {
+	float, isFloat := value.(float64)
+	notFinite := isFloat && (math.IsNaN(float) || math.IsInf(float, 0))
+	if value == nil || notFinite {
 		return nil
 	}
 

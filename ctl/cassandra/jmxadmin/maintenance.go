@@ -239,10 +239,13 @@ func (n *Node) clearSnapshots(ctx context.Context, r report.ClearSnapshotsReques
 	// enough.
 	old := map[[2]string]bool{}
 	for _, s := range list.Snapshots {
-		if (r.Name == "" || r.Name == s.Name) && (len(r.Keyspaces) == 0 || slices.Contains(r.Keyspaces, s.Keyspace)) {
+		nameMatches := r.Name == "" || r.Name == s.Name
+		keyspaceMatches := len(r.Keyspaces) == 0 || slices.Contains(r.Keyspaces, s.Keyspace)
+		if nameMatches && keyspaceMatches {
 			id := [2]string{s.Name, s.Keyspace}
 			others, seen := old[id]
-			old[id] = (others || !seen) && s.Created != nil && s.Created.Before(*r.Before)
+			othersAreOld := others || !seen
+			old[id] = othersAreOld && s.Created != nil && s.Created.Before(*r.Before)
 		}
 	}
 

@@ -178,9 +178,10 @@ func checkNoRepair(ctx context.Context, n operation.Node, address string) error 
 	}
 	positive := func(tasks *int64) bool { return tasks != nil && *tasks > 0 }
 	if slices.ContainsFunc(stats.Pools, func(p report.Pool) bool {
+		isRepairPool := p.Name == "Repair-Task" || p.Name == "ValidationExecutor"
+		hasTasks := positive(p.Active) || positive(p.Pending)
 		// A coordinator has a pool for each running repair, named after its number.
-		return strings.HasPrefix(p.Name, "Repair#") ||
-			((p.Name == "Repair-Task" || p.Name == "ValidationExecutor") && (positive(p.Active) || positive(p.Pending)))
+		return strings.HasPrefix(p.Name, "Repair#") || (isRepairPool && hasTasks)
 	}) {
 		return errors.New("another repair is running on " + address + "; if it hangs, run ctl repair_admin cancel -s " +
 			report.AllRepairs + " there")

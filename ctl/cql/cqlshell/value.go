@@ -78,7 +78,8 @@ func elements(t *types.Type, v []byte) string {
 	it := t.Elements(v)
 	for i := 0; ; i++ {
 		e, ok := it.Next()
-		if !ok || ((t.Kind == types.UDT || t.Kind == types.Tuple) && i == len(t.Elems)) {
+		pastLastField := (t.Kind == types.UDT || t.Kind == types.Tuple) && i == len(t.Elems)
+		if !ok || pastLastField {
 			return out.String()
 		}
 		switch {

@@ -37,8 +37,8 @@ func (c *Cluster) addEvents() {
 		k := key{e.Kind, e.ID, e.Text}
 		if at, ok := latest[k]; ok {
 			first := &c.Events[at]
-			if e.ID != "" || (e.Kind == report.NodeEvent && e.Time.Sub(first.Time) < sameEventWithin &&
-				!slices.Contains(first.SeenBy, e.SeenBy[0])) {
+			isRecentNodeEvent := e.Kind == report.NodeEvent && e.Time.Sub(first.Time) < sameEventWithin
+			if e.ID != "" || (isRecentNodeEvent && !slices.Contains(first.SeenBy, e.SeenBy[0])) {
 				first.SeenBy = append(first.SeenBy, e.SeenBy[0])
 				continue
 			}

@@ -65,8 +65,8 @@ func (p *parser) typeExpr() TypeExpr {
 	}
 
 	k := p.tok.kind
-	if (isNative(k) || k == kwFrozen || k == kwList || k == kwMap || k == kwTuple || k == kwVector) &&
-		p.peek() == tokDot {
+	isTypeKeyword := isNative(k) || k == kwFrozen || k == kwList || k == kwMap || k == kwTuple || k == kwVector
+	if isTypeKeyword && p.peek() == tokDot {
 		return p.namedType()
 	}
 	if isNative(k) {
@@ -154,11 +154,13 @@ func (p *parser) typeName() QualifiedName {
 		p.advance()
 		first = p.tok
 	}
-	switch k := first.kind; {
-	case (isNative(k) || (isSpecial(k) && k != kwKey)) && n.Keyspace == "":
+	k := first.kind
+	needsQuotes := isNative(k) || (isSpecial(k) && k != kwKey)
+	switch {
+	case needsQuotes && n.Keyspace == "":
 		p.advance()
 		p.mismatch(tokDot)
-	case !isName(k) || isNative(k) || (isSpecial(k) && k != kwKey):
+	case !isName(k) || needsQuotes:
 		p.noViable()
 	default:
 		n.Name = p.name()

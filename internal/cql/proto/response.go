@@ -123,7 +123,8 @@ func (rows *Rows) decode(r *reader) {
 	rows.Count = int(r.i32())
 	// Each cell takes at least four bytes, so the size of the body limits the row count. That limit does not work for
 	// rows without columns, so they are rejected; no server sends them.
-	if rows.Width < 0 || rows.Width > columnsMax || (rows.Width == 0 && rows.Count != 0) {
+	rowsWithoutColumns := rows.Width == 0 && rows.Count != 0
+	if rows.Width < 0 || rows.Width > columnsMax || rowsWithoutColumns {
 		r.fail("Invalid count %d of columns", rows.Width)
 	}
 	if rows.Width == 0 {

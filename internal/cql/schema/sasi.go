@@ -53,8 +53,9 @@ func (index *Index) SASI(t *types.Type) SASI {
 	switch index.SASIAnalyzer() {
 	case "NonTokenizingAnalyzer":
 		s.Rules = fold.Form
-		if sensitive, given := index.Options["case_sensitive"]; (given && !strings.EqualFold(sensitive, "true")) ||
-			is("normalize_lowercase") || is("normalize_uppercase") {
+		sensitive, given := index.Options["case_sensitive"]
+		insensitive := given && !strings.EqualFold(sensitive, "true")
+		if insensitive || is("normalize_lowercase") || is("normalize_uppercase") {
 			s.Rules |= fold.Case
 		}
 	case "DelimiterAnalyzer":

@@ -49,8 +49,9 @@ func (t *Table) Finish() *Table {
 			c.DroppedMicros = math.MinInt64
 			t.HasMasks = t.HasMasks || c.Mask != nil
 			t.hasUserTypes = t.hasUserTypes || c.Type.HasUserType()
-			c.internal = (t.Compact == Sparse && (c.Kind == Clustering || c.Kind == Regular)) ||
-				(t.Compact == Dense && c.Type.Kind == types.Empty)
+			sparseInternal := t.Compact == Sparse && (c.Kind == Clustering || c.Kind == Regular)
+			denseInternal := t.Compact == Dense && c.Type.Kind == types.Empty
+			c.internal = sparseInternal || denseInternal
 			c.folds, c.analysis = [3]fold.Rules{}, fold.Analysis{}
 			t.byName[c.Name] = c
 			t.byID[c.ID] = c

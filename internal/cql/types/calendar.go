@@ -71,7 +71,10 @@ func (s *scanner) isoDate() (year, month, day int64) {
 	before := len(s.text)
 	year = s.number(4, 10)
 	n := before - len(s.text)
-	if (sign == 0 && n > 4) || (sign == '+' && n == 4) || (sign == '-' && year == 0) {
+	missingSign := sign == 0 && n > 4
+	needlessPlus := sign == '+' && n == 4
+	negativeZero := sign == '-' && year == 0
+	if missingSign || needlessPlus || negativeZero {
 		s.ok = false
 	}
 	if sign == '-' {
@@ -197,7 +200,8 @@ func scanMoment(local *time.Location, text string) (at time.Time, ok bool) {
 		}
 	}
 	midnight := hour == 24 && minute == 0 && second == 0 && nanos == 0
-	if year == 0 || (hour > 23 && !midnight) || minute > 59 || second > 59 {
+	badHour := hour > 23 && !midnight
+	if year == 0 || badHour || minute > 59 || second > 59 {
 		return at, false
 	}
 	return s.moment(year, month, day, time.Duration(hour*3600+minute*60+second)*time.Second+time.Duration(nanos))

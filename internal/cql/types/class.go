@@ -88,7 +88,8 @@ func (t *Type) appendClass(b []byte, frozen bool) []byte {
 		return append(b, t.Name...)
 	}
 
-	wrap := !frozen && t.Frozen && (t.IsCollection() || t.Kind == UDT)
+	freezable := t.IsCollection() || t.Kind == UDT
+	wrap := !frozen && t.Frozen && freezable
 	if wrap {
 		b = append(b, marshal+"FrozenType("...)
 	}

@@ -40,7 +40,9 @@ func DurationFromBytes(b []byte) (DurationValue, error) {
 	if days != int64(int32(days)) {
 		return DurationValue{}, badValue("The duration days must be a 32 bits integer but was: %d", days)
 	}
-	if (months < 0 || days < 0 || nanos < 0) && (months > 0 || days > 0 || nanos > 0) {
+	anyNegative := months < 0 || days < 0 || nanos < 0
+	anyPositive := months > 0 || days > 0 || nanos > 0
+	if anyNegative && anyPositive {
 		return DurationValue{},
 			badValue("The duration months, days and nanoseconds must be all of the same sign (%d, %d, %d)",
 				months, days, nanos)
@@ -192,7 +194,8 @@ func (s *durationSum) iso(text string) (bool, error) {
 		}
 		n := in.count()
 		letter := in.byte(units)
-		if !in.ok || (letter == 'W' && (s.unit >= 0 || in.text != "")) {
+		weeksWithOtherUnits := letter == 'W' && (s.unit >= 0 || in.text != "")
+		if !in.ok || weeksWithOtherUnits {
 			return false, nil
 		}
 		unit := strings.IndexByte("YMWD", letter)

@@ -128,7 +128,8 @@ func (t *Type) encodeReflected(v reflect.Value) ([]byte, error) {
 	case reflect.String:
 		return t.encodeText(v.String())
 	case reflect.Array:
-		if (t.Kind == UUID || t.Kind == TimeUUID) && v.Len() == 16 && v.Type().Elem().Kind() == reflect.Uint8 {
+		isUUID := t.Kind == UUID || t.Kind == TimeUUID
+		if isUUID && v.Len() == 16 && v.Type().Elem().Kind() == reflect.Uint8 {
 			b := make([]byte, 16)
 			reflect.Copy(reflect.ValueOf(b), v)
 			return b, nil
@@ -148,7 +149,9 @@ func (t *Type) encodeSequence(v reflect.Value) ([]byte, error) {
 	default:
 		return nil, fmt.Errorf("unsupported conversion")
 	}
-	if (t.Kind == Tuple && v.Len() > len(t.Elems)) || (t.Kind == Vector && v.Len() != t.Dimension) {
+	tupleTooLong := t.Kind == Tuple && v.Len() > len(t.Elems)
+	wrongDimension := t.Kind == Vector && v.Len() != t.Dimension
+	if tupleTooLong || wrongDimension {
 		return nil, fmt.Errorf("wrong number of elements: %d", v.Len())
 	}
 

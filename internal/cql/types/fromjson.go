@@ -201,7 +201,9 @@ func (t *Type) numberFromJSON(n json.Number) ([]byte, error) {
 		return t.parseFloat(n.String())
 	}
 	class := javaClass(n)
-	if (class != "Integer" || t.Kind == Timestamp) && (class != "Long" || t.numberBits() < 64) {
+	acceptsInteger := class == "Integer" && t.Kind != Timestamp
+	acceptsLong := class == "Long" && t.numberBits() >= 64
+	if !acceptsInteger && !acceptsLong {
 		return nil, t.unexpectedJSON(n)
 	}
 	whole, err := strconv.ParseInt(n.String(), 10, 64)

@@ -45,7 +45,8 @@ func KindByName(name string) (k Kind, ok bool) {
 func (t *Type) String() string { return string(t.appendName(nil)) }
 
 func (t *Type) appendName(b []byte) []byte {
-	if t.Kind == Tuple || (t.Frozen && (t.IsCollection() || t.Kind == UDT)) {
+	freezable := t.IsCollection() || t.Kind == UDT
+	if t.Kind == Tuple || (t.Frozen && freezable) {
 		b = append(b, "frozen<"...)
 		b = t.appendBareName(b)
 		return append(b, '>')

@@ -270,9 +270,10 @@ func (d DropFunction) named(ks *schema.Keyspace) (out []string) {
 func checkUnused(ks *schema.Keyspace, f *schema.Function, name string) error {
 	var users []string
 	for _, a := range ks.SortedAggregates() {
-		if (a.State == f.Name &&
-			schema.Signature(a.State, append([]*types.Type{a.StateType}, a.Args...)) == f.Signature()) ||
-			(a.Final == f.Name && schema.Signature(a.Final, []*types.Type{a.StateType}) == f.Signature()) {
+		isState := a.State == f.Name &&
+			schema.Signature(a.State, append([]*types.Type{a.StateType}, a.Args...)) == f.Signature()
+		isFinal := a.Final == f.Name && schema.Signature(a.Final, []*types.Type{a.StateType}) == f.Signature()
+		if isState || isFinal {
 			users = append(users, ks.Name+"."+a.Name)
 		}
 	}

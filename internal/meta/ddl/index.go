@@ -45,7 +45,7 @@ func (c CreateIndex) apply(s *Catalog) (*Catalog, error) {
 		return nil, invalid("Secondary indexes on materialized views aren't supported")
 	}
 
-	t, err := s.tableToAlter(c.Keyspace, c.Table, false)
+	t, err := s.tableToAlter(c.Keyspace, c.Table, false /* ifExists */)
 	if err != nil {
 		return nil, err
 	}
@@ -96,25 +96,27 @@ func checkIndex(t *schema.Table, x *schema.Index) error {
 	if t.Compact == schema.Dense && col.Kind == schema.Regular {
 		return invalid("Secondary indexes are not supported on compact value column of COMPACT STORAGE tables")
 	}
-	if t.Compact != schema.NotCompact && (col.Kind == schema.PartitionKey || col.Kind == schema.Clustering) {
+	inPrimaryKey := col.Kind == schema.PartitionKey || col.Kind == schema.Clustering
+	if t.Compact != schema.NotCompact && inPrimaryKey {
 		return invalid("Secondary indexes are not supported on PRIMARY KEY columns in COMPACT STORAGE tables")
 	}
 
 	collection := col.Type.Kind == types.List || col.Type.Kind == types.Set || col.Type.Kind == types.Map
+	frozenCollection := collection && col.Type.Frozen
 	part := cmp.Or(x.Part, "values")
 	switch {
 	case col.Kind == schema.PartitionKey && len(t.PartitionKey) == 1:
 		return invalid("Cannot create secondary index on the only partition key column %s", x.Column)
 	case col.Type.Kind == types.Duration:
 		return invalid("Secondary indexes are not supported on duration columns")
-	case x.Part == "full" && !(collection && col.Type.Frozen):
+	case x.Part == "full" && !frozenCollection:
 		return invalid("full() indexes can only be created on frozen collections")
 	case !collection && x.Part != "":
 		return invalid("Cannot create %s() index on %s. Non-collection columns only support simple indexes", x.Part,
 			x.Column)
 	case col.Type.Kind == types.UDT && col.Type.IsMultiCell():
 		return invalid("Cannot create index on non-frozen UDT column %s", x.Column)
-	case collection && col.Type.Frozen && x.Part != "full" && !x.IsAttached():
+	case frozenCollection && x.Part != "full" && !x.IsAttached():
 		return invalid("Cannot create %s() index on frozen column %s. Frozen collections are immutable and must be "+
 			"fully indexed by using the 'full(%s)' modifier",
 			part, x.Column, x.Column)
@@ -157,7 +159,7 @@ func (d DropIndex) apply(s *Catalog) (*Catalog, error) {
 		}
 		return nil, invalid("Index '%s.%s' doesn't exist'", d.Keyspace, d.Name)
 	}
-	t, err := s.tableToAlter(d.Keyspace, t.Name, false)
+	t, err := s.tableToAlter(d.Keyspace, t.Name, false /* ifExists */)
 	if err != nil {
 		return nil, err
 	}

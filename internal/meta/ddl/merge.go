@@ -22,13 +22,16 @@ func (ca *Catalog) Merge(incoming *schema.Keyspace) (_ *schema.Schema, err error
 	if ca.Schema.Keyspaces[incoming.Name] == nil {
 		replication := map[string]string{"class": incoming.Replication.Class}
 		maps.Copy(replication, incoming.Replication.Options)
-		if ca, err = (CreateKeyspace{Name: incoming.Name, Properties: []Property{
+		create := CreateKeyspace{Name: incoming.Name, Properties: []Property{
 			{Name: "replication", IsMap: true, Map: replication},
 			{Name: "durable_writes", Text: fmt.Sprint(incoming.DurableWrites)},
-		}}).apply(ca); err != nil {
+		}}
+		if ca, err = create.apply(ca); err != nil {
 			return nil, err
 		}
-		ca = ca.withKeyspace(copyNotes(ca.Schema.Keyspaces[incoming.Name], incoming, "KEYSPACE", "", "", ""))
+		created := ca.Schema.Keyspaces[incoming.Name]
+		created = copyNotes(created, incoming, "KEYSPACE", "" /* partKind */, "" /* name */, "" /* newName */)
+		ca = ca.withKeyspace(created)
 	}
 
 	if ca, err = ca.withoutReplaced(incoming); err != nil {
@@ -79,7 +82,9 @@ func CheckMergedFunctions(before, after, incoming *schema.Keyspace) error {
 			trusted := stillMasks(f, incoming.Tables[table], before.Tables[table])
 			now := after.Functions[f.Signature()]
 			fits := now != nil && now.Returns.String() == f.Returns.String()
-			if !fits || (!trusted && !slices.Equal(overloads(after, f.Name), overloads(incoming, f.Name))) {
+			sameOverloads := func() bool { return slices.Equal(overloads(after, f.Name), overloads(incoming, f.Name)) }
+			usable := fits && (trusted || sameOverloads())
+			if !usable {
 				return invalid("Cannot add table %s.%s: function %s, which masks a column, exists with another "+
 					"definition; %s", incoming.Name, table, f.Name, remedy)
 			}
@@ -121,7 +126,7 @@ func (ca *Catalog) withoutReplaced(incoming *schema.Keyspace) (*Catalog, error) 
 			for _, v := range ca.Schema.ViewsOf(old) {
 				ks = ks.WithoutTable(v.Name)
 			}
-			ks = withoutNotes(ks, "TABLE", "COLUMN", t.Name, "").WithoutTable(t.Name)
+			ks = withoutNotes(ks, "TABLE", "COLUMN", t.Name, "" /* part */).WithoutTable(t.Name)
 		}
 	}
 	for _, t := range incoming.SortedTables() {
@@ -151,8 +156,7 @@ func (ca *Catalog) mergeTypes(incoming *schema.Keyspace) (*Catalog, *schema.Keys
 		case old == nil:
 			ks = copyNotes(ks.WithType(u), incoming, "TYPE", "FIELD", u.Name, u.Name)
 		case old.Equal(u):
-		case len(old.Elems) < len(u.Elems), !slices.EqualFunc(old.Elems[:len(u.Elems)], u.Elems, (*types.Type).Equal),
-			len(old.Elems) > len(u.Elems) && len(keyedBy(incoming, u.Name)) > 0:
+		case !canStandIn(old, u, incoming):
 			return nil, nil, invalid("Cannot add type %s.%s: a type of that name with other fields is in use; "+
 				"choose another keyspace, or drop what uses the type", incoming.Name, u.Name)
 		default:
@@ -160,6 +164,18 @@ func (ca *Catalog) mergeTypes(incoming *schema.Keyspace) (*Catalog, *schema.Keys
 		}
 	}
 	return ca.withKeyspace(ks), incoming, nil
+}
+
+// canStandIn reports whether the incoming keyspace can use an existing type in place of its own type u.
+func canStandIn(existing, u *types.Type, incoming *schema.Keyspace) bool {
+	if len(existing.Elems) < len(u.Elems) {
+		return false
+	}
+	if !slices.EqualFunc(existing.Elems[:len(u.Elems)], u.Elems, (*types.Type).Equal) {
+		return false
+	}
+	// More fields would change the tokens of the tables that have the type in their partition key.
+	return len(existing.Elems) == len(u.Elems) || len(keyedBy(incoming, u.Name)) == 0
 }
 
 // addTables adds the incoming tables and views to ks. No table in ks may have the name of an incoming base table.
@@ -171,7 +187,11 @@ func (ca *Catalog) addTables(ks, incoming *schema.Keyspace) (*schema.Keyspace, e
 			if base := added.Table(t.View.Base); base == nil || base.View != nil {
 				return nil, invalid("Cannot add materialized view %s without its table", t.QualifiedName())
 			}
-			for i := 1; ks.Tables[t.Name] != nil || (t.Name != def.Name && incoming.Tables[t.Name] != nil); i++ {
+			isTaken := func(name string) bool {
+				byOtherIncoming := name != def.Name && incoming.Tables[name] != nil
+				return ks.Tables[name] != nil || byOtherIncoming
+			}
+			for i := 1; isTaken(t.Name); i++ {
 				t.Name = fmt.Sprintf("%s_%d", def.Name, i)
 			}
 		}
@@ -196,8 +216,10 @@ func (ca *Catalog) addTables(ks, incoming *schema.Keyspace) (*schema.Keyspace, e
 // keyspace.
 func copyNotes(to, from *schema.Keyspace, kind, partKind, name, newName string) *schema.Keyspace {
 	for key, n := range from.Notes {
-		if p := strings.Split(key, "\x00"); p[1] == name && (p[0] == kind || p[0] == partKind) {
-			to = to.WithNote(schema.NoteKey(p[0], newName, p[2]), n)
+		fields := strings.Split(key, "\x00") // see schema.NoteKey
+		noteKind, noteName := fields[0], fields[1]
+		if noteName == name && (noteKind == kind || noteKind == partKind) {
+			to = to.WithNote(schema.NoteKey(noteKind, newName, fields[2]), n)
 		}
 	}
 	return to

@@ -320,7 +320,8 @@ func withoutNotes(ks *schema.Keyspace, kind, partKind, name, part string) *schem
 		if p[1] != name {
 			continue
 		}
-		ofWhole, ofPart := p[0] == kind && part == "", p[0] == partKind && (part == "" || p[2] == part)
+		ofWhole := p[0] == kind && part == ""
+		ofPart := p[0] == partKind && (part == "" || p[2] == part)
 		if ofWhole || ofPart {
 			ks = ks.WithNote(key, schema.Note{})
 		}

@@ -106,7 +106,9 @@ func canHide(c *schema.Column, name string) bool { return c.Name == name && c.Ty
 
 func hasDefaultHiddenTypes(t *schema.Table) bool {
 	name, value := t.Clustering[0], t.Regulars[0].Type.Kind
-	return name.Type.Kind == types.Text && !name.Reversed && (value == types.Blob || value == types.Counter)
+	defaultName := name.Type.Kind == types.Text && !name.Reversed
+	defaultValue := value == types.Blob || value == types.Counter
+	return defaultName && defaultValue
 }
 
 // declare prepares a compact table for ALTER TABLE ADD. The stored rows of a dense table become the hidden rows of a

@@ -306,8 +306,8 @@ func (ca *Catalog) withBase(t *schema.Table) (*Catalog, error) {
 		v := *view
 		v.NextColumnID = t.NextColumnID
 		for _, col := range t.Regulars {
-			if v.ColumnByID(col.ID) != nil || (view.View.Added != "" && !view.View.AllColumns) ||
-				col.Name == view.View.Added {
+			omitsUnselected := view.View.Added != "" && !view.View.AllColumns
+			if v.ColumnByID(col.ID) != nil || omitsUnselected || col.Name == view.View.Added {
 				continue
 			}
 			of := viewColumn(col)
