@@ -160,7 +160,8 @@ func (ve *verifier) holds(node int32, at Position) bool {
 		if len(l.Tokens) == 0 {
 			continue
 		}
-		if replicas, _ := p.Replicas(ve.model, l, p.Terms(l), l.HolderOf(at), buf[:0]); slices.Contains(replicas, node) {
+		replicas, _ := p.Replicas(ve.model, l, p.Terms(l), l.HolderOf(at), buf[:0])
+		if slices.Contains(replicas, node) {
 			return true
 		}
 	}

@@ -305,7 +305,10 @@ func (ve *verifier) step(n int, s *Step) bool {
 	ve.bytes = ve.bytes.Add(e.Bytes)
 	out.Bytes = ve.model.show(e.Bytes)
 	if s.Bytes != "" && !s.Bytes.same(out.Bytes) && !ve.building {
-		ve.verdict.Warnings = append(ve.verdict.Warnings, fmt.Sprintf("step %d says %s bytes, streams %s", n, s.Bytes, out.Bytes))
+		ve.verdict.Warnings = append(
+			ve.verdict.Warnings,
+			fmt.Sprintf("step %d says %s bytes, streams %s", n, s.Bytes, out.Bytes),
+		)
 	}
 
 	ve.disk(n, &out, e)

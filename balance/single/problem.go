@@ -158,7 +158,13 @@ func (a *axis) split(from, to balance.Position, num, den uint64) balance.Positio
 }
 
 func newProblem(m *balance.Model, g *balance.Goal, c balance.Circle, leaving []bool) *problem {
-	p := &problem{model: m, goal: g, circle: c, scratch: &sync.Pool{New: newChainScratch}, matchers: &sync.Pool{New: newMatcher}}
+	p := &problem{
+		model:    m,
+		goal:     g,
+		circle:   c,
+		scratch:  &sync.Pool{New: newChainScratch},
+		matchers: &sync.Pool{New: newMatcher},
+	}
 	p.axis = newAxis(m, &p.circle)
 
 	inside := func(v int) bool {

@@ -100,7 +100,13 @@ func (a *allocator) allocate(count int) ([]balance.Position, error) {
 func (pl *Planner) newAllocator(tokens [][]balance.Position, v int) *allocator {
 	c := pl.circleOf(v)
 	own := pl.newObjective(c, tokens, v, 1)
-	return &allocator{planner: pl, tokens: tokens, node: v, objectives: []*objective{own}, now: own.replay.Layout(c.Domain)}
+	return &allocator{
+		planner:    pl,
+		tokens:     tokens,
+		node:       v,
+		objectives: []*objective{own},
+		now:        own.replay.Layout(c.Domain),
+	}
 }
 
 // evenOutRack makes the allocator also even out the ranges that the nodes of its rack would have if each rack stored

@@ -33,7 +33,13 @@ const pickEffort = 1 << 28
 // shares. It minimizes the sum of the nodes' relative deviations, each raised to the power norm.
 func (pl *Planner) Pick(acts []balance.Action, limit, norm int) (out []balance.Action) {
 	tokens := make([][]balance.Position, len(pl.Model.Ring.Nodes))
-	p := &picker{planner: pl, acts: acts, norm: norm, taken: map[balance.Position]bool{}, changed: make([]int, len(tokens))}
+	p := &picker{
+		planner: pl,
+		acts:    acts,
+		norm:    norm,
+		taken:   map[balance.Position]bool{},
+		changed: make([]int, len(tokens)),
+	}
 	for v := range tokens {
 		tokens[v] = pl.Model.Ring.Nodes[v].Tokens
 		for _, t := range tokens[v] {
@@ -112,7 +118,8 @@ func (p *picker) updateGain(i, picked int) {
 	p.nodes[i] = p.nodes[i][:0]
 	for _, v := range c.replay.Touched {
 		now := c.replay.Stored[v]
-		p.gain[i] += p.deviation(c, v, now.Add(c.replay.Loss[v]).Sub(c.replay.Gain[v]).Float()) - p.deviation(c, v, now.Float())
+		after := now.Add(c.replay.Loss[v]).Sub(c.replay.Gain[v])
+		p.gain[i] += p.deviation(c, v, after.Float()) - p.deviation(c, v, now.Float())
 		p.nodes[i] = append(p.nodes[i], v)
 	}
 	c.replay.Apply(a.Reverse(), nil)

@@ -90,8 +90,8 @@ func awaitUp(ctx context.Context, c *cli.Context, stall *stallTimer, nodes []*up
 
 		stall.observe(copiedBytes(ctx, c, running))
 		if !pause.For(ctx, upPoll) {
-			return fmt.Errorf("node %d, process %d: %w; last lines of %s:\n%s", who.number, who.process.PID, notReadyErr,
-				who.logFile(), who.logTail(logTailLines))
+			return fmt.Errorf("node %d, process %d: %w; last lines of %s:\n%s", who.number, who.process.PID,
+				notReadyErr, who.logFile(), who.logTail(logTailLines))
 		}
 	}
 }

@@ -227,7 +227,9 @@ func quantity(text string, units map[string]float64, least, most float64, exampl
 }
 
 func parseCount(text string) (float64, error) {
-	return quantity(text, map[string]float64{"": 1, "k": 1e3, "m": 1e6, "b": 1e9}, 0.01 /* least */, 1e15, /* most */
+	units := map[string]float64{"": 1, "k": 1e3, "m": 1e6, "b": 1e9}
+	const least, most = 0.01, 1e15
+	return quantity(text, units, least, most,
 		"a positive number such as 1.5, 20k, 3m or 1b")
 }
 
@@ -266,7 +268,8 @@ func byDatacenter(parse func(string) (float64, error)) func(string) (sizing.ByDa
 }
 
 func parsePercent(text string) (float64, error) {
-	return quantity(text, map[string]float64{"%": 0.01}, 1e-6 /* least */, 1, /* most */
+	const least, most = 1e-6, 1
+	return quantity(text, map[string]float64{"%": 0.01}, least, most,
 		"a percentage above 0% and up to 100%, such as 60%")
 }
 

@@ -24,7 +24,10 @@ const dayMinutes = 24 * 60
 
 // Parse reads a window.
 func Parse(text string) (w Window, err error) {
-	errInvalid := fmt.Errorf("invalid time window %q: expected a form like 22:00-06:00 or Mon-Fri 08:00-18:00 (UTC)", text)
+	errInvalid := fmt.Errorf(
+		"invalid time window %q: expected a form like 22:00-06:00 or Mon-Fri 08:00-18:00 (UTC)",
+		text,
+	)
 	days, times, found := strings.Cut(text, " ")
 	if !found {
 		days, times = "Sun-Sat", text

@@ -93,8 +93,14 @@ func processorTime(read func(string) ([]byte, error)) (busy, all float64) {
 func (o *observer) add(node string, values map[string]float64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.seen = append(o.seen,
-		report.ServerPoint{Time: math.Round(o.campaign.env.Now().Sub(o.began).Seconds()*10) / 10, Node: node, Values: values})
+	o.seen = append(
+		o.seen,
+		report.ServerPoint{
+			Time:   math.Round(o.campaign.env.Now().Sub(o.began).Seconds()*10) / 10,
+			Node:   node,
+			Values: values,
+		},
+	)
 }
 
 // end stops polling and returns the samples.

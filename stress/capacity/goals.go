@@ -40,7 +40,10 @@ func ParseGoals(text string) (Goals, error) {
 
 func parseGoal(text string) (Goal, error) {
 	g := Goal{Text: text}
-	errInvalid := fmt.Errorf("invalid goal %q; expected one like p99<10ms, read.p99.9<20ms, mean<2ms or errors<0.1%%", text)
+	errInvalid := fmt.Errorf(
+		"invalid goal %q; expected one like p99<10ms, read.p99.9<20ms, mean<2ms or errors<0.1%%",
+		text,
+	)
 
 	what, limit, ok := strings.Cut(text, "<")
 	if !ok {

@@ -137,7 +137,8 @@ func (dr *drawing) rings(d *DC) {
 				dr.band(radius-ringWidth/2+thick*(float64(i)+0.5), thick, a, ` class="a"`,
 					svgColors[n.RackIndex%len(svgColors)],
 					fmt.Sprintf("%s (%s)%s: this range covers %.2f%% of the ring; the node holds %.2f times "+
-						"its ideal share", n.ID, dr.scene.Racks[n.RackIndex], when, 100*a.width(), d.loadOf(a.node, after)))
+						"its ideal share", n.ID, dr.scene.Racks[n.RackIndex], when, 100*a.width(),
+						d.loadOf(a.node, after)))
 			}
 		}
 	}
@@ -531,8 +532,11 @@ func (dr *drawing) middle(d *DC) {
 		if d.hasVnodes() {
 			when = "light: now, solid: after"
 		}
-		lines = append(lines, fmt.Sprintf("max/mean %.2fx to %.2fx", dr.scene.Before.MaxOverMean, dr.scene.After.MaxOverMean),
-			when)
+		lines = append(
+			lines,
+			fmt.Sprintf("max/mean %.2fx to %.2fx", dr.scene.Before.MaxOverMean, dr.scene.After.MaxOverMean),
+			when,
+		)
 	} else {
 		lines = append(lines, fmt.Sprintf("max/mean %.2fx", dr.scene.Before.MaxOverMean))
 	}
@@ -578,5 +582,9 @@ func (dr *drawing) legend(y float64, binned, bars bool) {
 	default:
 		return
 	}
-	dr.put(`<text class="t s" x="24" y="%s">%s</text>`+"\n", num(y+legendRow*float64((len(dr.scene.Racks)+3)/4)+11), words)
+	dr.put(
+		`<text class="t s" x="24" y="%s">%s</text>`+"\n",
+		num(y+legendRow*float64((len(dr.scene.Racks)+3)/4)+11),
+		words,
+	)
 }
