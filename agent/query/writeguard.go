@@ -292,7 +292,7 @@ func (ex *execution) guardProperties(change meta.Change) (meta.Change, error) {
 	}
 	text := func(names []string, what, kind, list string) string {
 		return fmt.Sprintf("Guardrail table_properties violated: Provided values [%s] are not %s for Table "+
-			"guardrail.Properties (%s values are: [%s])",
+			"Properties (%s values are: [%s])",
 			strings.Join(names, ", "), what, kind, strings.Join(strings.Fields(list), ", "))
 	}
 
@@ -301,7 +301,7 @@ func (ex *execution) guardProperties(change meta.Change) (meta.Change, error) {
 	}
 	if names := among(p.Ignored); names != nil {
 		ex.warn(fmt.Sprintf("Guardrail table_properties violated: Ignoring provided values [%s] as they are not "+
-			"supported for Table guardrail.Properties (ignored values are: [%s])",
+			"supported for Table Properties (ignored values are: [%s])",
 			strings.Join(names, ", "), strings.Join(strings.Fields(p.Ignored), ", ")))
 		change = withProperties(change, func(given []ddl.Property) []ddl.Property {
 			return slices.DeleteFunc(slices.Clone(given),
