@@ -278,3 +278,22 @@ func TestExpiredSSTableIsDroppedBesidePostponedMerge(t *testing.T) {
 		x.wantRows(usualInputs*labRows, usualInputs*labRows)
 	})
 }
+
+// The headroom counts on the limit of the commit log. Small writes fill the log much faster than the memtables.
+func TestSmallWritesKeepLogWithinItsLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, def := openTiny(t, vfstest.NewMem(), func(o *Options) { o.MemtableBytes = 64 << 20 })
+		defer s.Close()
+
+		most := int64(0)
+		for key := range 2000 {
+			must(t, put(t, s, def, key, 1))
+			time.Sleep(400 * time.Microsecond) // so all writes precede the flusher's first tick
+			most = max(most, s.log.TotalSize())
+		}
+
+		if limit := s.opts.LogBytesMax + 3*int64(s.opts.CommitLog.SegmentSize); most > limit {
+			t.Errorf("the commit log has grown to %d bytes, want at most %d", most, limit)
+		}
+	})
+}

@@ -149,6 +149,14 @@ func (fl *flusher) run(ctx context.Context) {
 	}
 }
 
+// noteLogSize wakes run if the commit log has outgrown its limit. The headroom has space for only a few more segments,
+// which a stream of small writes fills long before the next tick, because each sync begins a new block.
+func (fl *flusher) noteLogSize(liveBytes int64) {
+	if limit := fl.store.opts.LogBytesMax; limit > 0 && liveBytes > limit {
+		fl.store.memory.signalFlusher()
+	}
+}
+
 // flushForSpace flushes all memtables if the space budget has asked for that.
 func (fl *flusher) flushForSpace(ctx context.Context) {
 	s := fl.store

@@ -339,6 +339,7 @@ func (s *Store) openAll() error {
 	lo := s.opts.CommitLog
 	lo.Refusals = s.opts.Refusals
 	lo.NoteSync = s.noteSync
+	lo.OnSegment = s.flusher.noteLogSize
 	lo.SyncInterval = s.opts.Scheduler.SyncInterval
 	lo.OnCorruption = s.onLogCorruption
 	lo.OnSynced = s.appliers.synced

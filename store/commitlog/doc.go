@@ -131,6 +131,10 @@ type Options struct {
 	// work. It does not hold back a full group, or a call of Sync. It is called with the log's mutex held.
 	SyncInterval func() time.Duration
 
+	// OnSegment, if set, is called with the size of the live segments whenever a new one is added. The log's mutex is
+	// held, so it must not block.
+	OnSegment func(liveBytes int64)
+
 	// Refusals counts the segments that were about to be recycled although a table needs them. It may be nil.
 	Refusals *assert.Refusals
 }

@@ -52,6 +52,10 @@ func (l *Log) rollLocked() {
 		next.firstLive = l.live[0].id
 	}
 	l.live = append(l.live, next)
+
+	if l.opts.OnSegment != nil {
+		l.opts.OnSegment(int64(len(l.live)) * int64(l.opts.SegmentSize))
+	}
 }
 
 // retireLocked moves the oldest segments from l.live to l.clean, as long as no table needs them. The argument limits

@@ -164,8 +164,8 @@ func TestSizeVerify(t *testing.T) {
 		memory=$(awk '/^MemTotal/ {print $2 / 1048576}' /proc/meminfo)
 		echo "{source: test, machines: [{name: this, vcpus: $(nproc), memory_gib: $memory, network_gbps: 1, disk_gib: 50,
 			iops: 9000, mibps: 200}]}" >machines.yaml`)
-	printed := l.run("ctl size $ADMIN p.yaml --rate 20 --data 20MiB --slo 'p99<1m' --machines machines.yaml " +
-		"--sample 2MiB --trial 1s --allow-busy")
+	printed := l.run("ctl size $ADMIN p.yaml --rate 20 --data 20MiB --growth 0 --slo 'p99<1m' " +
+		"--machines machines.yaml --sample 2MiB --trial 1s --allow-busy")
 	command := regexp.MustCompile(`(?m)^    ctl size .* --verify$`).FindString(printed)
 	if command == "" {
 		t.Fatalf("no command to verify:\n%s", printed)
