@@ -282,13 +282,21 @@ func TestExpiredSSTableIsDroppedBesidePostponedMerge(t *testing.T) {
 // The headroom counts on the limit of the commit log. Small writes fill the log much faster than the memtables.
 func TestSmallWritesKeepLogWithinItsLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, def := openTiny(t, vfstest.NewMem(), func(o *Options) { o.MemtableBytes = 64 << 20 })
+		disk := vfstest.NewMem()
+		s, def := openTiny(t, disk, func(o *Options) {
+			o.MemtableBytes = 64 << 20
+			o.DeleteBytes = 64 << 20
+		})
 		defer s.Close()
+
+		// The node has space for these writes, but less than twice its headroom.
+		disk.SetCapacity(100 << 20)
+		time.Sleep(measureInterval + time.Millisecond)
 
 		most := int64(0)
 		for key := range 2000 {
 			must(t, put(t, s, def, key, 1))
-			time.Sleep(400 * time.Microsecond) // so all writes precede the flusher's first tick
+			time.Sleep(400 * time.Microsecond) // so all writes precede the flusher's next tick
 			most = max(most, s.log.TotalSize())
 		}
 

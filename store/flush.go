@@ -149,11 +149,14 @@ func (fl *flusher) run(ctx context.Context) {
 	}
 }
 
-// noteLogSize wakes run if the commit log has outgrown its limit. The headroom has space for only a few more segments,
-// which a stream of small writes fills long before the next tick, because each sync begins a new block.
+// noteLogSize wakes run if the commit log has outgrown its limit on a node that is short of space. The headroom has
+// only a few more segments, which a stream of small writes fills long before the next tick, because each sync begins a
+// new block. With more space, a burst may wait for the tick, and is then flushed to one SSTable.
 func (fl *flusher) noteLogSize(liveBytes int64) {
-	if limit := fl.store.opts.LogBytesMax; limit > 0 && liveBytes > limit {
-		fl.store.memory.signalFlusher()
+	s := fl.store
+	isOverLimit := s.opts.LogBytesMax > 0 && liveBytes > s.opts.LogBytesMax
+	if isOverLimit && s.IsShortOfSpace() {
+		s.memory.signalFlusher()
 	}
 }
 
