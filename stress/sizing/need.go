@@ -66,8 +66,8 @@ type Table struct {
 	Rates    ByDatacenter // clients' operations per second at the peak
 	Replicas ByDatacenter
 	Data     Amount // exists at the start
-	// Growth is added daily. If it is nil, a table with Data does not grow, unless it has time windows. In any other
-	// table, every write then adds a row.
+	// Growth is added daily. If it is nil, every write adds a row if the table has no Data or has time windows, and
+	// any other table does not grow.
 	Growth *Amount
 	TTL    *time.Duration // nil for that of the table
 	Hot    float64        // the part of the data over which the profile's reads are distributed
