@@ -153,13 +153,14 @@ soak:
 	go test ./internal/test/e2e -count=1 -timeout 0 -v -run '^TestSoak$$' -soak=$(or $(LENGTH),45m) \
 		$(RATE:%=-soak-rate=%) -out=$(abspath $(BIN)/soak.svg)
 
-# Test with gigabytes of data. It fills four disks of MIB= (default 1024) to 80%, and takes their nodes through a kill,
-# a bad block, a replacement, a lost disk, a repair, a view build, a join and balancing, under a checked load. It then
-# restores their backup into an empty cluster. Their resources are plotted in bin/real-size.svg. Needs Linux and root.
+# Test with gigabytes of data. It fills four disks of MIB= (default 2048) with 70% live rows, and takes their nodes
+# through a kill, a bad block, a replacement, a lost disk, a repair, a view build, a join and balancing, under a checked
+# load of overwrites. It then restores their backup into an empty cluster. Their resources are plotted in
+# bin/real-size.svg. Needs Linux and root.
 test-real-size:
 	@mkdir -p $(BIN)
-	go test ./internal/test/e2e -count=1 -timeout 3h -v -run '^TestRealSize$$' -real-size=$(or $(MIB),1024) \
-		-real-size-fill=80 $(RATE:%=-soak-rate=%) -out=$(abspath $(BIN)/real-size.svg)
+	go test ./internal/test/e2e -count=1 -timeout 3h -v -run '^TestRealSize$$' -real-size=$(or $(MIB),2048) \
+		-real-size-fill=70 $(RATE:%=-soak-rate=%) -out=$(abspath $(BIN)/real-size.svg)
 
 # Overwrite the rows of three nodes whose ext4 volumes of MIB= (default 512) are 70% needed data, for LENGTH= (default
 # 2m) at RATE= requests per second (default 500), and print the p99 latencies with and without reclaiming. Needs Linux
@@ -168,8 +169,8 @@ test-overwrites:
 	go test ./internal/test/e2e -count=1 -timeout 3h -v -run '^TestRealOverwrites$$' -real-size=$(or $(MIB),512) \
 		-overwrites=$(or $(LENGTH),2m) -soak-rate=$(or $(RATE),500)
 
-# Simulate the failures of a year on twelve nodes whose disks fill from 72% to about 80%, and print a report for each
-# of SEEDS= seeds (default 5), starting with SEED=. A seed takes up to 11 GiB of memory, so PARALLEL= of them run at
+# Simulate the failures of a year on twelve nodes whose disks are 70% needed data, and print a report for each
+# of SEEDS= seeds (default 3), starting with SEED=. A seed takes up to 11 GiB of memory, so PARALLEL= of them run at
 # once (default 1).
 test-year:
 	HELENUS_SOAK=1 HELENUS_SEED=$(SEED) HELENUS_SEEDS=$(SEEDS) \

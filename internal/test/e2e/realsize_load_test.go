@@ -55,8 +55,9 @@ func (e event) random() uint64 {
 	return rand.NewPCG(uint64(e.device)*eventsPerDevice+uint64(e.seq), uint64(e.revision)).Uint64()
 }
 
-// isDeletion is true for a quarter of the writes after the first.
-func (e event) isDeletion() bool { return !e.isPermanent && e.revision > 1 && e.random()%4 == 0 }
+// isDeletion is true for a quarter of the writes. That includes the first ones, so that the share of live rows stays the
+// same.
+func (e event) isDeletion() bool { return !e.isPermanent && e.random()%4 == 0 }
 
 // ttl is short for a twentieth of the writes, long for another fifth, and otherwise 0.
 func (e event) ttl() time.Duration {
@@ -107,6 +108,16 @@ func (all events) withDevices(count int, arePermanent bool) events {
 }
 
 func (all events) devices() int { return len(all) / eventsPerDevice }
+
+// lastingRows returns the number of rows that stay live until they are written again.
+func (all events) lastingRows() (rows int) {
+	for _, e := range all {
+		if !e.isDeletion() && e.ttl() != eventShortTTL {
+			rows++
+		}
+	}
+	return rows
+}
 
 func (all events) of(device int) events { return all[device*eventsPerDevice:][:eventsPerDevice] }
 

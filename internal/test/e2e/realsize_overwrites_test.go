@@ -26,8 +26,7 @@ func TestRealOverwrites(t *testing.T) {
 		t.Skip("runs in make test-overwrites")
 	}
 
-	// A volume holds over 200 shards, as in the other tests of reclaiming.
-	s := newRealSize(t, 3, realSizeBytes()/2)
+	s := newRealSize(t, 3, realSizeBytes())
 	s.install()
 	s.createEvents()
 	s.load.onlyOverwrites = true
@@ -55,16 +54,6 @@ func TestRealOverwrites(t *testing.T) {
 	for i, name := range []string{"reads", "writes", "index queries"} {
 		t.Logf("p99 of %s: %.1f ms with reclaiming, %.1f ms without; ratio %.1f, target 3", name, busy.p99[i],
 			idle.p99[i], busy.p99[i]/idle.p99[i])
-	}
-}
-
-// loadNeeded adds rows until their payloads alone take a percentage of each volume.
-func (s *realSize) loadNeeded(percent int64) {
-	_, total := usageOf(s.volumes[0])
-	devices := int(total*percent/100/(eventBytes*eventsPerDevice)) + 1
-	for s.load.events.devices() < devices {
-		s.load.fill(s.t.Context(), min(eventWorkers, devices-s.load.events.devices()))
-		s.awaitCompactions()
 	}
 }
 

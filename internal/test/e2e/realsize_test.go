@@ -29,7 +29,7 @@ import (
 var (
 	realSizeFlag = flag.Int("real-size", 192, "MiB of disk per node in TestRealSize and TestRealOverwrites")
 	// The default is low, because on the default disks a few seconds of writes and compactions take a fifth of the space.
-	realSizeFillFlag = flag.Int64("real-size-fill", 30, "percentage to which TestRealSize fills the disks")
+	realSizeFillFlag = flag.Int64("real-size-fill", 30, "percentage of the disks that the live rows take in TestRealSize")
 )
 
 const (
@@ -40,6 +40,8 @@ const (
 	secondDisk     = "/var/lib/helenus2"
 	// fullSizeMiB is the size of a disk at which the load has the rate of -soak-rate. It is lower on smaller disks.
 	fullSizeMiB = 2048
+	// realSizeWritePercent is the share of writes in the load. At the default rate, that is 90 per second.
+	realSizeWritePercent = 45
 	// realSizeSample is the time between two samples, and realSizeWindow the number of samples that a p99 covers.
 	realSizeSample, realSizeWindow = 2 * time.Second, 5
 )
@@ -48,7 +50,7 @@ const (
 // its life, on volumes of limited size, under a load that checks every result. It reports the time and the disk space
 // that each step needs, and draws a chart into -out. make test-real-size runs it with gigabytes per node.
 func TestRealSize(t *testing.T) {
-	s := newRealSize(t, realSizeNodes+1, realSizeBytes())
+	s := newRealSize(t, realSizeNodes+1, realSizeBytes()/2) // one node has two volumes of that size
 	s.formCluster()
 	s.createEvents(eventsView("by_owner", "owner"))
 
@@ -57,12 +59,12 @@ func TestRealSize(t *testing.T) {
 	defer background.Wait()
 	defer cancel()
 	background.Go(func() { s.watch(ctx) })
-	s.step("load the data", func() { s.fillDisks(ctx) })
+	s.step("load the data", func() { s.loadNeeded(*realSizeFillFlag) })
 
 	stop, stopped := make(chan struct{}), make(chan struct{})
 	background.Go(func() {
 		defer close(stopped)
-		s.load.serve(ctx, realSizeRate(), realSizeWritePercent(), stop)
+		s.load.serve(ctx, realSizeRate(), realSizeWritePercent, stop)
 	})
 	stopLoad := sync.OnceFunc(func() { close(stop) })
 	defer stopLoad()
@@ -90,7 +92,7 @@ func TestRealSize(t *testing.T) {
 	for _, m := range s.members {
 		s.checkAgent(m)
 	}
-	t.Logf("failed attempts: %v\n%s", s.load.why, s.report())
+	t.Logf("%.2f turnovers; failed attempts: %v\n%s", s.load.events.turnovers(), s.load.why, s.report())
 }
 
 // realSize is one run of TestRealSize or TestRealOverwrites.
@@ -125,11 +127,6 @@ type stepResult struct {
 func realSizeBytes() int64 { return int64(*realSizeFlag) << 20 }
 
 func realSizeRate() uint64 { return max(1, *soakRateFlag*uint64(*realSizeFlag)/fullSizeMiB) }
-
-// realSizeWritePercent returns the share of writes in the load, which depends on the free space. Size-tiered compaction
-// keeps an overwritten row until the tiers above have grown to the size of its own, so during a run, almost every write
-// takes additional space.
-func realSizeWritePercent() int { return int(100-*realSizeFillFlag) / 2 }
 
 // newRealSize prepares servers with their volumes, and starts no node.
 func newRealSize(t *testing.T, servers int, scaleBytes int64) *realSize {
@@ -177,7 +174,7 @@ func (s *realSize) addVolumes(m *machine.Machine) {
 const (
 	commitLogShare  = 32 // and the memtables
 	streamUnitShare = 16
-	shardShare      = 128
+	shardShare      = 200
 	segmentShare    = 192
 )
 
@@ -283,17 +280,15 @@ func (s *realSize) scrape(m *machine.Machine) (map[string]float64, error) {
 	return (&process{operator: m.Address.String(), admin: metricsPort, dialAdmin: s.desk.Dial}).scrape()
 }
 
-// fillDisks loads devices until the disks are as full as wanted, on average. Each round fills half of what is left, so
-// that the last ones can allow for the commit log and the other files.
-func (s *realSize) fillDisks(ctx context.Context) {
-	for !s.t.Failed() {
-		used, total := usageOf(slices.Concat(s.volumes[:realSizeNodes]...))
-		percent := *realSizeFillFlag
-		left := total*percent/100 - used
-		if left < total/100 {
-			return
-		}
-		s.load.fill(ctx, int(max(left/2, total/100)/(3*eventBytes*eventsPerDevice)))
+// loadNeeded adds rows until the payloads of the live ones alone take a percentage of the members' volumes.
+func (s *realSize) loadNeeded(percent int64) {
+	_, total := usageOf(slices.Concat(s.volumes[:len(s.members)]...))
+	wantedRows := int(total * percent / 100 / (3 * eventBytes))
+
+	for live := s.load.events.lastingRows(); live < wantedRows && !s.t.Failed(); live = s.load.events.lastingRows() {
+		// Small rounds keep the load from outrunning the compactions on such small disks.
+		rows := min(wantedRows-live, wantedRows/16)
+		s.load.fill(s.t.Context(), rows/eventsPerDevice+1)
 		s.awaitCompactions()
 	}
 }

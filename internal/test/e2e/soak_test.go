@@ -46,8 +46,8 @@ const (
 )
 
 // TestSoak runs five nodes under a checked load over a bounded set of keys, with backups, repairs and restarts. No
-// acknowledged write may be lost, and no resource may leak. The plot goes to -out. An interrupt ends the run
-// early, with the usual checks.
+// acknowledged write may be lost, no resource may leak, and no node may be reported as slow. The plot goes to -out. An
+// interrupt ends the run early, with the usual checks.
 func TestSoak(t *testing.T) {
 	if *soakFlag <= 0 {
 		t.Skip("runs with make soak")
@@ -293,6 +293,12 @@ func (s *soak) sample(n int, p *process, minutes float64) {
 	} else if n < soakSteady {
 		s.t.Errorf("sample %s: %v", p.host, err)
 	}
+
+	// The nodes share one machine, so whatever else runs there slows them all alike.
+	if values["helenus_slow_node"] > 0 {
+		s.t.Errorf("%s is reported as slow after %.1f minutes: %s", p.host, minutes, p.slowFindings())
+	}
+
 	if err == nil && n == 0 {
 		values["bucket_bytes"], values["bucket_objects"] = 0, 0
 		eachFile(s.t, s.bucket, func(_ string, size int64) {
@@ -309,6 +315,21 @@ func (s *soak) sample(n int, p *process, minutes float64) {
 			g.Lines[n] = append(g.Lines[n], chart.Point{X: minutes, Y: v / g.unit})
 		}
 	}
+}
+
+// slowFindings returns what the doctor says about slow nodes.
+func (p *process) slowFindings() (text string) {
+	var diagnosis report.Diagnosis
+	if err := p.call("/doctor", nil, &diagnosis); err != nil {
+		return err.Error()
+	}
+
+	for _, f := range diagnosis.Findings {
+		if f.Rule == "slow-node" {
+			text += fmt.Sprintln(f.Nodes, f.Problem)
+		}
+	}
+	return text
 }
 
 // recentP99 returns the p99 latency of the requests that a node has recently coordinated for the registers, in ns.

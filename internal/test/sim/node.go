@@ -606,7 +606,14 @@ func (a *Actor) Connect(ctx context.Context, n *Node) (*client.Conn, error) {
 }
 
 func (n *Node) connect(ctx context.Context, from *Host) (*client.Conn, error) {
-	cfg := client.Config{Dial: from.Dial, InFlightMax: 8, Version: proto.V5}
+	cfg := n.clientConfig(from)
+	cfg.InFlightMax = 8
+	return client.Connect(ctx, n.Address(), cfg)
+}
+
+// clientConfig returns the configuration of a client on a host, with the cluster's password and TLS.
+func (n *Node) clientConfig(from *Host) client.Config {
+	cfg := client.Config{Dial: from.Dial, Version: proto.V5}
 	cfg.Username, cfg.Password = n.sim.credentials()
 	if trusted := n.sim.ClientTrust; trusted != nil {
 		cfg.Dial = func(ctx context.Context, address string) (net.Conn, error) {
@@ -617,7 +624,7 @@ func (n *Node) connect(ctx context.Context, from *Host) (*client.Conn, error) {
 			return tls.Client(socket, &tls.Config{RootCAs: trusted, ServerName: n.options.Address, Time: n.Now}), nil
 		}
 	}
-	return client.Connect(ctx, n.Address(), cfg)
+	return cfg
 }
 
 // credentials returns the role and the password with which to log in. Both are empty unless SuperuserPassword is set.

@@ -46,7 +46,6 @@ const (
 	sessionValueBytes = 256
 	stagingValueBytes = 128
 
-	overwrittenPercent = 3
 	rowsPerStep        = 100 // of the queue, the time windows, the sessions and the staging table
 	queueRows          = 500
 	idleRows           = 1000
@@ -141,10 +140,10 @@ func (m *steadyModel) stepWrites(step int, now time.Time) []steadyWrite {
 		})
 	}
 
-	rowCount := m.scale.overwrittenRows
+	overwritten := m.rand.Perm(m.scale.overwrittenRows)[:m.scale.overwritesPerStep]
 	newKeys := keyRange(step*rowsPerStep, rowsPerStep)
 	return slices.Concat(writes,
-		m.overwritten.insert(m.rand.Perm(rowCount)[:rowCount*overwrittenPercent/100], now),
+		m.overwritten.insert(overwritten, now),
 		m.advanceQueue(now),
 		m.window.insert(newKeys, now),
 		m.staging.insert(newKeys, now),
@@ -265,7 +264,7 @@ func (m *steadyModel) written() tableBytes {
 }
 
 // needed returns the size that each table would have on one replica without any garbage. It takes only the repair times
-// from the metadata. Call it once per step.
+// from the metadata.
 func (m *steadyModel) needed(s *meta.State, now time.Time) tableBytes {
 	// A node has an hour to notice that data has become garbage.
 	now = now.Add(-time.Hour)

@@ -27,6 +27,7 @@ type readCosts struct {
 
 func readQuantities() []steadyQuantity {
 	return []steadyQuantity{
+		{"failed queries of the view", 0, func(s *steadySample) float64 { return float64(s.failedViewQueries) }},
 		// The memtable has an entry for each job of the step, and each SSTable those that were open at its flush. Those
 		// are few, unless a repair or the commit log causes a flush within a step.
 		{"jobs: index entries of a query, per job of a step", 5, func(s *steadySample) float64 {
@@ -86,7 +87,7 @@ func (s *steadyRun) measureReads(step int) {
 	}
 
 	isLastOfDay := step%stepsPerDay == stepsPerDay-1
-	if isLastOfDay && costs.viewTombstones > float64(s.model.scale.jobsPerStep) { // the warning threshold
+	if isLastOfDay && costs.viewTombstones > float64(n.cfg.TombstoneWarn) {
 		costs.viewIsUnreported = !strings.Contains(s.finding(n, "tombstones"), "DROP MATERIALIZED VIEW ks."+jobsView)
 	}
 	s.record.reads = costs

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"math"
 	"path"
 	"slices"
@@ -47,26 +48,19 @@ func steadyTables() []string {
 	return []string{"overwritten", "queue", "window", "sessions", "idle", "staging", jobsTable, jobsView}
 }
 
-// steadyQuantities lists what is measured. To bound a quantity, give it a limit.
-func steadyQuantities() []steadyQuantity {
+// spaceQuantities lists what is measured of the disks. To bound a quantity, give it a limit.
+func spaceQuantities(moreTables ...string) []steadyQuantity {
 	quantities := []steadyQuantity{
 		{"needed data, % of the disk", onlyReported, (*steadySample).neededPercent},
 		{"disk in use after a step, %", fillPercentMax, func(s *steadySample) float64 { return s.fillPercent }},
 		{"disk in use at any time, %", onlyReported, func(s *steadySample) float64 { return s.peakFillPercent }},
 		{"commit log, % of the disk", onlyReported, (*steadySample).commitLogPercent},
 		{"other files, % of the disk", otherFilesPercentMax, (*steadySample).otherFilesPercent},
-		{"disk in use, % of the disk that ctl size proposes", onlyReported, func(s *steadySample) float64 {
-			return 100 * s.fillPercent / s.neededPercent() / s.run.sizedDiskRatio
-		}},
-		{"writes refused", 0, metricOf("writes_refused")},
-		{"days since the oldest repair", 5, func(s *steadySample) float64 { return inDays(s.repairAge) }},
 		{"overwritten: write amplification", writeAmplificationMax, (*steadySample).writeAmplification},
 		{"idle: bytes once nothing is needed", 0, (*steadySample).bytesOfEmptyTable},
 	}
 
-	quantities = append(quantities, readQuantities()...)
-
-	for _, table := range append(steadyTables(), jobsIndex) {
+	for _, table := range slices.Concat(steadyTables(), []string{jobsIndex}, moreTables) {
 		quantities = append(quantities,
 			steadyQuantity{table + ": bytes per needed byte", spaceAmplificationMax, spaceAmplificationOf(table)},
 			steadyQuantity{table + ": SSTables per needed shard", 4, sstablesPerShardOf(table)})
@@ -75,23 +69,31 @@ func steadyQuantities() []steadyQuantity {
 	return append(quantities, []steadyQuantity{
 		{"system.paxos: bytes per needed byte", spaceAmplificationMax, spaceAmplificationOf(paxosTable)},
 		{"system.paxos: needed shards", paxosShardsMax, (*steadySample).neededPaxosShards},
-		{"system.paxos: scans per round", paxosScansMax, (*steadySample).scansPerRound},
 		{"age of the oldest dead value, days", onlyReported, func(s *steadySample) float64 {
 			return inDays(s.deadValueAge)
 		}},
-		{"tombstones scanned per step", onlyReported, perStep(metricOf("table_tombstones_scanned"))},
-		{"failed queries of the view", 0, func(s *steadySample) float64 {
-			return float64(s.failedViewQueries)
+		{"bytes in the bucket per needed byte", onlyReported, func(s *steadySample) float64 {
+			return float64(s.bucketBytes) / float64(s.needed.total())
 		}},
+	}...)
+}
+
+// healthyClusterQuantities lists what can be measured only if no node restarts or misses a write.
+func healthyClusterQuantities() []steadyQuantity {
+	return []steadyQuantity{
+		{"disk in use, % of the disk that ctl size proposes", onlyReported, func(s *steadySample) float64 {
+			return 100 * s.fillPercent / s.neededPercent() / s.run.sizedDiskRatio
+		}},
+		{"writes refused", 0, metricOf("writes_refused")},
+		{"days since the oldest repair", 5, func(s *steadySample) float64 { return inDays(s.repairAge) }},
+		{"system.paxos: scans per round", paxosScansMax, (*steadySample).scansPerRound},
+		{"tombstones scanned per step", onlyReported, perStep(metricOf("table_tombstones_scanned"))},
 		{"repairs that succeeded", onlyReported, metricOf("repairs_succeeded")},
 		{"repairs that failed", onlyReported, metricOf("repairs_failed")},
 		{"bytes hashed by repair per byte written", onlyReported, perByteWritten(metricOf("repair_hashed"))},
 		{"bytes fetched by repair per byte written", repairFetchesMax, perByteWritten(metricOf("repair_fetched"))},
 		{"bytes uploaded per byte written", onlyReported, perByteWritten(metricOf("backup_uploaded"))},
-		{"bytes in the bucket per needed byte", onlyReported, func(s *steadySample) float64 {
-			return float64(s.bucketBytes) / float64(s.needed.total())
-		}},
-	}...)
+	}
 }
 
 // steadySample describes one node at the end of a step.
@@ -100,14 +102,10 @@ type steadySample struct {
 	node *Node
 	step int
 
-	needed tableBytes
-	// neededBefore is that of the previous step. What has died since then may be younger than the hour within which a
-	// node must notice it.
-	neededBefore tableBytes
-	// written is the size of the rows that this step has written, and writtenTotal that of all steps so far.
-	written, writtenTotal tableBytes
-	files                 map[string]tableFiles
-	nodeCounters
+	needed  tableBytes
+	written tableBytes // the size of the rows that this step has written
+	files   map[string]tableFiles
+	nodeRecord
 
 	fillPercent             float64
 	bucketBytes             int64 // the node's share
@@ -115,35 +113,40 @@ type steadySample struct {
 	failedViewQueries       int
 }
 
-// nodeCounters is what a node's disk operations have shown.
-type nodeCounters struct {
-	peakFillPercent  float64 // in the current step
-	overwrittenBytes int64   // written to the SSTables of the table overwritten, since the first step
+// nodeRecord is what the steps so far have shown about a node. In TestYear, some nodes miss the first steps.
+type nodeRecord struct {
+	steps            int
+	peakFillPercent  float64    // in the current step
+	overwrittenBytes int64      // written to the SSTables of the table overwritten
+	writtenTotal     tableBytes // the size of the rows that the steps have written
+	// neededBefore is what the previous step needed. What has died since then may be younger than the hour within which
+	// a node must notice it.
+	neededBefore tableBytes
 }
 
 func inDays(d time.Duration) float64 { return float64(d) / float64(day) }
 
 func (s *steadySample) neededPercent() float64 {
-	return 100 * float64(s.needed.total()+snapshotBytes(s.node)) / float64(s.run.diskBytes)
+	return 100 * float64(s.needed.total()+unmodeledBytes(s.node)) / float64(s.run.diskBytes[s.node])
 }
 
 func (s *steadySample) commitLogPercent() float64 {
-	return 100 * float64(treeBytes(s.node, "/log")) / float64(s.run.diskBytes)
+	return 100 * float64(treeBytes(s.node, "/log")) / float64(s.run.diskBytes[s.node])
 }
 
 // otherFilesPercent returns the share of the disk that no other quantity accounts for.
 func (s *steadySample) otherFilesPercent() float64 {
-	known := snapshotBytes(s.node)
+	known := unmodeledBytes(s.node)
 	for _, files := range s.files {
 		known += files.bytes
 	}
-	return s.fillPercent - s.commitLogPercent() - 100*float64(known)/float64(s.run.diskBytes)
+	return s.fillPercent - s.commitLogPercent() - 100*float64(known)/float64(s.run.diskBytes[s.node])
 }
 
 // writeAmplification returns the bytes that flushes and compactions have written per byte of overwrites. It is 0 in the
 // first two days, in which one compaction of the first rows would dominate.
 func (s *steadySample) writeAmplification() float64 {
-	if s.step < 2*stepsPerDay {
+	if s.steps <= 2*stepsPerDay {
 		return 0
 	}
 	return float64(s.overwrittenBytes) / float64(s.writtenTotal["overwritten"])
@@ -212,32 +215,38 @@ type steadyRecord struct {
 	quantities []steadyQuantity
 	// series has the highest value of any node, for each quantity and step.
 	series [][]float64
-	// windowBytes has the largest size of the time-window table on any node, for each step.
+	// days has the time of each step, and windowBytes the largest size of the time-window table on any node.
+	days        []float64
 	windowBytes []int64
 
-	counters             map[*Node]*nodeCounters
-	writtenBefore        tableBytes // the result of steadyModel.written before the first step
-	writtenTotal, needed tableBytes // as of the last step
-	failedViewQueries    int
-	reads                readCosts // of the current step
-	deadValueAge         time.Duration
+	nodes             map[*Node]*nodeRecord
+	written           tableBytes // the result of steadyModel.written after the last step
+	failedViewQueries int
+	reads             readCosts // of the current step
+	deadValueAge      time.Duration
 }
 
-func (r *steadyRecord) begin(s *steadyRun) {
-	r.quantities = steadyQuantities()
+func (r *steadyRecord) begin(s *steadyRun, quantities []steadyQuantity) {
+	r.quantities = quantities
 	r.series = make([][]float64, len(r.quantities))
-	r.writtenBefore = s.model.written()
+	r.written = s.model.written()
 
-	r.counters = map[*Node]*nodeCounters{}
+	r.nodes = map[*Node]*nodeRecord{}
 	for _, n := range s.nodes {
-		c := &nodeCounters{}
-		r.counters[n] = c
-		dir := steadyTableDir(n, "overwritten")
-		n.onDiskOp = func(op vfstest.Op) {
-			c.peakFillPercent = max(c.peakFillPercent, exactFillPercent(n))
-			if op.Kind == vfstest.OpWrite && path.Dir(op.Name) == dir {
-				c.overwrittenBytes += op.Size
-			}
+		r.watch(n)
+	}
+}
+
+// watch starts the record of a node, which must have its data already.
+func (r *steadyRecord) watch(n *Node) {
+	record := &nodeRecord{writtenTotal: tableBytes{}}
+	r.nodes[n] = record
+
+	dir := steadyTableDir(n, "overwritten")
+	n.onDiskOp = func(op vfstest.Op) {
+		record.peakFillPercent = max(record.peakFillPercent, exactFillPercent(n))
+		if op.Kind == vfstest.OpWrite && path.Dir(op.Name) == dir {
+			record.overwrittenBytes += op.Size
 		}
 	}
 }
@@ -252,34 +261,38 @@ func (r *steadyRecord) endStep(s *steadyRun, step int, needed tableBytes) {
 		r.deadValueAge = s.deadValueAge(s.nodes[0])
 	}
 
-	total := s.model.written().minus(r.writtenBefore)
+	total := s.model.written()
+	written := total.minus(r.written)
+	r.written = total
+
 	shared := steadySample{
 		run:               s,
 		step:              step,
-		needed:            needed,
-		neededBefore:      r.needed,
-		written:           total.minus(r.writtenTotal),
-		writtenTotal:      total,
 		bucketBytes:       s.Objects.bytes() / int64(len(s.nodes)),
 		repairAge:         s.repairAge(),
 		deadValueAge:      r.deadValueAge,
 		failedViewQueries: r.failedViewQueries,
 	}
-	r.writtenTotal = total
-	r.needed = needed
+	r.days = append(r.days, inDays(s.now().Sub(s.model.began)))
 
 	highest := make([]float64, len(r.quantities))
 	var windowBytes int64
 	for _, n := range s.nodes {
-		sample := r.sampleOf(n, shared)
+		sample := shared
+		sample.needed = s.neededOn(n, needed)
+		sample.written = s.partOn(n, written)
+		r.measure(n, &sample)
+
+		isNotable := n == s.nodes[0]
 		for i, q := range r.quantities {
-			highest[i] = max(highest[i], q.of(sample))
+			value := q.of(&sample)
+			highest[i] = max(highest[i], value)
+			isNotable = isNotable || value > q.limit
 		}
 		windowBytes = max(windowBytes, sample.files["window"].bytes)
-		r.counters[n].peakFillPercent = 0
 
-		if n == s.nodes[0] {
-			s.t.Log(sample)
+		if isNotable {
+			s.t.Logf("day %.2f: %s", r.days[step], &sample)
 		}
 	}
 
@@ -289,35 +302,43 @@ func (r *steadyRecord) endStep(s *steadyRun, step int, needed tableBytes) {
 	r.windowBytes = append(r.windowBytes, windowBytes)
 }
 
-// sampleOf adds the figures of a node to those that all nodes share.
-func (r *steadyRecord) sampleOf(n *Node, sample steadySample) *steadySample {
-	sample.node = n
-	sample.nodeCounters = *r.counters[n]
-	sample.fillPercent = exactFillPercent(n)
+// measure completes a sample with the figures of a node, and begins the node's next step.
+func (r *steadyRecord) measure(n *Node, sample *steadySample) {
+	if r.nodes[n] == nil {
+		r.watch(n)
+	}
+	record := r.nodes[n]
+	record.steps++
+	for table, bytes := range sample.written {
+		record.writtenTotal[table] += bytes
+	}
 
-	sample.files = map[string]tableFiles{journalTable: filesOf(n, journalTable)}
+	sample.node = n
+	sample.nodeRecord = *record
+	sample.fillPercent = exactFillPercent(n)
+	sample.files = map[string]tableFiles{}
 	for table := range sample.needed {
 		sample.files[table] = filesOf(n, table)
 	}
-	return &sample
+
+	record.peakFillPercent = 0
+	record.neededBefore = sample.needed
 }
 
 // String returns the KiB on disk, the needed KiB and the number of SSTables of each table.
 func (s *steadySample) String() string {
-	text := fmt.Sprintf("day %.2f: %s is %.1f%% full;", dayOfStep(s.step), s.node.name, s.fillPercent)
-	for _, table := range append(steadyTables(), jobsIndex, paxosTable) {
+	text := fmt.Sprintf("%s is %.1f%% full;", s.node.name, s.fillPercent)
+	for _, table := range slices.Sorted(maps.Keys(s.needed)) {
 		files := s.files[table]
 		text += fmt.Sprintf(" %s %d/%d (%d)", table, files.bytes>>10, s.needed[table]>>10, files.sstables)
 	}
 	return text
 }
 
-func dayOfStep(step int) float64 { return float64(step) / stepsPerDay }
-
-// conclude fails the test for each bound that was exceeded, and logs the report.
-func (r *steadyRecord) conclude(s *steadyRun) {
-	if len(r.windowBytes) == 0 {
-		return
+// conclude fails the test for each bound that was exceeded, and returns the report.
+func (r *steadyRecord) conclude(s *steadyRun) string {
+	if len(r.days) == 0 {
+		return "no step has ended"
 	}
 
 	var text strings.Builder
@@ -328,11 +349,11 @@ func (r *steadyRecord) conclude(s *steadyRun) {
 		values := r.series[i]
 		highest := slices.Max(values)
 		fmt.Fprintf(w, "%s\t%.2f\t%.2f\t%.2f\t%s\n", q.name, values[len(values)-1], highest,
-			dayOfStep(slices.Index(values, highest)), q.limitText())
+			r.days[slices.Index(values, highest)], q.limitText())
 
 		if step := slices.IndexFunc(values, func(v float64) bool { return v > q.limit }); step >= 0 {
 			exceeded = append(exceeded, fmt.Sprintf("%s is %.2f on day %.2f; the limit is %v", q.name, values[step],
-				dayOfStep(step), q.limit))
+				r.days[step], q.limit))
 		}
 	}
 	_ = w.Flush() // a Builder does not fail
@@ -343,8 +364,9 @@ func (r *steadyRecord) conclude(s *steadyRun) {
 	if len(exceeded) > 0 {
 		s.t.Errorf("seed %d exceeds its bounds:\n%s", s.seed, strings.Join(exceeded, "\n"))
 	}
-	s.t.Logf("seed %d, %d steps, disks of %d shards:\n%s", s.seed, len(r.windowBytes),
-		s.diskBytes/s.model.scale.shardBytes, &text)
+
+	shards := slices.Min(slices.Collect(maps.Values(s.diskBytes))) / s.model.scale.shardBytes
+	return fmt.Sprintf("%d steps, disks of at least %d shards:\n%s", len(r.days), shards, &text)
 }
 
 func (q steadyQuantity) limitText() string {
@@ -386,7 +408,7 @@ func (s *steadyRun) deadValueAge(n *Node) (age time.Duration) {
 	now := s.now()
 	for _, t := range s.model.tables() {
 		for _, name := range filesOf(n, t.name).dataFiles {
-			data, err := vfs.ReadFile(n.Disk(), name, s.diskBytes)
+			data, err := vfs.ReadFile(n.Disk(), name, s.diskBytes[n])
 			if err != nil {
 				s.Errorf("%s: %v", n.name, err)
 			}
@@ -452,9 +474,14 @@ func filesOf(n *Node, table string) (files tableFiles) {
 	return files
 }
 
-// snapshotBytes returns the size of the snapshots that TRUNCATE has taken of the staging table.
-func snapshotBytes(n *Node) int64 {
-	return treeBytes(n, path.Join(steadyTableDir(n, "staging"), "snapshots"))
+// unmodeledBytes returns the size of the needed data that the model does not know: the snapshots of TRUNCATE, and the
+// small tables of other workloads. They count with their actual size.
+func unmodeledBytes(n *Node) int64 {
+	sum := treeBytes(n, "/data/ks") + treeBytes(n, "/data/app")
+	for _, table := range append(steadyTables(), jobsIndex, stockTable) {
+		sum -= filesOf(n, table).bytes
+	}
+	return sum
 }
 
 func treeBytes(n *Node, name string) (sum int64) {

@@ -51,7 +51,7 @@ func (table sizedTable) run(t *testing.T) {
 
 	inCluster(t, seed, scale.layout(), func(r *testCluster) {
 		defer r.loseWithoutChecks()
-		s := &steadyRun{testCluster: r, model: model}
+		s := newSteadyRun(r, model)
 		s.instantReads.Store(true)
 		s.define(steadySchema(scale)...)
 		s.writeAll(table.of(model).insert(keyRange(0, table.initialRows), s.now()))

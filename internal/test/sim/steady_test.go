@@ -23,7 +23,7 @@ import (
 
 // TestSteadyState overwrites, deletes and expires data for 40 days on disks that are 70% needed data, and checks that
 // the costs stay within fixed multiples of that data. docs/design/simulation.md describes the workload, and
-// steadyQuantities has the bounds.
+// steady_report_test.go has the bounds.
 func TestSteadyState(t *testing.T) {
 	testenv.NeedLong(t)
 	defer debug.SetGCPercent(debug.SetGCPercent(100)) // the backup grows to several gigabytes
@@ -34,6 +34,7 @@ func TestSteadyState(t *testing.T) {
 			stepTime:        65 * time.Second,
 			shardBytes:      256 << 10,
 			overwrittenRows: 31_000,
+			overwritesPerStep: 930,
 			jobsPerStep:     1000,
 		})
 	})
@@ -50,6 +51,7 @@ func TestSteadyStateShort(t *testing.T) {
 		stepTime:        25 * time.Second,
 		shardBytes:      128 << 10,
 		overwrittenRows: 14_000,
+		overwritesPerStep: 420,
 		jobsPerStep:     100,
 	})
 }
@@ -60,6 +62,7 @@ type steadyScale struct {
 	stepTime        time.Duration // the part of a step that is simulated; the clocks jump over the rest
 	shardBytes      int64
 	overwrittenRows int
+	overwritesPerStep int
 	jobsPerStep     int
 }
 
@@ -75,29 +78,38 @@ const (
 
 // layout scales the sizes of a node down with its disk.
 func (s steadyScale) layout() Layout {
-	kibibytes := func(bytes int64) string { return fmt.Sprint(bytes>>10, "KiB") }
-
 	l := Layout{Nodes: 3}
 	l.Thresholds.Store.ShardBytes = s.shardBytes
-	l.Settings = withSettings(nil,
+	l.Settings = withSettings(s.settings(nil), "tombstone_warn_threshold", fmt.Sprint(s.jobsPerStep))
+	return l
+}
+
+// settings adds the scaled sizes to some settings.
+func (s steadyScale) settings(others map[string]string) map[string]string {
+	kibibytes := func(bytes int64) string { return fmt.Sprint(bytes>>10, "KiB") }
+
+	return withSettings(others,
 		"commitlog_segment_size", kibibytes(s.shardBytes),
 		"commitlog_total_space", kibibytes(6*s.shardBytes),
 		"memtable_heap_space", kibibytes(64*s.shardBytes),
 		"file_cache_size", kibibytes(32*s.shardBytes),
 		"memory_limit", "256MiB",
-		"tombstone_warn_threshold", fmt.Sprint(s.jobsPerStep),
 		"batch_size_warn_threshold", "64KiB")
-	return l
 }
 
-// steadyRun is one seed of TestSteadyState.
+// steadyRun is the workload and the record of one seed of TestSteadyState or TestYear.
 type steadyRun struct {
 	*testCluster
 	model  *steadyModel
+	stock  *stock // nil except in TestYear
 	record steadyRecord
-	// diskBytes is the size of each disk; see growDisks.
-	diskBytes      int64
+	// diskBytes has the size of each disk; see growDisks.
+	diskBytes      map[*Node]int64
 	sizedDiskRatio float64 // see sizedDiskRatio
+}
+
+func newSteadyRun(r *testCluster, model *steadyModel) *steadyRun {
+	return &steadyRun{testCluster: r, model: model, diskBytes: map[*Node]int64{}}
 }
 
 func runSteadyState(t *testing.T, seed uint64, scale steadyScale) {
@@ -108,13 +120,18 @@ func runSteadyState(t *testing.T, seed uint64, scale steadyScale) {
 
 	sized := sizedDiskRatio(t)
 	inCluster(t, seed, scale.layout(), func(r *testCluster) {
-		s := &steadyRun{testCluster: r, model: newSteadyModel(seed, scale, sizes), sizedDiskRatio: sized}
-		s.begin()
+		s := newSteadyRun(r, newSteadyModel(seed, scale, sizes))
+		s.sizedDiskRatio = sized
+		s.begin(slices.Concat(spaceQuantities(), readQuantities(), healthyClusterQuantities()))
+		s.operate(s.nodes[0], "/backup/enable", jsonOf(report.BackupChange{URL: new(backupURL)}))
+
 		for step := 0; step < scale.steps && !r.t.Failed(); step++ {
+			s.setClocks(time.Duration(step) * (stepClockTime - scale.stepTime))
 			s.runStep(step)
 		}
+
 		s.checkReplicas()
-		s.record.conclude(s)
+		t.Logf("seed %d, %s", seed, s.record.conclude(s))
 		r.loseWithoutChecks()
 	})
 }
@@ -146,8 +163,8 @@ func (r *testCluster) loseWithoutChecks() {
 	}
 }
 
-// begin creates the tables, writes their first rows, and enables the backup.
-func (s *steadyRun) begin() {
+// begin creates the tables, and writes their first rows.
+func (s *steadyRun) begin(quantities []steadyQuantity) {
 	s.instantReads.Store(true)
 	s.define(steadySchema(s.model.scale)...)
 	s.writeAll(s.model.firstWrites(s.now()))
@@ -157,35 +174,33 @@ func (s *steadyRun) begin() {
 	for _, n := range s.nodes {
 		s.mustCtl(n, "compact ks overwritten")
 	}
-	s.checkCalibration()
+	s.checkCalibration("overwritten")
 
-	s.operate(s.nodes[0], "/backup/enable", jsonOf(report.BackupChange{URL: new(backupURL)}))
-	s.record.begin(s)
+	s.record.begin(s, quantities)
 }
 
-// checkCalibration compares the model with the largest table while that has no garbage. If the model were far off, the
+// checkCalibration compares the model with a large table while that has no garbage. If the model were far off, the
 // disks would not be as full as the test claims.
-func (s *steadyRun) checkCalibration() {
-	modeled := s.model.bytesOf("overwritten", s.model.scale.overwrittenRows, 0)
-	actual := filesOf(s.nodes[0], "overwritten").bytes
+func (s *steadyRun) checkCalibration(table string) {
+	n := s.nodes[0]
+	modeled := s.neededOn(n, s.model.needed(n.State(), s.now()))[table]
+	actual := filesOf(n, table).bytes
 	if max(modeled-actual, actual-modeled) > actual/25 {
-		s.Errorf("overwritten has %d bytes without garbage, but %d in the model", actual, modeled)
+		s.Errorf("%s has %d bytes without garbage, but %d in the model", table, actual, modeled)
 	}
 }
 
 func (s *steadyRun) now() time.Time { return s.nodes[0].Now() }
 
-// runStep runs the load of six hours, flushes, and leaves the rest of the step to the nodes. It never waits for a
-// compaction or a repair.
+// runStep follows a jump of the clocks. It runs the load, flushes, and leaves the rest of the step to the nodes. It never
+// waits for a compaction or a repair.
 func (s *steadyRun) runStep(step int) {
-	stepTime := s.model.scale.stepTime
-	ends := s.Elapsed() + stepTime
-	s.setClocks(time.Duration(step) * (stepClockTime - stepTime))
+	ends := s.Elapsed() + s.model.scale.stepTime
 	s.RunFor(2 * time.Second) // a node that sees its clock jump first briefly takes its timestamps from the others
 
 	writes := s.model.stepWrites(step, s.now())
 	needed := s.model.needed(s.nodes[0].State(), s.now())
-	s.growDisks(needed.total() + snapshotBytes(s.nodes[0]))
+	s.growDisks(needed)
 
 	s.writeAtRate(writes)
 	s.checkQueries()
@@ -198,17 +213,62 @@ func (s *steadyRun) runStep(step int) {
 	}
 }
 
-// growDisks sizes the disks so that the most data that was ever needed fills neededPercent of them. The finished jobs
+// growDisks sizes each disk so that the most data that it has ever needed fills neededPercent of it. The finished jobs
 // and the snapshots of TRUNCATE accumulate, so disks of a fixed size would be that full only on the last day.
-func (s *steadyRun) growDisks(neededBytes int64) {
-	s.diskBytes = max(s.diskBytes, neededBytes*100/neededPercent)
-	if shards := s.diskBytes / s.model.scale.shardBytes; shards < diskShardsMin {
-		s.Errorf("a disk holds only %d shards", shards)
+func (s *steadyRun) growDisks(needed tableBytes) {
+	for _, n := range s.nodes {
+		neededBytes := s.neededOn(n, needed).total() + unmodeledBytes(n)
+		s.setDiskBytes(n, max(s.diskBytes[n], neededBytes*100/neededPercent))
+	}
+}
+
+func (s *steadyRun) setDiskBytes(n *Node, bytes int64) {
+	if shards := bytes / s.model.scale.shardBytes; shards < diskShardsMin {
+		s.Errorf("the disk of %s holds only %d shards", n.name, shards)
 	}
 
-	for _, n := range s.nodes {
-		n.Disk().SetCapacity(s.diskBytes)
+	s.diskBytes[n] = bytes
+	n.Disk().SetCapacity(bytes)
+}
+
+// neededOn returns a node's part of what a replica of all ranges would need.
+func (s *steadyRun) neededOn(n *Node, whole tableBytes) tableBytes {
+	needed := s.partOn(n, whole)
+	if s.stock != nil {
+		needed[stockTable] = s.model.bytesOf(stockTable, s.stock.rowsOn(n), 0)
 	}
+	return needed
+}
+
+// partOn returns the part of each table that a node replicates. That is exact for the table overwritten, whose share
+// stands in for those of the other tables with many partitions.
+func (s *steadyRun) partOn(n *Node, whole tableBytes) tableBytes {
+	var replicated int64
+	for k := range s.model.scale.overwrittenRows {
+		if replicates(n, keyValues(k)[0].Bytes) {
+			replicated++
+		}
+	}
+
+	part := tableBytes{}
+	for table, bytes := range whole {
+		part[table] = bytes * replicated / int64(s.model.scale.overwrittenRows)
+	}
+
+	// These tables have all their rows, or nearly all, in one or two partitions.
+	for table, keys := range map[string][][]byte{"queue": {{0, 0, 0, 0}}, jobsView: {[]byte("open"), []byte("done")}} {
+		part[table] = 0
+		if slices.ContainsFunc(keys, func(key []byte) bool { return replicates(n, key) }) {
+			part[table] = whole[table]
+		}
+	}
+	return part
+}
+
+// replicates reports whether a node is a replica of a partition key in the keyspace ks.
+func replicates(n *Node, key []byte) bool {
+	s := n.State()
+	return s.Placement("ks").Replicates(n.HostID(), s.Partitioner.Token(key))
 }
 
 func (r *testCluster) flushAll() {
@@ -249,7 +309,7 @@ func (r *testCluster) writeAtRate(writes []steadyWrite) {
 func (r *testCluster) writeAs(a *Actor, writes []steadyWrite, interval time.Duration) error {
 	ctx := context.Background()
 	n := pick(a.Rand, r.nodes...)
-	conn, err := client.Connect(ctx, n.Address(), client.Config{Dial: n.Dial, Version: proto.V5})
+	conn, err := client.Connect(ctx, n.Address(), n.clientConfig(r.net.Host("client")))
 	if err != nil {
 		return err
 	}
@@ -347,16 +407,21 @@ func (s *steadyRun) checkReplicas() {
 	s.RunFor(convicted)
 
 	for _, n := range s.nodes {
-		for _, t := range s.model.tables() {
-			s.checkRows(n, "SELECT k, v FROM ks."+t.name, t.liveRows(s.now()))
-		}
-		s.checkRows(n, "SELECT k, state FROM ks.jobs", s.model.jobRows())
-		s.checkRows(n, "SELECT k, state FROM ks.jobs_by_state", s.model.jobRows())
+		s.checkTables(n, helenus.One)
 	}
 }
 
+// checkTables compares the rows of all tables with the model.
+func (s *steadyRun) checkTables(n *Node, level helenus.Consistency) {
+	for _, t := range s.model.tables() {
+		s.checkRows(n, level, "SELECT k, v FROM ks."+t.name, t.liveRows(s.now()))
+	}
+	s.checkRows(n, level, "SELECT k, state FROM ks.jobs", s.model.jobRows())
+	s.checkRows(n, level, "SELECT k, state FROM ks.jobs_by_state", s.model.jobRows())
+}
+
 // checkRows fails the test unless a query for keys and values returns exactly the wanted rows. It empties want.
-func (s *steadyRun) checkRows(n *Node, query string, want map[int][]byte) {
+func (s *steadyRun) checkRows(n *Node, level helenus.Consistency, query string, want map[int][]byte) {
 	s.do("reader", func(a *Actor) error {
 		ctx := context.Background()
 		conn, err := s.conn(ctx, a, n)
@@ -365,7 +430,7 @@ func (s *steadyRun) checkRows(n *Node, query string, want map[int][]byte) {
 		}
 
 		req := conn.QueryRequest(query)
-		req.Params.Consistency = helenus.One
+		req.Params.Consistency = level
 		req.Params.PageSize = 1000
 		req.Params.Flags |= proto.ParamPageSize
 		for cells, err := range conn.Rows(ctx, req) {

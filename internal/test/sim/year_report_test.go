@@ -97,7 +97,7 @@ func (r *yearRecord) checkLevels(y *year) {
 	}
 }
 
-// format returns the report of a year that has passed all checks. The first lost write, lasting failure or need for a
+// format returns the report of a year that has reached its end. The first lost write, lasting failure or need for a
 // rescue would have ended it.
 func (r *yearRecord) format(y *year) string {
 	var text strings.Builder
@@ -110,7 +110,8 @@ func (r *yearRecord) format(y *year) string {
 			f.longest.Round(time.Second))
 	}
 	n := y.stock.counts
-	line("Requests at LOCAL_QUORUM", "%d, of which %d had no quorum", n.requests, n.withoutQuorum)
+	line("Requests at LOCAL_QUORUM", "%d, of which %d had no quorum and %d no space", n.requests, n.withoutQuorum,
+		n.withoutSpace)
 	line("Failed despite a quorum", "%d, and succeeded when repeated, after at most %v", n.failed,
 		n.longestFailure.Round(100*time.Millisecond))
 	line("Other required requests", "%d, of which none failed", y.application.required.Load())

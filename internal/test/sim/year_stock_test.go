@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"helenus"
@@ -21,6 +22,8 @@ import (
 // Unlike the application, it gets no time off while a fault begins or ends.
 type stock struct {
 	*trial
+	// mayBeFull is set while the cluster may refuse writes for lack of space.
+	mayBeFull atomic.Bool
 
 	mu sync.Mutex // guards the fields below
 	// acknowledged has the last version of each row whose write has succeeded, and sent the last one that was sent.
@@ -34,24 +37,51 @@ type customerCounts struct {
 	// failed counts the requests whose first attempt has failed, and withoutQuorum those that were given up because an
 	// outage had left them no quorum.
 	failed, withoutQuorum int
+	// withoutSpace counts the requests that were given up because the cluster was full.
+	withoutSpace int
 	// longestFailure is the longest time from the first attempt of a request with a quorum to its success.
 	longestFailure time.Duration
 }
 
 const (
-	stockRowBytes = 4 << 10
-	// hotRows is how many rows are overwritten. If all were, size-tiered compaction would keep several versions of each,
-	// as in Cassandra, and the data would not fit.
-	hotRows = 24
+	stockTable    = "stock"
+	stockRowBytes = 16 << 10
+	stockRows     = 1500
+	// stockWritePercent is the share of the customers' requests that overwrite a row. Within the year, they write each
+	// row about five times, as TestSteadyState does.
+	stockWritePercent = 25
 )
 
-func isStock(t *schema.Table) bool { return t.Name == "stock" }
+func isStock(t *schema.Table) bool { return t.Name == stockTable }
 
+// newStock creates the table and writes its rows.
 func (x *trial) newStock() *stock {
-	// By default, all SSTables of under 50 MiB are in one tier, so each compaction would rewrite the whole table.
-	x.define("CREATE TABLE ks.stock (k int PRIMARY KEY, v blob) WITH compaction = " +
-		"{'class': 'SizeTieredCompactionStrategy', 'min_sstable_size': 65536}")
-	return &stock{trial: x}
+	// By default, all SSTables of under 50 MiB are in one tier. That size is scaled like the shards.
+	x.define(fmt.Sprintf("CREATE TABLE ks.stock (k bigint PRIMARY KEY, v blob) WITH compaction = "+
+		"{'class': 'SizeTieredCompactionStrategy', 'min_sstable_size': %d}", yearScale.shardBytes/16))
+
+	s := &stock{trial: x}
+	for k := range stockRows {
+		x.must(x.anyNode(), helenus.All, stockWrite(k, 1))
+		s.sent = append(s.sent, 1)
+		s.acknowledged = append(s.acknowledged, 1)
+	}
+
+	x.flushAll()
+	for _, n := range x.nodes {
+		x.mustCtl(n, "compact ks stock")
+	}
+	return s
+}
+
+// rowsOn returns the number of rows that a node replicates.
+func (*stock) rowsOn(n *Node) (rows int) {
+	for k := range stockRows {
+		if replicates(n, keyValues(k)[0].Bytes) {
+			rows++
+		}
+	}
+	return rows
 }
 
 // stockValue returns a version of a row. It starts with the version, and cannot be compressed.
@@ -74,37 +104,19 @@ func fillPercent(n *Node) int {
 	return int(100 * (u.Total - u.Free) / u.Total)
 }
 
-// fillDisks adds rows until the disks are that full on average, even after their compactions have ended.
-func (s *stock) fillDisks(percent int) {
-	isFull := func() bool {
-		sum := 0
-		for _, n := range s.nodes {
-			sum += fillPercent(n)
-		}
-		return sum >= percent*len(s.nodes) || s.t.Failed()
-	}
-	for !isFull() {
-		for !isFull() {
-			s.must(s.anyNode(), helenus.All, stockWrite(len(s.sent), 1))
-			s.sent = append(s.sent, 1)
-			s.acknowledged = append(s.acknowledged, 1)
-		}
-		s.everywhere("/flush", "{}")
-		s.RunFor(10 * time.Second)
-	}
-}
-
 func (s *stock) startCustomers() {
 	for half, dc := range datacentersOfYear {
 		s.Go("customer in "+string(dc), func(a *Actor) {
 			c := &customer{stock: s, actor: a, datacenter: dc, conns: map[*Node]*client.Conn{}}
 			defer a.closeAll(c.conns)
 			for !s.over.Load() {
-				if a.Rand.IntN(20) == 0 {
-					c.overwrite(half + 2*a.Rand.IntN(hotRows/2))
+				k := half + 2*a.Rand.IntN(stockRows/2)
+				if a.Rand.IntN(100) < stockWritePercent {
+					c.overwrite(k)
 				} else {
-					c.read(half + 2*a.Rand.IntN(pick(a.Rand, hotRows, len(s.sent))/2))
+					c.read(k)
 				}
+
 				a.Pause = time.Second
 				a.Turn()
 			}
@@ -139,7 +151,7 @@ func (c *customer) overwrite(k int) {
 }
 
 // persist repeats a request for as long as its datacenter has a quorum, and returns nil if it has none. The test fails
-// if the request does not succeed within noticeMax.
+// if the request does not succeed within noticeMax, unless a full cluster may refuse it.
 func (c *customer) persist(k int, text string) *client.Result {
 	began := c.Elapsed()
 	c.count(func(n *customerCounts) { n.requests++ })
@@ -155,6 +167,9 @@ func (c *customer) persist(k int, text string) *client.Result {
 			return res
 		case err == nil:
 			return res
+		case c.mayLackSpaceFor(k):
+			c.count(func(n *customerCounts) { n.withoutSpace++ })
+			return nil
 		case took > noticeMax && c.hasQuorum():
 			c.Errorf("row %d of the stock has a quorum in %s, but %.60s has failed %d times in %v: %v", k, c.datacenter,
 				text, attempt, took, err)
@@ -166,6 +181,14 @@ func (c *customer) persist(k int, text string) *client.Result {
 	}
 	c.count(func(n *customerCounts) { n.withoutQuorum++ })
 	return nil
+}
+
+// mayLackSpaceFor reports whether the cluster may be full, and the last write of a row has not succeeded. Such a write
+// may have reached a minority, so a read of that row can need space too.
+func (s *stock) mayLackSpaceFor(k int) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mayBeFull.Load() && s.sent[k] > s.acknowledged[k]
 }
 
 // hasQuorum reports whether the outage leaves two of the three zones of the datacenter. The other faults do.

@@ -11,6 +11,7 @@ import (
 	"runtime/debug"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -24,15 +25,28 @@ import (
 )
 
 // TestYear takes twelve nodes in two datacenters through the failures of a year, with the workload and the checks of
-// TestLiveness. The operator only supplies machines and starts planned work, so the test fails if the cluster needs a
-// rescue. docs/design/simulation.md describes the year.
+// TestLiveness and of TestSteadyState. The operator only supplies machines and starts planned work, so the test fails if
+// the cluster needs a rescue. docs/design/simulation.md describes the year.
 func TestYear(t *testing.T) {
 	testenv.NeedSoak(t)
-	defer debug.SetGCPercent(debug.SetGCPercent(200)) // the disks and the backup take a gigabyte
-	eachSeed(t, testenv.SeedList(5), func(t *testing.T, seed uint64) {
-		y := newYear(seed)
+	defer debug.SetGCPercent(debug.SetGCPercent(100)) // the disks and the backup take gigabytes
+	eachSeed(t, testenv.SeedList(3), func(t *testing.T, seed uint64) {
+		sizes := measureRowSizes(t, seed, yearScale)
+		sizes.live[stockTable] = sizes.live["overwritten"] - largeValueBytes + stockRowBytes
+
+		y := newYear(seed, sizes)
 		inCluster(t, seed, y.layout, y.run)
 	})
+}
+
+// yearScale is the size of the tables of TestSteadyState in TestYear. A step follows each jump of the clocks. There are
+// fewer steps than in that test, so each overwrites more rows, and the table is written over as often.
+var yearScale = steadyScale{
+	stepTime:          65 * time.Second,
+	shardBytes:        128 << 10,
+	overwrittenRows:   12_000,
+	overwritesPerStep: 1600,
+	jobsPerStep:       100,
 }
 
 const yearOfFailures = "year of failures"
@@ -51,9 +65,6 @@ const (
 	// jumpsPerMonth keeps a jump of the clocks below half of a certificate's lifetime, after which it is renewed.
 	jumpsPerMonth     = 3
 	badBlocksPerMonth = 2
-	// yearFillPercent is how full the disks begin. The metadata log, the small tables and the overwritten rows add 3%
-	// within a month, and bring them to 80% by the middle of the year.
-	yearFillPercent = 72
 	// healingMax is how long the cluster may take to heal, before it counts as needing a rescue.
 	healingMax = 15 * time.Minute
 )
@@ -62,24 +73,29 @@ const (
 type year struct {
 	*trial
 	stock *stock
+	model *steadyModel
+	steady *steadyRun
+	steps int // of the steady workload, so far
 	// extra has the nodes of the expansion, until they leave again.
 	extra []*Node
+	// slow is the node that may be reported as slow, if any.
+	slow atomic.Pointer[Node]
 
 	record yearRecord
 }
 
-func newYear(seed uint64) *year {
+func newYear(seed uint64, sizes rowSizes) *year {
 	x := newTrial(seed, yearOfFailures)
 	x.layout.Nodes = 12
 	x.layout.Datacenters = 2
 	x.layout.Secured = true
 	x.layout.Tokens = interleavedTokens(x.layout.Nodes, 4)
-	x.layout.Thresholds.Store.ShardBytes = diskBytes / 48
-	x.layout.Thresholds.Store.FlushPartBytes = diskBytes / 48
-	x.layout.Thresholds.StreamUnitBytes = diskBytes / 48
-	x.layout.Settings = withSettings(x.layout.Settings, "num_tokens", "4", "commitlog_total_space", "1MiB",
+	x.layout.Thresholds.Store.ShardBytes = yearScale.shardBytes
+	x.layout.Thresholds.Store.FlushPartBytes = yearScale.shardBytes
+	x.layout.Thresholds.StreamUnitBytes = 4 * yearScale.shardBytes
+	x.layout.Settings = withSettings(yearScale.settings(x.layout.Settings), "num_tokens", "4",
 		"max_hint_window", "1m", "sstable_scan_interval", "3m")
-	return &year{trial: x}
+	return &year{trial: x, model: newSteadyModel(seed, yearScale, sizes)}
 }
 
 // interleavedTokens returns the initial_token of each node in an even ring. With so few tokens, the nodes' own choice
@@ -97,18 +113,7 @@ func interleavedTokens(nodes, perNode int) (settings []string) {
 }
 
 func (y *year) run(r *testCluster) {
-	for _, n := range r.nodes {
-		delete(n.options.Settings, "initial_token") // new machines copy these settings
-	}
-	y.mostlyWaits.Store(true)
-	y.begin(r)
-	y.stock = y.newStock()
-	y.stock.fillDisks(yearFillPercent)
-	y.operate(y.nodes[0], "/backup/enable",
-		jsonOf(report.BackupChange{URL: new(backupURL), ArchiveSeconds: new(int64(yearArchiveSeconds))}))
-	y.mustCtl(y.nodes[0], "repair schedule --intensity 1") // a month's repairs have to fit into minutes
-	y.stock.startCustomers()
-	y.record.begin(y)
+	y.prepare(r)
 
 	for month, event := range y.calendar() {
 		for _, step := range []func(){y.rebootAll, y.flipBits, event, y.letMonthPass, y.checkHealth} {
@@ -116,23 +121,96 @@ func (y *year) run(r *testCluster) {
 				step()
 			}
 		}
+
 		y.record.endMonth(y)
 		y.t.Logf("at %v: month %d ends: %+v", y.Elapsed().Round(time.Second), month+1, y.record.usage[month])
 		if y.t.Failed() {
+			y.t.Log(y.steady.record.conclude(y.steady))
 			y.logFullestDisk()
 			return
 		}
 	}
+
 	y.record.checkLevels(y)
 	y.application.strict.Store(false)
 	y.finish()
-	y.stock.checkAll()
+	y.checkTables()
 	y.checkConserved()
 	summary := y.record.format(y)
+	bounds := y.steady.record.conclude(y.steady)
+
 	y.restoreElsewhere()
-	if !y.t.Failed() {
-		fmt.Printf("Seed %d%s\n\n", y.seed, summary) // unlike the log, it is shown without -v
+	fmt.Printf("Seed %d%s\n\n%s\n", y.seed, summary, bounds) // unlike the log, it is shown without -v
+}
+
+// prepare loads the tables, sizes the disks for them, and starts the backup and the clients.
+func (y *year) prepare(r *testCluster) {
+	for _, n := range r.nodes {
+		delete(n.options.Settings, "initial_token") // new machines copy these settings
 	}
+	y.mostlyWaits.Store(true)
+	y.begin(r)
+
+	y.leaveHeadroom(y.nodes...) // the first compactions need the space of a whole table
+	y.stock = y.newStock()
+	y.steady = newSteadyRun(r, y.model)
+	y.steady.stock = y.stock
+	y.steady.begin(append(spaceQuantities(stockTable), readQuantities()...))
+	y.steady.checkCalibration(stockTable)
+	y.runStep()
+
+	y.operate(y.nodes[0], "/backup/enable", jsonOf(report.BackupChange{
+		URL:              new(backupURL),
+		ArchiveSeconds:   new(int64(yearArchiveSeconds)),
+		RetentionSeconds: new(int64(yearRetentionSeconds)),
+	}))
+	y.mustCtl(y.nodes[0], "repair schedule --intensity 1") // a month's repairs have to fit into minutes
+
+	y.stock.startCustomers()
+	y.watchNodes()
+	y.record.begin(y)
+}
+
+// runStep runs the next step of the workload of TestSteadyState.
+func (y *year) runStep() {
+	y.steady.runStep(y.steps)
+	y.steps++
+}
+
+// checkTables compares the stock and the tables of TestSteadyState with what was written.
+func (y *year) checkTables() {
+	y.stock.checkAll()
+	y.steady.checkTables(y.nodes[0], helenus.All)
+}
+
+// watchNodes fails the test if a healthy node is reported as slow, or if a node refuses a write although the cluster was
+// not filled. A write at QUORUM would succeed without that node.
+func (y *year) watchNodes() {
+	y.Go("monitoring", func(a *Actor) {
+		refused := map[*incarnation]float64{}
+		for a.Pause = 5 * time.Second; !y.over.Load(); a.Turn() {
+			for _, n := range y.nodes {
+				if !isServing(n) {
+					continue
+				}
+
+				if isReportedSlow(n) && n != y.slow.Load() {
+					y.Errorf("%s is reported as slow:\n%s", n.name, quiet(n.Log()))
+				}
+
+				count, _ := n.life.metrics.Number("writes_refused") // TestSteadyState checks that it exists
+				if count > refused[n.life] && !y.stock.mayBeFull.Load() {
+					y.Errorf("%s has refused %v writes:\n%s", n.name, count-refused[n.life], quiet(n.Log()))
+				}
+				refused[n.life] = count
+			}
+		}
+	})
+}
+
+func isReportedSlow(n *Node) bool {
+	resources, _ := n.life.metrics.Number("slow_node") // slowDown checks that it exists
+	return resources > 0
 }
 
 // logFullestDisk shows what takes the space, because that is the likeliest cause of a failure.
@@ -152,6 +230,7 @@ func (y *year) logFullestDisk() {
 func (y *year) calendar() (events []func()) {
 	runs := [][]func(){
 		{y.loseMachine}, {y.loseMachine}, {y.expand, y.shrink}, {y.cutPower}, {y.loseZone}, {y.loseDatacenter},
+		{y.fillCluster}, {y.failReads}, {y.slowDown},
 	}
 	for len(slices.Concat(runs...)) < months {
 		runs = append(runs, []func(){func() {}})
@@ -238,13 +317,13 @@ func (y *year) startPlannedWork(m terminal, line string) {
 	})
 }
 
-func (y *year) rebootAll() {
-	y.disturbance("rolling reboot", 1, func() {
-		f := y.newFleet()
-		y.startPlannedWork(f.newTerminal(y.anyNode()), "rolling restart --all")
-		f.ended = true
-		y.awaitHealing("a rolling restart", y.checkWhole)
-	})
+func (y *year) rebootAll() { y.disturbance("rolling reboot", 1, y.restartAll) }
+
+func (y *year) restartAll() {
+	f := y.newFleet()
+	y.startPlannedWork(f.newTerminal(y.anyNode()), "rolling restart --all")
+	f.ended = true
+	y.awaitHealing("a rolling restart", y.checkWhole)
 }
 
 // flipBits corrupts SSTables of one node, so that the other replicas are intact. Reads, compactions or the background
@@ -278,7 +357,10 @@ func (y *year) supplyMachine(dead *Node) *Node {
 	y.lose(dead)
 	y.RunFor(y.upTo(time.Minute))
 	y.record.suppliedMachines++
-	return y.addReplacement(dead)
+
+	fresh := y.addReplacement(dead)
+	y.steady.setDiskBytes(fresh, y.steady.diskBytes[dead])
+	return fresh
 }
 
 func (y *year) loseMachine() {
@@ -297,6 +379,7 @@ func (y *year) expand() {
 		for range 3 {
 			y.record.suppliedMachines++
 			n := y.addNode("dc1")
+			y.steady.setDiskBytes(n, y.steady.diskBytes[y.nodes[0]])
 			n.Hold(copied)
 			y.extra = append(y.extra, n)
 		}
@@ -332,6 +415,110 @@ func (y *year) shrink() {
 	}
 	y.RunFor(noticeMax)
 	y.application.strict.Store(true)
+}
+
+// failReads makes all reads of SSTables fail on one node for a while. It must serve again with the SSTables that it has.
+func (y *year) failReads() {
+	y.disturbance("passing I/O errors", 1, func() {
+		n := y.anyNode()
+		refetches := func() int { return strings.Count(n.Log(), "fetched lost data") }
+		before := refetches()
+
+		n.FailReads(AllSSTables)
+		y.mustCtl(n, "invalidatecache chunk")
+		y.awaitHealing("the start of I/O errors", func() error {
+			if !y.hasLoss(n) {
+				return fmt.Errorf("%s does not notice them", n.name)
+			}
+			return nil
+		})
+		y.RunFor(y.upTo(30 * time.Second))
+
+		n.RestoreReads()
+		y.awaitHealing("I/O errors on "+n.name, y.checkWhole)
+		if refetches() > before {
+			y.Errorf("%s has discarded intact data:\n%s", n.name, tail(n.Log()))
+		}
+	})
+}
+
+// slowDown gives one node a slow disk. The doctor must name that node, and all nodes are restarted beside it.
+func (y *year) slowDown() {
+	y.disturbance("slow node", 1, func() {
+		n := y.anyNode()
+		y.slow.Store(n)
+		n.SetDiskDelay(80 * time.Millisecond)
+		if !y.RunUntil(2*time.Minute, func() bool { return isReportedSlow(n) }) {
+			y.Errorf("%s is not reported as slow", n.name)
+		}
+
+		y.RunFor(5 * time.Second) // for gossip
+		if found := y.slowNodes(); !strings.HasPrefix(found, "["+n.options.Address+"]") {
+			y.Errorf("%s is slow, but the doctor reports %q", n.name, found)
+		}
+		y.restartAll()
+
+		n.SetDiskDelay(0)
+		y.RunFor(time.Minute)
+		y.slow.Store(nil)
+	})
+}
+
+const floodTTL = 6 * time.Hour
+
+// fillCluster lets a faulty application insert rows until the cluster refuses them. They are then deleted, or expire,
+// and the cluster must become writable by itself.
+func (y *year) fillCluster() {
+	y.disturbance("full cluster", 1, func() {
+		y.define(ballastTable("ks"))
+		y.stock.mayBeFull.Store(true)
+		rows := y.flood()
+		y.RunFor(time.Minute)
+		if len(y.fullDiskFindings()) == 0 {
+			y.Errorf("the doctor reports no full disk after %d rows", rows)
+		}
+
+		if y.draw("flood expires", 2) == 0 {
+			y.advanceClocks(floodTTL + time.Hour)
+		} else {
+			for k := range rows {
+				y.must(y.anyNode(), helenus.LocalQuorum, fmt.Sprint("DELETE FROM ks.ballast WHERE k = ", k))
+			}
+		}
+
+		y.awaitHealing("a full cluster", func() error {
+			y.RunFor(10 * time.Second) // a diagnosis of twelve nodes is expensive
+			if findings := y.fullDiskFindings(); len(findings) > 0 {
+				return fmt.Errorf("%d nodes are full: %+v", len(findings), findings[0])
+			}
+			return nil
+		})
+
+		// Hints and repairs now bring the writes that only some replicas have accepted.
+		y.RunFor(time.Minute)
+		y.stock.mayBeFull.Store(false)
+		y.define("DROP TABLE ks.ballast")
+	})
+}
+
+// flood inserts rows until all that it sends in a minute are refused, and returns the number of their keys.
+func (y *year) flood() (rows int) {
+	for accepted := y.Elapsed(); y.Elapsed() < accepted+time.Minute && !y.t.Failed(); rows++ {
+		insert := fmt.Sprintf("INSERT INTO ks.ballast (k, v) VALUES (%d, 0x%x) USING TTL %d", rows, stockValue(rows, 0),
+			floodTTL/time.Second)
+		_, err := y.query(y.anyNode(), helenus.LocalQuorum, insert)
+		if err == nil {
+			accepted = y.Elapsed()
+			y.RunFor(50 * time.Millisecond)
+			continue
+		}
+
+		if !strings.Contains(err.Error(), "DISK_FULL") {
+			y.Errorf("an insert fails for another reason than a full disk: %v", err)
+		}
+		y.RunFor(time.Second)
+	}
+	return rows
 }
 
 func (y *year) cutPower() {
@@ -390,7 +577,7 @@ func (y *year) letMonthPass() {
 	for range jumpsPerMonth {
 		y.advanceClocks(365 * day / (months * jumpsPerMonth))
 		y.application.workForAnHour()
-		y.RunFor(20 * time.Second)
+		y.runStep()
 	}
 	anyTable := func(*schema.Table) bool { return true }
 	y.awaitHealing("a month", y.checkRepairedSince(y.now().Add(-time.Hour), anyTable))
@@ -411,7 +598,11 @@ func (y *year) checkHealth() {
 	})
 }
 
-const yearArchiveSeconds = 20
+const (
+	yearArchiveSeconds = 20
+	// yearRetentionSeconds also sets how often the backup is pruned. The default of an hour would be half of the run.
+	yearRetentionSeconds = 300
+)
 
 // restoreElsewhere destroys the cluster, and restores its backup onto three nodes.
 func (y *year) restoreElsewhere() {
@@ -425,11 +616,12 @@ func (y *year) restoreElsewhere() {
 		target.Objects = y.Objects
 		target.instantReads.Store(true)
 		y.testCluster = target
+		y.steady.testCluster = target
 		y.setClocks()
 		if required := y.restoreTo(y.copies[len(y.copies)-1], 0); required < requiredMin {
 			y.Errorf("the restore had to have only %d partitions", required)
 		}
-		y.stock.checkAll()
+		y.checkTables()
 		y.discard(y.nodes...) // skips the final repair, which would have nothing to find
 	})
 }
