@@ -77,7 +77,7 @@ func (r *keyRead) took() int64 {
 
 // Tick advances the window of the recent histograms, and ages the traffic. It must be called once a minute.
 func (s *Store) Tick() {
-	s.LoadMeter.decay()
+	s.UsageMeter.decay()
 	for _, t := range s.tables.Load().byID {
 		for _, h := range []*metrics.Recent{&t.counters.Reads, &t.counters.Ranges, &t.counters.Writes,
 			&t.counters.Files, &t.counters.rows, &t.counters.tombstones} {
@@ -105,7 +105,7 @@ func countRead(ps row.Partitions) {
 		r.table.counters.Files.Record(int64(r.filesRead))
 		r.countWork()
 		for _, k := range r.command.Keys {
-			r.table.store.LoadMeter.noteRequest(r.table, k.Bytes)
+			r.table.store.UsageMeter.noteRequest(r.table, k.Bytes)
 		}
 	case *rangeRead:
 		r.table.counters.Ranges.Record(int64(r.table.store.now() - r.began))

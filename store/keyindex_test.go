@@ -68,7 +68,7 @@ func answerOf(t *testing.T, s *Store, read, c *row.Command) []byte {
 	ps, err := s.Read(read, Blocking)
 	must(t, err)
 	var a response.Response
-	must(t, a.Write(ps, c, response.Options{Data: true, GCBefore: token.Times{}}))
+	must(t, a.Write(ps, c, response.Options{Data: true}))
 	must(t, ps.Close())
 	return bytes.Clone(a.Data)
 }

@@ -145,7 +145,7 @@ type Store struct {
 	Archive   *Archive
 	Caches    Caches
 	Compactor *Compactor
-	LoadMeter *UsageMeter
+	UsageMeter *UsageMeter
 	Snapshots *Snapshots
 
 	opts Options
@@ -242,7 +242,7 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 	s.admission.woken = make(chan struct{}, 1)
 	s.admission.current.Store(unlimitedAllowance())
 	s.dirs.opts, s.drops.store = &s.opts, s
-	s.LoadMeter = &UsageMeter{store: s}
+	s.UsageMeter = &UsageMeter{store: s}
 	s.Archive, s.Snapshots = newArchive(s), newSnapshots(s)
 	s.Compactor = &Compactor{store: s, woken: make(chan struct{}, 1), workersMax: max(1, opts.Compactors)}
 	s.Compactor.reclaimer = &reclaimer{store: s}
@@ -362,7 +362,7 @@ func (s *Store) openAll() error {
 		return err
 	}
 
-	s.LoadMeter.start()
+	s.UsageMeter.start()
 	s.drops.resume(notes)
 	return nil
 }

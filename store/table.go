@@ -320,7 +320,7 @@ func (t *table) applyUpdate(g *tableMemtable, update []byte, began time.Duration
 	err := t.mergeUpdate(g, u)
 
 	t.counters.Writes.Record(int64(t.store.now() - began))
-	t.store.LoadMeter.noteRequest(t, u.Key().Bytes)
+	t.store.UsageMeter.noteRequest(t, u.Key().Bytes)
 	if p := t.store.profile.Load(); p != nil {
 		p.wrote(t.id, u.Key(), len(update))
 	}

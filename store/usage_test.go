@@ -16,8 +16,8 @@ import (
 	"helenus/internal/vfs/vfstest"
 )
 
-// TestLoadMeterBytes compares the samples with the exact sizes, in an SSTable with one large partition.
-func TestLoadMeterBytes(t *testing.T) {
+// TestUsageMeterBytes compares the samples with the exact sizes, in an SSTable with one large partition.
+func TestUsageMeterBytes(t *testing.T) {
 	s, def := openTiny(t, vfstest.NewMem(), func(o *Options) { o.MemtableBytes = 64 << 20 })
 	defer s.Close()
 	for key := range 1000 {
@@ -32,7 +32,7 @@ func TestLoadMeterBytes(t *testing.T) {
 		must(t, <-apply(s, mutate(t, []*schema.Table{def}, "partition 7"+text.String())).done)
 	}
 	must(t, s.Flush(t.Context(), def.ID))
-	files, _, err := s.LoadMeter.Bytes(t.Context(), def.ID)
+	files, _, err := s.UsageMeter.Bytes(t.Context(), def.ID)
 	must(t, err)
 	samples := slices.Concat(files...)
 	total := token.Total(samples)
@@ -59,7 +59,7 @@ func (c interrupted) Err() error {
 	return nil
 }
 
-func TestLoadMeterBoundsSamplesOfDroppedTable(t *testing.T) {
+func TestUsageMeterBoundsSamplesOfDroppedTable(t *testing.T) {
 	const files, partitions = 3, 4 * loadSamples
 	s, def := openTiny(t, vfstest.NewMem(), func(o *Options) {
 		o.MemtableBytes = 64 << 20
@@ -78,14 +78,14 @@ func TestLoadMeterBoundsSamplesOfDroppedTable(t *testing.T) {
 		must(t, s.SetSchema(schemaOf(), 2))
 		s.drops.await(def.ID)
 	})
-	samples, _, err := s.LoadMeter.Bytes(interrupted{t.Context(), drop}, def.ID)
+	samples, _, err := s.UsageMeter.Bytes(interrupted{t.Context(), drop}, def.ID)
 	must(t, err)
 	if count := len(slices.Concat(samples...)); len(samples) != files || count > 2*loadSamples {
 		t.Errorf("%d samples of %d SSTables, want at most %d of %d", count, len(samples), 2*loadSamples, files)
 	}
 }
 
-func TestLoadMeterTraffic(t *testing.T) {
+func TestUsageMeterTraffic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, def := openTiny(t, vfstest.NewMem(), nil)
 		defer s.Close()
@@ -96,14 +96,14 @@ func TestLoadMeterTraffic(t *testing.T) {
 				if i%4 == 0 {
 					key = hot
 				}
-				s.LoadMeter.noteRequest(s.table(def.ID), []byte(key))
+				s.UsageMeter.noteRequest(s.table(def.ID), []byte(key))
 			}
 		}
 		request("old")
 		time.Sleep(trafficHalfLife)
 		s.Tick()
 		request("new")
-		samples, requests := s.LoadMeter.Traffic(def.Keyspace)
+		samples, requests := s.UsageMeter.Traffic(def.Keyspace)
 		if len(samples) > 2*loadSamples || math.Abs(requests/300_000-1) > 0.1 {
 			t.Errorf("%d samples stand for %.0f requests", len(samples), requests)
 		}
@@ -123,6 +123,6 @@ func BenchmarkNoteRequest(b *testing.B) {
 	t, key := s.table(def.ID), []byte("key")
 	for b.Loop() {
 		key[0]++
-		s.LoadMeter.noteRequest(t, key)
+		s.UsageMeter.noteRequest(t, key)
 	}
 }

@@ -202,7 +202,7 @@ func (s *storage) Shortage() *report.Shortage {
 
 // DataDirBytes implements diagnose.Storage.
 func (s *storage) DataDirBytes(excluded ...string) int64 {
-	return s.store.LoadMeter.DataDirBytes(excluded...)
+	return s.store.UsageMeter.DataDirBytes(excluded...)
 }
 
 // HintBytes implements diagnose.Storage.

@@ -78,7 +78,7 @@ func (c *Cluster) RequestTokens(ctx context.Context, s *meta.State, joins meta.N
 	if request.Count > ringops.AllocatedTokensMax {
 		return joins.Tokens // they are random
 	}
-	request.CapacityBytes, _ = c.store.LoadMeter.Capacity() // 0 stands for an unknown size
+	request.CapacityBytes, _ = c.store.UsageMeter.Capacity() // 0 stands for an unknown size
 	var voters []*meta.Node
 	for _, id := range s.Voters {
 		voters = append(voters, s.Node(id))

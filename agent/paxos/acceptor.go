@@ -352,9 +352,11 @@ func (po *prepareOp) readRows(mode store.ReadMode) error {
 			MessageBytesMax: po.acceptor.opts.Replica.MessageBytesMax(po.request),
 			BytesMax:        po.message.BytesMax,
 			EndsAtMarkers:   true,
+			Selection: row.SelectionOptions{
 			GCBefore:        policy.Horizon(c.Now),
 			PastGraceBefore: policy.PastGraceBefore(c.Now),
 			TombstonesMax:   po.acceptor.opts.Replica.TombstonesMax(),
+			},
 		})
 	})
 

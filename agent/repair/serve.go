@@ -461,7 +461,11 @@ func (r *Repairs) rows(ctx context.Context, q *wire.Request) (wire.Message, erro
 		pages := &pager{table: t, pageBytes: piecesPerPage * r.opts.Store.PieceBytes(), filter: &c.Filter,
 			Partitions: row.PurgePartitions(ps, &row.Purger{Table: t, Now: m.Now, GCBefore: gcBefore})}
 		err := r.opts.Scheduler.Do(elastic.Repair, func() error {
-			return a.Write(pages, c, response.Options{Data: true, GCBefore: gcBefore, BytesMax: r.opts.PageBytes})
+			return a.Write(pages, c, response.Options{
+Data: true,
+Selection: row.SelectionOptions{GCBefore: gcBefore},
+BytesMax: r.opts.PageBytes,
+})
 		})
 		a.Data = pages.partial.appendTo(a.Data)
 		return cmp.Or(err, ps.Close())

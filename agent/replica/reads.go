@@ -320,10 +320,12 @@ func (s *servedRead) Partitions(ps row.Partitions) error {
 		BytesMax:        bytesMax,
 		EndsAtMarkers:   true,
 		MessageBytesMax: s.replica.MessageBytesMax(s.request),
+		Selection: row.SelectionOptions{
 		GCBefore:        s.state.PurgePolicy(c.Table).Horizon(c.Now),
 		TombstonesMax:   tombstonesMax,
 		PastGraceBefore: s.state.PurgePolicy(c.Table).PastGraceBefore(c.Now),
 		ScannedRowsMax:  s.replica.opts.ScannedRowsMax,
+		},
 	})
 }
 

@@ -202,6 +202,21 @@ func TestNewTableAcceptsOldData(t *testing.T) {
 	}
 }
 
+// A snapshot from before a migration may have rows whose tombstones Cassandra has purged since.
+func TestMigratedTableRefusesOlderData(t *testing.T) {
+	const loaded = loadStart + loadDay
+
+	for _, factor := range []string{"1", "3"} {
+		x := &loadStory{t, threeNodes(t, factor)}
+		x.apply(Truncate{Table: x.table().FirstID(), Millis: 1000 * loadStart})
+		x.apply(KeepingPurgeHorizon(gcMode("loading"), loadStart))
+		x.want("during the migration", loaded, false, 0)
+
+		x.apply(KeepingPurgeHorizon(gcMode("repair"), loaded))
+		x.want("after the migration", loaded+loadHour, false, loaded)
+	}
+}
+
 // inRepairedTable returns a table with a short grace period, whose last repair was at loadStart.
 func inRepairedTable(t *testing.T) *loadStory {
 	x := &loadStory{t, threeNodes(t, "3")}

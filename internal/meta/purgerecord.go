@@ -132,6 +132,10 @@ func (p PurgePolicy) emptiedAt(now int64) int64 {
 
 // allowanceUntil returns what the current allowance has allowed if it ends now.
 func (p PurgePolicy) allowanceUntil(now int64) Allowance {
+	if p.table != nil && p.table.Options.GCMode() == schema.GCLoading {
+		return sourceAllowance(now)
+	}
+
 	a := p.current()
 	// Recording it would make the age check refuse the rest of the table's first restore.
 	if a.isBrief() && p.record().loadCap() == suspended && p.hasAllTombstones(now) {
@@ -144,6 +148,10 @@ func (p PurgePolicy) allowanceUntil(now int64) Allowance {
 	a.Limit = min(a.Limit, now)
 	return a
 }
+
+// sourceAllowance returns the allowance of a table that a restore or migration has filled until now. The table has purged
+// nothing, but it lacks the tombstones that its source has purged, and the metadata does not know which those are.
+func sourceAllowance(now int64) Allowance { return Allowance{Limit: now} }
 
 // recordWithAllowance returns the table's record for a change that may lower its horizon now, but keeps its options.
 func (p PurgePolicy) recordWithAllowance(now int64) PurgeRecord {
@@ -217,11 +225,11 @@ func (s *State) recordPurgeHorizons(old *State, now int64) {
 	}
 }
 
-// recordPublished gives a record to a table that a restore or migration has published now. The table is new, but lacks
-// the tombstones that its source has purged. It modifies s, which must be unpublished.
+// recordPublished gives a record to a table that a restore or migration has published now. It modifies s,
+// which must be unpublished.
 func (s *State) recordPublished(id schema.TableID, now int64) {
 	r := PurgeRecord{Table: id, Lifted: LoadCap{Before: suspended}}
-	r.addAllowance(Allowance{Limit: now})
+	r.addAllowance(sourceAllowance(now))
 	s.setPurgeRecord(r)
 }
 

@@ -28,8 +28,8 @@ const (
 // Options select what a Response contains and limit its size.
 type Options struct {
 	Data, Digest bool
-	// GCBefore gives the time, in seconds, before which tombstones may be purged.
-	GCBefore token.Times
+	// Selection says what is purged, and limits what is scanned. The limit on tombstones changes neither Data nor Digest.
+	Selection row.SelectionOptions
 	// BytesMax ends a response early, though never before its first row or range tombstone. Zero means no limit.
 	BytesMax int
 	// EndsAtMarkers lets a response end at the bound of a range tombstone, and not only after a row. Otherwise nothing
@@ -38,12 +38,6 @@ type Options struct {
 	// MessageBytesMax fails a read with a *TooLargeError if a row takes Data beyond this size, and beyond
 	// Command.RowBytesMax. Zero means no limit.
 	MessageBytesMax int
-	// TombstonesMax fails a read that scans more tombstones than this, not counting tombstones from before
-	// PastGraceBefore, a Unix second. Zero means no limit. Neither changes Data or Digest.
-	TombstonesMax   int
-	PastGraceBefore int64
-	// ScannedRowsMax ends a response after this many rows have been tested against the predicates. Zero means 100,000.
-	ScannedRowsMax int
 }
 
 // Response is one replica's result for a Command: the encoded data, a digest of it, or both.
@@ -107,16 +101,11 @@ func (re *Response) Reset() {
 func (re *Response) Capacity() int { return cap(re.Data) + cap(re.hashed) }
 
 // Write fills the response from ps, the partitions that were read for c. It returns a *TombstonesError if
-// o.TombstonesMax is exceeded, and a *TooLargeError or budget.ErrNoMemory if c.Memory cannot cover the response.
+// the limit on tombstones is exceeded, and a *TooLargeError or budget.ErrNoMemory if c.Memory cannot cover the response.
 func (re *Response) Write(ps row.Partitions, c *row.Command, o Options) error {
 	re.Reset()
 	re.command, re.opts = c, o
-	re.selection.Reset(ps, c, row.SelectionOptions{
-		GCBefore:        o.GCBefore,
-		TombstonesMax:   o.TombstonesMax,
-		PastGraceBefore: o.PastGraceBefore,
-		ScannedRowsMax:  o.ScannedRowsMax,
-	}, &re.TombstoneCount)
+	re.selection.Reset(ps, c, o.Selection, &re.TombstoneCount)
 
 	re.plan()
 	for !re.full() {

@@ -332,7 +332,7 @@ func TestDeadSamples(t *testing.T) {
 		for _, own := range writes {
 			data := kept(t, table, own)
 			a := answer(t, Collect(inPieces{BufferedPartitions(false, data...), r}, c, nil), c,
-				response.Options{GCBefore: token.Times{Plus: 101}})
+				response.Options{Selection: SelectionOptions{GCBefore: token.Times{Plus: 101}}})
 			if a.Tombstones > 8 {
 				t.Fatalf("seed %d: %d tombstones", seed, a.Tombstones)
 			}

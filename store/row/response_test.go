@@ -132,7 +132,7 @@ func TestResponses(t *testing.T) {
 		}
 		source := func() Partitions { return BufferedPartitions(c.Filter.Reversed, store...) }
 		want := visibleText(t, source(), c)
-		o := response.Options{GCBefore: token.Times{Plus: 90 + r.Int64N(20)}}
+		o := response.Options{Selection: SelectionOptions{GCBefore: token.Times{Plus: 90 + r.Int64N(20)}}}
 		whole := answer(t, source(), c, o)
 		if got := visibleText(t, answersOf(whole, c), c); got != want {
 			t.Fatalf("seed %d: responded\n%swant\n%s", seed, got, want)
@@ -225,7 +225,8 @@ func TestPagesKeepTombstones(t *testing.T) {
 			t.Fatalf("seed %d: pages of %d bytes give\n%swant\n%s", seed, o.BytesMax, got, want)
 		}
 		within := answer(t, source(), c, o)
-		o.PastGraceBefore, o.TombstonesMax = math.MaxInt64, 1
+		o.Selection.PastGraceBefore = math.MaxInt64
+		o.Selection.TombstonesMax = 1
 		past := answer(t, source(), c, o)
 		if past.Digest != within.Digest || !bytes.Equal(past.Data, within.Data) || past.PastGrace != within.Tombstones {
 			t.Fatalf("seed %d: the grace period changes the response, or %+v and %+v differ", seed,
@@ -272,7 +273,7 @@ func TestDigests(t *testing.T) {
 		}
 		a := kept(t, table, writes)
 		b := kept(t, table, append(slices.Clone(writes), randomWrites(r, table, 1+r.IntN(3))...))
-		o := response.Options{GCBefore: token.Times{Plus: 95 + r.Int64N(10)}}
+		o := response.Options{Selection: SelectionOptions{GCBefore: token.Times{Plus: 95 + r.Int64N(10)}}}
 		x := answer(t, BufferedPartitions(c.Filter.Reversed, a...), c, o)
 		y := answer(t, BufferedPartitions(c.Filter.Reversed, b...), c, o)
 		if x.Digest != y.Digest {
@@ -334,7 +335,7 @@ func TestDigestIgnoresIrrelevantData(t *testing.T) {
 			}
 			cmd := &Command{Table: table, Now: 100, Keys: []Key{ks[0].PartitionKey}, Filter: c.f}
 			sums[i] = answer(t, BufferedPartitions(false, ks...), cmd,
-				response.Options{GCBefore: token.Times{Plus: c.gcBefore}}).Digest
+				response.Options{Selection: SelectionOptions{GCBefore: token.Times{Plus: c.gcBefore}}}).Digest
 		}
 		if (sums[0] != sums[1]) != c.differ {
 			t.Errorf("%s: digests differ: %v, want %v", name, !c.differ, c.differ)

@@ -113,7 +113,7 @@ func (re *Rebalancer) measureNode(ctx context.Context, q report.NodeLoadRequest)
 		return out, err
 	}
 	me := s.Node(re.opts.Self)
-	meter := re.opts.Store.LoadMeter
+	meter := re.opts.Store.UsageMeter
 	if changed := q.Epoch != 0 && s.ReadersEpoch > meta.Epoch(q.Epoch); me == nil || changed {
 		return out, report.Errorf(report.Conflict, "the ring has changed since epoch %d; try again", q.Epoch)
 	}
@@ -187,7 +187,7 @@ func (g *group) addFile(self helenus.HostID, keyspace string, samples []token.Sa
 func (re *Rebalancer) restartRate(_ context.Context, s *meta.State) error {
 	if re.rateEpoch != s.WritersEpoch {
 		re.rateEpoch = s.WritersEpoch
-		re.opts.Store.LoadMeter.RestartRate()
+		re.opts.Store.UsageMeter.RestartRate()
 	}
 	return nil
 }
