@@ -338,7 +338,7 @@ func checkTurnovers(t *testing.T, c turnoverCase) {
 }
 
 // TestTurnovers runs each kind of changing table on each strategy, on a roomy disk and on disks that its needed data
-// fills to 70% and to 80%. It prints the figures of docs/design/garbage.md.
+// fills to 70% and to 80%. It prints the write amplification and the peak disk use.
 func TestTurnovers(t *testing.T) {
 	testenv.NeedLong(t)
 	for _, strategy := range []string{sizeTiered, unified, leveled, timeWindow} {

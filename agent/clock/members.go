@@ -12,7 +12,7 @@ import (
 	"helenus/internal/field"
 )
 
-// VerbClock asks another node for its time; see docs/format/clock.md.
+// VerbClock asks another node for its machine's time. The request is empty, and the response is a reading.
 const VerbClock wire.VerbID = 80
 
 const (

@@ -19,9 +19,10 @@ import (
 )
 
 // Nodes that start together would each compute the same tokens from the same ring. They therefore all ask one member,
-// which allocates for one after the other. See docs/design/ring.md.
+// which allocates for one after the other.
 
-// VerbAllocate asks a member for the tokens of a new node. docs/format/operate.md specifies its messages.
+// VerbAllocate asks a member for the tokens of a new node. It uses the urgent lane, the only one that is open to a
+// node which has not joined.
 const VerbAllocate wire.VerbID = 121
 
 const (

@@ -12,7 +12,8 @@ import (
 	"helenus/store/row"
 )
 
-// VerbCount asks a replica to lead a counter update; see docs/format/replica.md.
+// VerbCount asks a replica to lead a counter update. The leader adds the delta to its own shard, and sends that
+// shard to the other replicas as an ordinary mutation.
 const VerbCount wire.VerbID = 100
 
 // CountRequest is a counter update for one partition.
@@ -41,7 +42,8 @@ func (c *CountRequest) Decode(b []byte) error {
 
 // CountResponse reports that the leader has applied the delta. Err is the client's error if replication did not reach
 // the consistency level, or has replica.ReasonOutdated if the table was retired meanwhile. If the leader has not
-// applied the delta, the request fails instead.
+// applied the delta, the request fails instead. A delta that was applied must not be sent again, except to the next
+// generation of a retired table.
 type CountResponse struct{ Err *helenus.Error }
 
 // AppendTo implements wire.Message.

@@ -13,7 +13,7 @@ import (
 	"helenus/internal/cql/schema"
 )
 
-// TestGolden keeps the bytes of the counter and lease messages; see docs/format/replica.md and paxos.md.
+// TestGolden keeps the bytes of the counter and lease messages.
 func TestGolden(t *testing.T) {
 	failures := []helenus.Failure{{From: netip.MustParseAddrPort("127.0.0.3:7000"), Reason: 2}}
 	messages := map[string]wire.Message{

@@ -13,7 +13,7 @@ import (
 	"helenus/internal/meta"
 )
 
-// The verbs of this package. docs/format/changefeeds.md specifies their messages.
+// The verbs of this package. Their messages are CBOR.
 const (
 	verbReport  wire.VerbID = 130
 	verbConfirm wire.VerbID = 131

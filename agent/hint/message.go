@@ -11,7 +11,7 @@ import (
 	"helenus/store/row"
 )
 
-// VerbHints delivers hints to their node; see docs/format/hints.md.
+// VerbHints delivers hints to their node. The request is a batch, and the response a grant.
 const VerbHints wire.VerbID = 48
 
 // batchHintsMax bounds the hints of one batch.
@@ -71,7 +71,11 @@ func (ba *batch) size() (n int) {
 	return n
 }
 
-// grant is the response to a batch. It confirms that the hints of the batch are durable, except the rejected ones.
+// grant is the response to a batch. It confirms that the hints of the batch are durable, except the rejected ones. If
+// the sender's epoch is outdated, a rejected hint fails the whole request instead.
+//
+// If Bytes is 0, the receiver has no capacity even for batch.Need, and the sender asks again. Without a grant, only an
+// empty batch is accepted.
 type grant struct {
 	Bytes    uint32   // how many bytes of hints the sender may put in its next batch
 	Rejected []uint16 // indexes in batch.Hints

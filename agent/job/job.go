@@ -11,7 +11,7 @@
 // Work that scans a table is always a local job, which a Controller starts with Runner.Continue. The Runner delays
 // every local job until the writes of earlier epochs have finished.
 //
-// The Runner is the only place that watches leadership. See docs/design/jobs.md.
+// The Runner is the only place that watches leadership.
 package job
 
 import (

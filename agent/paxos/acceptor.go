@@ -30,7 +30,8 @@ import (
 	"helenus/store/row"
 )
 
-// The verbs of this package. docs/format/paxos.md describes their encoding.
+// The verbs of this package. Their requests are a PrepareRequest and a Proposal, and they fail with the reasons of
+// package replica.
 const (
 	VerbPrepare  wire.VerbID = 90
 	VerbProposal wire.VerbID = 91

@@ -192,7 +192,7 @@ type Proposal struct {
 	Key      []byte
 	Past     Past
 	Newest   int64  // the greatest timestamp in Update that is not in the future
-	Update   []byte // a row.Update
+	Update   []byte // a row.Update; that of an empty round has a key and no rows
 }
 
 // AppendTo implements wire.Message.

@@ -215,7 +215,8 @@ type rowsRequest struct {
 	Offset     uint64
 	// AfterCell, if not nil, asks only for the next page of the row Until, or of the static row.
 	AfterCell *cellPosition
-	// DigestOnly asks for the pageDigest of the response, in place of its Data.
+	// DigestOnly asks for the pageDigest of the response, in place of its Data. The digest covers Done and all pieces
+	// of the response that the request would otherwise get.
 	DigestOnly bool
 }
 
@@ -291,7 +292,8 @@ func (rr *rowsRequest) Decode(b []byte) error {
 	return r.Done("repair: row request")
 }
 
-// rowsResponse has the rows of consecutive ranges, in the format of response.Response.
+// rowsResponse has the rows of consecutive ranges, in the format of response.Response. They are followed by a list of
+// partialRows. Of a response in several pieces, only the first counts ranges.
 type rowsResponse struct {
 	Done uint64 // number of complete ranges; Data may also hold the start of the next one
 	// ResponseID is set if Data is only a piece of the rows and more follow. It names the response, which the replica

@@ -24,7 +24,7 @@ import (
 	"helenus/store/row"
 )
 
-// The verbs of this package. docs/format/repair.md specifies their encoding.
+// The verbs of this package. Their requests begin with an about. docs/format/hashes.md defines the hashes.
 const (
 	verbSize   wire.VerbID = 70
 	verbHash   wire.VerbID = 71

@@ -27,7 +27,8 @@ const (
 	mutationPrioritized             // Priority follows
 )
 
-// Mutation is the message by which a coordinator asks a replica to apply Bytes.
+// Mutation is the message by which a coordinator asks a replica to apply Bytes. The response is empty. It is sent once
+// the mutation is visible and, unless it is Plain and the commit log is in periodic mode, durable.
 type Mutation struct {
 	Epoch meta.Epoch
 	// Forward lists replicas in the receiver's datacenter to which the receiver forwards the mutation. Each sends an

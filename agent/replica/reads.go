@@ -43,7 +43,7 @@ type ReadRequest struct {
 	Traced       bool // the response must have Sources
 	// AllTombstones lifts the limit on tombstones, so that only BytesMax ends the response.
 	AllTombstones bool
-	BytesMax      int    // approximate size limit of the response
+	BytesMax      int    // approximate size limit of the response; 0 means responseBytesMax
 	Command       []byte // a row.Command
 }
 

@@ -9,7 +9,8 @@ import (
 	"helenus/internal/meta"
 )
 
-// The verbs of this package. docs/format/replica.md describes their encoding.
+// The verbs of this package. Every request but an Ack begins with the coordinator's metadata epoch; see atEpoch.
+// The code of a failure has a reason; see Failed.
 const (
 	VerbMutation wire.VerbID = 32
 	// VerbAck is sent to the coordinator by a replica that received a forwarded mutation. Package coord handles it.

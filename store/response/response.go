@@ -1,5 +1,9 @@
 // Package response encodes and decodes what a replica returns for a read command: the rows, a digest of them, or both.
-// A replica fills a Response, and the coordinator reads its Data with a Reader. docs/format/read.md has the format.
+// A replica fills a Response, and the coordinator reads its Data with a Reader.
+//
+// Data is a series of partitions. Each has its flags, key and bases (see Response.header), its deletion and static row
+// if the flags say so, its rows and markers in the order of the read, and an end byte. Rows and markers are encoded as
+// in docs/format/mutation.md.
 //
 // The package does no I/O, and its types are not safe for concurrent use.
 package response
@@ -16,7 +20,7 @@ import (
 )
 
 // These are the flags of a partition header in a response, and the bytes that end a partition. An end byte cannot be
-// confused with the flags of a row or marker. See docs/format/read.md.
+// confused with the flags of a row or marker.
 const (
 	flagDeletion = 0x01
 	flagStatic   = 0x02

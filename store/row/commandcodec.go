@@ -12,7 +12,7 @@ import (
 	"helenus/internal/token"
 )
 
-// Flags of an encoded Command. See docs/format/read.md.
+// Flags of an encoded Command.
 const (
 	commandKeys     = 0x01
 	commandReversed = 0x02
@@ -54,7 +54,8 @@ const (
 )
 
 // AppendCommand appends the encoding of a command for another node. Columns are identified by ID, so that a node with a
-// slightly older or newer schema reads the same columns.
+// slightly older or newer schema reads the same columns. The fields that have no flag come last: SampleSize and
+// RowBytesMax unless both are 0, and after them the element ranges, to the end of the command.
 func AppendCommand(dst []byte, c *Command) []byte {
 	var flags byte
 	set := func(bit byte, on bool) {

@@ -319,7 +319,7 @@ type Command struct {
 
 	// SampleSize, if not zero, limits the live elements of each unselected collection to this many of the newest, and
 	// the dead ones to eight times as many. They matter only because they decide whether the row exists. Whoever
-	// merges several responses must use CheckSamples.
+	// merges several responses must use CheckSamples. Of equally new elements, the first are taken.
 	SampleSize int
 	// RowBytesMax, if not zero, is the coordinator's limit on the memory for one row, and on the size of a response.
 	RowBytesMax int

@@ -6,7 +6,7 @@ import (
 )
 
 // A replica trims range tombstones to the slices of a read, so the markers in its response may lie at slice bounds.
-// This file has the parts of the codec that only responses need. See docs/format/read.md.
+// This file has the parts of the codec that only responses need. See package response.
 
 // flagMarkerEdge marks a marker that lies at a slice bound whose clustering values are unknown. Such a marker is
 // encoded by its Clustering.Order.

@@ -18,7 +18,8 @@ import (
 )
 
 // Excerpt is the streaming form of an SSTable: the partitions in a set of token ranges, as a byte stream from which an
-// ExcerptWriter, on this node or another, builds a new SSTable. See docs/format/excerpt.md.
+// ExcerptWriter, on this node or another, builds a new SSTable. docs/format/backup.md has the header, and the body
+// for a whole SSTable. initPartial and sectionHeader encode the other kind.
 //
 // Data blocks are sent as they are stored, without decompression. If the ranges cover the whole SSTable, all its
 // components are sent. The stream is deterministic for a given SSTable and ranges, so a transfer can resume at any
@@ -246,7 +247,9 @@ func (e *Excerpt) begin(kind byte, body []byte) {
 	}
 }
 
-// initPartial sets up a partial excerpt of the blocks that overlap the spans.
+// initPartial sets up a partial excerpt of the blocks that overlap the spans. Its body has the format version,
+// Statistics.db, CompressionInfo.db without offsets (empty if Data is uncompressed), the block size, the estimated
+// partitions and their uncompressed size. The sections are in file order, and together hold whole partitions.
 func (e *Excerpt) initPartial(spans []span) error {
 	t, f := e.table, e.table.data
 	stats, err := t.currentStatistics()

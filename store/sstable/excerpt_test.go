@@ -293,8 +293,8 @@ func TestLargeExcerpts(t *testing.T) {
 	}
 }
 
-// TestExcerptGolden reads an excerpt of Data blocks as another build sends it; see docs/format/excerpt.md. It does
-// not compare what this build sends, because the output of a compressor may change.
+// TestExcerptGolden reads an excerpt of Data blocks as another build sends it. It does not compare what this build
+// sends, because the output of a compressor may change.
 func TestExcerptGolden(t *testing.T) {
 	const name = "testdata/excerpt-v1.bin"
 	w, d := goldenWorld(t, "compress_chunk4")

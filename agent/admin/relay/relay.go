@@ -27,7 +27,8 @@ import (
 	"helenus/internal/checked"
 )
 
-// VerbOperate carries an operation. docs/format/operate.md specifies its messages.
+// VerbOperate carries an operation. Its request and response are each one JSON object, whose unknown fields are
+// ignored.
 const VerbOperate wire.VerbID = 120
 
 const (
@@ -84,7 +85,7 @@ func (r *Relay) Verbs() []wire.Verb {
 	return []wire.Verb{operate}
 }
 
-// request asks for an operation.
+// request asks for an operation. Request is the same as its HTTP body. The receiver checks the Caller's level again.
 type request struct {
 	Operation string           `json:"operation"`
 	Request   json.RawMessage  `json:"request"`

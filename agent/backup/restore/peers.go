@@ -17,7 +17,7 @@ import (
 	"helenus/internal/meta"
 )
 
-// verbRestore asks a node for its progress. docs/format/restore.md specifies its messages.
+// verbRestore asks a node for its progress. Both messages are CBOR.
 const verbRestore wire.VerbID = 110
 
 const pollTimeout = 3 * time.Second
@@ -34,7 +34,7 @@ type pollResponse struct {
 	DoneBytes int64  // in the step
 	FreeBytes int64  // the disk space that a restore may use
 	Leading   string // why the leader cannot advance the job
-	Key       string
+	Key       string // the text of the key file, if it was requested and the node has it
 }
 
 // Verbs returns the requests that this package serves for other nodes.

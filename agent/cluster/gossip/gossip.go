@@ -18,7 +18,7 @@ import (
 	"helenus/internal/meta"
 )
 
-// The verbs of this package; see docs/format/gossip.md.
+// The verbs of this package. Their messages are packets, except that the response to an ACK2 is empty.
 const (
 	verbSyn  wire.VerbID = 16
 	verbAck2 wire.VerbID = 17

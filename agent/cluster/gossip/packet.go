@@ -36,7 +36,9 @@ type value struct {
 	text    string
 }
 
-// delta is the part of a node's state that the receiver may lack.
+// delta is the part of a node's state that the receiver may lack. It is never split, so the receiver then knows every
+// value up to the delta's highest version. A version is a counter within a generation, which each heartbeat and each
+// change of a value increments.
 type delta struct {
 	id         helenus.HostID
 	generation int64
@@ -55,7 +57,7 @@ func (d *delta) version() uint64 {
 
 // packet is any gossip message. A SYN has digests of the states that the sender knows. The response, an ACK, has deltas
 // for the states where the sender is behind, and digests that request the states where the responder is behind. An ACK2
-// has the requested deltas. See docs/format/gossip.md.
+// has the requested deltas.
 type packet struct {
 	digests []digest
 	deltas  []delta

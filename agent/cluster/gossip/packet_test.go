@@ -28,7 +28,7 @@ func samples() map[string]*packet {
 	return map[string]*packet{"syn": syn, "ack": ack, "ack2": ack2, "empty": new(packet)}
 }
 
-// TestGolden keeps the bytes of docs/format/gossip.md.
+// TestGolden keeps the bytes of the gossip messages.
 func TestGolden(t *testing.T) {
 	datadriven.RunTest(t, "testdata/v1.txt", func(t *testing.T, d *datadriven.TestData) string {
 		p := samples()[d.Cmd]

@@ -10,7 +10,7 @@ import (
 	"helenus/internal/meta"
 )
 
-// The messages of this package are CBOR; see docs/format/metadata.md.
+// The messages of this package are CBOR; see docs/format/cbor.md.
 
 const (
 	seedsMax       = 256
@@ -21,7 +21,9 @@ const (
 
 type proposalID [16]byte
 
-// nodeInfo is the request and response of discovery: what a node reports about itself and its cluster.
+// nodeInfo is the request and response of discovery: what a node reports about itself and its cluster. A node that
+// no longer wants to found the cluster sends a higher Round without Founding, which releases the other nodes from their
+// promises to it.
 type nodeInfo struct {
 	Host        helenus.HostID
 	Addr        helenus.Endpoint

@@ -10,7 +10,7 @@ import (
 	"helenus/internal/cql/schema"
 )
 
-// VerbLease acquires or releases a lease; see docs/format/paxos.md.
+// VerbLease acquires or releases a lease.
 //
 // A lease is an advisory lock on a contended partition, granted by its first replica. While a coordinator holds it, the
 // others wait instead of invalidating each other's Paxos rounds. Safety never depends on it.

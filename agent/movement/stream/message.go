@@ -15,7 +15,7 @@ import (
 // codeGone is an internode error code: the session has ended, and the receiver must start again.
 const codeGone helenus.ErrorCode = 0x20000
 
-// codeCorrupt is an internode error code: an SSTable on the source is corrupt.
+// codeCorrupt is an internode error code: an SSTable on the source is corrupt. The message is its name.
 const codeCorrupt helenus.ErrorCode = 0x20001
 
 // codeUnread is an internode error code: the source could not read a file.

@@ -2,7 +2,7 @@
 //
 // The receiver drives a transfer, one unit of 8 to 32 GiB at a time. For each unit it opens a session, in which the
 // source pins the relevant SSTables, reads the files in pieces, and ingests them all at once. Blocks are sent as they
-// are on disk, without decoding rows. agent/movement decides what to copy from where. See docs/format/stream.md.
+// are on disk, without decoding rows. agent/movement decides what to copy from where.
 package stream
 
 import (
@@ -104,7 +104,10 @@ func (s *Stream) Close() {
 	}
 }
 
-// The verbs of this package. docs/format/stream.md specifies their encoding.
+// The verbs of this package. Their messages are CBOR, except for the file data. Each file is an sstable.Excerpt.
+//
+// The source sends blocks without verifying them. A receiver that gets bad bytes or codeUnread sends verbCheck, a
+// readRequest without offset and length, and the source then verifies the SSTable against its checksums.
 const (
 	verbOpen   wire.VerbID = 64
 	verbRead   wire.VerbID = 65

@@ -21,7 +21,9 @@ import (
 	"helenus/internal/pki"
 )
 
-// The join protocol is one request and one response on a connection to the storage port; see docs/format/security.md.
+// The join protocol is one request and one response on a connection to the storage port. The client connects with
+// TLS 1.3, presents a self-signed certificate of its node key, and sends the byte C3. Each message is a length (u32,
+// big-endian) and CBOR. docs/design/security.md explains the steps, and docs/format/security.md the token.
 const (
 	requestBytesMax  = 1 << 10
 	securityBytesMax = 16 << 20
@@ -33,6 +35,9 @@ const (
 
 // joinRequest asks a member to register the key of the connection's client certificate. A request without a token only
 // asks whether the receiver is in a cluster, and needs no TLS.
+//
+// Most fields are those of the Applicant. They let the member refuse before the token is used. Each side refuses a
+// Level that it does not support.
 type joinRequest struct {
 	Token     tokenHash
 	Signature []byte // of the connection, by the token

@@ -39,7 +39,7 @@ type LoadRequest struct {
 	// MinTimestamp is the lowest timestamp in all remaining uploads of the load, in microseconds, or 0 if the client does
 	// not know it.
 	MinTimestamp int64 `json:"min_timestamp,omitempty"`
-	// Body is an excerpt; see docs/format/excerpt.md.
+	// Body is an excerpt; see sstable.Excerpt.
 	Body io.Reader `json:"-"`
 }
 

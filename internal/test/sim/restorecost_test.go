@@ -14,7 +14,7 @@ import (
 	"helenus/internal/test/testenv"
 )
 
-// These tests restore a lost cluster onto new machines. docs/operations/limits.md has the results.
+// These tests restore a lost cluster onto new machines. docs/operations/limits.md has the limits.
 
 // lostCluster is what remains of a cluster whose fullest disk was 85% full.
 type lostCluster struct {
