@@ -38,6 +38,7 @@ var manifestEnvelope = vfs.Envelope{Kind: "manifest", Version: 1, MaxBytes: 1 <<
 
 // manifestFile is the body of a manifest's file. Its maps and slices are never modified.
 type manifestFile struct {
+	// Revision starts at the Unix microsecond of the creation. Of two intact copies, the one with the higher counts.
 	Revision uint64                   // grows with each write
 	SSTables map[string]manifestEntry // by name, such as nb-1-big
 	// Sequence is the highest number that the table has given to an SSTable. Names are not reused, so that an SSTable

@@ -176,7 +176,7 @@ func (f *Feeds) Unlogged(t *schema.Table, ranges []token.Range) {
 	}
 }
 
-// note is a record in the commit log. The backup's notes decode as an empty one.
+// note is a record in the commit log. The backup's notes decode as an empty one, and the backup ignores these.
 type note struct {
 	Scan *scanRequest `cbor:",omitzero"`
 }

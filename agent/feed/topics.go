@@ -21,7 +21,7 @@ type topicOwner struct {
 	Topics  map[string]ownedTopic // by name
 }
 
-// ownedTopic is a sink.Topic as it was before its first event.
+// ownedTopic is a sink.Topic as it was before its first event. ID has the first 8 bytes of Kafka's topic ID.
 type ownedTopic struct {
 	ID         uint64
 	Partitions int
@@ -32,7 +32,8 @@ func (o ownedTopic) is(t sink.Topic) bool {
 	return o.ID == t.ID && (t.ID != 0 || o.Partitions <= t.Partitions)
 }
 
-// topicOwners is the Request of the job meta.FeedTopicsJob, with the oldest owner first.
+// topicOwners is the Request of the job meta.FeedTopicsJob, with the oldest owner first. It includes dropped feeds. A
+// backup has this request and that of meta.FeedsJob.
 type topicOwners []topicOwner
 
 // topicOwnersBytesMax keeps topicOwners within the size of a job.

@@ -229,7 +229,7 @@ func (p *Progress) Checkpoint(v any) error {
 	return nil
 }
 
-// file is the journal on disk.
+// file is the journal on disk, with the newest job first. A job is durable before its start is acknowledged.
 type file struct {
 	Jobs []record `json:"jobs"`
 }

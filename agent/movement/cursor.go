@@ -16,7 +16,7 @@ import (
 )
 
 // cursor records which ranges this node has copied for one movement or rebuild, so that it can resume after a restart.
-// docs/format/movement.md describes its file. Only add may be called concurrently.
+// docs/format/files.md lists its files. Only add may be called concurrently.
 type cursor struct {
 	fs   vfs.FS
 	name string // if empty, progress is not saved
@@ -32,9 +32,9 @@ var cursorEnvelope = vfs.Envelope{Kind: "cursor", Version: 1, MaxBytes: 64 << 20
 
 // cursorFile is the body of the cursor's file.
 type cursorFile struct {
-	Began  meta.Epoch
-	Job    string
-	Copied tableRanges
+	Began  meta.Epoch  // of the movement; for a rebuild, the epoch at which the replicas last changed
+	Job    string      // the job ID of a rebuild
+	Copied tableRanges // the ranges for which the data of all sources is durable on this node
 }
 
 // open loads the saved progress of the movement that began at the given epoch. The cursor starts empty if the file is

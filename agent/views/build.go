@@ -38,7 +38,7 @@ type build struct {
 	savedAt  time.Time
 }
 
-// position is how far a build has come. It is the cursor of its job; see docs/format/jobs.md.
+// position is how far a build has come. It is the cursor of its job, which has the view's ID.
 type position struct {
 	// Writers is the result of epochOf. After a change, the scan may have passed rows or values that the node has got
 	// since, so the build starts over.

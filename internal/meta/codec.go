@@ -46,6 +46,8 @@ var changeTypes = func() map[string]reflect.Type {
 	return byKind
 }()
 
+// encodedChange is the stored form of a Change. Kind is its name, such as create_table, and Body has the fields of the
+// type that changeTypes lists for it. A change refers to a user-defined type by name only.
 type encodedChange struct {
 	Kind    string
 	Body    codec.Raw

@@ -9,6 +9,21 @@
 // The main types are Index (one indexed column), Set (the indexes of a table), Storage (what all tables share) and
 // Cursor (a search). Package store calls them as it writes, flushes, compacts and reads. This package never modifies
 // rows.
+//
+// # Files
+//
+// An SSTable of entries is an ordinary SSTable whose partitions are in byte order. Its directory is named Index.Name,
+// and stampOf ties it to the SSTable of rows. An entry is:
+//
+//	partition key  term   the byte-comparable value, up to termMax bytes; for a map entry, its key and value
+//	clustering     token  u64, the first 8 bytes by which partitions are ordered
+//	               key    the partition key
+//	               row    the row's byte-comparable clustering; empty for the only row, or for the whole partition
+//	row            a marker, whose timestamp is 1 plus the rank of the term's first entry
+//
+// The rank of an entry is the number of entries before it in the file. The terms placeholderTerm, deletedTerm, longTerm
+// and endTerm are reserved. Buckets follow the terms: see bucketShape and bucketKey, and rankedEntry.pack for their
+// blocks. A vector index has the blocks of its segments instead; see blockKey and package vector.
 package index
 
 import (

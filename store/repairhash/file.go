@@ -10,8 +10,25 @@ import (
 	"helenus/internal/vfs"
 )
 
-// This file stores savedHashes; docs/format/hashes.md describes the format. The files are not synced, because a corrupt
-// one is simply treated as missing.
+// This file stores savedHashes. The files are not synced, because a corrupt one is simply treated as missing. Each is
+// named FIRST-LAST after its span, in 16 hex digits. The body of its envelope is a header followed by entries. Integers
+// are big-endian, and uv is Cassandra's unsigned vint.
+//
+//	header   u64 each: first, last, definition, now, gcBefore; uv count, and that many u64 fingerprints of SSTables
+//	entries  uv count, and that many entries in ascending order of their tokens
+//
+// An entry is:
+//
+//	u64       the token's prefix
+//	u64       the sum of the hashes of the token's partitions; docs/format/hashes.md defines them
+//	u16, u16  for a plain entry, its size in bytes and its sources; if both are 0, the fields below follow
+//	uv        the sources: bit 0 is a memtable, bit n the n-th SSTable of the header, bit 63 all from the 63rd on
+//	uv, uv    the number of partitions, and their size in bytes
+//	uv, uv    the second at which the first cell expires, and that of the oldest tombstone; 0 if there is none
+//	uv count  large partitions, each with uv length and key, and uv blocks
+//
+// A block is its last row's clustering (its byte-comparable form and its values, each as uv length and bytes), and a
+// u64 hash.
 
 // hashFileEnvelope is the checksummed format of a file of saved hashes. Increase its version if the file format
 // changes, or if row.Hasher starts to compute different hashes for the same rows.

@@ -19,7 +19,7 @@ func sampleHashes() *savedHashes {
 	return s
 }
 
-// TestGolden keeps the bytes of version 1; see docs/format/hashes.md.
+// TestGolden keeps the bytes of version 1; file.go describes them.
 func TestGolden(t *testing.T) {
 	datadriven.RunTest(t, "testdata/v1.txt", func(*testing.T, *datadriven.TestData) string {
 		return hex.Dump(sampleHashes().encode(nil))

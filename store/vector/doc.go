@@ -6,7 +6,15 @@
 // result, then the full vectors of the few members that may be one.
 //
 // A Builder turns vectors into numbered blocks, and a Search reads them through the interface Blocks; this package does
-// no I/O. docs/format/indexes.md describes the blocks.
+// no I/O. The blocks of a segment are little-endian, and are, in this order:
+//
+//	header  u32 pages, u32 lists, f32 cosine, f32 norm, u64 least tag, u64 greatest tag, u8 exact
+//	pages   for each list: f32 least radius, f32 greatest radius, f32... centroid
+//	lists   u32 first vector, and up to 1024 members, which correspond to consecutive vectors
+//	vectors the CQL value
+//
+// A member is a u64 (tag << 16, duplicate << 15, and the upper bits of the f32 scale), the f32 base, and one sign bit
+// per coordinate. Centroids and signs refer to points, which are padded to a multiple of 64 coordinates; see space.
 package vector
 
 import (

@@ -23,8 +23,9 @@ const measurementVersion = 3
 
 const timeWindowStrategy = "TimeWindowCompactionStrategy"
 
-// Measurement is the cost of a profile's operations and rows. Figures per operation are summed over all nodes, and
-// figures per row are for one replica. docs/format/measurement.md describes the fields.
+// Measurement is the cost of a profile's operations and rows. Figures per operation are means over the mix, summed
+// over all nodes, and figures per row are for one replica. docs/design/sizing.md explains them. A reader of the saved
+// JSON ignores unknown fields, and refuses another version. testdata/v3.json is an example.
 type Measurement struct {
 	Version      int                  `json:"version"`
 	Time         time.Time            `json:"time"`
@@ -45,6 +46,9 @@ type Measurement struct {
 	GraceSeconds  int    `json:"gc_grace_seconds"`
 	WindowSeconds int    `json:"time_window_seconds"` // 0 for other compaction strategies
 
+	// RowBytes is the size of the SSTables per row of the sample after a major compaction, and IndexBytes that of the
+	// secondary indexes. WriteAmplification is the bytes that the commit log and flushes wrote per byte of RowBytes.
+	// Rewrites is the bytes that compactions wrote per flushed byte.
 	SampleRows         float64 `json:"sample_rows"`
 	PartitionRows      float64 `json:"rows_per_partition"`
 	Visits             float64 `json:"inserts_per_partition"`
@@ -55,6 +59,9 @@ type Measurement struct {
 	Rewrites           float64 `json:"rewrites"` // with flushesPerSample flushes of data
 	CompactionNanos    float64 `json:"compaction_cpu_ns_per_byte"`
 
+	// RowsWritten includes the rows of queries that write. Deletes and Transactions are the shares of DELETE and of
+	// conditional statements in the mix. Bytes are counted in both directions, without the overhead of TCP and TLS.
+	// The last two fields are the parts of the CPU time and of the traffic that the writes cause.
 	RowsWritten         float64 `json:"rows_written_per_operation"`
 	Deletes             float64 `json:"deletes_per_operation"`
 	Transactions        float64 `json:"transactions_per_operation"`

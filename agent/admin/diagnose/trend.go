@@ -21,7 +21,8 @@ const (
 	garbageErrorDivisor = 5
 )
 
-// trendsFile is in the first data directory; see docs/format/history.md.
+// trendsFile is in the first data directory; see docs/format/files.md. Its body maps the first directory on each
+// volume to its trend. It is written with each sample, and not at shutdown.
 const trendsFile = "volumes.history"
 
 var trendsEnvelope = vfs.Envelope{Kind: "volumes", Version: 1, MaxBytes: 16 << 20}
@@ -29,8 +30,8 @@ var trendsEnvelope = vfs.Envelope{Kind: "volumes", Version: 1, MaxBytes: 16 << 2
 // sample is the usage of a volume at one time. The field names are part of the format.
 type sample struct {
 	Second       int64 // since 1970
-	UsedBytes    int64
-	GarbageBytes int64
+	UsedBytes    int64 // the space that was not free
+	GarbageBytes int64 // the part of it that was garbage
 }
 
 // trend is the recent usage of a volume, oldest first.

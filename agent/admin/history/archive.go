@@ -16,7 +16,7 @@ import (
 	"helenus/internal/vfs"
 )
 
-// The files of an Archive; see docs/format/history.md.
+// The files of an Archive; see docs/format/files.md.
 const (
 	nodeFile   = "node.history"
 	tablesFile = "tables.history"
@@ -127,15 +127,18 @@ func (e *Events) restore(body []byte) error {
 }
 
 // savedSubject is the history of the node or a table in a file. The field names are part of the format.
+// Keyspace and Table are empty for the node. Short has steps of shortStep, and Long of longStep.
 type savedSubject struct {
 	Keyspace, Table string
 	Short, Long     savedTrack
 }
 
+// savedTrack is a track in a file. Its columns have the units of the response to /v1/history. A reader ignores further
+// columns, and treats missing ones as unknown.
 type savedTrack struct {
-	Last    int64
-	Columns int
-	Values  []byte // little-endian float32
+	Last    int64  // the time at which the newest step ends, in steps since 1970
+	Columns int    // the number of values per step
+	Values  []byte // little-endian float32, step by step and oldest first; -1 means unknown
 }
 
 func (r *Recorder) subjects() int {

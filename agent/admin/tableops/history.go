@@ -39,7 +39,7 @@ type CompactionHistory struct {
 	dirty bool
 }
 
-// historyFile is the history on disk.
+// historyFile is the history on disk, oldest first. An entry's ID is the version 1 UUID of its SSTable transaction.
 type historyFile struct {
 	Compactions []report.Compacted `json:"compactions"`
 }

@@ -27,7 +27,8 @@ import (
 	"helenus/store/index"
 )
 
-// progress is how far this node has come. It is saved in Options.Cursor, and sent to the leader.
+// progress is how far this node has come. It is saved in Options.Cursor, and sent to the leader. Mask identifies the
+// attempt, and Step is the index of one of the job's steps. The file is ignored once the job has ended.
 type progress struct {
 	Mask     mask
 	Step     int

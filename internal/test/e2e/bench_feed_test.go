@@ -24,6 +24,7 @@ import (
 )
 
 // TestBenchFeed measures what a changefeed to a webhook costs on three nodes at RF 3. Each phase inserts -mib of rows.
+// It also prints the cost while the webhook is down, the delay of the events, and the time to catch up.
 func TestBenchFeed(t *testing.T) {
 	benchWanted(t)
 	figure := newFigure(t, "feed", "measure")

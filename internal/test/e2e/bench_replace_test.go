@@ -20,6 +20,10 @@ const convictionTime = 30 * time.Second
 
 // TestBenchReplace measures the replacement of one of three nodes beside reads and writes at the first of -rates, on
 // Helenus and Cassandra. -mib is the uncompressed size of each node's data, and -loads selects a server by its name.
+//
+// It prints the time of the streaming beside that of a plain copy of a node's files, both from a cold page cache, and
+// the clients' p99 beside its value with the same load on the two remaining nodes. The targets are twice the copy's
+// time and three times the idle p99.
 func TestBenchReplace(t *testing.T) {
 	benchWanted(t)
 	data := writeFiles(t, movedTable(cmp.Or(*mibFlag, 2048)))
