@@ -307,6 +307,30 @@ func (c *compaction) checkPins(inputs []*sstable.Table, v *VolumeSpace, othersBy
 		bytesize.Format(v.Headroom.Bytes()), spaceRemedy)
 }
 
+// heldBySenders returns the SSTables that backups and streams are sending, unless the node has space for a second copy
+// of them. The strategy leaves those alone until they have been sent. Its output would otherwise take the space that a
+// base backup needs to keep its SSTables, and the backup would have to start again with that output.
+func (t *table) heldBySenders() (held []sstable.Descriptor) {
+	v := t.acquireVersion()
+	if v == nil {
+		return nil
+	}
+	defer v.release()
+
+	var bytes int64
+	for _, f := range v.files {
+		if f.IsBeingSent() {
+			held = append(held, f.Descriptor())
+			bytes += f.Bytes()
+		}
+	}
+
+	if bytes <= t.store.admission.current.Load().best.SpareBytes() {
+		return nil
+	}
+	return held
+}
+
 // warnOfSpace logs a warning the first time that a table's compaction is postponed for lack of disk space. Only
 // run calls it.
 func (t *table) warnOfSpace(task *compact.Task, err error) {

@@ -11,7 +11,6 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testenv"
-	"helenus/internal/token"
 	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/row"

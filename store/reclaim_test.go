@@ -405,6 +405,51 @@ func TestPinnedGarbage(t *testing.T) {
 	}
 }
 
+// TestMergesLeaveSpaceForBaseBackup has a merge that would fit beside its pinned inputs, on a disk that may lack the space
+// for a copy of the whole backup.
+func TestMergesLeaveSpaceForBaseBackup(t *testing.T) {
+	for _, isRoomy := range []bool{false, true} {
+		inGarbageLab(t, func(x *garbageLab) {
+			t := x.t
+			x.reopen(func(o *Options) { o.LogBytesMax = 256 << 10 })
+			x.put(0, 4*labRows, math.MaxInt32, 0)
+			must(t, x.Compact(t.Context(), x.def.ID))
+
+			x.Compactor.SetEnabled(x.def.ID, false)
+			for i := range 4 {
+				x.put(4*labRows+10*i, 4*labRows+10*(i+1), math.MaxInt32, 0)
+				x.flush()
+			}
+			base, err := x.Archive.Base(t.Context(), x.def.ID, false)
+			must(t, err)
+
+			if !isRoomy {
+				u, err := x.disk.DiskUsage("/")
+				must(t, err)
+				_, headroom, err := x.Space()
+				must(t, err)
+				x.disk.SetCapacity(int64(u.Total-u.Free) + headroom + x.LoadBytes()/2)
+				time.Sleep(2 * time.Second) // the store measures its volumes again
+			}
+
+			before := x.Stats().Compactions.Load()
+			hasMerged := func() bool {
+				time.Sleep(2 * compactionInterval)
+				return x.Stats().Compactions.Load() > before
+			}
+			x.Compactor.SetEnabled(x.def.ID, true)
+			if got := hasMerged(); got != isRoomy {
+				t.Errorf("merged during the backup: %t, on a roomy disk: %t", got, isRoomy)
+			}
+
+			base.Export.Close()
+			if !hasMerged() {
+				t.Error("nothing was merged after the backup")
+			}
+		}, "min_sstable_size", "32768")
+	}
+}
+
 // TestRefusedWritesResume gives compaction a disk that is too slow for the load.
 func TestRefusedWritesResume(t *testing.T) {
 	testenv.NeedLong(t)

@@ -198,10 +198,13 @@ func (t *Table) Pin() { t.pins.Add(1) }
 // Unpin undoes Pin.
 func (t *Table) Unpin() { t.pins.Add(-1) }
 
+// IsBeingSent reports whether a backup or a stream has called Pin, and not yet Unpin.
+func (t *Table) IsBeingSent() bool { return t.pins.Load() > 0 }
+
 // IsPinned reports whether the SSTable would stay on the disk if a compaction replaced it, because of Pin, or because a
 // snapshot or an incremental backup has a hard link to it.
 func (t *Table) IsPinned() bool {
-	if t.pins.Load() > 0 {
+	if t.IsBeingSent() {
 		return true
 	}
 	info, err := t.opts.FS.Stat(t.Path())

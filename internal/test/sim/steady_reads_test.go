@@ -2,9 +2,11 @@ package sim
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"helenus"
+	"helenus/internal/metrics"
 )
 
 // This file has the bounds of TestSteadyState on what a read costs.
@@ -112,11 +114,17 @@ func (s *steadyRun) costOf(n *Node, query, metric, table string) (cost float64) 
 
 // tableCounter returns a counter of a table in the keyspace ks. One that is still 0 may be omitted from the metrics.
 func (r *testCluster) tableCounter(n *Node, metric, table string) (value float64) {
-	prefix := fmt.Sprintf("\nhelenus_%s_total{keyspace=\"ks\",table=%q} ", metric, table)
-	if _, rest, ok := strings.Cut(r.metricsOf(n), prefix); ok {
-		if _, err := fmt.Sscan(rest, &value); err != nil {
-			r.Errorf("read the metric %s of %s: %v", metric, n.name, err)
-		}
+	all := n.life.metrics.Metrics()
+	i := slices.IndexFunc(all, func(m metrics.Metric) bool { return m.Name == metric })
+	if i < 0 {
+		r.Errorf("%s has no metric %s", n.name, metric)
+		return 0
 	}
+
+	all[i].Read(func(v metrics.Value) {
+		if slices.Equal(v.Labels, []string{"ks", table}) {
+			value = v.Number
+		}
+	})
 	return value
 }

@@ -1,4 +1,5 @@
 -- The statements of TestFreeze. An empty line ends a section, and $ is the number of the round.
+-- The small chunks of ks.indexed give its SSTables a chunk index.
 
 == schema
 CREATE TYPE ks.point (x int, label text);
@@ -14,7 +15,7 @@ CREATE TABLE ks.fed (k int PRIMARY KEY);
 CREATE TABLE ks.super (key blob, column1 text, column2 text, value blob, PRIMARY KEY (key, column1, column2))
   WITH thrift = {'layout': 'super'};
 CREATE TABLE ks.indexed (k int, c int, n int, s text, word text, m map<text, int>, v vector<float, 3>,
-  PRIMARY KEY (k, c));
+  PRIMARY KEY (k, c)) WITH compression = {'class': 'LZ4Compressor', 'chunk_length_in_kb': 1};
 CREATE INDEX ON ks.indexed (s);
 CREATE INDEX ON ks.indexed (ENTRIES(m)) USING 'sai';
 CREATE INDEX ON ks.indexed (n) USING 'sai';
