@@ -9,6 +9,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"testing"
 	"text/tabwriter"
 	"time"
 
@@ -283,15 +284,17 @@ func (r *steadyRecord) endStep(s *steadyRun, step int, needed tableBytes) {
 		sample.written = s.partOn(n, written)
 		r.measure(n, &sample)
 
-		isNotable := n == s.nodes[0]
 		for i, q := range r.quantities {
 			value := q.of(&sample)
+			if value > q.limit && value > highest[i] {
+				s.t.Logf("day %.2f: %s is %.2f, above its limit: %s; %s", r.days[step], q.name, value, &sample,
+					largeDirectories(s.t.(*testing.T), n))
+			}
 			highest[i] = max(highest[i], value)
-			isNotable = isNotable || value > q.limit
 		}
 		windowBytes = max(windowBytes, sample.files["window"].bytes)
 
-		if isNotable {
+		if n == s.nodes[0] {
 			s.t.Logf("day %.2f: %s", r.days[step], &sample)
 		}
 	}
@@ -333,6 +336,20 @@ func (s *steadySample) String() string {
 		text += fmt.Sprintf(" %s %d/%d (%d)", table, files.bytes>>10, s.needed[table]>>10, files.sstables)
 	}
 	return text
+}
+
+// largeDirectories describes the directories of a node that take at least a thousandth of its disk.
+func largeDirectories(t *testing.T, n *Node) string {
+	kibibytes := map[string]int64{}
+	for _, name := range everyFile(t, n.Disk(), "/") {
+		if info, err := n.Disk().Stat(name); err == nil {
+			kibibytes[path.Dir(name)] += info.Size >> 10
+		}
+	}
+
+	u, _ := n.disk.DiskUsage("/") // the root exists
+	maps.DeleteFunc(kibibytes, func(_ string, size int64) bool { return size < int64(u.Total>>10)/1000 })
+	return fmt.Sprintf("of %d KiB: %v", u.Total>>10, kibibytes)
 }
 
 // conclude fails the test for each bound that was exceeded, and returns the report.

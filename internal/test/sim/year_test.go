@@ -5,9 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"math"
-	"path"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -216,14 +214,7 @@ func isReportedSlow(n *Node) bool {
 // logFullestDisk shows what takes the space, because that is the likeliest cause of a failure.
 func (y *year) logFullestDisk() {
 	n := slices.MaxFunc(y.nodes, func(a, b *Node) int { return fillPercent(a) - fillPercent(b) })
-	kibibytes := map[string]int64{}
-	for _, name := range everyFile(y.t.(*testing.T), n.Disk(), "/") {
-		if info, err := n.Disk().Stat(name); err == nil {
-			kibibytes[path.Dir(name)] += info.Size >> 10
-		}
-	}
-	maps.DeleteFunc(kibibytes, func(_ string, size int64) bool { return size < diskBytes>>10/200 })
-	y.t.Logf("%s is %d%% full, with these KiB: %v\n%s", n.name, fillPercent(n), kibibytes, quiet(n.Log()))
+	y.t.Logf("%s is %d%% full, %s\n%s", n.name, fillPercent(n), largeDirectories(y.t.(*testing.T), n), quiet(n.Log()))
 }
 
 // calendar returns each month's main event, in an order that the seed chooses.
