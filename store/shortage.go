@@ -2,6 +2,7 @@ package store
 
 import (
 	"helenus/internal/token"
+	"helenus/store/compact"
 	"helenus/store/sstable"
 )
 
@@ -58,6 +59,39 @@ func (s *Shortage) add(t *table) {
 			s.PinnedGarbageBytes += garbage
 		}
 	}
+}
+
+// ReclaimableBytes estimates the garbage that the store would free for a stream or a restore that waits for space. A plan
+// that counted only the free space would find too little on any node whose rows are overwritten, because garbage may take
+// half of the space that the needed data leaves. It examines the links of the SSTables that have garbage.
+func (s *Store) ReclaimableBytes() (bytes int64) {
+	for _, t := range s.liveTables() {
+		if s.Compactor.Enabled(t.id) {
+			bytes += t.reclaimableBytes()
+		}
+	}
+	return bytes
+}
+
+func (t *table) reclaimableBytes() (bytes int64) {
+	files, err := t.acquireFiles()
+	if err != nil {
+		return 0 // the table has just been dropped
+	}
+	defer t.releaseFiles(files)
+
+	for _, f := range files {
+		share := t.garbage.of(f.Descriptor()).Garbage
+		if share < compact.GainMin {
+			continue
+		}
+
+		// A backup or a stream releases its SSTables by itself, but a snapshot does not.
+		if f.IsBeingSent() || !f.IsPinned() {
+			bytes += int64(share * float64(f.Bytes()))
+		}
+	}
+	return bytes
 }
 
 // unownedBytes returns what a cleanup would remove from an SSTable; nil owns the whole ring. Like a cleanup, it asks the

@@ -142,11 +142,11 @@ func (o *Options) memtableShards() int { return max(8, o.Workers) }
 // Store holds all data of one node. It is safe for concurrent use.
 type Store struct {
 	// Open sets these parts, and they never change.
-	Archive   *Archive
-	Caches    Caches
-	Compactor *Compactor
+	Archive    *Archive
+	Caches     Caches
+	Compactor  *Compactor
 	UsageMeter *UsageMeter
-	Snapshots *Snapshots
+	Snapshots  *Snapshots
 
 	opts Options
 	dirs directories

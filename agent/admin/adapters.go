@@ -182,6 +182,9 @@ func (s *storage) SnapshotBytes() (map[string]int64, error) {
 	return s.store.Snapshots.ExclusiveBytes()
 }
 
+// ReclaimableBytes implements diagnose.Storage.
+func (s *storage) ReclaimableBytes() int64 { return s.store.ReclaimableBytes() }
+
 // Shortage implements diagnose.Storage.
 func (s *storage) Shortage() *report.Shortage {
 	x := s.store.Shortage()

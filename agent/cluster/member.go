@@ -223,6 +223,7 @@ func (m *Member) logOptions() (none metalog.Config, err error) {
 		Node:            m.Node,
 		NumTokens:       r.Config.NumTokens,
 		InitialTokens:   initial,
+		SnapshotEntries: r.Thresholds.MetadataSnapshotEntries,
 		OnStorageError:  r.Trouble.Raise,
 		OnChange:        r.Events.MetadataChanged,
 		JoinWithoutData: !r.Config.AutoBootstrap,

@@ -354,9 +354,9 @@ func (po *prepareOp) readRows(mode store.ReadMode) error {
 			BytesMax:        po.message.BytesMax,
 			EndsAtMarkers:   true,
 			Selection: row.SelectionOptions{
-			GCBefore:        policy.Horizon(c.Now),
-			PastGraceBefore: policy.PastGraceBefore(c.Now),
-			TombstonesMax:   po.acceptor.opts.Replica.TombstonesMax(),
+				GCBefore:        policy.Horizon(c.Now),
+				PastGraceBefore: policy.PastGraceBefore(c.Now),
+				TombstonesMax:   po.acceptor.opts.Replica.TombstonesMax(),
 			},
 		})
 	})

@@ -105,8 +105,9 @@ type Observer interface {
 // Thresholds are the sizes above which a node takes another path, such as a second request. Zero means the default.
 // The simulation lowers them to reach those paths with little data. No value may change what a client sees.
 type Thresholds struct {
-	StreamUnitBytes int64 // stream.Options.UnitBytes
-	ScannedRows     int   // replica.Options.ScannedRowsMax
+	StreamUnitBytes         int64 // stream.Options.UnitBytes
+	ScannedRows             int   // replica.Options.ScannedRowsMax
+	MetadataSnapshotEntries int   // metalog.Config.SnapshotEntries
 	// These are the fields of coord.Thresholds.
 	ResponseBytes, RetainBytes, ReadRepairBytes, RereadRows, SampleSize int
 	// These are the fields of repair.Thresholds.

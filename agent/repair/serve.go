@@ -462,10 +462,10 @@ func (r *Repairs) rows(ctx context.Context, q *wire.Request) (wire.Message, erro
 			Partitions: row.PurgePartitions(ps, &row.Purger{Table: t, Now: m.Now, GCBefore: gcBefore})}
 		err := r.opts.Scheduler.Do(elastic.Repair, func() error {
 			return a.Write(pages, c, response.Options{
-Data: true,
-Selection: row.SelectionOptions{GCBefore: gcBefore},
-BytesMax: r.opts.PageBytes,
-})
+				Data:      true,
+				Selection: row.SelectionOptions{GCBefore: gcBefore},
+				BytesMax:  r.opts.PageBytes,
+			})
 		})
 		a.Data = pages.partial.appendTo(a.Data)
 		return cmp.Or(err, ps.Close())

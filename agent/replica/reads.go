@@ -321,10 +321,10 @@ func (s *servedRead) Partitions(ps row.Partitions) error {
 		EndsAtMarkers:   true,
 		MessageBytesMax: s.replica.MessageBytesMax(s.request),
 		Selection: row.SelectionOptions{
-		GCBefore:        s.state.PurgePolicy(c.Table).Horizon(c.Now),
-		TombstonesMax:   tombstonesMax,
-		PastGraceBefore: s.state.PurgePolicy(c.Table).PastGraceBefore(c.Now),
-		ScannedRowsMax:  s.replica.opts.ScannedRowsMax,
+			GCBefore:        s.state.PurgePolicy(c.Table).Horizon(c.Now),
+			TombstonesMax:   tombstonesMax,
+			PastGraceBefore: s.state.PurgePolicy(c.Table).PastGraceBefore(c.Now),
+			ScannedRowsMax:  s.replica.opts.ScannedRowsMax,
 		},
 	})
 }

@@ -123,8 +123,9 @@ func printPreview(w io.Writer, p report.Preview) {
 	for _, r := range p.Receivers {
 		during, left := "?", "?"
 		if r.FreeBytes != nil {
-			during = bytesize.Format(max(0, *r.FreeBytes-r.Bytes-r.ReserveBytes))
-			left = bytesize.Format(max(0, *r.FreeBytes-r.Bytes))
+			leftBytes := *r.FreeBytes + r.ReclaimableBytes - r.Bytes
+			during = bytesize.Format(max(0, leftBytes-r.ReserveBytes))
+			left = bytesize.Format(max(0, leftBytes))
 			if !r.Fits() {
 				during = "not enough"
 			}

@@ -14,12 +14,14 @@ import (
 //   - A merge compacts an SSTable with all that overlap it. It frees what a rewrite cannot: tombstones whose partitions
 //     are in older SSTables too, duplicates, and the old versions of counters.
 
-// gainMin returns the share of its inputs that a step must be expected to free.
+// GainMin is the share of its inputs that a step must be expected to free, unless the disk is full.
+const GainMin = 0.05
+
 func (s *State) gainMin() float64 {
 	if s.DiskFull {
 		return 0.01
 	}
-	return 0.05
+	return GainMin
 }
 
 // The reasons of the tasks of PickReclaim.

@@ -49,7 +49,12 @@ func TestScanCountsUnpurgedTombstones(t *testing.T) {
 		if got := count(BufferedPartitions(false, parsed...), Scan{PastGraceBefore: horizon}); got != want {
 			t.Errorf("seed %d: %d tombstones within the grace period instead of %d in %q", seed, got, want, text)
 		}
-		a := answer(t, BufferedPartitions(false, parsed...), c, response.Options{Selection: SelectionOptions{PastGraceBefore: horizon}})
+		a := answer(
+			t,
+			BufferedPartitions(false, parsed...),
+			c,
+			response.Options{Selection: SelectionOptions{PastGraceBefore: horizon}},
+		)
 		if got := a.WithinGrace(); got != want {
 			t.Errorf("seed %d: a response has %d within the grace period instead of %d in %q", seed, got, want, text)
 		}

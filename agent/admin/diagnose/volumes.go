@@ -15,6 +15,7 @@ type Storage interface {
 	DataVolumes() ([]store.Volume, error)
 	// StuckShare returns the fraction of the node's garbage that has a compact.Obstacle.
 	StuckShare() float64
+	ReclaimableBytes() int64                  // see store.Store.ReclaimableBytes
 	SnapshotBytes() (map[string]int64, error) // see snapshot.Catalog.ExclusiveBytes
 	// Shortage returns nil unless the data volumes are full. It fills in only what the live SSTables show.
 	Shortage() *report.Shortage
@@ -72,7 +73,7 @@ func (a *Admin) diskUsage(context.Context, report.Empty) (report.Volumes, error)
 	if err := a.measureSnapshots(); err != nil {
 		return report.Volumes{}, err
 	}
-	return report.Volumes{Volumes: a.describeVolumes()}, nil
+	return report.Volumes{Volumes: a.describeVolumes(), ReclaimableBytes: a.opts.Storage.ReclaimableBytes()}, nil
 }
 
 // shortage returns nil unless the data volumes are full.

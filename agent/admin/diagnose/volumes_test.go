@@ -51,6 +51,7 @@ func (m *machine) DiskUsage(dir string) (vfs.Usage, error) {
 }
 
 func (m *machine) Shortage() *report.Shortage              { return nil }
+func (m *machine) ReclaimableBytes() int64                 { return 0 }
 func (m *machine) DataDirBytes(...string) int64            { return 0 }
 func (m *machine) DataVolumes() ([]store.Volume, error)    { return []store.Volume{m.data}, nil }
 func (m *machine) StuckShare() float64                     { return 0.25 }

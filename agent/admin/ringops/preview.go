@@ -69,6 +69,13 @@ func (a *Admin) receivers(ctx context.Context, copies []meta.KeyspaceCopies) rep
 			r.FreeBytes, r.ReserveBytes = stats.FreeDisk()
 			r.ReserveBytes = max(r.ReserveBytes+diskbudget.DeleteShare(r.Bytes), a.opts.Store.HeadroomFor(r.Bytes))
 		}
+
+		if !r.Fits() {
+			// A node that does not respond is judged by its free space alone.
+			usage, _ := members.Query(ctx, a.opts.Members, r.HostID, operation.DiskUsage)
+			r.ReclaimableBytes = usage.ReclaimableBytes
+		}
+
 		if !r.Fits() {
 			out.Seconds, out.AssumedBytesPerSec = 0, 0
 		}

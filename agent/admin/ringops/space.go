@@ -64,12 +64,18 @@ func (a *Admin) CheckSpaceForReplicas(ctx context.Context, s *meta.State, c ddl.
 func checkReceivers(receivers []report.Receiver) error {
 	var full []string
 	for _, r := range receivers {
-		if !r.Fits() {
-			full = append(full, fmt.Sprintf("%s would receive about %s and has %s free, but reserves %s for flushes "+
-				"and compactions",
-				r.Address, bytesize.Format(r.Bytes), bytesize.Format(*r.FreeBytes), bytesize.Format(r.ReserveBytes)))
+		if r.Fits() {
+			continue
 		}
+
+		free := bytesize.Format(*r.FreeBytes) + " free"
+		if r.ReclaimableBytes > 0 {
+			free += " and " + bytesize.Format(r.ReclaimableBytes) + " of garbage to reclaim"
+		}
+		full = append(full, fmt.Sprintf("%s would receive about %s and has %s, but reserves %s for flushes and "+
+			"compactions", r.Address, bytesize.Format(r.Bytes), free, bytesize.Format(r.ReserveBytes)))
 	}
+
 	if len(full) > 0 {
 		return report.Errorf(report.Conflict, "the data would not fit: %s. Free some space there, or add nodes first",
 			strings.Join(full, "; "))

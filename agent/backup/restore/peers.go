@@ -65,7 +65,7 @@ func (r *Restorer) handle(request *wire.Request) {
 			request.Fail(err)
 			return
 		}
-		a.FreeBytes = max(0, free-reserve)
+		a.FreeBytes = max(0, free+r.opts.Store.ReclaimableBytes()-reserve)
 	}
 	request.Reply(&wire.Block{Bytes: codec.Append(nil, &a)})
 }

@@ -125,7 +125,7 @@ func (re *Rebalancer) measureNode(ctx context.Context, q report.NodeLoadRequest)
 	}
 
 	// The headroom grows with what the node receives. A move that took all of the spare space would wait for ever.
-	spare := free - reserve
+	spare := free + re.opts.Store.ReclaimableBytes() - reserve
 	machine.FreeBytes = spare - diskbudget.DeleteShare(max(spare, 0))
 
 	var actual report.ActualLoad

@@ -100,8 +100,14 @@ func (w *Wire) callSelf(v *verb, c *Call, timeout time.Duration) {
 }
 
 // Do sends a request and waits for the response, which must not be Borrowed. It sets c.Owner. If ctx ends first, Do
-// returns ctx's error and leaves the call running.
+// returns ctx's error and leaves the call running. If ctx has ended already, Do sends nothing.
 func Do(ctx context.Context, w Caller, to Target, c Call) (Message, error) {
+	// Nobody would undo the request's effect. A cancelled copy, for example, would open a session for each of its
+	// remaining tables, and the source would keep their SSTables until the sessions expire.
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+
 	done := make(callDone)
 	c.Owner = done
 	w.Call(to, &c)

@@ -262,3 +262,18 @@ func TestMessagesOwnTheirBytes(t *testing.T) {
 		}
 	})
 }
+
+// callCounter is a Caller that counts its calls, and never ends one.
+type callCounter int
+
+func (n *callCounter) Call(Target, *Call) { *n++ }
+
+func TestDoSendsNothingAfterCancellation(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+
+	var calls callCounter
+	if _, err := Do(ctx, &calls, Target{}, Call{}); !errors.Is(err, context.Canceled) || calls > 0 {
+		t.Errorf("%d calls, and the error %v", calls, err)
+	}
+}

@@ -42,13 +42,15 @@ type Receiver struct {
 	Ranges    int    `json:"ranges"`
 	Bytes     int64  `json:"bytes"`
 	FreeBytes *int64 `json:"free_bytes"` // free disk space; null if unknown
+	// ReclaimableBytes is the garbage that the node would free for the data. It is 0 if the free space is enough.
+	ReclaimableBytes int64 `json:"reclaimable_bytes,omitempty"`
 	// ReserveBytes is the headroom, which must stay free.
 	ReserveBytes int64 `json:"reserve_bytes,omitempty"`
 }
 
 // Fits reports whether the data fits on the node's disk. It is true if the free space is unknown.
 func (r Receiver) Fits() bool {
-	return r.FreeBytes == nil || r.Bytes == 0 || r.Bytes+r.ReserveBytes <= *r.FreeBytes
+	return r.FreeBytes == nil || r.Bytes == 0 || r.Bytes+r.ReserveBytes <= *r.FreeBytes+r.ReclaimableBytes
 }
 
 // AssassinateRequest removes dead nodes even if data is lost with them.

@@ -15,6 +15,8 @@ const (
 // Volumes is the response to diskusage.
 type Volumes struct {
 	Volumes []Volume `json:"volumes"`
+	// ReclaimableBytes is the garbage on all volumes that the node would free to receive data.
+	ReclaimableBytes int64 `json:"reclaimable_bytes"`
 }
 
 // Volume is a file system that holds data, the commit log or hints. Its Parts add up to TotalBytes.

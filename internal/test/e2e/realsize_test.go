@@ -29,7 +29,11 @@ import (
 var (
 	realSizeFlag = flag.Int("real-size", 192, "MiB of disk per node in TestRealSize and TestRealOverwrites")
 	// The default is low, because on the default disks a few seconds of writes and compactions take a fifth of the space.
-	realSizeFillFlag = flag.Int64("real-size-fill", 30, "percentage of the disks that the live rows take in TestRealSize")
+	realSizeFillFlag = flag.Int64(
+		"real-size-fill",
+		30,
+		"percentage of the disks that the live rows take in TestRealSize",
+	)
 )
 
 const (

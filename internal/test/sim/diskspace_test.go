@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/test/testenv"
 	"helenus/internal/vfs/vfstest"
 )
@@ -95,6 +96,41 @@ func TestNoMovementFillsADisk(t *testing.T) {
 			}
 			return nil
 		})
+	})
+}
+
+// TestMovementCountsGarbageAsFree removes a node whose data fits on the others only once they have reclaimed garbage that
+// is within its budget.
+func TestMovementCountsGarbageAsFree(t *testing.T) {
+	testenv.Slow(t)
+	layout := Layout{Nodes: 4, Racks: 1, Settings: withSettings(roomyLog, "commitlog_total_space", "256KiB")}
+	layout.Thresholds.Store.ShardBytes = 128 << 10
+
+	inCluster(t, 1, layout, func(r *testCluster) {
+		r.instantReads.Store(true)
+		r.define(ballastTable("ks"), "ALTER TABLE ks.ballast WITH compaction = "+
+			"{'class': 'SizeTieredCompactionStrategy', 'min_threshold': 500, 'max_threshold': 500}")
+		r.writeBallast("ks", 0, 2*ballastRows)
+		r.writeBallast("ks", 0, ballastRows)
+		r.RunFor(2 * time.Minute) // the nodes measure their garbage
+
+		leaving := r.nodes[3]
+		for _, n := range r.others(leaving) {
+			v := admin[report.Volumes](r, n, "/volumes", "").Volumes[0]
+			n.setFreeSpace(v.HeadroomBytes + v.GarbageBytes*5/4)
+		}
+		r.RunFor(3 * time.Second)
+
+		// With a snapshot, that garbage stays.
+		r.mustCtl(r.nodes[0], "snapshot -t pin ks")
+		if out := r.failingCtl(leaving, "decommission"); !strings.Contains(out, "the data would not fit") {
+			r.Errorf("decommission beside a snapshot: %s", out)
+		}
+
+		r.mustCtl(r.nodes[0], "clearsnapshot --all")
+		r.mustCtl(leaving, "decommission")
+		r.forget(leaving)
+		r.leaveHeadroom(r.nodes...)
 	})
 }
 

@@ -46,11 +46,11 @@ const (
 	sessionValueBytes = 256
 	stagingValueBytes = 128
 
-	rowsPerStep        = 100 // of the queue, the time windows, the sessions and the staging table
-	queueRows          = 500
-	idleRows           = 1000
-	openJobCount       = 10
-	rowsPerBatch       = 50
+	rowsPerStep  = 100 // of the queue, the time windows, the sessions and the staging table
+	queueRows    = 500
+	idleRows     = 1000
+	openJobCount = 10
+	rowsPerBatch = 50
 
 	idleDeletionDay = 1
 	backdatedRowDay = 7

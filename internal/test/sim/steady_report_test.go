@@ -55,7 +55,7 @@ func spaceQuantities(moreTables ...string) []steadyQuantity {
 		{"needed data, % of the disk", onlyReported, (*steadySample).neededPercent},
 		{"disk in use after a step, %", fillPercentMax, func(s *steadySample) float64 { return s.fillPercent }},
 		{"disk in use at any time, %", onlyReported, func(s *steadySample) float64 { return s.peakFillPercent }},
-		{"commit log, % of the disk", onlyReported, (*steadySample).commitLogPercent},
+		{"commit log and space for flushes, % of the disk", onlyReported, (*steadySample).commitLogPercent},
 		{"other files, % of the disk", otherFilesPercentMax, (*steadySample).otherFilesPercent},
 		{"overwritten: write amplification", writeAmplificationMax, (*steadySample).writeAmplification},
 		{"idle: bytes once nothing is needed", 0, (*steadySample).bytesOfEmptyTable},
@@ -131,8 +131,12 @@ func (s *steadySample) neededPercent() float64 {
 	return 100 * float64(s.needed.total()+unmodeledBytes(s.node)) / float64(s.run.diskBytes[s.node])
 }
 
+// commitLogPercent returns the share of the disk for the rows that are not flushed yet: the commit log, and the part of
+// the reserve file that grows with the memtables.
 func (s *steadySample) commitLogPercent() float64 {
-	return 100 * float64(treeBytes(s.node, "/log")) / float64(s.run.diskBytes[s.node])
+	reserveBase := max(s.node.cfg.DiskReserveBytes, 2*s.node.cfg.CommitLogSegmentBytes)
+	flushBytes := max(0, treeBytes(s.node, vfs.Join("/data", vfs.ReserveName))-reserveBase)
+	return 100 * float64(treeBytes(s.node, "/log")+flushBytes) / float64(s.run.diskBytes[s.node])
 }
 
 // otherFilesPercent returns the share of the disk that no other quantity accounts for.
@@ -216,6 +220,8 @@ type steadyRecord struct {
 	quantities []steadyQuantity
 	// series has the highest value of any node, for each quantity and step.
 	series [][]float64
+	// hasExceeded has the names of the quantities that have been above their limits.
+	hasExceeded map[string]bool
 	// days has the time of each step, and windowBytes the largest size of the time-window table on any node.
 	days        []float64
 	windowBytes []int64
@@ -230,6 +236,7 @@ type steadyRecord struct {
 func (r *steadyRecord) begin(s *steadyRun, quantities []steadyQuantity) {
 	r.quantities = quantities
 	r.series = make([][]float64, len(r.quantities))
+	r.hasExceeded = map[string]bool{}
 	r.written = s.model.written()
 
 	r.nodes = map[*Node]*nodeRecord{}
@@ -286,9 +293,10 @@ func (r *steadyRecord) endStep(s *steadyRun, step int, needed tableBytes) {
 
 		for i, q := range r.quantities {
 			value := q.of(&sample)
-			if value > q.limit && value > highest[i] {
-				s.t.Logf("day %.2f: %s is %.2f, above its limit: %s; %s", r.days[step], q.name, value, &sample,
-					largeDirectories(s.t.(*testing.T), n))
+			if value > q.limit && !r.hasExceeded[q.name] {
+				r.hasExceeded[q.name] = true
+				s.t.Logf("day %.2f: %s is %.2f, above its limit: %s; %s\n%s", r.days[step], q.name, value, &sample,
+					largeDirectories(s.t.(*testing.T), n), quiet(n.Log()))
 			}
 			highest[i] = max(highest[i], value)
 		}
@@ -338,13 +346,15 @@ func (s *steadySample) String() string {
 	return text
 }
 
-// largeDirectories describes the directories of a node that take at least a thousandth of its disk.
+// largeDirectories describes the directories of a node, and the files in its data directory, that take at least a thousandth of its disk.
 func largeDirectories(t *testing.T, n *Node) string {
 	kibibytes := map[string]int64{}
 	for _, name := range everyFile(t, n.Disk(), "/") {
-		if info, err := n.Disk().Stat(name); err == nil {
-			kibibytes[path.Dir(name)] += info.Size >> 10
+		part := path.Dir(name)
+		if part == "/data" {
+			part = name
 		}
+		kibibytes[part] += treeBytes(n, name) >> 10
 	}
 
 	u, _ := n.disk.DiskUsage("/") // the root exists
@@ -496,7 +506,7 @@ func filesOf(n *Node, table string) (files tableFiles) {
 func unmodeledBytes(n *Node) int64 {
 	sum := treeBytes(n, "/data/ks") + treeBytes(n, "/data/app")
 	for _, table := range append(steadyTables(), jobsIndex, stockTable) {
-		sum -= filesOf(n, table).bytes
+		sum -= filesOf(n, table).bytes + treeBytes(n, path.Join(steadyTableDir(n, table), "hashes"))
 	}
 	return sum
 }

@@ -30,12 +30,12 @@ func TestSteadyState(t *testing.T) {
 
 	eachSeed(t, testenv.SeedList(1), func(t *testing.T, seed uint64) {
 		runSteadyState(t, seed, steadyScale{
-			steps:           40 * stepsPerDay,
-			stepTime:        65 * time.Second,
-			shardBytes:      256 << 10,
-			overwrittenRows: 31_000,
+			steps:             40 * stepsPerDay,
+			stepTime:          65 * time.Second,
+			shardBytes:        256 << 10,
+			overwrittenRows:   31_000,
 			overwritesPerStep: 930,
-			jobsPerStep:     1000,
+			jobsPerStep:       1000,
 		})
 	})
 }
@@ -47,23 +47,23 @@ func TestSteadyStateShort(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
 
 	runSteadyState(t, testenv.Seed(0), steadyScale{
-		steps:           10,
-		stepTime:        25 * time.Second,
-		shardBytes:      128 << 10,
-		overwrittenRows: 14_000,
+		steps:             10,
+		stepTime:          25 * time.Second,
+		shardBytes:        128 << 10,
+		overwrittenRows:   14_000,
 		overwritesPerStep: 420,
-		jobsPerStep:     100,
+		jobsPerStep:       100,
 	})
 }
 
 // steadyScale is the size of a run.
 type steadyScale struct {
-	steps           int
-	stepTime        time.Duration // the part of a step that is simulated; the clocks jump over the rest
-	shardBytes      int64
-	overwrittenRows int
+	steps             int
+	stepTime          time.Duration // the part of a step that is simulated; the clocks jump over the rest
+	shardBytes        int64
+	overwrittenRows   int
 	overwritesPerStep int
-	jobsPerStep     int
+	jobsPerStep       int
 }
 
 const (

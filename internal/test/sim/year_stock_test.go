@@ -45,7 +45,7 @@ type customerCounts struct {
 
 const (
 	stockTable    = "stock"
-	stockRowBytes = 16 << 10
+	stockRowBytes = 24 << 10
 	stockRows     = 1500
 	// stockWritePercent is the share of the customers' requests that overwrite a row. Within the year, they write each
 	// row about five times, as TestSteadyState does.

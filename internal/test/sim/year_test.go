@@ -41,9 +41,9 @@ func TestYear(t *testing.T) {
 // fewer steps than in that test, so each overwrites more rows, and the table is written over as often.
 var yearScale = steadyScale{
 	stepTime:          65 * time.Second,
-	shardBytes:        128 << 10,
-	overwrittenRows:   12_000,
-	overwritesPerStep: 1600,
+	shardBytes:        192 << 10,
+	overwrittenRows:   18_000,
+	overwritesPerStep: 2400,
 	jobsPerStep:       100,
 }
 
@@ -70,10 +70,10 @@ const (
 // year is one seed of TestYear.
 type year struct {
 	*trial
-	stock *stock
-	model *steadyModel
+	stock  *stock
+	model  *steadyModel
 	steady *steadyRun
-	steps int // of the steady workload, so far
+	steps  int // of the steady workload, so far
 	// extra has the nodes of the expansion, until they leave again.
 	extra []*Node
 	// slow is the node that may be reported as slow, if any.
@@ -91,6 +91,7 @@ func newYear(seed uint64, sizes rowSizes) *year {
 	x.layout.Thresholds.Store.ShardBytes = yearScale.shardBytes
 	x.layout.Thresholds.Store.FlushPartBytes = yearScale.shardBytes
 	x.layout.Thresholds.StreamUnitBytes = 4 * yearScale.shardBytes
+	x.layout.Thresholds.MetadataSnapshotEntries = 128
 	x.layout.Settings = withSettings(yearScale.settings(x.layout.Settings), "num_tokens", "4",
 		"max_hint_window", "1m", "sstable_scan_interval", "3m")
 	return &year{trial: x, model: newSteadyModel(seed, yearScale, sizes)}
@@ -185,8 +186,7 @@ func (y *year) checkTables() {
 // not filled. A write at QUORUM would succeed without that node.
 func (y *year) watchNodes() {
 	y.Go("monitoring", func(a *Actor) {
-		refused := map[*incarnation]float64{}
-		for a.Pause = 5 * time.Second; !y.over.Load(); a.Turn() {
+		for a.Pause = 2 * time.Second; !y.over.Load(); a.Turn() {
 			for _, n := range y.nodes {
 				if !isServing(n) {
 					continue
@@ -196,11 +196,10 @@ func (y *year) watchNodes() {
 					y.Errorf("%s is reported as slow:\n%s", n.name, quiet(n.Log()))
 				}
 
-				count, _ := n.life.metrics.Number("writes_refused") // TestSteadyState checks that it exists
-				if count > refused[n.life] && !y.stock.mayBeFull.Load() {
-					y.Errorf("%s has refused %v writes:\n%s", n.name, count-refused[n.life], quiet(n.Log()))
+				refuses, _ := n.life.metrics.Number("writes_refused") // TestSteadyState checks that it exists
+				if refuses > 0 && !y.stock.mayBeFull.Load() {
+					y.Errorf("%s refuses writes:\n%s", n.name, quiet(n.Log()))
 				}
-				refused[n.life] = count
 			}
 		}
 	})
