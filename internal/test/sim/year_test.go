@@ -27,7 +27,7 @@ import (
 // the cluster needs a rescue. docs/design/simulation.md describes the year.
 func TestYear(t *testing.T) {
 	testenv.NeedSoak(t)
-	defer debug.SetGCPercent(debug.SetGCPercent(100)) // the disks and the backup take gigabytes
+	defer debug.SetGCPercent(debug.SetGCPercent(200)) // the disks and the backup take gigabytes
 	eachSeed(t, testenv.SeedList(3), func(t *testing.T, seed uint64) {
 		sizes := measureRowSizes(t, seed, yearScale)
 		sizes.live[stockTable] = sizes.live["overwritten"] - largeValueBytes + stockRowBytes
@@ -76,8 +76,9 @@ type year struct {
 	steps  int // of the steady workload, so far
 	// extra has the nodes of the expansion, until they leave again.
 	extra []*Node
-	// slow is the node that may be reported as slow, if any.
-	slow atomic.Pointer[Node]
+	// slow is the node that may be reported as slow, if any. unreadable is the one whose reads of SSTables fail. It cannot
+	// open what it flushes, and so refuses writes.
+	slow, unreadable atomic.Pointer[Node]
 
 	record yearRecord
 }
@@ -197,7 +198,7 @@ func (y *year) watchNodes() {
 				}
 
 				refuses, _ := n.life.metrics.Number("writes_refused") // TestSteadyState checks that it exists
-				if refuses > 0 && !y.stock.mayBeFull.Load() {
+				if refuses > 0 && !y.stock.mayBeFull.Load() && n != y.unreadable.Load() {
 					y.Errorf("%s refuses writes:\n%s", n.name, quiet(n.Log()))
 				}
 			}
@@ -414,6 +415,7 @@ func (y *year) failReads() {
 		refetches := func() int { return strings.Count(n.Log(), "fetched lost data") }
 		before := refetches()
 
+		y.unreadable.Store(n)
 		n.FailReads(AllSSTables)
 		y.mustCtl(n, "invalidatecache chunk")
 		y.awaitHealing("the start of I/O errors", func() error {
@@ -429,6 +431,9 @@ func (y *year) failReads() {
 		if refetches() > before {
 			y.Errorf("%s has discarded intact data:\n%s", n.name, tail(n.Log()))
 		}
+
+		y.RunFor(noticeMax) // it retries its flush
+		y.unreadable.Store(nil)
 	})
 }
 
