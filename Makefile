@@ -170,7 +170,7 @@ test-overwrites:
 		-overwrites=$(or $(LENGTH),2m) -soak-rate=$(or $(RATE),500)
 
 # Simulate the failures of a year on twelve nodes whose disks are 70% needed data, and print a report for each
-# of SEEDS= seeds (default 3), starting with SEED=. A seed takes up to 11 GiB of memory, so PARALLEL= of them run at
+# of SEEDS= seeds (default 3), starting with SEED=. A seed takes up to 13 GiB of memory, so PARALLEL= of them run at
 # once (default 1).
 test-year:
 	HELENUS_SOAK=1 HELENUS_SEED=$(SEED) HELENUS_SEEDS=$(SEEDS) \
