@@ -293,7 +293,9 @@ func (s *realSize) loadNeeded(percent int64) {
 		// Small rounds keep the load from outrunning the compactions on such small disks.
 		rows := min(wantedRows-live, wantedRows/16)
 		s.load.fill(s.t.Context(), rows/eventsPerDevice+1)
-		s.awaitCompactions()
+
+		// An expired SSTable of the batchlog counts as a pending compaction for up to a minute.
+		s.awaitMetrics("compactions", func(v map[string]float64) bool { return v["helenus_compactions_pending"] <= 1 })
 	}
 }
 
