@@ -16,7 +16,7 @@ func TestTopologyPreviewsAndErrors(t *testing.T) {
 	free := int64(10 << 30)
 	preview := report.Preview{Bytes: 1 << 30, Seconds: 40,
 		Receivers: []report.Receiver{{Address: "a", Ranges: 1, Bytes: 1 << 30, FreeBytes: &free,
-			ReserveBytes: 2 << 30}}}
+			ReserveBytes: 2 << 30}, {Address: "b", Bytes: 11 << 30, FreeBytes: &free, ReclaimableBytes: 3 << 30}}}
 	node := operation.Handlers{
 		operation.Movement.By(func(context.Context, report.Empty) (report.DataMovement, error) {
 			return report.DataMovement{Phase: "copying", Leaving: []string{"10.0.0.7"}}, nil
@@ -37,6 +37,7 @@ func TestTopologyPreviewsAndErrors(t *testing.T) {
 	}
 	for _, tt := range []struct{ line, want string }{
 		{"rebuild --dry-run", "free during free afterwards a 1 1 GiB 10 GiB 7 GiB 9 GiB"},
+		{"rebuild --dry-run", "10 GiB 2 GiB 2 GiB The last two figures of b include 3 GiB of garbage"},
 		{"move --from -5 -100 --dry-run", "in 40 s or more"},
 		{"assassinate 10.0.0.7 --dry-run", "in 40 s or more"},
 		{"bootstrap --dry-run --racks r1,r2", "r1+r2 0"},

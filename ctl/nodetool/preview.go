@@ -136,6 +136,13 @@ func printPreview(w io.Writer, p report.Preview) {
 	cli.WriteTable(w, []string{"node", "ranges", "receives (est.)", "free disk now", "free during", "free afterwards"},
 		rows)
 
+	for _, r := range p.Receivers {
+		if r.ReclaimableBytes > 0 {
+			fmt.Fprintf(w, "The last two figures of %s include %s of garbage that it would reclaim.\n",
+				r.Address, bytesize.Format(r.ReclaimableBytes))
+		}
+	}
+
 	took := "as fast as the disks and network allow"
 	long := overview.Long(time.Duration(p.Seconds) * time.Second)
 	switch {

@@ -177,8 +177,10 @@ func (cs *componentSet) openFile(c Component) (*blockFile, error) {
 }
 
 func (cs *componentSet) countBytes() {
+	listed := slices.Sorted(maps.Keys(cs.sums)) // sorted to keep simulations deterministic
+
 	cs.bytes = 0
-	for _, c := range slices.Sorted(maps.Keys(cs.sums)) { // sorted to keep simulations deterministic
+	for _, c := range append(listed, Checksums, TOC) {
 		if info, err := cs.opts.FS.Stat(cs.path(c)); err == nil {
 			cs.bytes += info.Size
 			if c != Data && c != Index {

@@ -14,6 +14,30 @@ import (
 	"helenus/store/row/rowtest"
 )
 
+// The load of a node and the checks for disk space add up these sizes.
+func TestBytesCountsEveryFile(t *testing.T) {
+	w := newWorld(t, wideTable)
+	tab := w.open(w.write(NB, w.parse(randomText(rand.New(rand.NewPCG(1, 2)), 20, 5))))
+
+	names, err := w.fs.List(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var want int64
+	for _, name := range names {
+		info, err := w.fs.Stat(dir + "/" + name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		want += info.Size
+	}
+
+	if got := tab.Bytes(); got != want {
+		t.Errorf("Bytes() = %d, but %v take %d", got, names, want)
+	}
+}
+
 func TestRoundTrip(t *testing.T) {
 	testenv.Slow(t)
 	for name, compression := range compressions() {

@@ -243,12 +243,7 @@ func (s *steadyRun) neededOn(n *Node, whole tableBytes) tableBytes {
 // partOn returns the part of each table that a node replicates. That is exact for the table overwritten, whose share
 // stands in for those of the other tables with many partitions.
 func (s *steadyRun) partOn(n *Node, whole tableBytes) tableBytes {
-	var replicated int64
-	for k := range s.model.scale.overwrittenRows {
-		if replicates(n, keyValues(k)[0].Bytes) {
-			replicated++
-		}
-	}
+	replicated := int64(replicatedKeys(n, s.model.scale.overwrittenRows))
 
 	part := tableBytes{}
 	for table, bytes := range whole {
@@ -263,6 +258,16 @@ func (s *steadyRun) partOn(n *Node, whole tableBytes) tableBytes {
 		}
 	}
 	return part
+}
+
+// replicatedKeys returns how many of the integer keys below count a node replicates.
+func replicatedKeys(n *Node, count int) (replicated int) {
+	for k := range count {
+		if replicates(n, keyValues(k)[0].Bytes) {
+			replicated++
+		}
+	}
+	return replicated
 }
 
 // replicates reports whether a node is a replica of a partition key in the keyspace ks.

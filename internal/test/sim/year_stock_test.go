@@ -75,14 +75,7 @@ func (x *trial) newStock() *stock {
 }
 
 // rowsOn returns the number of rows that a node replicates.
-func (*stock) rowsOn(n *Node) (rows int) {
-	for k := range stockRows {
-		if replicates(n, keyValues(k)[0].Bytes) {
-			rows++
-		}
-	}
-	return rows
-}
+func (*stock) rowsOn(n *Node) int { return replicatedKeys(n, stockRows) }
 
 // stockValue returns a version of a row. It starts with the version, and cannot be compressed.
 func stockValue(k int, version int64) []byte {
