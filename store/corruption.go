@@ -290,24 +290,28 @@ func (s *Store) Scrub(
 		return sum, errDropped(id)
 	}
 
-	files, err := t.acquireFiles()
+	files, err := t.listFiles()
 	if err != nil {
 		return sum, err
 	}
-	defer t.releaseFiles(files)
 	defer s.Caches.rows.clear(t)
 
 	for _, f := range files {
 		if ctx.Err() != nil {
 			return sum, ctx.Err()
 		}
-		var verifyErr error
-		s.opts.Scheduler.Run(elastic.Compaction, func() { verifyErr = f.Verify(!o.NoValidate) })
-		sum.Files++
-		if verifyErr != nil || f.Corruption() != nil {
-			if err := t.scrub(ctx, f, &sum, true); err != nil {
-				return sum, fmt.Errorf("store: scrub %s: %w", f.Path(), err)
+
+		err := t.useFile(f, func() error {
+			var verifyErr error
+			s.opts.Scheduler.Run(elastic.Compaction, func() { verifyErr = f.Verify(!o.NoValidate) })
+			sum.Files++
+			if verifyErr == nil && f.Corruption() == nil {
+				return nil
 			}
+			return t.scrub(ctx, f, &sum, true)
+		})
+		if err != nil {
+			return sum, fmt.Errorf("store: scrub %s: %w", f.Path(), err)
 		}
 		done(f.Bytes())
 	}

@@ -649,6 +649,29 @@ func (t *table) acquireFiles() ([]*sstable.Table, error) {
 	return v.refFiles(), nil
 }
 
+// listFiles returns the table's SSTables without references, for work that reads all of them in turn; see useFile. It
+// fails if the table was dropped.
+func (t *table) listFiles() ([]*sstable.Table, error) {
+	v := t.acquireVersion()
+	if v == nil {
+		return nil, errDropped(t.id)
+	}
+	defer v.release()
+	return slices.Clone(v.files), nil
+}
+
+// useFile calls visit while it holds an SSTable open, and does nothing if a compaction has closed that.
+//
+// Work that reads a whole table must hold only its current SSTable. Compactions expect to free their inputs, so if it
+// held them all for hours, the compactions would fill the disk.
+func (t *table) useFile(f *sstable.Table, visit func() error) error {
+	if !f.Ref() {
+		return nil
+	}
+	defer t.releaseFiles([]*sstable.Table{f})
+	return visit()
+}
+
 // refFiles returns the version's SSTables with a reference on each, for releaseFiles to drop.
 func (v *version) refFiles() []*sstable.Table {
 	files := slices.Clone(v.files)

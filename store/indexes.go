@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/pause"
 	"helenus/store/index"
 	"helenus/store/row"
 	"helenus/store/sstable"
@@ -37,51 +39,90 @@ func (s *Store) RebuildIndexes(
 		return errDropped(id)
 	}
 	if err := t.buildIndexes(ctx, names, progress); err != nil {
+		s.indexes.Wake() // the old entries are already discarded
 		return fmt.Errorf("store: rebuild indexes of %s: %w", t.def.Load().QualifiedName(), err)
 	}
 	return nil
 }
 
-// indexLoop builds missing index entries. Entries are missing for new indexes, for imported or streamed SSTables, and
-// after entry files were lost.
+// indexLoop builds missing index entries. Entries are missing for new indexes, for imported SSTables, and after entry
+// files were lost.
 func (s *Store) indexLoop(ctx context.Context) {
+	backoff := pause.Backoff{Min: time.Second, Max: time.Minute}
+	var retry <-chan time.Time
+	var failures int
+
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-s.indexes.Woken():
+		case <-retry:
 		}
-		for _, t := range s.sortedTables() {
-			if err := t.buildIndexes(ctx, nil, nil); err != nil && ctx.Err() == nil {
-				s.opts.Log.Warn("index build failed, queries fall back to scanning rows",
-					"table", t.def.Load().QualifiedName(), "error", err)
-			}
+
+		if s.buildAllIndexes(ctx, failures == 0) {
+			retry = nil
+			failures = 0
+			continue
 		}
+
+		// Nothing else would wake the loop on a node that gets no writes.
+		retry = time.After(backoff.Delay(failures))
+		failures++
 	}
 }
 
-// buildIndexes builds the missing index entries of the table's SSTables; see index.Set.Build. Entries cannot be added
-// for rows that are already in a memtable, so if the active memtable is older than one of the indexes, it is flushed
-// first.
-func (t *table) buildIndexes(ctx context.Context, rebuild []string, progress func(bytes int64)) error {
-	var files []*sstable.Table
-	defer func() { t.releaseFiles(files) }()
-	return t.indexes.Build(ctx, rebuild, func() ([]*sstable.Table, error) {
-		v := t.acquireVersion()
-		if v == nil {
-			return nil, nil // the table is closed, so it has no SSTables to index
+// buildAllIndexes reports whether the builds of all tables have succeeded.
+func (s *Store) buildAllIndexes(ctx context.Context, logsErrors bool) bool {
+	isComplete := true
+	for _, t := range s.sortedTables() {
+		err := t.buildIndexes(ctx, nil, nil)
+		if err == nil || ctx.Err() != nil {
+			continue
 		}
-		covered := t.indexes.Covers(&v.active.entries)
-		v.release()
-		if !covered {
-			if err := t.flush(ctx); err != nil {
-				return nil, err
-			}
+
+		isComplete = false
+		if logsErrors {
+			s.opts.Log.Warn("index build failed and will be retried; meanwhile queries scan the rows",
+				"table", t.def.Load().QualifiedName(), "error", err)
 		}
-		files, _ = t.acquireFiles() // a dropped table has nothing to index
-		return files, nil
-	}, progress)
+	}
+	return isComplete
 }
+
+// buildIndexes builds the missing index entries of the table's SSTables; see index.Set.Build.
+func (t *table) buildIndexes(ctx context.Context, rebuild []string, progress func(bytes int64)) error {
+	return t.indexes.Build(ctx, rebuild, indexedFiles{t}, progress)
+}
+
+// indexedFiles adapts a table to index.Files.
+type indexedFiles struct{ t *table }
+
+// List implements index.Files. Entries cannot be added for rows that are already in a memtable, so if the active
+// memtable is older than one of the indexes, it is flushed first.
+func (x indexedFiles) List(ctx context.Context) ([]*sstable.Table, error) {
+	v := x.t.acquireVersion()
+	if v == nil {
+		return nil, nil // the table is closed, so it has no SSTables to index
+	}
+	isCovered := x.t.indexes.Covers(&v.active.entries)
+	v.release()
+
+	if !isCovered {
+		if err := x.t.flush(ctx); err != nil {
+			return nil, err
+		}
+	}
+
+	files, _ := x.t.listFiles() // a dropped table has nothing to index
+	return files, nil
+}
+
+// Use implements index.Files.
+func (x indexedFiles) Use(f *sstable.Table, visit func() error) error { return x.t.useFile(f, visit) }
+
+// CheckSpace implements index.Files. Like other data, entries must stay out of the headroom.
+func (x indexedFiles) CheckSpace() error { return x.t.store.CheckSpaceFor(0) }
 
 // LeadingPredicate returns the position of the command's predicate for which this node's indexes find the fewest rows;
 // see index.Set.Leading. In NonBlocking mode it can fail with ErrWouldBlock.

@@ -200,6 +200,21 @@ func (s *Store) NewIncoming(id schema.TableID, ranges []token.Range) (*Incoming,
 	}, nil
 }
 
+// BuildIndexes builds the index entries of the SSTables, all of which must have been received. Otherwise they are built
+// after Ingest, and until then each query by index scans all these rows. It reads every row, so the caller should hold
+// no lock.
+func (in *Incoming) BuildIndexes(ctx context.Context) error {
+	if len(in.table.indexes.All()) == 0 {
+		return nil
+	}
+
+	received, err := in.Open()
+	if err != nil {
+		return err
+	}
+	return in.table.indexes.BuildForStaged(ctx, received.files)
+}
+
 // Narrow reduces the ranges that were given to NewIncoming to the ranges that the sender has chosen to send.
 func (in *Incoming) Narrow(ranges []token.Range) { in.ranges = ranges }
 
@@ -388,6 +403,12 @@ func (t *table) linkAndOpen(
 	// Otherwise the next start could load some of them, such as a row without its tombstone.
 	if err := in.staging.Link(dirs, sets); err != nil {
 		return nil, err
+	}
+
+	for _, dir := range dirs {
+		if err := t.indexes.MoveEntries(in.staging.DirIn(dir), dir); err != nil {
+			return nil, err
+		}
 	}
 
 	var fresh []*sstable.Table

@@ -266,17 +266,20 @@ func (s *Store) Verify(ctx context.Context, id schema.TableID, o VerifyOptions, 
 	if t == nil {
 		return errDropped(id)
 	}
-	files, err := t.acquireFiles()
+	files, err := t.listFiles()
 	if err != nil {
 		return err
 	}
-	defer t.releaseFiles(files)
+
 	var errs []error
 	for _, f := range files {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		s.opts.Scheduler.Run(elastic.Compaction, func() { errs = append(errs, o.check(f)) })
+
+		s.opts.Scheduler.Run(elastic.Compaction, func() {
+			errs = append(errs, t.useFile(f, func() error { return o.check(f) }))
+		})
 		done(f.Bytes())
 	}
 	return errors.Join(errs...)

@@ -16,15 +16,22 @@ import (
 // reportedBuildBytes is the total SSTable size from which a build is reported to Options.Building.
 const reportedBuildBytes = 16 << 20
 
+// Files gives a Build the SSTables of its table.
+type Files interface {
+	// List returns the table's SSTables. It takes no reference, so a compaction may close any of them.
+	List(ctx context.Context) ([]*sstable.Table, error)
+	// Use calls visit while it holds f open. It does nothing if a compaction has closed f.
+	Use(f *sstable.Table, visit func() error) error
+	// CheckSpace returns an error if the disk is too full for further entries.
+	CheckSpace() error
+}
+
 // Build removes the entries of dropped indexes and builds all missing entries. The argument rebuild names the indexes
 // whose existing entries are discarded first. Calls for one table are serialized.
 //
-// Build uses the callback files to get the table's SSTables, unless the table has no indexes. The SSTables must stay
-// open until Build returns. progress is called with the size of each SSTable that has been indexed. If progress is nil,
-// a large build is reported to Options.Building instead.
-func (se *Set) Build(
-	ctx context.Context, rebuild []string, files func() ([]*sstable.Table, error), progress func(bytes int64),
-) error {
+// progress is called with the size of each SSTable that has been indexed or replaced. If progress is nil, a large build
+// is reported to Options.Building instead.
+func (se *Set) Build(ctx context.Context, rebuild []string, files Files, progress func(bytes int64)) error {
 	if err := se.buildMutex.LockContext(ctx); err != nil {
 		return err
 	}
@@ -40,10 +47,11 @@ func (se *Set) Build(
 			errs = append(errs, se.closeEntries(func(name string) bool { return name == x.Name }))
 		}
 	}
-	open, err := files()
+
+	list, err := files.List(ctx)
 	if err == nil {
 		// The indexes are loaded after the SSTables. Earlier ones could lack a field that those have.
-		err = se.indexFiles(ctx, open, se.All(), progress)
+		err = se.buildMissing(ctx, files, se.missingIn(list, se.All()), progress)
 	}
 	return errors.Join(append(errs, err)...)
 }
@@ -54,20 +62,31 @@ type missingEntries struct {
 	index *Index
 }
 
-// indexFiles builds and opens the missing entries of files.
-func (se *Set) indexFiles(ctx context.Context, files []*sstable.Table, all []*Index, progress func(bytes int64)) error {
-	var errs []error
-	var todo []missingEntries
-	total := int64(0)
-	for _, f := range files {
+func (se *Set) missingIn(files []*sstable.Table, all []*Index) (missing []missingEntries) {
+	for i, f := range files {
 		for _, x := range all {
-			if set := se.Entries(f, x); set != nil {
-				errs = append(errs, set.Unref())
-				continue
+			if !se.hasEntries(files[i:i+1], x) {
+				missing = append(missing, missingEntries{f, x})
 			}
-			todo = append(todo, missingEntries{f, x})
-			total += f.Bytes()
 		}
+	}
+	return missing
+}
+
+// buildMissing builds and opens the entries in todo.
+func (se *Set) buildMissing(ctx context.Context, files Files, todo []missingEntries, progress func(bytes int64)) error {
+	if len(todo) == 0 {
+		return nil
+	}
+
+	// Checking before the build is reported keeps the retries on a full disk out of the list of jobs.
+	if err := files.CheckSpace(); err != nil {
+		return err
+	}
+
+	var total int64
+	for _, m := range todo {
+		total += m.file.Bytes()
 	}
 
 	end := func(error) {}
@@ -76,20 +95,28 @@ func (se *Set) indexFiles(ctx context.Context, files []*sstable.Table, all []*In
 	}
 
 	var reporting checked.Mutex
-	err := errors.Join(append(errs, inParallel(todo, se.storage.opts.Builders(), func(m missingEntries) error {
-		err := se.indexFile(ctx, m, elastic.IndexBuild)
-		if err == nil {
-			err = se.openEntrySet(m.file, m.index)
+	err := inParallel(todo, se.storage.opts.Builders(), func(m missingEntries) error {
+		if err := files.CheckSpace(); err != nil {
+			return err
 		}
+
+		err := files.Use(m.file, func() error { return se.indexAndOpen(ctx, m) })
 		if progress != nil {
 			reporting.Lock()
 			defer reporting.Unlock()
 			progress(m.file.Bytes())
 		}
 		return err
-	}))...)
+	})
 	end(err)
 	return err
+}
+
+func (se *Set) indexAndOpen(ctx context.Context, m missingEntries) error {
+	if err := se.indexFile(ctx, m, elastic.IndexBuild); err != nil {
+		return err
+	}
+	return se.openEntrySet(m.file, m.index)
 }
 
 // BuildFor builds the entries of a compaction's outputs before they become visible, on up to workers goroutines. An
@@ -98,6 +125,18 @@ func (se *Set) BuildFor(ctx context.Context, files []*sstable.Table, workers int
 	all, release := se.useIndexes()
 	defer release()
 	se.indexOutputs(ctx, files, all, workers, elastic.IndexBuild)
+}
+
+// BuildForStaged is BuildFor for streamed SSTables that are still in their staging directory; see MoveEntries. The
+// streams of a node take turns, which bounds the memory for sorting.
+func (se *Set) BuildForStaged(ctx context.Context, files []*sstable.Table) error {
+	if err := se.storage.stagedMutex.LockContext(ctx); err != nil {
+		return err
+	}
+	defer se.storage.stagedMutex.Unlock()
+
+	se.BuildFor(ctx, files, se.storage.opts.Builders())
+	return nil
 }
 
 // BuildForFlush is BuildFor for the SSTables to which the rows of g were flushed. The entries of g are of no use for

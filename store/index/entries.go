@@ -134,6 +134,35 @@ func (se *Set) openEntrySet(f *sstable.Table, x *Index) error {
 	return corrupt.Unref()
 }
 
+// MoveEntries moves the entries of staged SSTables from the staging directory to the table's directory dir. It syncs
+// nothing: after a crash, Recover removes the entries that have no SSTable, and incomplete ones are built again.
+func (se *Set) MoveEntries(stagingDir, dir string) error {
+	fsys := se.storage.opts.FS
+	all, release := se.useIndexes()
+	defer release()
+
+	for _, x := range all {
+		from, to := entriesDir(stagingDir, x), entriesDir(dir, x)
+		names, err := fsys.List(from)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+
+		if err := fsys.MkdirAll(to); err != nil {
+			return err
+		}
+		for _, name := range names {
+			if err := fsys.Rename(from+"/"+name, to+"/"+name); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 // onCorruption is called once per SSTable of entries, when corruption is first detected in it.
 func (se *Set) onCorruption(set *sstable.Table, isFirst bool) {
 	if !isFirst {

@@ -51,6 +51,8 @@ type Storage struct {
 	shape bucketShape
 	feeds checked.Pool // *Feed
 	wake  chan struct{}
+
+	stagedMutex lock.Mutex // held during BuildForStaged
 }
 
 // NewStorage returns a Storage. It starts no goroutine: the caller must call Set.Build whenever Woken fires.

@@ -82,7 +82,7 @@ func (in *Staging) Split(ctx context.Context, parts [][]token.Range) (out []*Exp
 // Open opens the staged SSTables. The caller must release them.
 func (in *Staging) Open() (files []*sstable.Table, _ error) {
 	for _, x := range in.Staged() {
-		f, err := in.table.Open(in.dirIn(x.Dir), x.Descriptor, 0)
+		f, err := in.table.Open(in.DirIn(x.Dir), x.Descriptor, 0)
 		if err != nil {
 			in.table.Release(files)
 			return nil, err

@@ -167,7 +167,7 @@ func (in *Staging) link(x Location, o ImportOptions) error {
 // Check validates the staged SSTables as Import does, and resets their level and repaired time.
 func (in *Staging) Check(o ImportOptions) error {
 	for _, x := range in.Staged() {
-		if err := checkImported(in.table, in.dirIn(x.Dir), x.Descriptor, o); err != nil {
+		if err := checkImported(in.table, in.DirIn(x.Dir), x.Descriptor, o); err != nil {
 			return err
 		}
 	}
@@ -276,7 +276,7 @@ func (in *Staging) Within(ranges []token.Range) (bool, error) {
 // each visits the staged SSTables. It opens one at a time, because an import may have thousands.
 func (in *Staging) each(visit func(*sstable.Table) error) error {
 	for _, x := range in.Staged() {
-		f, err := in.table.Open(in.dirIn(x.Dir), x.Descriptor, 0)
+		f, err := in.table.Open(in.DirIn(x.Dir), x.Descriptor, 0)
 		if err != nil {
 			return err
 		}

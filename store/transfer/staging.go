@@ -76,7 +76,7 @@ func (in *Staging) makeDir() (tableDir, dir string, err error) {
 		return "", "", errors.New("store: add SSTable: the transfer was already ingested or discarded")
 	}
 	tableDir = in.table.PickDir()
-	dir = in.dirIn(tableDir)
+	dir = in.DirIn(tableDir)
 	if !slices.Contains(in.dirs, dir) {
 		// Another transfer removes the parent if it finds it empty, possibly just after MkdirAll has seen it.
 		err := in.table.FS().MkdirAll(dir)
@@ -91,7 +91,8 @@ func (in *Staging) makeDir() (tableDir, dir string, err error) {
 	return tableDir, dir, nil
 }
 
-func (in *Staging) dirIn(tableDir string) string {
+// DirIn returns the staging directory within one of the table's directories.
+func (in *Staging) DirIn(tableDir string) string {
 	return tableDir + "/" + DirName + "/" + in.name
 }
 
@@ -146,7 +147,7 @@ func (f *IncomingFile) ContentID() (string, error) { return f.writer.ContentID()
 // the blocks that remain, unless they all do.
 func (f *IncomingFile) Trim(ctx context.Context, ranges []token.Range) error {
 	in := f.in
-	whole, err := in.table.Open(in.dirIn(f.dir), f.descriptor, 0)
+	whole, err := in.table.Open(in.DirIn(f.dir), f.descriptor, 0)
 	if err != nil {
 		return err
 	}
@@ -204,7 +205,7 @@ func (in *Staging) Discard() error {
 func (in *Staging) Link(dirs []string, sets []Location) error {
 	fsys := in.table.FS()
 	for _, dir := range dirs {
-		names, err := fsys.List(in.dirIn(dir))
+		names, err := fsys.List(in.DirIn(dir))
 		if err != nil {
 			return err
 		}
@@ -213,7 +214,7 @@ func (in *Staging) Link(dirs []string, sets []Location) error {
 			if !ok || !slices.Contains(sets, Location{dir, d}) {
 				continue
 			}
-			if err := fsys.Link(in.dirIn(dir)+"/"+name, dir+"/"+name); err != nil {
+			if err := fsys.Link(in.DirIn(dir)+"/"+name, dir+"/"+name); err != nil {
 				return err
 			}
 		}

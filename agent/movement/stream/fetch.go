@@ -236,14 +236,13 @@ func (f *fetch) unit(ctx context.Context, c Copy) (err error) {
 	}()
 
 	rest, err := f.fill(ctx, in, c)
+	if err != nil {
+		return err
+	}
+
 	got := token.Subtract(f.ready, rest)
 	in.Narrow(got)
-	if err == nil && c.Ingest != nil {
-		err = c.Ingest(in)
-	} else if err == nil {
-		err = f.stream.opts.Store.Ingest(ctx, in)
-	}
-	if err != nil {
+	if err := f.ingest(ctx, in, c); err != nil {
 		return err
 	}
 	ingested = true
@@ -257,6 +256,21 @@ func (f *fetch) unit(ctx context.Context, c Copy) (err error) {
 		return nil
 	}
 	return c.Checkpoint(got)
+}
+
+// ingest adds the SSTables of a unit to their table.
+func (f *fetch) ingest(ctx context.Context, in *store.Incoming, c Copy) error {
+	// The SSTables of a load come from a client, and must not be read before Copy.Ingest has checked them.
+	if c.Operation != Load {
+		if err := in.BuildIndexes(ctx); err != nil {
+			return err
+		}
+	}
+
+	if c.Ingest != nil {
+		return c.Ingest(in)
+	}
+	return f.stream.opts.Store.Ingest(ctx, in)
 }
 
 // fill fetches the files of one unit into in, and returns the ready ranges that the source has left for later units.

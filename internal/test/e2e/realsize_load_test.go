@@ -8,6 +8,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -194,6 +195,13 @@ type eventLoad struct {
 
 	mu  sync.Mutex
 	why map[string]int // the failed attempts by error
+}
+
+// failures returns the number of failed attempts by error.
+func (l *eventLoad) failures() map[string]int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return maps.Clone(l.why)
 }
 
 // eventWorker is one client of an eventLoad. It moves to the next server after a failure.

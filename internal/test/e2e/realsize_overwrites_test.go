@@ -92,11 +92,9 @@ func (s *realSize) overwrite(name string, length time.Duration) stepResult {
 
 // checkNoneRefused also reads the logs, because a write at QUORUM succeeds although one replica refuses it.
 func (s *realSize) checkNoneRefused() {
-	s.load.mu.Lock()
-	if len(s.load.why) > 0 {
-		s.t.Errorf("requests have failed: %v", s.load.why)
+	if why := s.load.failures(); len(why) > 0 {
+		s.t.Errorf("requests have failed: %v", why)
 	}
-	s.load.mu.Unlock()
 
 	for _, m := range s.members {
 		log := m.Log.String()

@@ -96,7 +96,7 @@ func TestRealSize(t *testing.T) {
 	for _, m := range s.members {
 		s.checkAgent(m)
 	}
-	t.Logf("%.2f turnovers; failed attempts: %v\n%s", s.load.events.turnovers(), s.load.why, s.report())
+	t.Logf("%.2f turnovers\n%s", s.load.events.turnovers(), s.report())
 }
 
 // realSize is one run of TestRealSize or TestRealOverwrites.
@@ -262,6 +262,9 @@ func (s *realSize) step(name string, do func()) {
 	}
 	s.steps = append(s.steps, result)
 	s.t.Logf("%s; the backup has %d MiB", result.row(len(s.steps)), dirBytes(s.t, s.bucket)>>20)
+	if result.failed > 0 {
+		s.t.Logf("failed attempts so far: %v", s.load.failures())
+	}
 	if s.t.Failed() {
 		s.t.FailNow()
 	}

@@ -1,0 +1,148 @@
+package store
+
+import (
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"helenus/internal/cql/schema"
+	"helenus/internal/token"
+	"helenus/internal/vfs/vfstest"
+)
+
+// flushRows writes an SSTable for each of a number of rows.
+func flushRows(t *testing.T, s *Store, def *schema.Table, rows int) {
+	t.Helper()
+	for key := range rows {
+		must(t, put(t, s, def, key, 1))
+		must(t, s.Flush(t.Context(), def.ID))
+	}
+}
+
+func createIndex(t *testing.T, s *Store, plain *schema.Table) {
+	t.Helper()
+	def := *plain
+	def.Indexes = testIndexes[:1]
+	must(t, s.SetSchema(schemaOf(def.Finish()), 2))
+}
+
+func wantUnindexed(t *testing.T, s *Store, when string, want int) {
+	t.Helper()
+	if got := s.Indexes()[0].Missing; got != want {
+		t.Errorf("%s, %d SSTables lack index entries, want %d", when, got, want)
+	}
+}
+
+// TestTableScansLetCompactionsFreeSpace compacts a table after the first SSTable of an operation that reads all of them.
+func TestTableScansLetCompactionsFreeSpace(t *testing.T) {
+	for name, scan := range map[string]func(s *Store, id schema.TableID, done func(int64)) error{
+		"index build": func(s *Store, id schema.TableID, done func(int64)) error {
+			return s.RebuildIndexes(t.Context(), id, []string{testIndexes[0].Name}, done)
+		},
+		"verify": func(s *Store, id schema.TableID, done func(int64)) error {
+			return s.Verify(t.Context(), id, VerifyOptions{}, done)
+		},
+		"scrub": func(s *Store, id schema.TableID, done func(int64)) error {
+			_, err := s.Scrub(t.Context(), id, ScrubOptions{}, done)
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, def := openTiny(t, vfstest.NewMem(), func(o *Options) {
+				o.manualIndexing = true
+				o.Compactors = 1
+			})
+			defer s.Close()
+			flushRows(t, s, def, 5)
+			createIndex(t, s, def)
+
+			total := s.LoadBytes()
+			var reported int64
+			must(t, scan(s, def.ID, func(bytes int64) {
+				if reported == 0 {
+					must(t, s.Compact(t.Context(), def.ID))
+				}
+				reported += bytes
+
+				if held := s.table(def.ID).obsoleteBytes.Load(); held != 0 {
+					t.Errorf("%d bytes of replaced SSTables are still on the disk", held)
+				}
+			}))
+
+			if reported != total {
+				t.Errorf("the progress ends at %d of %d bytes", reported, total)
+			}
+			wantUnindexed(t, s, "after the compaction", 0)
+		})
+	}
+}
+
+func TestIndexBuildIsRetriedWithoutWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var isFailing atomic.Bool
+		s, def := openTiny(t, vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+			if isFailing.Load() && op.Kind == vfstest.OpCreate && strings.Contains(op.Name, "/indexes/") {
+				return vfstest.Fault{Err: syscall.EMFILE}
+			}
+			return vfstest.Fault{}
+		}), nil)
+		defer s.Close()
+		flushRows(t, s, def, 2)
+
+		isFailing.Store(true)
+		createIndex(t, s, def)
+		time.Sleep(10 * time.Minute)
+		wantUnindexed(t, s, "while files cannot be created", 2)
+
+		isFailing.Store(false)
+		time.Sleep(2 * time.Minute)
+		wantUnindexed(t, s, "after the fault", 0)
+	})
+}
+
+func TestIndexBuildStaysOutOfHeadroom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		mem := vfstest.NewMem()
+		s, def := openTiny(t, mem, func(o *Options) { o.DeleteBytes = 1 << 20 })
+		defer s.Close()
+		flushRows(t, s, def, 2)
+
+		u, err := mem.DiskUsage("/")
+		must(t, err)
+		mem.SetCapacity(int64(u.Total-u.Free) + 1<<20)
+		createIndex(t, s, def)
+		time.Sleep(10 * time.Minute)
+		wantUnindexed(t, s, "inside the headroom", 2)
+
+		mem.SetCapacity(1 << 30)
+		time.Sleep(2 * time.Minute)
+		wantUnindexed(t, s, "on a larger disk", 0)
+	})
+}
+
+func TestStreamedSSTablesArriveWithIndexEntries(t *testing.T) {
+	source, def := openTiny(t, vfstest.NewMem(), nil)
+	defer source.Close()
+	flushRows(t, source, def, 3)
+	sent, err := source.Export(t.Context(), def.ID, []token.Range{token.Whole()})
+	must(t, err)
+	defer sent.Close()
+
+	s, _ := openTiny(t, vfstest.NewMem(), func(o *Options) { o.manualIndexing = true })
+	defer s.Close()
+	createIndex(t, s, def)
+	in, err := s.NewIncoming(def.ID, nil)
+	must(t, err)
+	receive(t, sent, in)
+
+	must(t, in.BuildIndexes(t.Context()))
+	must(t, s.Ingest(t.Context(), in))
+
+	if got := len(values(t, s, def)); got != 3 {
+		t.Errorf("%d of 3 rows have arrived", got)
+	}
+	wantUnindexed(t, s, "after the ingestion", 0)
+}
