@@ -218,5 +218,8 @@ func (a *Archive) trim() {
 			need = freeBytesMax // a write has already found no space
 		}
 	}
-	s.log.TrimArchive(need)
+
+	if s.log.TrimArchive(need) {
+		s.opts.Log.Warn("the disk is nearly full; dropped commit log that a backup or changefeed has not read")
+	}
 }

@@ -615,8 +615,8 @@ func (o *Options) compactionOptions(def *schema.Table) (compact.Options, error) 
 // compactionOptions returns the table's options, as changed by its size, Compactor.SetThresholds and OverrideDisabled.
 func (t *table) compactionOptions(def *schema.Table) (compact.Options, error) {
 	o, err := t.store.opts.compactionOptions(def)
-	// The other strategies have options for the size of an SSTable, and an index query searches each one separately.
-	scales := (o.Strategy == compact.SizeTiered || o.Strategy == compact.TimeWindow) && len(def.Indexes) == 0
+	// The other strategies have options for the size of an SSTable.
+	scales := o.Strategy == compact.SizeTiered || o.Strategy == compact.TimeWindow
 	if v := t.version.Load(); scales && v != nil {
 		o.ShardBytes = cmp.Or(t.store.opts.ShardBytes, diskbudget.Shard(compact.Bytes(v.files)))
 	}

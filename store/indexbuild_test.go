@@ -123,6 +123,18 @@ func TestIndexBuildStaysOutOfHeadroom(t *testing.T) {
 	})
 }
 
+// A larger headroom would make a full node refuse deletes too.
+func TestIndexKeepsShardSize(t *testing.T) {
+	s, def := openTiny(t, vfstest.NewMem(), func(o *Options) { o.ShardBytes = 0 })
+	defer s.Close()
+
+	before := s.table(def.ID).shardBytes()
+	createIndex(t, s, def)
+	if after := s.table(def.ID).shardBytes(); after != before {
+		t.Errorf("an index has changed the size of a shard from %d to %d bytes", before, after)
+	}
+}
+
 func TestStreamedSSTablesArriveWithIndexEntries(t *testing.T) {
 	source, def := openTiny(t, vfstest.NewMem(), nil)
 	defer source.Close()

@@ -7,6 +7,7 @@ import (
 	"io"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/spf13/cobra"
 
@@ -125,11 +126,16 @@ func (f *follower) follow(ctx context.Context, n operation.Node, now report.Rest
 	watch := f.command() + " watch " + now.ID
 	printed := ""
 	for id := now.ID; now.State == report.Running && !f.background; {
-		// Unless it is overwritten, a line is printed only when more than the time estimate has changed.
-		if line := progressLine(now, f.cli.Terminal); line != printed && f.cli.Output == "text" {
-			printed = line
-			f.cli.ShowProgress(progressLine(now, true))
+		line := progressLine(now)
+		shown := line
+		if !f.cli.Terminal {
+			shown = progressState(now)
 		}
+		if shown != printed && f.cli.Output == "text" {
+			printed = shown
+			f.cli.ShowProgress(line)
+		}
+
 		if !pause.For(ctx, cli.PollInterval) {
 			return fmt.Errorf("stopped waiting, but the job continues; see %s: %w", watch, ctx.Err())
 		}
@@ -151,12 +157,23 @@ func (f *follower) follow(ctx context.Context, n operation.Node, now report.Rest
 	return nil
 }
 
-func progressLine(r report.Restore, withETA bool) string {
+// progressState returns what must change for another line of progress to be printed, where lines are not overwritten. It
+// leaves out the time estimate and the figures in the reason of a wait, which change all the time.
+func progressState(r report.Restore) string {
+	r.ETASeconds = nil
+	if len(r.Waiting) > 0 {
+		isFigure := func(c rune) bool { return c == '.' || unicode.IsDigit(c) }
+		r.Waiting = []string{strings.Join(strings.FieldsFunc(r.Waiting[0], isFigure), "")}
+	}
+	return progressLine(r)
+}
+
+func progressLine(r report.Restore) string {
 	line := string(r.Phase)
 	if r.Steps > 0 {
 		line = fmt.Sprintf("%d%%, step %d of %d (%s)", r.Percent, r.Step, r.Steps, r.Phase)
 	}
-	if r.ETASeconds != nil && withETA {
+	if r.ETASeconds != nil {
 		line += fmt.Sprintf(", about %s left", time.Duration(*r.ETASeconds)*time.Second)
 	}
 	if len(r.Waiting) > 0 {
@@ -192,7 +209,7 @@ func printRestore(w io.Writer, r report.Restore) {
 	} else {
 		waiting := r.Waiting
 		r.Waiting = nil
-		printField(w, "Progress", progressLine(r, true))
+		printField(w, "Progress", progressLine(r))
 		for _, why := range waiting {
 			printField(w, "Waiting", why)
 		}

@@ -218,7 +218,7 @@ func printPlan(w io.Writer, p report.RestorePlan) {
 
 	if len(tables) > 0 {
 		fmt.Fprintln(w)
-		cli.WriteTable(w, []string{"Table", "Restored as", "Size", "Effect"}, tables)
+		cli.WriteTable(w, []string{"Table", "Restored as", "Size (est.)", "Effect"}, tables)
 		fmt.Fprintln(w)
 		cli.WriteTable(w, []string{"Node", "Disk needed", "Free"}, nodes)
 	}

@@ -125,3 +125,14 @@ func TestWatchReportsNoEarlierRestore(t *testing.T) {
 		})
 	}
 }
+
+func TestProgressStateIgnoresChangingFigures(t *testing.T) {
+	waiting := func(why string) string { return progressState(report.Restore{Waiting: []string{why}}) }
+
+	if waiting("681 MiB are free") != waiting("680.25 MiB are free") {
+		t.Error("each change of the free space would print a line")
+	}
+	if waiting("681 MiB are free") == waiting("compactions are freeing disk space") {
+		t.Error("another reason would print no line")
+	}
+}

@@ -141,6 +141,10 @@ func printPreview(w io.Writer, p report.Preview) {
 			fmt.Fprintf(w, "The last two figures of %s include %s of garbage that it would reclaim.\n",
 				r.Address, bytesize.Format(r.ReclaimableBytes))
 		}
+		if !r.Fits() {
+			fmt.Fprintf(w, "%s must keep %s free for flushes, compaction and deletes.\n",
+				r.Address, bytesize.Format(r.ReserveBytes))
+		}
 	}
 
 	took := "as fast as the disks and network allow"

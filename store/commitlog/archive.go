@@ -276,18 +276,22 @@ func (a *archive) retainedBytes() (n int64) {
 }
 
 // TrimArchive deletes the oldest retained segments until the log's volume has freeBytes of free space, in addition to
-// what the log needs for its next segments.
-func (l *Log) TrimArchive(freeBytes int64) {
+// what the log needs for its next segments. It reports whether the space was short.
+func (l *Log) TrimArchive(freeBytes int64) bool {
 	l.mu.Lock()
 	retains := len(l.archive.retained) > 0
 	freeBytes += int64(max(0, spareSegments-len(l.files))) * int64(l.opts.SegmentSize)
 	l.mu.Unlock()
 	if !retains {
-		return
+		return false
 	}
-	if u, err := l.fs.DiskUsage(l.dir); err == nil && u.Free < uint64(freeBytes) {
-		l.releaseRetained(freeBytes - int64(u.Free))
+
+	u, err := l.fs.DiskUsage(l.dir)
+	if err != nil || u.Free >= uint64(freeBytes) {
+		return false
 	}
+	l.releaseRetained(freeBytes - int64(u.Free))
+	return true
 }
 
 // spareSegments is the number of segments for which TrimArchive leaves space: one that the syncer creates, the

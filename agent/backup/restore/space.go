@@ -82,6 +82,7 @@ func (w *worker) compactIfStreamWaits(ctx context.Context) {
 // takes in SSTables nor how much the chains differ, and a full disk would stop the writes to the live tables.
 func (w *worker) put(ctx context.Context, update []byte) error {
 	size := int64(len(update))
+	w.loaded.Add(size)
 	if w.allowance.Add(-size) < 0 {
 		// The lock is held until the update is loaded. Concurrent updates would otherwise count on the same space.
 		if err := w.renewing.LockContext(ctx); err != nil {
@@ -104,8 +105,9 @@ func (w *worker) renewAllowance(ctx context.Context, size int64) error {
 	}
 
 	// Rows are loaded faster than they are compacted. If the restore stopped only at the headroom, the writes of
-	// clients would be refused for as long as it runs. An empty cluster needs that space for the restore instead.
-	forClients := min(headroom/headroomPerClientShare, w.liveBytes)
+	// clients would be refused for as long as it runs. An empty cluster needs that space for the restore instead,
+	// and a small restore must not wait for much more space than it takes.
+	forClients := min(headroom/headroomPerClientShare, w.liveBytes, spacePerLoadedByte*w.loaded.Load())
 	allowance := min(max(headroom/64, spaceCheckBytesMin), spaceCheckBytesMax)
 	if err := w.awaitSpace(ctx, spacePerLoadedByte*(size+allowance)+forClients); err != nil {
 		return err

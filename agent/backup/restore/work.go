@@ -73,6 +73,7 @@ type worker struct {
 	unflushed []int        // the numbers of the tasks that have succeeded, and are durable after the next flush
 	allowance atomic.Int64 // how many bytes put may load before it checks the free space again
 	renewing  lock.Mutex   // held during that check
+	loaded    atomic.Int64 // the bytes of the updates that were passed to put
 
 	// These are not set in the step build.
 	src       *source

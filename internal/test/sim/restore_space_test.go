@@ -120,6 +120,28 @@ func TestRestoreOfLogLeavesSpaceForClients(t *testing.T) {
 	})
 }
 
+// The nodes have less spare space than a large restore would leave to the clients.
+func TestSmallRestoreOnNearlyFullDisks(t *testing.T) {
+	testenv.Slow(t)
+	inCluster(t, 1, Layout{Nodes: 3, Settings: forLargeCells}, func(c *testCluster) {
+		r := restoring{c}
+		r.define(ballastTable("ks"), "CREATE TABLE ks.t (k int PRIMARY KEY, v int)")
+		r.writeBallast("ks", 0, ballastRows)
+		r.operate(r.nodes[0], "/backup/enable", fmt.Sprintf(`{"url": %q}`, restoreURL))
+		r.runJob(r.nodes[0], "/backup/now", "{}", "")
+		r.exec("INSERT INTO ks.t (k, v) VALUES (1, 1)")
+		r.RunFor(30 * time.Second)
+
+		for _, n := range r.nodes {
+			headroom := admin[report.Volumes](c, n, "/volumes", "").Volumes[0].HeadroomBytes
+			n.setFreeSpace(headroom + headroom/6)
+		}
+
+		r.restore(report.RestoreRequest{Keyspace: "ks", Table: "t", As: "copy"})
+		r.wants(r.nodes[0], helenus.All, "SELECT v FROM ks.copy", "1")
+	})
+}
+
 // The base backups have rows that their nodes no longer own, so each SSTable is trimmed although all of its chain is
 // wanted.
 func TestRestoreHasSpaceToTrim(t *testing.T) {
