@@ -131,6 +131,12 @@ func (b *build) run(ctx context.Context, s *meta.State) error {
 	for _, sent := range b.inFlight {
 		err = cmp.Or(err, <-sent.done)
 	}
+
+	if b.feed.LeftOut > 0 {
+		b.opts.Log.Warn("materialized view lacks rows whose keys are too long or have an unusual encoding; "+
+			"write them again with other keys", "view", b.view.QualifiedName(), "rows", b.feed.LeftOut)
+	}
+
 	switch {
 	case b.opts.Metadata.State().Schema.Table(b.view.ID) == nil:
 		return nil

@@ -19,6 +19,9 @@ import (
 // Feed derives view updates from one base partition update. Call Reset, run the read that Command returns, and pass its
 // result to Append or Pieces. A Feed may be reused.
 type Feed struct {
+	// LeftOut counts the view rows that were not derived because their key is too long or not canonical. Reset keeps it.
+	LeftOut int64
+
 	base  *schema.Table
 	views []*schema.Table
 	now   int64
@@ -513,9 +516,14 @@ func (f *Feed) longestKey(v *schema.Table, r *row.Row) int {
 // begin starts a view row. It returns false if the view cannot have its key.
 func (f *Feed) begin(v *schema.Table, added []byte) bool {
 	key := f.arena.Bytes(f.partitionKeyIn(v, added))
-	if len(key) == 0 || len(key) > row.KeySizeMax || f.unusuallySpelled(v) != nil {
+	if len(key) == 0 {
 		return false
 	}
+	if len(key) > row.KeySizeMax || f.unusuallySpelled(v) != nil {
+		f.LeftOut++
+		return false
+	}
+
 	f.key = f.key[:0]
 	for _, col := range v.Clustering {
 		f.key = append(f.key, f.arena.Bytes(f.component(f.base.Column(col.Name), added)))

@@ -747,6 +747,8 @@ func TestViewsOfSpelledKeys(t *testing.T) {
 				strings.Replace(fmt.Sprintf(view, "byc", "c, k"), " AND v IS NOT NULL", "", 1),
 			)
 			r.RunFor(10 * time.Second) // the builds
+			r.wantsAdvice(n.Log(), `with other keys" view=`+table+"_byv rows=1")
+
 			r.must(n, helenus.One, "DELETE FROM "+table+" WHERE k = "+key.unusual)
 			for _, suffix := range []string{"", "_byv", "_byc"} {
 				r.wants(n, helenus.One, "SELECT v FROM "+table+suffix, "0")
