@@ -71,12 +71,17 @@ func (f *fleet) checkQuorums() {
 		for _, r := range ring.Ranges() {
 			for _, dc := range f.newest.Topology.Datacenters() {
 				serving, stopped := f.countReplicas(r.Replicas, dc)
-				if len(stopped) > 0 && serving < placement.BlockFor(helenus.LocalQuorum, ring.Strategy, dc) {
+				if len(stopped) > 0 && serving < replicasToKeep(ring.Strategy, dc) {
 					f.Errorf("range %v has no quorum in %s, because maintenance has stopped %s", r.Range, dc, stopped)
 				}
 			}
 		}
 	}
+}
+
+// replicasToKeep returns the local quorum, but never all replicas. With a factor below three, maintenance only warns.
+func replicasToKeep(s placement.Strategy, dc helenus.Datacenter) int {
+	return min(placement.BlockFor(helenus.LocalQuorum, s, dc), s.FactorIn(dc)-1)
 }
 
 // countReplicas returns how many replicas serve in a datacenter, and the names of those that maintenance has stopped.

@@ -27,7 +27,7 @@ import (
 // the cluster needs a rescue. docs/design/simulation.md describes the year.
 func TestYear(t *testing.T) {
 	testenv.NeedSoak(t)
-	defer debug.SetGCPercent(debug.SetGCPercent(200)) // the disks and the backup take gigabytes
+	defer debug.SetGCPercent(debug.SetGCPercent(100)) // the disks and the backup take gigabytes
 	eachSeed(t, testenv.SeedList(3), func(t *testing.T, seed uint64) {
 		sizes := measureRowSizes(t, seed, yearScale)
 		sizes.live[stockTable] = sizes.live["overwritten"] - largeValueBytes + stockRowBytes
@@ -76,8 +76,8 @@ type year struct {
 	steps  int // of the steady workload, so far
 	// extra has the nodes of the expansion, until they leave again.
 	extra []*Node
-	// slow is the node that may be reported as slow, if any. unreadable is the one whose reads of SSTables fail. It cannot
-	// open what it flushes, and so refuses writes.
+	// slow is the node that may be reported as slow, if any, and unreadable the one whose reads of SSTables fail. Both may
+	// refuse writes: the first reclaims garbage more slowly than it arrives, and the second cannot open what it flushes.
 	slow, unreadable atomic.Pointer[Node]
 
 	record yearRecord
@@ -183,8 +183,8 @@ func (y *year) checkTables() {
 	y.steady.checkTables(y.nodes[0], helenus.All)
 }
 
-// watchNodes fails the test if a healthy node is reported as slow, or if a node refuses a write although the cluster was
-// not filled. A write at QUORUM would succeed without that node.
+// watchNodes fails the test if a healthy node is reported as slow, or if it refuses a write although the cluster was not
+// filled. A write at QUORUM would succeed without that node.
 func (y *year) watchNodes() {
 	y.Go("monitoring", func(a *Actor) {
 		for a.Pause = 2 * time.Second; !y.over.Load(); a.Turn() {
@@ -198,7 +198,11 @@ func (y *year) watchNodes() {
 				}
 
 				refuses, _ := n.life.metrics.Number("writes_refused") // TestSteadyState checks that it exists
-				if refuses > 0 && !y.stock.mayBeFull.Load() && n != y.unreadable.Load() {
+				switch {
+				case refuses == 0 || y.stock.mayBeFull.Load():
+				case n == y.slow.Load() || n == y.unreadable.Load():
+					y.t.Logf("at %v: %s refuses writes while its disk is faulty", y.Elapsed().Round(time.Second), n.name)
+				default:
 					y.Errorf("%s refuses writes:\n%s", n.name, quiet(n.Log()))
 				}
 			}
@@ -443,6 +447,7 @@ func (y *year) slowDown() {
 		n := y.anyNode()
 		y.slow.Store(n)
 		n.SetDiskDelay(80 * time.Millisecond)
+		y.t.Logf("%s gets a slow disk, which is %d%% full", n.name, fillPercent(n))
 		if !y.RunUntil(2*time.Minute, func() bool { return isReportedSlow(n) }) {
 			y.Errorf("%s is not reported as slow", n.name)
 		}
