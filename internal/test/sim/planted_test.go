@@ -229,7 +229,8 @@ var plants = []plant{
 	{"rollbacks are not detected", "lineage", trials(disasters),
 		`processes run on copies of the directories`, []edit{{"agent/cluster/lineage/history.go",
 			" && have.checkpoint >= m.checkpoint", ""}}},
-	{"a diverged node follows a recovery", "metadata", "internal/test/sim:^TestRecoveryOnPartitionedNode$",
+	{"a diverged node follows a recovery", "metadata",
+		"internal/test/sim:^TestRecoveryOnPartitionedNode$/^keep_the_original",
 		`column b was never written`, []edit{
 			{"agent/cluster/metalog/diverged.go", "case e.Divergence != nil:", "case false:"}}},
 	{"a replacement does not inherit the vote", "metadata", "internal/test/sim:^TestReplacementInheritsVote$",

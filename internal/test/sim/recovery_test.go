@@ -179,6 +179,10 @@ func TestRecoveryKeepsWriteInFlight(t *testing.T) {
 			coordinator := r.nodes[3]
 			key := r.keysOf(1, r.nodes[:3]...)[0]
 			insert := fmt.Sprintf("INSERT INTO ks.r (k, v) VALUES ('%s', %%d)", key)
+
+			// One SSTable must remain. A table without any refuses writes, as if its volume were not mounted.
+			r.must(coordinator, helenus.All, fmt.Sprintf(insert, 0))
+			r.flushedFiles(victim, "r")
 			r.must(coordinator, helenus.All, fmt.Sprintf(insert, 1))
 			r.loseSSTables(victim, "r")
 			r.RunFor(convicted)
