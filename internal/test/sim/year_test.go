@@ -201,7 +201,11 @@ func (y *year) watchNodes() {
 				switch {
 				case refuses == 0 || y.stock.mayBeFull.Load():
 				case n == y.slow.Load() || n == y.unreadable.Load():
-					y.t.Logf("at %v: %s refuses writes while its disk is faulty", y.Elapsed().Round(time.Second), n.name)
+					y.t.Logf(
+						"at %v: %s refuses writes while its disk is faulty",
+						y.Elapsed().Round(time.Second),
+						n.name,
+					)
 				default:
 					y.Errorf("%s refuses writes:\n%s", n.name, quiet(n.Log()))
 				}
