@@ -485,6 +485,7 @@ func TestActualBytesOfMissingData(t *testing.T) {
 		r.matches(r.mustCtl(n, "balance plan"), `no moves needed.*\nactual load: .* missing data.* ctl repair`, true)
 		r.mustCtl(n, "repair ks")
 		r.flush(r.nodes...)
+		r.RunFor(5 * time.Second) // the flush starts a compaction, whose output counts while it runs
 		if l := r.loadOf(n); math.Abs(l.ActualRatio-1) > 0.15 {
 			r.Errorf("after the repair: %+v", l)
 		}
