@@ -120,6 +120,12 @@ func TestIndexBuildStaysOutOfHeadroom(t *testing.T) {
 		mem.SetCapacity(1 << 30)
 		time.Sleep(2 * time.Minute)
 		wantUnindexed(t, s, "on a larger disk", 0)
+
+		mem.SetCapacity(int64(u.Total-u.Free) + 1<<20)
+		if s.RebuildIndexes(t.Context(), def.ID, []string{testIndexes[0].Name}, nil) == nil {
+			t.Error("a rebuild inside the headroom has succeeded")
+		}
+		wantUnindexed(t, s, "after a refused rebuild", 0)
 	})
 }
 

@@ -38,6 +38,12 @@ func (s *Store) RebuildIndexes(
 	if t == nil {
 		return errDropped(id)
 	}
+
+	// Otherwise the old entries would be discarded, and queries would scan the rows for as long as the disk is full.
+	if err := s.CheckSpaceFor(0); err != nil {
+		return fmt.Errorf("store: rebuild indexes of %s: %w", t.def.Load().QualifiedName(), err)
+	}
+
 	if err := t.buildIndexes(ctx, names, progress); err != nil {
 		s.indexes.Wake() // the old entries are already discarded
 		return fmt.Errorf("store: rebuild indexes of %s: %w", t.def.Load().QualifiedName(), err)
@@ -51,6 +57,7 @@ func (s *Store) indexLoop(ctx context.Context) {
 	backoff := pause.Backoff{Min: time.Second, Max: time.Minute}
 	var retry <-chan time.Time
 	var failures int
+	var failing map[schema.TableID]bool
 
 	for {
 		select {
@@ -60,7 +67,8 @@ func (s *Store) indexLoop(ctx context.Context) {
 		case <-retry:
 		}
 
-		if s.buildAllIndexes(ctx, failures == 0) {
+		failing = s.buildAllIndexes(ctx, failing)
+		if len(failing) == 0 {
 			retry = nil
 			failures = 0
 			continue
@@ -72,22 +80,22 @@ func (s *Store) indexLoop(ctx context.Context) {
 	}
 }
 
-// buildAllIndexes reports whether the builds of all tables have succeeded.
-func (s *Store) buildAllIndexes(ctx context.Context, logsErrors bool) bool {
-	isComplete := true
+// buildAllIndexes returns the tables whose builds have failed. It logs those that were not failing before.
+func (s *Store) buildAllIndexes(ctx context.Context, wasFailing map[schema.TableID]bool) map[schema.TableID]bool {
+	failing := map[schema.TableID]bool{}
 	for _, t := range s.sortedTables() {
 		err := t.buildIndexes(ctx, nil, nil)
 		if err == nil || ctx.Err() != nil {
 			continue
 		}
 
-		isComplete = false
-		if logsErrors {
+		failing[t.id] = true
+		if !wasFailing[t.id] {
 			s.opts.Log.Warn("index build failed and will be retried; meanwhile queries scan the rows",
 				"table", t.def.Load().QualifiedName(), "error", err)
 		}
 	}
-	return isComplete
+	return failing
 }
 
 // buildIndexes builds the missing index entries of the table's SSTables; see index.Set.Build.
