@@ -142,6 +142,18 @@ func TestIndexKeepsShardSize(t *testing.T) {
 }
 
 func TestStreamedSSTablesArriveWithIndexEntries(t *testing.T) {
+	s := streamIntoIndexedTable(t, 1<<30)
+	wantUnindexed(t, s, "after the ingestion", 0)
+}
+
+func TestIndexEntriesOfStreamStayOutOfHeadroom(t *testing.T) {
+	s := streamIntoIndexedTable(t, 1<<20)
+	wantUnindexed(t, s, "inside the headroom", 3)
+}
+
+// streamIntoIndexedTable returns a store that has ingested three SSTables. Its disk had freeBytes left when it had
+// received them, and its headroom exceeds 1 MiB.
+func streamIntoIndexedTable(t *testing.T, freeBytes int64) *Store {
 	source, def := openTiny(t, vfstest.NewMem(), nil)
 	defer source.Close()
 	flushRows(t, source, def, 3)
@@ -149,18 +161,25 @@ func TestStreamedSSTablesArriveWithIndexEntries(t *testing.T) {
 	must(t, err)
 	defer sent.Close()
 
-	s, _ := openTiny(t, vfstest.NewMem(), func(o *Options) { o.manualIndexing = true })
-	defer s.Close()
+	mem := vfstest.NewMem()
+	s, _ := openTiny(t, mem, func(o *Options) {
+		o.manualIndexing = true
+		o.DeleteBytes = 1 << 20
+	})
+	t.Cleanup(func() { s.Close() })
 	createIndex(t, s, def)
 	in, err := s.NewIncoming(def.ID, nil)
 	must(t, err)
 	receive(t, sent, in)
 
+	u, err := mem.DiskUsage("/")
+	must(t, err)
+	mem.SetCapacity(int64(u.Total-u.Free) + freeBytes)
 	must(t, in.BuildIndexes(t.Context()))
 	must(t, s.Ingest(t.Context(), in))
 
 	if got := len(values(t, s, def)); got != 3 {
 		t.Errorf("%d of 3 rows have arrived", got)
 	}
-	wantUnindexed(t, s, "after the ingestion", 0)
+	return s
 }

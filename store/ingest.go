@@ -208,6 +208,11 @@ func (in *Incoming) BuildIndexes(ctx context.Context) error {
 		return nil
 	}
 
+	// The stream has checked the space only for the SSTables. On a full disk, their entries wait like all others.
+	if err := in.table.store.CheckSpaceFor(0); err != nil {
+		return nil //nolint:nilerr // indexLoop reports it
+	}
+
 	received, err := in.Open()
 	if err != nil {
 		return err
