@@ -10,6 +10,7 @@ import (
 
 	"helenus/agent/job"
 	"helenus/agent/replica"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
 	"helenus/internal/elastic"
 	"helenus/internal/meta"
@@ -19,7 +20,6 @@ import (
 )
 
 const (
-	buildKind = "view_build"
 	// pagesInFlightMax is how many pages of a build may wait for the view's replicas, which then share their syncs.
 	pagesInFlightMax = 4
 	// checkpointPeriod is how often a build saves its position. Each time costs a sync of the job journal.
@@ -59,7 +59,7 @@ var errOutdated = errors.New("the replicas or the columns have changed, so the b
 
 // Controller returns the cluster job that adds this node's existing rows to new views, one view at a time.
 func (b *Builder) Controller() job.Controller {
-	return job.Controller{Kind: buildKind, OnNode: b.buildDue}
+	return job.Controller{Kind: report.ViewBuildJob, OnNode: b.buildDue}
 }
 
 // buildDue continues after a failed build. One unreadable table would otherwise keep the views of all others incomplete.
@@ -75,7 +75,7 @@ func (b *Builder) buildDue(ctx context.Context, s *meta.State) error {
 
 func (b *Builder) buildView(ctx context.Context, s *meta.State, view *schema.Table) error {
 	began := b.opts.Now()
-	err := b.opts.Jobs.Continue(ctx, view.ID.String(), buildKind, view.QualifiedName(),
+	err := b.opts.Jobs.Continue(ctx, view.ID.String(), report.ViewBuildJob, view.QualifiedName(),
 		func(ctx context.Context, p *job.Progress) error {
 			x := &build{Builder: b, view: view, progress: p, savedAt: began}
 			return x.run(ctx, s)
@@ -130,11 +130,6 @@ func (b *build) run(ctx context.Context, s *meta.State) error {
 	// These pages may follow one that has failed, so they must not advance the position.
 	for _, sent := range b.inFlight {
 		err = cmp.Or(err, <-sent.done)
-	}
-
-	if b.feed.LeftOut > 0 {
-		b.opts.Log.Warn("materialized view lacks rows whose keys are too long or have an unusual encoding; "+
-			"write them again with other keys", "view", b.view.QualifiedName(), "rows", b.feed.LeftOut)
 	}
 
 	switch {
@@ -214,6 +209,10 @@ func (b *build) nextPage(ctx context.Context, p *page) (mutations [][]byte, _ er
 		if err != nil {
 			return nil, err
 		}
+		if b.feed.LeftOut {
+			return nil, b.unfitRowError(b.view, update)
+		}
+
 		pieces = append(pieces, more...)
 		if err := b.copyLargeRows(ctx, update, p); err != nil {
 			return nil, err

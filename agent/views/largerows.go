@@ -24,16 +24,27 @@ func (p *page) addCopy(key row.Key, r *row.Row) error {
 // copyLargeRows writes the large rows of the partition of an update in p to the view.
 func (b *Builder) copyLargeRows(ctx context.Context, update []byte, p *page) error {
 	_, key, err := row.PeekUpdate(update)
+	if err != nil {
+		return err
+	}
+
 	for _, c := range p.copies[string(key)] {
-		for err == nil && c.Command() != nil {
+		for c.Command() != nil {
 			next := &replica.CopyPage{Copy: c, PieceBytes: b.opts.PieceBytes, Done: p.done}
 			b.opts.Replica.ReadStored(b.opts.Metadata.State().Epoch, c.Command(), next)
-			if err = <-next.Done; err == nil {
-				err = b.fill(ctx, next.Mutations)
+			if err := <-next.Done; err != nil {
+				return err
+			}
+			if c.LeftOut {
+				return b.unfitRowError(p.building, update)
+			}
+
+			if err := b.fill(ctx, next.Mutations); err != nil {
+				return err
 			}
 		}
 	}
-	return err
+	return nil
 }
 
 func (b *Builder) fill(ctx context.Context, mutations [][]byte) (err error) {

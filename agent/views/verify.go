@@ -297,9 +297,16 @@ func (b *Builder) compare(
 		}
 
 		mutation, err := feed.Append(nil, nil)
-		if err != nil || mutation == nil {
+		if err != nil {
 			return err
 		}
+		if feed.LeftOut {
+			return b.unfitRowError(view, update)
+		}
+		if mutation == nil {
+			return nil
+		}
+
 		m := row.ReadMutation(mutation)
 		for u, ok := m.Next(); ok; u, ok = m.Next() {
 			if err := b.eachLiveRow(view, u, p.command.Now, should); err != nil {

@@ -14,6 +14,7 @@ import (
 	"helenus"
 	"helenus/agent/job"
 	"helenus/agent/replica"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
 	"helenus/internal/elastic"
 	"helenus/internal/meta"
@@ -69,6 +70,22 @@ func (b *Builder) derive(feed *matview.Feed, id schema.TableID, update []byte, p
 	}
 	return view, feed.Reset(update, p.command.Table, []*schema.Table{view}, b.opts.Metadata.State().Partitioner,
 		p.command.Now)
+}
+
+// unfitRowError returns the error for a live row in an update of the base table whose key the view cannot have. The
+// coordinator rejects the write of such a row, but it may be older than the view. The error has the partition's token
+// instead of its key, because the access level view can read the errors of jobs.
+func (b *Builder) unfitRowError(view *schema.Table, update []byte) error {
+	_, key, err := row.PeekUpdate(update)
+	if err != nil {
+		return err
+	}
+
+	partitioner := b.opts.Metadata.State().Partitioner
+	return report.Errorf(report.Invalid, "materialized view %s cannot have a row of the partition with token %s: the "+
+		"row's partition key in the view would exceed %d bytes, or its partition key in the table has an unusual "+
+		"encoding; delete the row and write it again with another key, or drop the view",
+		view.QualifiedName(), partitioner.Format(partitioner.Token(key)), row.KeySizeMax)
 }
 
 // scan reads a whole table, page by page. For every partition in a page, it passes that partition's rows to

@@ -540,7 +540,8 @@ func (l *loader) awaitView(ctx context.Context, v *table) error {
 			return err
 		}
 		if polls == 0 {
-			l.logf("Waiting for materialized view %s; ctl viewbuildstatus shows which nodes are building it.", v)
+			l.logf("Waiting for materialized view %s; ctl viewbuildstatus shows which nodes are building it, "+
+				"and ctl doctor whether a row has stopped them.", v)
 		}
 		if !pause.For(ctx, cli.PollInterval) {
 			return ctx.Err()

@@ -171,6 +171,12 @@ func TestRules(t *testing.T) {
 			n.Jobs = []report.Job{{ID: "7", Kind: "repair", Waiting: &report.JobWait{For: "a move", Seconds: 60}},
 				{ID: "8", Waiting: &report.JobWait{Seconds: 59}}, {ID: "9"}}
 		}, "warning job-waiting [10.0.0.2]", "The repair job 7 waits for a move"},
+		{func(c *Cluster, n *Node) {
+			stopped := report.Job{Kind: report.ViewBuildJob, ErrorKind: report.Invalid, Error: "of a row", Ended: &c.Now}
+			ofDroppedView := stopped
+			ofDroppedView.Ended = new(c.Now.Add(-time.Hour))
+			n.Jobs = []report.Job{stopped, ofDroppedView, {Kind: report.ViewBuildJob, Ended: &c.Now}}
+		}, "critical view-build [10.0.0.2]", "A build has stopped, because of a row"},
 		{func(_ *Cluster, n *Node) {
 			n.Tables = []report.TableTrouble{{Keyspace: "shop", Table: "events", Unpurged: &report.Unpurged{Bytes: gib,
 				NodeBytes: 2 * gib, FreeBytes: 4 * gib, Hold: report.Hold{Why: "a node is down"}}}}

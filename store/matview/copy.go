@@ -13,6 +13,9 @@ import (
 // and pass its result to Pieces. No read stays open in between: it would keep a memtable from being freed while the
 // caller waits to write the page.
 type Copy struct {
+	// LeftOut is like Feed.LeftOut, for the last page.
+	LeftOut bool
+
 	base    *schema.Table
 	views   []*schema.Table
 	command row.Command
@@ -112,6 +115,7 @@ func (c *Copy) Pieces(ps row.Partitions, bytesMax int) ([][]byte, error) {
 	}
 
 	f.finishPiece()
+	c.LeftOut = f.LeftOut
 	c.command.Filter.AfterCell, c.done = last, last == nil
 	return f.pieces, nil
 }

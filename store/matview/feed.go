@@ -19,8 +19,8 @@ import (
 // Feed derives view updates from one base partition update. Call Reset, run the read that Command returns, and pass its
 // result to Append or Pieces. A Feed may be reused.
 type Feed struct {
-	// LeftOut counts the view rows that were not derived because their key is too long or not canonical. Reset keeps it.
-	LeftOut int64
+	// LeftOut reports whether, since Reset, a view did not get a live row because its key is too long or not canonical.
+	LeftOut bool
 
 	base  *schema.Table
 	views []*schema.Table
@@ -50,6 +50,7 @@ type Feed struct {
 // Reset prepares the Feed for the encoded update b of the table base, whose materialized views are views. now is in
 // Unix seconds.
 func (f *Feed) Reset(b []byte, base *schema.Table, views []*schema.Table, p token.Partitioner, now int64) error {
+	f.LeftOut = false
 	f.base = base
 	f.views = views
 	f.now = now
@@ -513,14 +514,14 @@ func (f *Feed) longestKey(v *schema.Table, r *row.Row) int {
 	return size
 }
 
-// begin starts a view row. It returns false if the view cannot have its key.
-func (f *Feed) begin(v *schema.Table, added []byte) bool {
+// begin starts a view row, which is live if queries would return it. It returns false if the view cannot have its key.
+func (f *Feed) begin(v *schema.Table, added []byte, isLive bool) bool {
 	key := f.arena.Bytes(f.partitionKeyIn(v, added))
 	if len(key) == 0 {
 		return false
 	}
 	if len(key) > row.KeySizeMax || f.unusuallySpelled(v) != nil {
-		f.LeftOut++
+		f.LeftOut = f.LeftOut || isLive
 		return false
 	}
 
@@ -552,9 +553,13 @@ func (f *Feed) beginRow(v *schema.Table) {
 // The view gets the winning version of each cell that the update writes. The written one may lose to a tombstone that
 // the table still has, but that the view has purged.
 func (f *Feed) updateSameKey(v *schema.Table, c *change) {
-	if (c.written == nil && c.deletion.IsLive()) || !f.begin(v, nil) {
+	if c.written == nil && c.deletion.IsLive() {
 		return
 	}
+	if !f.begin(v, nil, f.isLive(c.now)) {
+		return
+	}
+
 	if !c.deletion.IsLive() {
 		f.builder.DeleteRow(f.dated(c.deletion))
 	}
@@ -573,6 +578,14 @@ func (f *Feed) updateSameKey(v *schema.Table, c *change) {
 		f.cells(v, &winners, marker)
 	}
 	f.builder.EndRow()
+}
+
+// isLive reports whether a base row has a live marker or cell. r may be nil.
+func (f *Feed) isLive(r *row.Row) bool {
+	if r == nil {
+		return false
+	}
+	return r.Liveness.IsLive(f.now) || slices.ContainsFunc(r.Cells, func(c row.Cell) bool { return c.IsLive(f.now) })
 }
 
 // updateAddedKey updates a view whose primary key includes a regular column of the base table, called the added column.
@@ -595,7 +608,7 @@ func (f *Feed) updateAddedKey(v *schema.Table, c *change) (complete bool) {
 		f.writeUnderKey(v, now, c.now, c.deletion)
 	}
 	for _, old := range []*row.Cell{was, f.keyCell(v, c.written)} {
-		if old != nil && !f.isSameViewRow(v, old, at) && f.begin(v, old.Value) {
+		if old != nil && !f.isSameViewRow(v, old, at) && f.begin(v, old.Value, false /* isLive */) {
 			f.builder.Liveness(row.Liveness{Timestamp: old.Timestamp, TTL: row.DeadTTL, LocalTime: f.now})
 			f.builder.EndRow()
 		}
@@ -613,7 +626,7 @@ func (f *Feed) keyCell(v *schema.Table, r *row.Row) *row.Cell {
 
 // writeUnderKey writes the cells of r to the view row for key, which is a result of keyCell.
 func (f *Feed) writeUnderKey(v *schema.Table, key *row.Cell, r *row.Row, deletion row.Deletion) {
-	if key == nil || !f.begin(v, key.Value) {
+	if key == nil || !f.begin(v, key.Value, key.IsLive(f.now)) {
 		return
 	}
 	if !deletion.IsLive() {

@@ -2,6 +2,10 @@ package report
 
 import "net/netip"
 
+// ViewBuildJob is the kind of the job that builds a materialized view on one node. It ends with an Invalid error, and is
+// retried, if the table has a row whose key the view cannot have.
+const ViewBuildJob = "view_build"
+
 // ViewRequest names a materialized view.
 type ViewRequest struct {
 	Keyspace string `json:"keyspace"`

@@ -3,6 +3,7 @@ package sim
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -562,6 +563,64 @@ func TestRowsThatDoNotFitAView(t *testing.T) {
 	})
 }
 
+// TestViewBuildStopsAtUnfitRow: a view does not count as built while its table has an older row whose key is too long
+// for it. The test does what the doctor advises.
+func TestViewBuildStopsAtUnfitRow(t *testing.T) {
+	const view = "CREATE MATERIALIZED VIEW ks.byp AS SELECT * FROM ks.t WHERE k IS NOT NULL AND p IS NOT NULL " +
+		"PRIMARY KEY (p, k)"
+	long := strings.Repeat("x", 70_000)
+
+	for _, test := range []struct {
+		name      string
+		elements  int // of 50 KB each; a build copies a large row in pages
+		dropsView bool
+	}{
+		{name: "small row"},
+		{name: "large row", elements: 8},
+		{name: "view is dropped", dropsView: true},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			inCluster(t, 1, Layout{Nodes: 4, Replicas: 3, Settings: largerMutations()}, func(r *testCluster) {
+				n := r.nodes[0]
+				r.define("CREATE TABLE ks.t (k int PRIMARY KEY, p text, l list<text>)")
+				for k := range 20 {
+					r.must(n, helenus.All, fmt.Sprintf("INSERT INTO ks.t (k, p) VALUES (%d, 'short')", k))
+				}
+				r.must(n, helenus.All, "UPDATE ks.t SET p = '"+long+"' WHERE k = 7")
+				elements := slices.Repeat([]string{"'" + long[:50_000] + "'"}, test.elements)
+				r.must(n, helenus.All, "UPDATE ks.t SET l = ["+strings.Join(elements, ", ")+"] WHERE k = 7")
+
+				// A row that has expired by the time of the build does not stop it.
+				r.must(n, helenus.All, "INSERT INTO ks.t (k, p) VALUES (20, '"+long+"') USING TTL 1")
+				r.mustCtl(n, "flush --all")
+				r.RunFor(5 * time.Second)
+
+				r.define(view)
+				finding := r.awaitFinding(n, "view-build")
+				r.wantsAdvice(finding, "ks.byp", "delete the row", "or drop the view")
+				r.wantsAdvice(r.failingCtl(n, "viewbuildstatus ks.byp"), "has not finished building")
+				r.wantsAdvice(r.failingCtl(n, "verifyview ks.byp"), "delete the row")
+
+				if test.dropsView {
+					r.define("DROP MATERIALIZED VIEW ks.byp")
+				} else {
+					token := regexp.MustCompile(`with token (-?\d+)`).FindStringSubmatch(finding)[1]
+					r.wants(n, helenus.Quorum, "SELECT k FROM ks.t WHERE token(k) = "+token, "7")
+					r.must(n, helenus.Quorum, "DELETE FROM ks.t WHERE k = 7")
+					r.RunFor(10 * time.Second)
+					r.mustCtl(n, "viewbuildstatus ks.byp")
+					r.wants(n, helenus.Quorum, "SELECT count(*) FROM ks.byp", "19")
+				}
+
+				r.RunFor(2 * time.Minute)
+				if finding := r.finding(n, "view-build"); finding != "" {
+					r.Errorf("after the remedy: %s", finding)
+				}
+			})
+		})
+	}
+}
+
 // TestViewFixKeepsRowsOfOneReplica: writes at ONE have reached the view, but only one replica of the table. A dead marker
 // would hide them for good, because a repair of the table sends them with the same timestamps.
 func TestViewFixKeepsRowsOfOneReplica(t *testing.T) {
@@ -725,7 +784,7 @@ func TestViewsThatCannotWork(t *testing.T) {
 }
 
 // TestViewsOfSpelledKeys: two partitions of a table have keys that would be the same clustering value in its views.
-// Only the canonical one is in the views, and only it can be written.
+// Only the canonical one can be written, and the views are not built until the other one is deleted.
 func TestViewsOfSpelledKeys(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 1, Replicas: 1}, func(r *testCluster) {
 		n := r.nodes[0]
@@ -747,9 +806,15 @@ func TestViewsOfSpelledKeys(t *testing.T) {
 				strings.Replace(fmt.Sprintf(view, "byc", "c, k"), " AND v IS NOT NULL", "", 1),
 			)
 			r.RunFor(10 * time.Second) // the builds
-			r.wantsAdvice(n.Log(), `with other keys" view=`+table+"_byv rows=1")
+			for _, suffix := range []string{"_byv", "_byc"} {
+				r.wantsAdvice(r.failingCtl(n, "viewbuildstatus "+table+suffix), "has not finished building")
+			}
 
 			r.must(n, helenus.One, "DELETE FROM "+table+" WHERE k = "+key.unusual)
+			r.RunFor(10 * time.Second)
+			for _, suffix := range []string{"_byv", "_byc"} {
+				r.mustCtl(n, "viewbuildstatus "+table+suffix)
+			}
 			for _, suffix := range []string{"", "_byv", "_byc"} {
 				r.wants(n, helenus.One, "SELECT v FROM "+table+suffix, "0")
 			}
