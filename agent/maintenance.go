@@ -231,6 +231,7 @@ func newRestorer(r *platform.Resources, c *cluster.Cluster, d *dataPath, m *main
 		Backup:     m.backup,
 		Feeds:      m.feeds,
 		Ledger:     d.ledger,
+		Jobs:       d.jobs,
 		Node:       r.Operations,
 		OpenBucket: r.OpenBucket,
 		KeyFile: func() ([]byte, error) {

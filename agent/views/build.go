@@ -64,13 +64,34 @@ func (b *Builder) Controller() job.Controller {
 
 // buildDue continues after a failed build. One unreadable table would otherwise keep the views of all others incomplete.
 func (b *Builder) buildDue(ctx context.Context, s *meta.State) error {
-	var errs []error
+	errs := []error{b.endObsoleteJobs(ctx, s)}
 	for _, view := range b.due(s) {
 		if ctx.Err() == nil {
 			errs = append(errs, b.buildView(ctx, s, view))
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// endObsoleteJobs ends the interrupted jobs of views that this node no longer has to build, as after a DROP or TRUNCATE.
+// Nothing else would run them again, so their last errors would be reported forever.
+func (b *Builder) endObsoleteJobs(ctx context.Context, s *meta.State) error {
+	for _, j := range b.opts.Jobs.List() {
+		if j.Kind != report.ViewBuildJob || j.State != report.Interrupted {
+			continue
+		}
+
+		isPending := func(x meta.ViewBuild) bool { return x.View.String() == j.ID && s.Builds(x.View, b.opts.Self) }
+		if slices.ContainsFunc(s.ViewBuilds, isPending) {
+			continue
+		}
+
+		nothing := func(context.Context, *job.Progress) error { return nil }
+		if err := b.opts.Jobs.Continue(ctx, j.ID, j.Kind, j.Target, nothing); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (b *Builder) buildView(ctx context.Context, s *meta.State, view *schema.Table) error {

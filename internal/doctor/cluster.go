@@ -280,27 +280,20 @@ func waitingJobs(c *Cluster) (out []report.Finding) {
 	return out
 }
 
-// viewBuildRetryWindow is how long after its last attempt a build is reported. A node retries a build every few seconds,
-// so an older attempt belongs to a view that was dropped.
-const viewBuildRetryWindow = time.Minute
-
-func stuckViewBuilds(c *Cluster) (out []report.Finding) {
-	for _, n := range c.responding() {
-		for _, j := range n.Jobs {
-			hasUnfitRow := j.Kind == report.ViewBuildJob && j.ErrorKind == report.Invalid
-			if !hasUnfitRow || j.Ended == nil || c.Now.Sub(*j.Ended) > viewBuildRetryWindow {
-				continue
-			}
-
-			out = append(out, report.Finding{
-				Severity: report.Critical,
-				Nodes:    []string{n.Address},
-				Problem:  fmt.Sprintf("A build has stopped, because %s.", j.Error),
-				Why:      "Until the build has finished, queries on the view miss rows.",
-				Fix: "Find the row with SELECT * FROM the table WHERE token(partition key) = that token. Once the row " +
-					"is deleted, the build continues by itself",
-			})
+func stoppedViewBuilds(n *Node) (out []report.Finding) {
+	for _, j := range n.Jobs {
+		if !j.IsStoppedViewBuild() {
+			continue
 		}
+
+		out = append(out, report.Finding{
+			Severity: report.Critical,
+			Problem:  fmt.Sprintf("A build has stopped, because %s.", j.Error),
+			Why:      "Until the build has finished, queries on the view miss rows.",
+			Fix: "At consistency ALL, which also repairs a replica that has missed a delete: SELECT * FROM table WHERE " +
+				"token(key) = that token. An unusual key can print like the usual one, so select it as a blob, as in " +
+				"varintAsBlob(key), and delete it as blobAsVarint(0x0001). The build then continues by itself",
+		})
 	}
 	return out
 }

@@ -137,7 +137,7 @@ func rules() []rule {
 		{name: "settings", check: settings, cassandra: true},
 		{name: "repair-overdue", check: repairOverdue},
 		{name: "job-waiting", check: waitingJobs},
-		{name: "view-build", check: stuckViewBuilds},
+		{name: "view-build", check: eachNode(stoppedViewBuilds)},
 		{name: "backup", check: backupCurrent},
 		{name: "backup-diverged", check: backupDiverged},
 		{name: "backup-upload", check: eachNode(backupUpload)},

@@ -171,11 +171,11 @@ func TestRules(t *testing.T) {
 			n.Jobs = []report.Job{{ID: "7", Kind: "repair", Waiting: &report.JobWait{For: "a move", Seconds: 60}},
 				{ID: "8", Waiting: &report.JobWait{Seconds: 59}}, {ID: "9"}}
 		}, "warning job-waiting [10.0.0.2]", "The repair job 7 waits for a move"},
-		{func(c *Cluster, n *Node) {
-			stopped := report.Job{Kind: report.ViewBuildJob, ErrorKind: report.Invalid, Error: "of a row", Ended: &c.Now}
-			ofDroppedView := stopped
-			ofDroppedView.Ended = new(c.Now.Add(-time.Hour))
-			n.Jobs = []report.Job{stopped, ofDroppedView, {Kind: report.ViewBuildJob, Ended: &c.Now}}
+		{func(_ *Cluster, n *Node) {
+			interrupted := report.Job{Kind: report.ViewBuildJob, State: report.Interrupted, Error: "of a restart"}
+			stopped := interrupted
+			stopped.ErrorKind, stopped.Error = report.Invalid, "of a row"
+			n.Jobs = []report.Job{stopped, interrupted}
 		}, "critical view-build [10.0.0.2]", "A build has stopped, because of a row"},
 		{func(_ *Cluster, n *Node) {
 			n.Tables = []report.TableTrouble{{Keyspace: "shop", Table: "events", Unpurged: &report.Unpurged{Bytes: gib,

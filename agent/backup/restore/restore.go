@@ -59,6 +59,7 @@ type Options struct {
 	Streams  *stream.Stream
 	Repairs  *repair.Repairs
 	Ledger   *paxos.Ledger
+	Jobs     *job.Runner
 
 	Node       operation.Node // runs operations on this node
 	OpenBucket func(context.Context, bucket.URL) (bucket.Bucket, error)

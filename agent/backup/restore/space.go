@@ -168,7 +168,5 @@ func (w *worker) showWaiting(err error) {
 		text = "compactions are freeing disk space"
 	}
 
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.progress.Waiting = text
+	w.setWaiting(text)
 }

@@ -239,9 +239,14 @@ func (w *worker) save() error {
 // advanced counts processed bytes. They show that the node is no longer waiting.
 func (w *worker) advanced(bytes int64) {
 	w.done.Add(bytes)
+	w.setWaiting("")
+}
+
+// setWaiting sets what the status names as the reason why this node does not advance.
+func (w *worker) setWaiting(reason string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.progress.Waiting = ""
+	w.progress.Waiting = reason
 }
 
 // runEach runs the tasks of a step that this node has not finished yet, one after another. Each counts as taskBytes of
@@ -408,15 +413,27 @@ func (w *worker) awaitBuilds(ctx context.Context) error {
 		s := w.opts.Metadata.State()
 		indexes := slices.ContainsFunc(w.opts.Store.Indexes(),
 			func(x index.Stats) bool { return x.Table.Published && x.Missing > 0 })
-		views := slices.ContainsFunc(s.ViewBuilds, func(b meta.ViewBuild) bool {
+		views := slices.DeleteFunc(slices.Clone(s.ViewBuilds), func(b meta.ViewBuild) bool {
 			v := s.Schema.Table(b.View)
-			return v != nil && s.WasPublished(v.View.Base) && s.Builds(b.View, w.opts.Self)
+			return v == nil || !s.WasPublished(v.View.Base) || !s.Builds(b.View, w.opts.Self)
 		})
-		if !indexes && !views {
+		w.setWaiting(w.whyStopped(views))
+		if !indexes && len(views) == 0 {
 			return nil
 		}
+
 		if !pause.For(ctx, time.Second/4) {
 			return ctx.Err()
 		}
 	}
+}
+
+// whyStopped returns the error of a build that cannot continue without the operator, or "".
+func (w *worker) whyStopped(builds []meta.ViewBuild) string {
+	for _, b := range builds {
+		if j, err := w.opts.Jobs.Get(b.View.String()); err == nil && j.IsStoppedViewBuild() {
+			return j.Error
+		}
+	}
+	return ""
 }

@@ -2,9 +2,14 @@ package report
 
 import "net/netip"
 
-// ViewBuildJob is the kind of the job that builds a materialized view on one node. It ends with an Invalid error, and is
-// retried, if the table has a row whose key the view cannot have.
+// ViewBuildJob is the kind of the job that builds a materialized view on one node. The job has the view's ID.
 const ViewBuildJob = "view_build"
+
+// IsStoppedViewBuild reports whether j builds a materialized view, and has stopped at a row whose key the view cannot
+// have. Its Error then identifies the row. The node retries the job every few seconds.
+func (j Job) IsStoppedViewBuild() bool {
+	return j.Kind == ViewBuildJob && j.State == Interrupted && j.ErrorKind == Invalid
+}
 
 // ViewRequest names a materialized view.
 type ViewRequest struct {

@@ -603,22 +603,64 @@ func TestViewBuildStopsAtUnfitRow(t *testing.T) {
 
 				if test.dropsView {
 					r.define("DROP MATERIALIZED VIEW ks.byp")
+					r.RunFor(10 * time.Second)
 				} else {
-					token := regexp.MustCompile(`with token (-?\d+)`).FindStringSubmatch(finding)[1]
-					r.wants(n, helenus.Quorum, "SELECT k FROM ks.t WHERE token(k) = "+token, "7")
+					r.wants(n, helenus.All, "SELECT k FROM ks.t WHERE token(k) = "+tokenIn(finding), "7")
 					r.must(n, helenus.Quorum, "DELETE FROM ks.t WHERE k = 7")
 					r.RunFor(10 * time.Second)
 					r.mustCtl(n, "viewbuildstatus ks.byp")
 					r.wants(n, helenus.Quorum, "SELECT count(*) FROM ks.byp", "19")
 				}
 
-				r.RunFor(2 * time.Minute)
 				if finding := r.finding(n, "view-build"); finding != "" {
 					r.Errorf("after the remedy: %s", finding)
 				}
 			})
 		})
 	}
+}
+
+// TestViewBuildOfUnfitRowThatWasDeleted: the row that stops a build is left only on a replica that has missed its delete.
+// The query that the doctor advises repairs that replica.
+func TestViewBuildOfUnfitRowThatWasDeleted(t *testing.T) {
+	inCluster(t, 1, withoutHints(Layout{Nodes: 3, Replicas: 3}), func(r *testCluster) {
+		n, stale := r.nodes[0], r.nodes[2]
+		r.define("CREATE TABLE ks.t (k varint, c int, PRIMARY KEY (k, c))")
+		r.must(n, helenus.All, "INSERT INTO ks.t (k, c) VALUES (blobAsVarint(0x0001), 0)")
+		r.stop(stale)
+		r.must(n, helenus.Quorum, "DELETE FROM ks.t WHERE k = blobAsVarint(0x0001)")
+		r.restart(stale)
+
+		r.define("CREATE MATERIALIZED VIEW ks.byc AS SELECT * FROM ks.t WHERE k IS NOT NULL AND c IS NOT NULL " +
+			"PRIMARY KEY (c, k)")
+		finding := r.awaitFinding(n, "view-build")
+		r.wantsAdvice(finding, "At consistency ALL", "blobAsVarint(0x0001)")
+
+		r.wants(n, helenus.All, "SELECT varintAsBlob(k) FROM ks.t WHERE token(k) = "+tokenIn(finding), "")
+		r.RunFor(10 * time.Second)
+		r.mustCtl(n, "viewbuildstatus ks.byc")
+	})
+}
+
+func TestRestoreNamesUnfitRowOfView(t *testing.T) {
+	inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
+		r.define("CREATE TABLE ks.u (k frozen<tuple<int, int>>, c int, PRIMARY KEY (k, c))")
+		r.exec("INSERT INTO ks.u (k, c) VALUES ((1), 0)", "INSERT INTO ks.u (k, c) VALUES ((2, 2), 0)")
+		r.define("CREATE MATERIALIZED VIEW ks.byc AS SELECT * FROM ks.u WHERE k IS NOT NULL AND c IS NOT NULL " +
+			"PRIMARY KEY (c, k)")
+
+		r.start(report.RestoreRequest{Keyspace: "ks", As: "restored", Time: r.point()})
+		r.waitsFor("materialized view restored.byc cannot have a row")
+
+		r.exec("DELETE FROM restored.u WHERE k = (1)")
+		r.ends("/restore", report.Done, "")
+		r.wants(r.nodes[0], helenus.Quorum, "SELECT count(*) FROM restored.byc", "1")
+	})
+}
+
+// tokenIn returns the token that a finding of the rule view-build names.
+func tokenIn(finding string) string {
+	return regexp.MustCompile(`with token (-?\d+)`).FindStringSubmatch(finding)[1]
 }
 
 // TestViewFixKeepsRowsOfOneReplica: writes at ONE have reached the view, but only one replica of the table. A dead marker
