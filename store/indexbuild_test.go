@@ -22,7 +22,7 @@ func flushRows(t *testing.T, s *Store, def *schema.Table, rows int) {
 	}
 }
 
-func createIndex(t *testing.T, s *Store, plain *schema.Table) {
+func createIndex(t testing.TB, s *Store, plain *schema.Table) {
 	t.Helper()
 	def := *plain
 	def.Indexes = testIndexes[:1]

@@ -285,10 +285,15 @@ func TestBenchColdNeighbors(t *testing.T) {
 		disks[p].throttle(p.cmd.Process.Pid, 300)
 	}
 
-	latency := newFigure(t, "cold-neighbors", "Median latency of cached reads, in ms")
+	latency := newFigure(t, "cold-neighbors", "Latency of cached reads, in ms")
 	for _, level := range []helenus.Consistency{helenus.One, helenus.Quorum} {
 		c := first.session()
-		latency.add(level.String(), "alone", medianCachedRead(t, c, level))
+		measure := func(series string) {
+			p50, p99 := cachedReadMillis(t, c, level)
+			latency.add(level.String()+": p50", series, p50)
+			latency.add(level.String()+": p99", series, p99)
+		}
+		measure("alone")
 
 		ctx, cancel := context.WithCancel(t.Context())
 		var readers sync.WaitGroup
@@ -301,7 +306,7 @@ func TestBenchColdNeighbors(t *testing.T) {
 		}
 		before, began := disks[first].counts(), time.Now()
 		wait(time.Second)
-		latency.add(level.String(), "beside 256 cold reads", medianCachedRead(t, c, level))
+		measure("beside 256 cold reads")
 		t.Logf("%v: %.0f device reads per second", level,
 			float64(disks[first].counts().reads-before.reads)/time.Since(began).Seconds())
 
@@ -312,8 +317,8 @@ func TestBenchColdNeighbors(t *testing.T) {
 	}
 }
 
-// medianCachedRead reads the same 50 rows for some seconds, and returns the median latency in milliseconds.
-func medianCachedRead(t *testing.T, c *client.Conn, level helenus.Consistency) float64 {
+// cachedReadMillis reads the same 50 rows for some seconds, and returns percentiles of the latency in milliseconds.
+func cachedReadMillis(t *testing.T, c *client.Conn, level helenus.Consistency) (p50, p99 float64) {
 	const hotRows = 50
 	var took []time.Duration
 	for i, began := 0, time.Now(); time.Since(began) < 4*time.Second || len(took) < 10; i++ {
@@ -326,8 +331,8 @@ func medianCachedRead(t *testing.T, c *client.Conn, level helenus.Consistency) f
 	}
 
 	slices.Sort(took)
-	t.Logf("%v: %d reads, p99 %v", level, len(took), took[len(took)*99/100])
-	return took[len(took)/2].Seconds() * 1000
+	t.Logf("%v: %d reads, of which the slowest took %v", level, len(took), took[len(took)-1])
+	return took[len(took)/2].Seconds() * 1000, took[len(took)*99/100].Seconds() * 1000
 }
 
 func queryAt(ctx context.Context, c *client.Conn, level helenus.Consistency, text string) error {
