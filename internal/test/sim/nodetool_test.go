@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -348,12 +349,17 @@ func (x *scriptRun) match(pattern *regexp.Regexp, want bool) error {
 // recordingNode writes each request to a log.
 type recordingNode struct {
 	operation.Node
+
+	mu  sync.Mutex // some commands send their requests concurrently
 	log *strings.Builder
 }
 
-func (r recordingNode) Do(ctx context.Context, s *operation.Spec, request any) (any, error) {
+func (r *recordingNode) Do(ctx context.Context, s *operation.Spec, request any) (any, error) {
 	text, _ := json.Marshal(request) // the client reports an error
+	r.mu.Lock()
 	fmt.Fprintf(r.log, "%s %s\n", s.Name, text)
+	r.mu.Unlock()
+
 	return r.Node.Do(ctx, s, request)
 }
 
@@ -402,7 +408,7 @@ func (x *scriptRun) start(n *Node, env cli.Env) (wait func() (int, error)) {
 	x.noteOperation("/" + args[0])
 
 	x.sent = &strings.Builder{}
-	node := recordingNode{n.adminClient("127.0.0.1:7199"), x.sent}
+	node := &recordingNode{Node: n.adminClient("127.0.0.1:7199"), log: x.sent}
 	env.Dial = func(string) operation.Node { return node }
 	env.NameOf = func(address string) string { return "name-of-" + address }
 
