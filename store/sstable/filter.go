@@ -226,10 +226,14 @@ func (f *filterFile) probe(h KeyHash) (absent bool, missing int64) {
 // them. It may wait for the file to be opened.
 func (f *filterFile) probePageCache(h KeyHash, missing int64) (absent bool, stillMissing int64) {
 	for range f.hashes { // a small cache may evict one block for the next
-		if !f.file.isInPageCache(missing) || f.load(missing) != nil {
+		loaded := missing
+		if !f.file.isInPageCache(loaded) || f.load(loaded) != nil {
 			break
 		}
-		if absent, missing = f.probe(h); missing == noBlock {
+
+		// If the same block is still missing, the cache had no space for it, and loading it again would not help.
+		absent, missing = f.probe(h)
+		if missing == noBlock || missing == loaded {
 			break
 		}
 	}

@@ -264,3 +264,41 @@ func TestContentIDIsComputedOnce(t *testing.T) {
 		tab.Unref()
 	}
 }
+
+// pageCacheFS has all of its files in the page cache.
+type pageCacheFS struct{ vfs.FS }
+
+type pageCacheFile struct{ vfs.File }
+
+func (fs pageCacheFS) OpenRead(name string) (vfs.File, error) {
+	f, err := fs.FS.OpenRead(name)
+	return pageCacheFile{f}, err
+}
+
+func (pageCacheFile) IsCached(int64, int) bool { return true }
+
+func (f pageCacheFile) ReadCachedAt(b []byte, offset int64) error {
+	_, err := f.ReadAt(b, offset)
+	return err
+}
+
+// TestFilterBlockIsNotLoadedRepeatedly looks up keys while the block cache can keep nothing, as when concurrent reads
+// have pinned all its slabs.
+func TestFilterBlockIsNotLoadedRepeatedly(t *testing.T) {
+	w, d, keys := pagedSSTable(t, true, 12_000)
+	w.cache = cache.New(budget.New("cache", 0))
+	read := w.countReads()
+	w.fs = pageCacheFS{w.fs}
+	tab := w.open(d)
+	defer tab.Unref()
+
+	for i := range 10 {
+		clear(read)
+		if n, err := countFound(tab, keys[i:i+1]); n != 1 || err != nil {
+			t.Fatalf("key %d was not found: %v", i, err)
+		}
+		if block := int(tab.filter.file.blockSize); read[Filter] == 0 || read[Filter] > block {
+			t.Fatalf("a lookup has read %d bytes of the filter, whose blocks have %d", read[Filter], block)
+		}
+	}
+}
