@@ -217,8 +217,10 @@ func TestStatsVisitsNoEntry(t *testing.T) {
 
 	var want int64
 	for block := range uint64(1000) {
-		if k := (Key{1, block}); c.Contains(k) {
+		k := Key{1, block}
+		if h, ok := c.Get(k); ok {
 			want += int64(sizeOf(k))
+			h.Release()
 		}
 	}
 	for i := range c.shards {

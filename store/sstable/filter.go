@@ -222,33 +222,65 @@ func (f *filterFile) probe(h KeyHash) (absent bool, missing int64) {
 	return false, missing
 }
 
-// probePageCache continues a probe that has found a block missing. It loads such blocks as long as the page cache has
-// them. It may wait for the file to be opened.
-func (f *filterFile) probePageCache(h KeyHash, missing int64) (absent bool, stillMissing int64) {
-	for range f.hashes { // a small cache may evict one block for the next
-		loaded := missing
-		if !f.file.isInPageCache(loaded) || f.load(loaded) != nil {
-			break
-		}
+// probePageCache repeats a probe that has found a block missing, and loads the blocks that the page cache has. It may
+// wait for the file to be opened.
+func (f *filterFile) probePageCache(h KeyHash) (absent bool, missing int64) {
+	// The bits are read from the block that was loaded last, because a small cache may have no space to keep it.
+	var held cache.Handle
+	defer func() { held.Release() }()
+	heldBlock := int64(noBlock)
 
-		// If the same block is still missing, the cache had no space for it, and loading it again would not help.
-		absent, missing = f.probe(h)
-		if missing == noBlock || missing == loaded {
-			break
+	missing = noBlock
+	for range f.hashes {
+		p := f.position(h.base)
+		h.base += h.inc
+		i := filterHeadBytes/8 + p>>6
+		block, index := int64(i>>f.shift), int(i&(1<<f.shift-1))
+
+		var word uint64
+		if !f.blocks[block].Read(func(w cache.Words) { word = w.At(index) }) {
+			if block != heldBlock {
+				loaded, ok := f.pinFromPageCache(block)
+				if !ok {
+					missing = block
+					continue
+				}
+				held.Release()
+				held, heldBlock = loaded, block
+			}
+			word = binary.LittleEndian.Uint64(held.Bytes()[8*index:])
+		}
+		if word>>(p&63)&1 == 0 {
+			return true, noBlock
 		}
 	}
-	return absent, missing
+	return false, missing
+}
+
+// pinFromPageCache is like pin, but fails instead of reading from the device. An error is recorded as corruption.
+func (f *filterFile) pinFromPageCache(block int64) (h cache.Handle, ok bool) {
+	if !f.file.isInPageCache(block) {
+		return h, false
+	}
+	h, err := f.pin(block)
+	return h, err == nil
 }
 
 // load makes a block available to probe.
 func (f *filterFile) load(block int64) error {
+	h, err := f.pin(block)
+	h.Release()
+	return err
+}
+
+// pin is like load, and also returns the block, which the caller must release.
+func (f *filterFile) pin(block int64) (cache.Handle, error) {
 	h, err := f.file.get(block, &ReadOptions{})
 	if f.file.resident != nil {
 		f.blocks[block].Keep(h.Bytes())
 	}
 	h.Link(&f.blocks[block])
-	h.Release()
-	return err
+	return h, err
 }
 
 // checkFilter verifies that the filter contains every key. It holds a bounded piece of the filter in memory at a time,

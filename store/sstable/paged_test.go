@@ -265,40 +265,48 @@ func TestContentIDIsComputedOnce(t *testing.T) {
 	}
 }
 
-// pageCacheFS has all of its files in the page cache.
-type pageCacheFS struct{ vfs.FS }
+// cachedFilterFS has only the Filter.db files in its page cache.
+type cachedFilterFS struct{ vfs.FS }
 
-type pageCacheFile struct{ vfs.File }
+type cachedFile struct{ vfs.File }
 
-func (fs pageCacheFS) OpenRead(name string) (vfs.File, error) {
+func (fs cachedFilterFS) OpenRead(name string) (vfs.File, error) {
 	f, err := fs.FS.OpenRead(name)
-	return pageCacheFile{f}, err
+	if err != nil || !strings.HasSuffix(name, string(Filter)) {
+		return f, err
+	}
+	return cachedFile{f}, nil
 }
 
-func (pageCacheFile) IsCached(int64, int) bool { return true }
+func (cachedFile) IsCached(int64, int) bool { return true }
 
-func (f pageCacheFile) ReadCachedAt(b []byte, offset int64) error {
+func (f cachedFile) ReadCachedAt(b []byte, offset int64) error {
 	_, err := f.ReadAt(b, offset)
 	return err
 }
 
-// TestFilterBlockIsNotLoadedRepeatedly looks up keys while the block cache can keep nothing, as when concurrent reads
+// TestFilterInPageCacheNeedsNoBlockCache looks up keys while the block cache can keep nothing, as when concurrent reads
 // have pinned all its slabs.
-func TestFilterBlockIsNotLoadedRepeatedly(t *testing.T) {
+func TestFilterInPageCacheNeedsNoBlockCache(t *testing.T) {
 	w, d, keys := pagedSSTable(t, true, 12_000)
 	w.cache = cache.New(budget.New("cache", 0))
 	read := w.countReads()
-	w.fs = pageCacheFS{w.fs}
+	w.fs = cachedFilterFS{w.fs}
 	tab := w.open(d)
 	defer tab.Unref()
 
-	for i := range 10 {
-		clear(read)
-		if n, err := countFound(tab, keys[i:i+1]); n != 1 || err != nil {
-			t.Fatalf("key %d was not found: %v", i, err)
+	if n, err := countFound(tab, keys[:100]); n != 100 || err != nil {
+		t.Fatalf("found %d of 100 keys: %v", n, err)
+	}
+
+	// This filter is so sparse that its first bit nearly always proves a key absent.
+	clear(read)
+	for i := range 100 {
+		if n, err := countFound(tab, []row.Key{keyOf(len(keys) + i)}); n != 0 || err != nil {
+			t.Fatalf("absent key %d was found: %v", i, err)
 		}
-		if block := int(tab.filter.file.blockSize); read[Filter] == 0 || read[Filter] > block {
-			t.Fatalf("a lookup has read %d bytes of the filter, whose blocks have %d", read[Filter], block)
-		}
+	}
+	if blocks := read[Filter] / int(tab.filter.file.blockSize); blocks > 110 || read[Index]+read[Data] > 0 {
+		t.Errorf("100 lookups of absent keys have read %v", read)
 	}
 }

@@ -84,8 +84,7 @@ type Table struct {
 	largest        atomic.Pointer[largestPartitions]
 	summed         atomic.Pointer[totals] // nil until computed
 	falsePositives atomic.Uint64
-	rescans        atomic.Int32 // see isRescannedOften
-	labelMutex     lock.Mutex   // serializes changes to level, repaired and pending; held during I/O
+	labelMutex     lock.Mutex // serializes changes to level, repaired and pending; held during I/O
 	level          atomic.Int32
 	repaired       atomic.Int64
 	pending        atomic.Bool // see PendingRepair
@@ -346,7 +345,7 @@ func (t *Table) Get(key row.Key, filter *row.Filter, o ReadOptions) (row.Partiti
 	}
 	absent, missing := t.filter.probe(hash)
 	if missing != noBlock && !o.NonBlocking {
-		absent, missing = t.filter.probePageCache(hash, missing)
+		absent, missing = t.filter.probePageCache(hash)
 	}
 	if absent {
 		return nil, nil

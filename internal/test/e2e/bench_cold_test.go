@@ -263,6 +263,7 @@ func TestBenchColdNeighbors(t *testing.T) {
 	const rows = 400_000
 	l := &lab{t: t, more: "memory_limit: 1GiB\n"}
 	l.begin(racks("dc1", 2)...)
+	l.awaitUp()
 	first := l.nodes[0]
 	c := first.session()
 	first.query(c, "CREATE KEYSPACE k WITH replication = {'class': 'NetworkTopologyStrategy', 'dc1': 2}")
