@@ -92,6 +92,16 @@ func (c *Cache) Get(k Key) (Handle, bool) {
 	return h, true
 }
 
+// Contains reports whether the block for k is cached. It does not count as a use of the block.
+func (c *Cache) Contains(k Key) bool {
+	s := &c.shards[c.shardOf(k)]
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	_, ok := s.entries[k]
+	return ok
+}
+
 // Reserve allocates a pinned block of size bytes that is not yet visible to Get. It always succeeds: if the cache has
 // no space, it returns heap memory that Insert will not cache.
 func (c *Cache) Reserve(k Key, size int) Handle {

@@ -217,10 +217,8 @@ func TestStatsVisitsNoEntry(t *testing.T) {
 
 	var want int64
 	for block := range uint64(1000) {
-		k := Key{1, block}
-		if h, ok := c.Get(k); ok {
+		if k := (Key{1, block}); c.Contains(k) {
 			want += int64(sizeOf(k))
-			h.Release()
 		}
 	}
 	for i := range c.shards {

@@ -14,15 +14,16 @@ import (
 // such partition. A lookup reads that chunk, and skips partitions until it reaches the key. The idea comes from the
 // index blocks of LevelDB and Pebble.
 //
-// An index segment finds a key faster, by 10 µs if rows have 60 bytes. Even so, a lookup whose chunk is cached never
-// reads Index.db from the device, because it would then wait behind all cold reads.
-//
 // The chunk index is stored at the end of Summary.db, where Cassandra does not read. It is thus checksummed, streamed,
 // backed up and rebuilt with that file. It is optional, because Index.db has the same information.
 
 const (
 	chunkIndexMagic = "HelenusS"
 	chunkEntryBytes = 16
+
+	// rescansMax is how often lookups search cached chunks before one reads Index.db instead. A cached index segment
+	// finds a key faster, so this limits the time that frequently read keys lose to about one device read.
+	rescansMax = 32
 )
 
 // chunkIndexBuilder collects the entries of a chunk index.
@@ -133,7 +134,7 @@ func (t *Table) findInChunk(p *partition, segment int, want pointLookup) (bool, 
 	}
 
 	// The last partition that starts in the chunk may be large, and then needs its promoted index.
-	if end-from > min(2*t.data.blockSize, joinedKeepBytes) {
+	if end-from > min(2*t.data.blockSize, joinedKeepBytes) || t.isRescannedOften(from, nonBlocking) {
 		return false, errUseIndex
 	}
 
@@ -173,6 +174,15 @@ func (t *Table) isIndexInPageCache(segment int, nonBlocking bool) bool {
 	}
 	from, end, err := t.summary.segment(segment, nonBlocking)
 	return err == nil && t.index.cachedReader.IsCached(from, int(min(end-from, segmentReadBytes)))
+}
+
+// isRescannedOften counts a lookup if its chunk is in the block cache, and reports whether it should read Index.db.
+// A NonBlocking lookup never does, because a cached read would then have to wait behind all cold reads.
+func (t *Table) isRescannedOften(offset int64, nonBlocking bool) bool {
+	if nonBlocking || !t.data.cache.Contains(t.data.blockKey(offset/t.data.blockSize)) {
+		return false
+	}
+	return t.rescans.Add(1)%rescansMax == 0
 }
 
 // search returns the offset of a key's partition, if the partition starts in [from, end).

@@ -84,7 +84,8 @@ type Table struct {
 	largest        atomic.Pointer[largestPartitions]
 	summed         atomic.Pointer[totals] // nil until computed
 	falsePositives atomic.Uint64
-	labelMutex     lock.Mutex // serializes changes to level, repaired and pending; held during I/O
+	rescans        atomic.Int32 // see isRescannedOften
+	labelMutex     lock.Mutex   // serializes changes to level, repaired and pending; held during I/O
 	level          atomic.Int32
 	repaired       atomic.Int64
 	pending        atomic.Bool // see PendingRepair
