@@ -134,11 +134,19 @@ func TestColdRowIsReadWithoutIndex(t *testing.T) {
 		t.Errorf("%d lookups have read %v", len(rows)/97, read)
 	}
 
-	// However often a cached row is read, no read needs the device.
+	// However often a cached row is read, no non-blocking read needs the device.
 	for range 1000 {
 		if w.get(tab, rows[0].PartitionKey, allRows(), ReadOptions{NonBlocking: true}) == "" {
 			t.Fatal("the cached row is missing")
 		}
+	}
+
+	// A key that blocking reads look up often gets its index segment, which finds it faster.
+	for range rescansMax {
+		w.get(tab, rows[0].PartitionKey, allRows(), ReadOptions{})
+	}
+	if !w.cache.Contains(tab.segmentKey(0)) {
+		t.Error("the segment of a frequently read key is not cached")
 	}
 }
 
@@ -266,9 +274,7 @@ func TestSliceOfLargePartitionSkipsItsFirstChunk(t *testing.T) {
 			tab := w.open(d)
 			filter := &row.Filter{Slices: []row.Slice{slice}, Reversed: reversed, SkipStatic: skipStatic}
 			got := w.get(tab, key, filter, ReadOptions{})
-			block, hasRead := w.cache.Get(tab.data.blockKey(0))
-			block.Release()
-			if hasRead == skipStatic {
+			if hasRead := w.cache.Contains(tab.data.blockKey(0)); hasRead == skipStatic {
 				t.Errorf("%+v: has read the first chunk: %v", filter, hasRead)
 			}
 			if want := w.get(tab, key, filter, ReadOptions{Sequential: true}); got != want {
