@@ -209,12 +209,11 @@ func (f *filterFile) probe(h KeyHash) (absent bool, missing int64) {
 		return false, missing
 	}
 	for range f.hashes { // usually exits early for an absent key
-		p := f.position(h.base)
-		i := filterHeadBytes/8 + p>>6
+		block, index, mask := f.locate(f.position(h.base))
 		var word uint64
-		if !f.blocks[i>>f.shift].Read(func(w cache.Words) { word = w.At(int(i & (1<<f.shift - 1))) }) {
-			missing = int64(i >> f.shift)
-		} else if word>>(p&63)&1 == 0 {
+		if !f.blocks[block].Read(func(w cache.Words) { word = w.At(index) }) {
+			missing = block
+		} else if word&mask == 0 {
 			return true, noBlock
 		}
 		h.base += h.inc
@@ -232,10 +231,8 @@ func (f *filterFile) probePageCache(h KeyHash) (absent bool, missing int64) {
 
 	missing = noBlock
 	for range f.hashes {
-		p := f.position(h.base)
+		block, index, mask := f.locate(f.position(h.base))
 		h.base += h.inc
-		i := filterHeadBytes/8 + p>>6
-		block, index := int64(i>>f.shift), int(i&(1<<f.shift-1))
 
 		var word uint64
 		if !f.blocks[block].Read(func(w cache.Words) { word = w.At(index) }) {
@@ -250,11 +247,17 @@ func (f *filterFile) probePageCache(h KeyHash) (absent bool, missing int64) {
 			}
 			word = binary.LittleEndian.Uint64(held.Bytes()[8*index:])
 		}
-		if word>>(p&63)&1 == 0 {
+		if word&mask == 0 {
 			return true, noBlock
 		}
 	}
 	return false, missing
+}
+
+// locate returns the block of the file that holds a bit, the index of its word in that block, and its mask in that word.
+func (f *filterFile) locate(position uint64) (block int64, index int, mask uint64) {
+	word := filterHeadBytes/8 + position>>6
+	return int64(word >> f.shift), int(word & (1<<f.shift - 1)), 1 << (position & 63)
 }
 
 // pinFromPageCache is like pin, but fails instead of reading from the device. An error is recorded as corruption.
