@@ -1,14 +1,24 @@
 package e2e
 
 import (
+	"encoding/json"
 	"fmt"
+	"math/rand/v2"
 	"net/http"
+	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"golang.org/x/sys/unix"
+
+	"helenus/internal/test/testagent"
 	"helenus/internal/test/testenv"
+	"helenus/internal/test/testlog"
 )
 
 // TestBlockedPortFiresAlert blocks the internode port of one node, which still answers scrapes. A real Prometheus with
@@ -63,4 +73,117 @@ func TestBlockedPortFiresAlert(t *testing.T) {
 	}
 	block("del")
 	await(`absent(` + alerts + `})`)
+}
+
+// quiet matches the dashboard's metrics that a healthy cluster without repairs does not export.
+var quiet = regexp.MustCompile(`helenus_messages_timed_out_total|helenus_repair_time_left_seconds|helenus_slow_node`)
+
+// TestDashboard scrapes one of two nodes with a real Prometheus and checks that every dashboard query, and every
+// Cassandra-compatible metric name, returns data.
+func TestDashboard(t *testing.T) {
+	testenv.NeedLong(t)
+	prometheus := program(t, "prometheus")
+	needBlockDevice(t)
+	l := &lab{t: t, more: testagent.LongTimeouts + "file_cache_size: 1MiB\n"}
+	l.begin(racks("dc1", 2)...)
+	l.awaitUp()
+	l.fillTable()
+
+	p := l.nodes[0]
+	c := p.session()
+	defer func() { _ = c.Close() }() // never fails
+	if err := p.call("/backup/enable", map[string]any{"url": "file://" + t.TempDir(), "archive_seconds": 1},
+		new(any)); err != nil {
+		t.Fatal(err)
+	}
+
+	dir, port := t.TempDir(), 0
+	testagent.Ports(t, &port)
+	file := writePrometheusConfig(t, dir, "cassandra-names.yml", fmt.Sprintf("%s:%d", p.operator, p.admin))
+	log := new(testlog.Buffer)
+	cmd := exec.Command(prometheus, "--config.file="+file, "--storage.tsdb.path="+dir+"/data",
+		fmt.Sprintf("--web.listen-address=127.0.0.1:%d", port))
+	cmd.Stdout, cmd.Stderr = log, log
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait() // always an error after Kill
+	}()
+
+	queries := append(dashboardQueries(t), cassandraNames(t, monitoring+"cassandra-names.yml")...)
+	testagent.Eventually(t, "data in Prometheus", func() string {
+		evictSSTables(p) // so that some reads reach the device
+		for range 20 {
+			key := rand.IntN(filledRows)
+			p.query(c, fmt.Sprint("SELECT v FROM k.t WHERE key = ", key))
+			p.query(c, fmt.Sprint("UPDATE k.t SET v = 'x' WHERE key = ", -1-key))
+			wait(50 * time.Millisecond)
+		}
+
+		queries = slices.DeleteFunc(queries, func(q string) bool { return hasValue(http.DefaultClient, port, q) })
+		if len(queries) == 0 {
+			return ""
+		}
+		return fmt.Sprintf("none for\n%s\nIt says\n%s", strings.Join(queries, "\n"), log)
+	})
+}
+
+// needBlockDevice skips the test if its directories are in memory, where no read reaches a device.
+func needBlockDevice(t *testing.T) {
+	t.Helper()
+	var volume unix.Statfs_t
+	if err := unix.Statfs(t.TempDir(), &volume); err != nil {
+		t.Fatal(err)
+	}
+	if volume.Type == unix.TMPFS_MAGIC {
+		t.Skip("needs a TMPDIR that is not a tmpfs")
+	}
+}
+
+// dashboardQueries returns the queries of docs/monitoring/grafana.json with their variables expanded.
+func dashboardQueries(t *testing.T) (out []string) {
+	t.Helper()
+	var board struct {
+		Panels []struct {
+			Targets []struct{ Expr string }
+		}
+	}
+	text, err := os.ReadFile(monitoring + "grafana.json")
+	if err == nil {
+		err = json.Unmarshal(text, &board)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, panel := range board.Panels {
+		for _, target := range panel.Targets {
+			if !quiet.MatchString(target.Expr) {
+				out = append(out, strings.NewReplacer("$instance", ".*", "$__rate_interval", "1m").Replace(target.Expr))
+			}
+		}
+	}
+	if len(out) < 20 {
+		t.Fatalf("the dashboard has %d queries", len(out))
+	}
+	return out
+}
+
+// cassandraNames returns the metrics that a file of recording rules defines.
+func cassandraNames(t *testing.T, file string) (out []string) {
+	t.Helper()
+	text, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range regexp.MustCompile(`(?m)- record: (.*)$`).FindAllStringSubmatch(string(text), -1) {
+		if !slices.Contains(out, m[1]) {
+			out = append(out, m[1])
+		}
+	}
+	if len(out) < 20 {
+		t.Fatalf("%s has %d names", file, len(out))
+	}
+	return out
 }

@@ -27,8 +27,6 @@ type slowLab struct {
 	limits limits
 }
 
-const slowLabRows = 20_000
-
 // TestSlowNodeIsNamed plants one fault after the other, and expects the doctor to name it and nothing else. A delay
 // needs the netem module, and is therefore in the simulation.
 func TestSlowNodeIsNamed(t *testing.T) {
@@ -75,15 +73,19 @@ func inBackground(t *testing.T, work func(context.Context)) (stop func()) {
 	return stop
 }
 
-func (l *slowLab) fillTable() {
+const filledRows = 20_000
+
+// fillTable creates k.t with a replica on each node, and flushes filledRows rows to it.
+func (l *lab) fillTable() {
 	first := l.nodes[0]
 	c := first.session()
 	defer c.Close()
-	first.query(c, "CREATE KEYSPACE k WITH replication = {'class': 'NetworkTopologyStrategy', 'dc1': 3}")
+	first.query(c, fmt.Sprintf("CREATE KEYSPACE k WITH replication = {'class': 'NetworkTopologyStrategy', 'dc1': %d}",
+		len(l.nodes)))
 	first.query(c, "CREATE TABLE k.t (key int PRIMARY KEY, v text)")
 	l.awaitSchema()
 
-	fillRows(l.t, c, slowLabRows)
+	fillRows(l.t, c, filledRows)
 	for _, p := range l.nodes {
 		if err := p.call("/flush", report.TablesRequest{Keyspace: "k"}, new(any)); err != nil {
 			l.t.Fatal(err)
@@ -102,7 +104,7 @@ func (l *slowLab) sendRequests(ctx context.Context) {
 
 			for ; ctx.Err() == nil; wait(300 * time.Millisecond) {
 				evictSSTables(p)
-				key := rand.IntN(slowLabRows)
+				key := rand.IntN(filledRows)
 				_ = queryAt(ctx, c, helenus.Quorum, fmt.Sprint("SELECT v FROM k.t WHERE key = ", key))
 				_ = queryAt(ctx, c, helenus.Quorum, fmt.Sprint("UPDATE k.t SET v = 'x' WHERE key = ", -1-key))
 			}
