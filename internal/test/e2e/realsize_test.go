@@ -359,11 +359,12 @@ func (s *realSize) checkAgent(m *machine.Machine) {
 	checkLog(&process{t: s.t, host: m.Address.String(), log: &m.Log})
 }
 
-// joinNode adds a node whose tokens are all in one half of the ring, so that the ring needs balancing.
+// joinNode adds a node whose tokens are all in one third of the ring, so that the ring needs balancing. With half of
+// the ring, and the ranges before it that it replicates, the node can get within the tolerance of its ideal 60%.
 func (s *realSize) joinNode() {
 	var tokens []string
 	for i := range int64(16) {
-		tokens = append(tokens, fmt.Sprint(i<<59+12345))
+		tokens = append(tokens, fmt.Sprint(i*(math.MaxInt64/24)+12345))
 	}
 	m := s.servers[realSizeNodes]
 	m.Settings = append(m.Settings, "initial_token="+strings.Join(tokens, ","))
