@@ -315,10 +315,12 @@ func (x *turnoverRun) run() float64 {
 // roomyPercent is the fill of a disk whose size does not matter.
 const roomyPercent = 10
 
-// amplificationSpread is the factor by which a run may miss its target for write amplification without failing. The
-// compactors are scheduled differently in each run of a seed, and the size-tiered queue on a roomy disk has taken
-// from 4.9 to 5.5.
-const amplificationSpread = 1.2
+// amplificationBounds has, by the fill of the disk, the target for write amplification and the limit above which a
+// run fails. The size-tiered queue on a roomy disk misses its target: runs of one seed have taken from 4.9 to 5.5.
+var amplificationBounds = map[int]struct{ target, limit float64 }{
+	70:           {target: 12, limit: 12},
+	roomyPercent: {target: 5, limit: 6},
+}
 
 func checkTurnovers(t *testing.T, c turnoverCase) {
 	synctest.Test(t, func(t *testing.T) {
@@ -335,13 +337,15 @@ func checkTurnovers(t *testing.T, c turnoverCase) {
 			t.Errorf("the table had %d SSTables", x.peakFiles)
 		}
 
-		target, hasTarget := map[int]float64{70: 12, roomyPercent: 5}[c.percent]
-		if !hasTarget || c.strategy == leveled || amplification <= target {
+		bounds, hasBounds := amplificationBounds[c.percent]
+		if !hasBounds || c.strategy == leveled || amplification <= bounds.target {
 			return
 		}
-		fmt.Printf("=== NOTE %s: the write amplification is %.2f, and its target %v\n", t.Name(), amplification, target)
-		if amplification > target*amplificationSpread {
-			t.Errorf("the write amplification of %.1f is too far above its target of %v", amplification, target)
+
+		fmt.Printf("=== NOTE %s: the write amplification is %.2f, and its target %v\n", t.Name(), amplification,
+			bounds.target)
+		if amplification > bounds.limit {
+			t.Errorf("the write amplification of %.1f is above its limit of %v", amplification, bounds.limit)
 		}
 	})
 }
