@@ -20,14 +20,12 @@ import (
 // shipped rules must learn of it, and of its correction.
 func TestClusterCallsForHelp(t *testing.T) {
 	testenv.NeedLong(t)
-	prometheus := program(t, "prometheus")
 	posts := new(testlog.Buffer)
 	receiver := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(posts, r.Body) // the text is checked
 	}))
 	defer receiver.Close()
-	dir := t.TempDir()
-	file := filepath.Join(dir, "webhook")
+	file := filepath.Join(t.TempDir(), "webhook")
 	if err := os.WriteFile(file, []byte(receiver.URL+"/secret\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -37,16 +35,8 @@ func TestClusterCallsForHelp(t *testing.T) {
 
 	var port int
 	testagent.Ports(t, &port)
-	config := writePrometheusConfig(t, dir, "alerts.yml", fmt.Sprintf("127.0.0.1:%d", p.admin))
-	cmd := exec.Command(prometheus, "--config.file="+config, "--storage.tsdb.path="+dir+"/data",
-		fmt.Sprintf("--web.listen-address=127.0.0.1:%d", port))
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait() // always an error after Kill
-	}()
+	startPrometheus(t, (*exec.Cmd).Start, port, "alerts.yml", fmt.Sprintf("127.0.0.1:%d", p.admin))
+
 	await := func(post, query string) {
 		eventually(t, post, func() bool { return strings.Contains(posts.String(), post) })
 		eventually(t, query, func() bool { return hasValue(http.DefaultClient, port, query) })

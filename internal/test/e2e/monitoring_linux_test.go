@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -18,7 +17,6 @@ import (
 
 	"helenus/internal/test/testagent"
 	"helenus/internal/test/testenv"
-	"helenus/internal/test/testlog"
 )
 
 // TestBlockedPortFiresAlert blocks the internode port of one node, which still answers scrapes. A real Prometheus with
@@ -26,7 +24,6 @@ import (
 func TestBlockedPortFiresAlert(t *testing.T) {
 	testenv.NeedLong(t)
 	needNamespaces(t)
-	prometheus := program(t, "prometheus")
 	if _, err := exec.LookPath("ip"); err != nil {
 		t.Skip("needs ip (Debian's package iproute2)")
 	}
@@ -39,16 +36,7 @@ func TestBlockedPortFiresAlert(t *testing.T) {
 	for _, p := range l.nodes {
 		targets = append(targets, fmt.Sprint(p.host, ":", metricsPort))
 	}
-	dir := t.TempDir()
-	cmd := exec.Command(prometheus, "--config.file="+writePrometheusConfig(t, dir, "alerts.yml", targets...),
-		"--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address=127.0.0.1:9090")
-	if err := l.clients.Start(cmd); err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait() // always an error after Kill
-	}()
+	startPrometheus(t, l.clients.Start, 9090, "alerts.yml", targets...)
 	c := &http.Client{Transport: &http.Transport{DialContext: l.clients.Dial, DisableKeepAlives: true}}
 	await := func(query string) { eventually(t, query, func() bool { return hasValue(c, 9090, query) }) }
 	await(`count(helenus_peers_down == 0) == 3`)
@@ -82,8 +70,6 @@ var quiet = regexp.MustCompile(`helenus_messages_timed_out_total|helenus_repair_
 // Cassandra-compatible metric name, returns data.
 func TestDashboard(t *testing.T) {
 	testenv.NeedLong(t)
-	prometheus := program(t, "prometheus")
-	needBlockDevice(t)
 	l := &lab{t: t, more: testagent.LongTimeouts + "file_cache_size: 1MiB\n"}
 	l.begin(racks("dc1", 2)...)
 	l.awaitUp()
@@ -97,22 +83,16 @@ func TestDashboard(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	dir, port := t.TempDir(), 0
+	var port int
 	testagent.Ports(t, &port)
-	file := writePrometheusConfig(t, dir, "cassandra-names.yml", fmt.Sprintf("%s:%d", p.operator, p.admin))
-	log := new(testlog.Buffer)
-	cmd := exec.Command(prometheus, "--config.file="+file, "--storage.tsdb.path="+dir+"/data",
-		fmt.Sprintf("--web.listen-address=127.0.0.1:%d", port))
-	cmd.Stdout, cmd.Stderr = log, log
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait() // always an error after Kill
-	}()
+	log := startPrometheus(t, (*exec.Cmd).Start, port, "cassandra-names.yml", fmt.Sprintf("%s:%d", p.operator, p.admin))
 
 	queries := append(dashboardQueries(t), cassandraNames(t, monitoring+"cassandra-names.yml")...)
+	if isTempDirInMemory(t) {
+		t.Log("TMPDIR is a tmpfs, so the queries of device reads are not checked")
+		queries = slices.DeleteFunc(queries, func(q string) bool { return strings.Contains(q, "helenus_device_read") })
+	}
+
 	testagent.Eventually(t, "data in Prometheus", func() string {
 		evictSSTables(p) // so that some reads reach the device
 		for range 20 {
@@ -130,33 +110,33 @@ func TestDashboard(t *testing.T) {
 	})
 }
 
-// needBlockDevice skips the test if its directories are in memory, where no read reaches a device.
-func needBlockDevice(t *testing.T) {
+// isTempDirInMemory reports whether the test's directories are on a tmpfs, where no read reaches a device.
+func isTempDirInMemory(t *testing.T) bool {
 	t.Helper()
 	var volume unix.Statfs_t
 	if err := unix.Statfs(t.TempDir(), &volume); err != nil {
 		t.Fatal(err)
 	}
-	if volume.Type == unix.TMPFS_MAGIC {
-		t.Skip("needs a TMPDIR that is not a tmpfs")
-	}
+	return volume.Type == unix.TMPFS_MAGIC
 }
 
 // dashboardQueries returns the queries of docs/monitoring/grafana.json with their variables expanded.
 func dashboardQueries(t *testing.T) (out []string) {
 	t.Helper()
+	text, err := os.ReadFile(monitoring + "grafana.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+
 	var board struct {
 		Panels []struct {
 			Targets []struct{ Expr string }
 		}
 	}
-	text, err := os.ReadFile(monitoring + "grafana.json")
-	if err == nil {
-		err = json.Unmarshal(text, &board)
-	}
-	if err != nil {
+	if err := json.Unmarshal(text, &board); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, panel := range board.Panels {
 		for _, target := range panel.Targets {
 			if !quiet.MatchString(target.Expr) {

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"helenus/internal/test/testlog"
 )
 
 const monitoring = "../../../docs/monitoring/"
@@ -33,6 +35,28 @@ func TestAlerts(t *testing.T) {
 			t.Errorf("%v: %v\n%s", args, err, out)
 		}
 	}
+}
+
+// startPrometheus runs a real Prometheus on a port of 127.0.0.1 until the test ends, and returns its output. It calls
+// start to start the process, which lets the caller choose the network namespace. rules names a shipped rule file.
+func startPrometheus(t *testing.T, start func(*exec.Cmd) error, port int, rules string,
+	targets ...string) *testlog.Buffer {
+	t.Helper()
+	dir, log := t.TempDir(), new(testlog.Buffer)
+	cmd := exec.Command(program(t, "prometheus"),
+		"--config.file="+writePrometheusConfig(t, dir, rules, targets...),
+		"--storage.tsdb.path="+filepath.Join(dir, "data"),
+		fmt.Sprintf("--web.listen-address=127.0.0.1:%d", port))
+	cmd.Stdout, cmd.Stderr = log, log
+	if err := start(cmd); err != nil {
+		t.Fatal(err)
+	}
+
+	t.Cleanup(func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait() // always an error after Kill
+	})
+	return log
 }
 
 // writePrometheusConfig writes the shipped configuration into dir, with other targets, one of the shipped rule files and
