@@ -46,3 +46,15 @@ func TestLongTokens(t *testing.T) {
 		t.Errorf("a token that differs in its last byte: %v", err)
 	}
 }
+
+// The JSON library limits the depth, so a small file cannot exhaust the stack.
+func TestDeeplyNestedJSON(t *testing.T) {
+	text := []byte(`{"nodes": ` + strings.Repeat("[", 1_000_000))
+	_, ringErr := Parse(text)
+	_, planErr := ParsePlan(text)
+	for _, err := range []error{ringErr, planErr} {
+		if err == nil || !strings.Contains(err.Error(), "exceeded max depth") {
+			t.Errorf("got %v, want an error about the depth", err)
+		}
+	}
+}

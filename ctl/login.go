@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"path/filepath"
 	"strings"
 	"time"
@@ -24,6 +23,7 @@ import (
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/pki"
+	"helenus/internal/textfile"
 )
 
 func loginCmd(c *cli.Context) *cobra.Command {
@@ -174,7 +174,7 @@ const handshakeTimeout = 30 * time.Second
 // use, because the next step sends it a password.
 func findCA(ctx context.Context, c *cli.Context, fingerprint string) ([]byte, error) {
 	if file := cmp.Or(c.Access.TLS.CAFile, c.Getenv("SSL_CERTFILE")); file != "" && fingerprint == "" {
-		text, err := os.ReadFile(file)
+		text, err := textfile.Read(file)
 		if err != nil {
 			return nil, cli.Usagef("--certfile: %v", err)
 		}

@@ -40,6 +40,7 @@ import (
 	"helenus/internal/elastic"
 	"helenus/internal/escape"
 	"helenus/internal/metrics"
+	"helenus/internal/textfile"
 	"helenus/internal/vfs"
 )
 
@@ -302,7 +303,7 @@ func newScheduler(cores, backgroundThreads int) *elastic.Scheduler {
 // beside returns a function that reads files, resolving relative names against the directory of the configuration file.
 func beside(config string) func(name string) ([]byte, error) {
 	return func(name string) ([]byte, error) {
-		data, err := os.ReadFile(resolve(config, name))
+		data, err := textfile.Read(resolve(config, name))
 		if text, replace := imageLocation(!errors.Is(err, fs.ErrNotExist)); replace && name == locationName {
 			return []byte(text), nil
 		}
@@ -355,7 +356,7 @@ func load(file string, set map[string]string) (*config.Loaded, error) {
 			return address, err
 		}}
 	if file != "" {
-		text, err := os.ReadFile(file)
+		text, err := textfile.Read(file)
 		if errors.Is(err, fs.ErrNotExist) {
 			err = fmt.Errorf("configuration file %s does not exist; create it with `helenus-agent init` or "+
 				"`helenus-agent join`, or see docs/operations/configuration.md", file)

@@ -17,6 +17,7 @@ import (
 	"helenus/agent/platform"
 	"helenus/agent/security/auth"
 	"helenus/agent/security/ca"
+	"helenus/internal/textfile"
 )
 
 const initUsage = `Create a cluster whose first node is this host, with TLS, passwords and permissions turned on.
@@ -82,7 +83,7 @@ func (s *setup) initialize(ctx context.Context, args []string) error {
 
 	var authority []byte
 	if *caFile != "" {
-		if authority, err = os.ReadFile(*caFile); err != nil {
+		if authority, err = textfile.Read(*caFile); err != nil {
 			return fmt.Errorf("--ca: %w; it must be a PEM file that this user can read", err)
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"net"
 	"net/netip"
@@ -16,6 +15,7 @@ import (
 	"helenus/agent/network/internode"
 	"helenus/agent/platform"
 	"helenus/agent/security/ca"
+	"helenus/internal/textfile"
 )
 
 const joinUsage = `Add this host to a cluster.
@@ -113,9 +113,9 @@ func (s *setup) chosen(c *config.Config) map[string]string {
 
 func readToken(text string) (ca.Token, error) {
 	if text == "-" {
-		b, err := io.ReadAll(io.LimitReader(os.Stdin, tokenBytesMax))
+		b, err := textfile.ReadAll(os.Stdin, "standard input", tokenBytesMax)
 		if err != nil {
-			return ca.Token{}, fmt.Errorf("read the token: %w", err)
+			return ca.Token{}, fmt.Errorf("join token: %w", err)
 		}
 		text = string(b)
 	}

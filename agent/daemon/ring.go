@@ -6,12 +6,12 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 	"time"
 
 	"helenus/agent/backup/inventory"
 	"helenus/internal/bucket"
+	"helenus/internal/textfile"
 )
 
 const ringUsage = `Print the datacenter, rack and tokens of each node of a backup, as flags for init and join.
@@ -82,7 +82,7 @@ func (r *ringRequest) parse(args []string) error {
 	}
 
 	for _, name := range keyFiles {
-		text, err := os.ReadFile(name)
+		text, err := textfile.Read(name)
 		if err != nil { // without the name, in case that is the key itself
 			return fmt.Errorf("--key needs a readable file: %w", errors.Unwrap(err))
 		}

@@ -27,6 +27,7 @@ import (
 	"helenus/agent/config"
 	"helenus/agent/platform"
 	"helenus/agent/security/ca"
+	"helenus/internal/textfile"
 	"helenus/internal/vfs"
 )
 
@@ -239,7 +240,7 @@ func (s *setup) inspect() (*config.Config, error) {
 		return nil, err
 	}
 
-	text, err := os.ReadFile(s.file)
+	text, err := textfile.Read(s.file)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return wanted, cmp.Or(checkLocal("--address", wanted.ListenAddress), checkWritable(s.file),
@@ -258,7 +259,7 @@ func (s *setup) inspect() (*config.Config, error) {
 		return nil, err
 	}
 
-	location, _ := os.ReadFile(s.locationFile()) // a missing file differs from any flag
+	location, _ := textfile.Read(s.locationFile()) // a missing file differs from any flag
 	lacks := func(line string) bool { return !slices.Contains(strings.Fields(string(location)), line) }
 	otherDatacenter := s.given["dc"] && lacks("dc="+s.datacenter)
 	otherRack := s.given["rack"] && lacks("rack="+s.rack)

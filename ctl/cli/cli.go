@@ -24,8 +24,8 @@ import (
 
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
-	"helenus/internal/bytesize"
 	"helenus/internal/escape"
+	"helenus/internal/textfile"
 )
 
 // PollInterval is how often commands poll a node for the progress of a job.
@@ -227,31 +227,16 @@ func (c *Context) Additions(w io.Writer) io.Writer {
 // Interactive reports whether the output is a terminal that supports cursor movement.
 func (c *Context) Interactive() bool { return c.Terminal && c.Getenv("TERM") != "dumb" }
 
-// inputBytesMax limits what ReadInput reads.
-const inputBytesMax = 256 << 20
-
-// ReadInput reads the named file, or standard input if name is "-". It returns nil if there is no standard input.
+// ReadInput returns the text of the named file, or of standard input if name is "-". It returns nil if there is no
+// standard input.
 func (c *Context) ReadInput(name string) ([]byte, error) {
-	in, from := c.In, "standard input"
 	if name != "-" {
-		f, err := os.Open(name)
-		if err != nil {
-			return nil, err
-		}
-		defer f.Close()
-		in, from = f, name
+		return textfile.ReadUpTo(name, textfile.DataBytesMax)
 	}
-	if in == nil {
+	if c.In == nil {
 		return nil, nil
 	}
-	data, err := io.ReadAll(io.LimitReader(in, inputBytesMax+1))
-	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", from, err)
-	}
-	if len(data) > inputBytesMax {
-		return nil, fmt.Errorf("%s is larger than %s", from, bytesize.Format(inputBytesMax))
-	}
-	return data, nil
+	return textfile.ReadAll(c.In, "standard input", textfile.DataBytesMax)
 }
 
 // AddResolveFlag adds nodetool's --resolve-ip to a command that prints addresses with Endpoint or HostName.

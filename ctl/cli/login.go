@@ -6,13 +6,13 @@ import (
 	"context"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 	"sync"
 
 	"helenus/ctl/adminclient"
 	"helenus/ctl/cli/ctlconfig"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/textfile"
 )
 
 // login is a stored login while a command uses it. Its password leaves this file only through Context.credentials, and
@@ -227,7 +227,7 @@ func (c *Context) keepsTrust() bool {
 	case a.TLS.CAFile == "":
 		return true
 	}
-	named, err := os.ReadFile(a.TLS.CAFile)
+	named, err := textfile.Read(a.TLS.CAFile)
 	return err == nil && len(named) > 0 && bytes.Equal(named, stored.CA)
 }
 

@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"crypto/tls"
 	"fmt"
-	"os"
 	"strings"
 
 	"helenus/internal/pki"
+	"helenus/internal/textfile"
 )
 
 // TLSOptions configures TLS for connections to a node, with cqlsh's semantics. The files may be PEM or Java key stores.
@@ -39,7 +39,7 @@ func (o *TLSOptions) Embed(getenv func(string) string) (err error) {
 	o.Files = map[string][]byte{}
 	for _, name := range []string{o.CAFile, o.CertFile, o.KeyFile} {
 		if name != "" && err == nil {
-			o.Files[name], err = os.ReadFile(name)
+			o.Files[name], err = textfile.Read(name)
 		}
 	}
 	return err
@@ -102,7 +102,7 @@ func (o *TLSOptions) Config(getenv func(string) string) (*tls.Config, error) {
 func (o *TLSOptions) readKeys(name, password string) (_ []byte, err error) {
 	data, embedded := o.Files[name]
 	if !embedded {
-		data, err = os.ReadFile(name)
+		data, err = textfile.Read(name)
 	}
 	if err != nil {
 		return nil, err

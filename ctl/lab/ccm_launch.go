@@ -19,6 +19,7 @@ import (
 	"syscall"
 
 	"helenus/ctl/cli"
+	"helenus/internal/textfile"
 	"helenus/internal/yaml"
 )
 
@@ -83,7 +84,7 @@ func launchForCCM(c *cli.Context, args []string) error {
 // configure translates ccm's files, and returns the agent's flags.
 func (n *ccmNode) configure(c *cli.Context) ([]string, error) {
 	conf := filepath.Join(n.dir, "conf")
-	text, err := os.ReadFile(filepath.Join(conf, "cassandra.yaml"))
+	text, err := textfile.Read(filepath.Join(conf, "cassandra.yaml"))
 	if err != nil {
 		return nil, err
 	}
@@ -92,7 +93,7 @@ func (n *ccmNode) configure(c *cli.Context) ([]string, error) {
 		return nil, err
 	}
 	n.settings = entriesOf(root)
-	env, err := os.ReadFile(filepath.Join(conf, "cassandra-env.sh"))
+	env, err := textfile.Read(filepath.Join(conf, "cassandra-env.sh"))
 	port := jmxPort.FindSubmatch(env)
 	if port == nil {
 		return nil, cmp.Or(err, errors.New("cassandra-env.sh has no JMX_PORT"))

@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"helenus/ctl/cli"
+	"helenus/internal/textfile"
 	"helenus/internal/yaml"
 )
 
@@ -150,7 +151,7 @@ func (n labNode) read() (addresses, error) {
 		AdminPort:   7199,
 	}
 
-	text, err := os.ReadFile(n.configFile())
+	text, err := textfile.Read(n.configFile())
 	if err != nil {
 		return got, fmt.Errorf("read the configuration of node %d: %w", n.number, err)
 	}
@@ -192,7 +193,7 @@ func (n labNode) read() (addresses, error) {
 func (n labNode) readPlace() (place, error) {
 	// The defaults apply if the file is missing or incomplete.
 	p := place{"datacenter1", "rack1"}
-	text, err := os.ReadFile(n.placeFile())
+	text, err := textfile.Read(n.placeFile())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return p, fmt.Errorf("read the datacenter and rack of node %d: %w", n.number, err)
 	}

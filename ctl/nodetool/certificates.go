@@ -16,6 +16,7 @@ import (
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/pki"
+	"helenus/internal/textfile"
 )
 
 func joinTokenCmd(c *cli.Context) *cobra.Command {
@@ -177,7 +178,7 @@ func rotateCACmd(c *cli.Context) *cobra.Command {
 		if finish {
 			return r, cli.Usagef("--ca cannot be combined with --finish")
 		}
-		text, err := os.ReadFile(file)
+		text, err := textfile.Read(file)
 		if err != nil {
 			return r, cli.Usagef("--ca: %v", err)
 		}

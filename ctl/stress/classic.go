@@ -19,6 +19,7 @@ import (
 
 	"helenus/ctl/cli"
 	"helenus/internal/escape"
+	"helenus/internal/textfile"
 	"helenus/stress/campaign"
 	"helenus/stress/classic"
 	"helenus/stress/gen"
@@ -260,7 +261,7 @@ func findContacts(
 
 // credentials fills in user names and passwords from a Java properties file. The command line takes precedence.
 func credentials(s *classic.Settings) error {
-	data, err := os.ReadFile(s.CredentialsFile)
+	data, err := textfile.Read(s.CredentialsFile)
 	if err != nil {
 		return cli.Errorf("-credentials-file: %v", err)
 	}
@@ -301,13 +302,10 @@ func nodeMetrics(ctx context.Context, c *cli.Context, host string) ([]byte, erro
 	return client.Metrics(ctx)
 }
 
-// downloadBytesMax limits the size of an HTTP response.
-const downloadBytesMax = 4 << 20
-
 // readFileOrURL reads a local file or an HTTP(S) URL.
 func readFileOrURL(name string) ([]byte, error) {
 	if !strings.HasPrefix(name, "http://") && !strings.HasPrefix(name, "https://") {
-		return os.ReadFile(strings.TrimPrefix(name, "file://"))
+		return textfile.ReadUpTo(strings.TrimPrefix(name, "file://"), textfile.DataBytesMax) // a trace can be long
 	}
 	client := http.Client{Timeout: time.Minute}
 	res, err := client.Get(name)
@@ -319,5 +317,5 @@ func readFileOrURL(name string) ([]byte, error) {
 	if res.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("%s: %s", name, res.Status)
 	}
-	return io.ReadAll(io.LimitReader(res.Body, downloadBytesMax))
+	return textfile.ReadAll(res.Body, name, textfile.SettingsBytesMax)
 }

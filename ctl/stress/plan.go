@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"helenus/ctl/cli"
+	"helenus/internal/textfile"
 	"helenus/stress/campaign"
 	"helenus/stress/capacity"
 	"helenus/stress/classic"
@@ -222,7 +222,7 @@ func readRuns(files []string) (runs [2]*report.Series, err error) {
 		return runs, cli.Usagef("compare requires two files, got %d", len(files))
 	}
 	for i, name := range files {
-		data, err := os.ReadFile(name)
+		data, err := textfile.ReadUpTo(name, textfile.DataBytesMax)
 		if err != nil {
 			return runs, cli.Error(err)
 		}

@@ -15,6 +15,7 @@ import (
 
 	"helenus/ctl/cli"
 	"helenus/internal/adminapi/operation"
+	"helenus/internal/textfile"
 	"helenus/stress/capacity"
 	"helenus/stress/classic"
 	"helenus/stress/sizing"
@@ -126,7 +127,7 @@ func writeFile(name string, write func(io.Writer) error) error {
 func (f *sizeFlags) catalog() (catalog *sizing.Catalog, err error) {
 	data := []byte(sizing.BuiltInMachines)
 	if f.machines != "" {
-		data, err = os.ReadFile(f.machines)
+		data, err = textfile.Read(f.machines)
 	}
 	if err == nil {
 		catalog, err = sizing.ParseCatalog(data)

@@ -24,6 +24,7 @@ import (
 	"helenus/internal/cql/client"
 	"helenus/internal/escape"
 	"helenus/internal/pause"
+	"helenus/internal/textfile"
 	"helenus/stress"
 	"helenus/stress/sizing"
 	"helenus/stress/sizing/survey"
@@ -238,7 +239,7 @@ func printSurvey(w io.Writer, s *survey.Survey) {
 // nextSteps returns the instructions for sizing a need file. It reads the file as ctl size does, so that the suggested
 // commands do not fail for having too few nodes or replicas.
 func nextSteps(file string) (string, error) {
-	data, err := os.ReadFile(file)
+	data, err := textfile.Read(file)
 	if err != nil {
 		return "", cli.Error(err)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"helenus/ctl/cli"
+	"helenus/internal/textfile"
 	"helenus/internal/yaml"
 	"helenus/stress/profile"
 	"helenus/stress/sizing"
@@ -123,7 +124,7 @@ func readNeedEntry(dir string, entry yaml.Node) (*tableFlags, error) {
 	}
 	t.save = measurementFile(name)
 
-	data, err := os.ReadFile(name)
+	data, err := textfile.Read(name)
 	if err = cmp.Or(err, t.check()); err == nil {
 		err = t.read(name, data)
 	}
@@ -161,7 +162,7 @@ func (t *tableFlags) read(file string, data []byte) (err error) {
 
 // reuseMeasurement takes the saved measurement, if there is one of the same workload.
 func (t *tableFlags) reuseMeasurement() {
-	data, _ := os.ReadFile(t.save) // without a valid one, the table is measured
+	data, _ := textfile.Read(t.save) // without a valid one, the table is measured
 	if m, err := sizing.ParseMeasurement(data); err == nil && m.Fingerprint == t.workload.Fingerprint() {
 		t.Measurement = m
 	}

@@ -7,13 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"helenus/ctl/cli"
 	"helenus/internal/escape"
+	"helenus/internal/textfile"
 	"helenus/stress/campaign"
 	"helenus/stress/gocql"
 )
@@ -38,7 +38,7 @@ func workerCmd(c *cli.Context) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			env := campaign.Env{Now: time.Now, Read: os.ReadFile, Dial: dial, Driver: gocql.Open}
+			env := campaign.Env{Now: time.Now, Read: textfile.Read, Dial: dial, Driver: gocql.Open}
 			return withExitCode(campaign.Work(cmd.Context(), env, in, out))
 		}}
 }

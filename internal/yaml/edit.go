@@ -18,6 +18,10 @@ type Edit struct {
 // Apply edits a document whose root is a mapping. It keeps comments and the order of keys, but not the layout. It
 // returns nil, an empty document, if no key remains.
 func Apply(data []byte, edits []Edit) ([]byte, error) {
+	if err := CheckLimits(data); err != nil {
+		return nil, err
+	}
+
 	var root yaml.MapSlice
 	comments := yaml.CommentMap{}
 	if err := yaml.UnmarshalWithOptions(data, &root, yaml.UseOrderedMap(), yaml.CommentToMap(comments)); err != nil {

@@ -5,20 +5,14 @@
 package yaml
 
 import (
-	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"strings"
-	"unicode/utf16"
 
 	"github.com/goccy/go-yaml"
 	"github.com/goccy/go-yaml/ast"
 	"github.com/goccy/go-yaml/parser"
 )
-
-// documentBytesMax limits the input size. It is far above any real configuration file.
-const documentBytesMax = 4 << 20
 
 // Node is one value of a document. The zero Node is null. Nodes are immutable, and an alias shares its anchor's slices.
 type Node struct {
@@ -63,7 +57,8 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("line %d: %s", e.Line, e.Text)
 }
 
-// Parse reads a document; an empty one is null. A repeated key is an error.
+// Parse reads a document in UTF-8, as package textfile returns it; an empty one is null. A repeated key is an
+// error.
 func Parse(data []byte) (Node, error) { return new(builder).parse(data) }
 
 // ParseConfig is like Parse, but reads a document as Cassandra reads cassandra.yaml. The last value of a repeated key
@@ -75,16 +70,16 @@ func ParseConfig(data []byte) (root Node, warnings []*Error, err error) {
 }
 
 func (b *builder) parse(data []byte) (Node, error) {
-	if len(data) > documentBytesMax {
-		return Node{}, &Error{Text: fmt.Sprintf("document is %d bytes, exceeding the limit of %d", len(data),
-			documentBytesMax)}
+	tokens, err := tokenize(data)
+	if err != nil {
+		return Node{}, err
 	}
-	file, err := parser.ParseBytes(utf8Of(data), 0, parser.AllowDuplicateMapKey())
+	file, err := parser.Parse(tokens, 0, parser.AllowDuplicateMapKey())
 	if err != nil {
 		return Node{}, plain(err)
 	}
 	for _, doc := range file.Docs {
-		if doc.Body == nil || doc.Body.Type() == ast.CommentType {
+		if doc.Body == nil || doc.Body.Type() == ast.CommentType || doc.Body.Type() == ast.DirectiveType {
 			continue
 		}
 		if b.root != nil {
@@ -94,27 +89,6 @@ func (b *builder) parse(data []byte) (Node, error) {
 	}
 	b.anchors = map[string]anchor{}
 	return b.build(b.root)
-}
-
-// utf8Of converts data to UTF-8 without a byte order mark. This is needed for files from Windows, where editors add a
-// byte order mark and PowerShell writes UTF-16.
-func utf8Of(data []byte) []byte {
-	var order binary.ByteOrder
-	switch {
-	case bytes.HasPrefix(data, []byte{0xef, 0xbb, 0xbf}):
-		return data[3:]
-	case bytes.HasPrefix(data, []byte{0xff, 0xfe}):
-		order = binary.LittleEndian
-	case bytes.HasPrefix(data, []byte{0xfe, 0xff}):
-		order = binary.BigEndian
-	default:
-		return data
-	}
-	var units []uint16
-	for data = data[2:]; len(data) > 1; data = data[2:] {
-		units = append(units, order.Uint16(data))
-	}
-	return []byte(string(utf16.Decode(units)))
 }
 
 // Marshal renders a value.

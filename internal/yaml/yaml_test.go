@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"helenus/internal/textfile"
 )
 
 // render writes a node back in one line, with the lines of its keys.
@@ -51,12 +53,18 @@ func TestParse(t *testing.T) {
 			`{a@1="1" b@2="1" c@3=[{d@4="2"}] e@5=[[{d@4="2"}] {d@4="2"}]}`},
 		{"merge keys", "a: &x {k: 1, l: 1}\nb: &y {l: 2, m: 2}\nc:\n  <<: [*x, *y]\n  k: 3",
 			`{a@1={k@1="1" l@1="1"} b@2={l@2="2" m@2="2"} c@3={k@5="3" l@1="1" m@2="2"}}`},
+		{"a directive", "%YAML 1.1\n---\na: 1\n", `{a@3="1"}`},
+		{"brackets in a text", "a: '" + strings.Repeat("[", 100) + "'", `{a@1="` + strings.Repeat("[", 100) + `"}`},
 		{"dots are ordinary", "a.b: 1", `{a.b@1="1"}`},
 		{"block text", "a: |\n  x\n  y\n", `{a@1="x\ny\n"}`},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			n, err := Parse([]byte(tt.text))
+			text, err := textfile.ReadAll(strings.NewReader(tt.text), "file", documentBytesMax)
+			if err != nil {
+				t.Fatal(err)
+			}
+			n, err := Parse(text)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -73,6 +81,30 @@ func repeatNumbered(format string, n int) string {
 		fmt.Fprintf(&b, format, i)
 	}
 	return b.String()
+}
+
+// indented returns mappings that are nested to the given depth.
+func indented(depth int) string {
+	var b strings.Builder
+	for i := range depth {
+		b.WriteString(strings.Repeat(" ", i) + "k:\n")
+	}
+	return b.String()
+}
+
+func TestLimitsAllowLargeFiles(t *testing.T) {
+	for _, text := range []string{
+		indented(depthMax),
+		"machines:\n" + repeatNumbered("- name: m%d\n  cores: 2\n  disks: [{size: 1}]\n", 3000),
+		repeatNumbered("k%d: {a: [1]}\n", 1000),
+	} {
+		if _, err := Parse([]byte(text)); err != nil {
+			t.Errorf("%.40q: %v", text, err)
+		}
+	}
+	if _, err := Apply([]byte(indented(depthMax+1)), nil); err == nil {
+		t.Error("Apply ignores the limits")
+	}
 }
 
 func TestParseConfig(t *testing.T) {
@@ -107,6 +139,15 @@ func TestParseErrors(t *testing.T) {
 			"aliases expand"},
 		{"two documents", "a: 1\n---\nb: 2\n", "line 3: file contains more than one YAML document"},
 		{"too long", strings.Repeat("#", documentBytesMax+1), "exceeding the limit"},
+		{"nested lists", strings.Repeat("[", 10_000), "line 1: values are nested more than 64 deep"},
+		{"nested mappings", strings.Repeat("{a: ", 10_000), "nested more than 64 deep"},
+		{"nested dashes", strings.Repeat("- ", 10_000), "nested more than 64 deep"},
+		{"dashes in brackets", "[" + strings.Repeat("- ", 10_000), "nested more than 64 deep"},
+		{"nested keys", strings.Repeat("? ", 10_000), "nested more than 64 deep"},
+		{"indentation", indented(100), "line 65: values are nested more than 64 deep"},
+		{"a long key", strings.Repeat("k", 2000) + ": [1, 2]", "more than 1024 bytes"},
+		{"many keys", repeatNumbered("k%d: 1\n", keysMax+1), "more than 5000 keys"},
+		{"many values", "[" + strings.Repeat("1,", indicatorsMax) + "]", "punctuation marks"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

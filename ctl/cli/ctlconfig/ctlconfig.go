@@ -5,6 +5,7 @@
 package ctlconfig
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -16,6 +17,9 @@ import (
 
 	"github.com/spf13/cast"
 	"github.com/spf13/viper"
+
+	"helenus/internal/textfile"
+	"helenus/internal/yaml"
 )
 
 // delimiter separates the parts of a viper key. The default "." would not do, because cluster names may contain dots.
@@ -74,13 +78,19 @@ func Read(path, home string) (*File, error) {
 	if path == "" {
 		return f, nil
 	}
-	f.viper.SetConfigFile(path)
-	f.viper.SetConfigType("yaml")
-	err := f.viper.ReadInConfig()
+	text, err := textfile.Read(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%s does not exist", path)
 	}
 	if err != nil {
+		return nil, err
+	}
+
+	if err := yaml.CheckLimits(text); err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	f.viper.SetConfigType("yaml")
+	if err := f.viper.ReadConfig(bytes.NewReader(text)); err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	for key := range f.viper.AllSettings() {

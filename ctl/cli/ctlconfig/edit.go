@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"helenus/internal/textfile"
 	"helenus/internal/yaml"
 )
 
@@ -147,7 +148,7 @@ func readOwn(path, name string) (*File, []byte, error) {
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
 		return nil, nil, fmt.Errorf("%s is not a regular file", path)
 	}
-	text, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		path = ""
 	} else if err != nil {

@@ -1,6 +1,8 @@
 package tidy
 
-import "strings"
+import (
+	"strings"
+)
 
 // allowedImporters lists the packages that may import each third-party module; "*" allows all. An unlisted module may
 // not be imported.
@@ -36,7 +38,7 @@ var allowedImporters = map[string][]string{
 	"golang.org/x/crypto":                         {"agent/security/auth"},
 	"golang.org/x/exp":                            {"internal/test/e2e"}, // reads execution traces
 	"golang.org/x/term":                           {"ctl/cli"},
-	"golang.org/x/text":                           {"internal/cql/fold"},
+	"golang.org/x/text":                           {"internal/cql/fold", "internal/textfile"},
 	"gopkg.in/inf.v0":                             {"internal/cql/types", "agent/query/expr", "internal/java"},
 	"github.com/cockroachdb/datadriven":           {"*"}, // tests only, see testOnly
 	"github.com/apache/cassandra-gocql-driver/v2": {"stress/gocql", "internal/test/clients/gocql"},
