@@ -65,7 +65,7 @@ func TestMonitoring(t *testing.T) {
 	for _, n := range name.FindAllString(string(page), -1) {
 		there[n] = true
 	}
-	for _, file := range []string{"grafana.json", "alerts.yml"} {
+	for _, file := range []string{"grafana.json", "alerts.yml", "cassandra-names.yml"} {
 		text, err := os.ReadFile("../docs/monitoring/" + file)
 		if err != nil {
 			t.Fatal(err)

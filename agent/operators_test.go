@@ -323,7 +323,7 @@ func TestAttackerApplicationOnAdminPort(t *testing.T) {
 	const as = "-p PORT -u none -pw secret "
 	s.ctl(as+"disablebinary", 1, "needs the access level operate")
 	s.ctl(as+"import ks t /data/other", 1, "needs the access level administer")
-	for _, target := range []string{"/", "/settings", "/metrics", "/openapi.json", "/v1/settings"} {
+	for _, target := range []string{"/", "/settings", "/metrics", "/discovery", "/openapi.json", "/v1/settings"} {
 		if w := s.send("none", "GET", target, ""); w.Code != 403 || strings.Contains(w.Body.String(), "assembled") {
 			t.Errorf("%s: %d %s", target, w.Code, w.Body)
 		}
@@ -366,6 +366,9 @@ func TestAttackerOtherHostOnAdminPort(t *testing.T) {
 		{"", "http://db1:7199/readyz", 200},
 		{"", "https://db1:7199/", 401},
 		{"", "https://db1:7199/metrics", 401},
+		{"", "https://db1:7199/discovery", 401},
+		{"view", "https://db1:7199/discovery", 200},
+		{"administer", "http://db1:7199/discovery", 403},
 		{"", "https://db1:7199/openapi.json", 401},
 		{"", "https://db1:7199/v1/ready", 401},
 		{"view", "https://db1:7199/metrics", 200},

@@ -223,7 +223,7 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 	} {
 		*r.Operations = append(*r.Operations, part.Handlers()...)
 	}
-	return a, a.serve(r, c, s.Auth)
+	return a, a.serve(r, c, s.Auth, status)
 }
 
 // newWebhook returns nil unless doctor_webhook_file is set.
@@ -319,7 +319,7 @@ func newRecorder(r *platform.Resources, c *cluster.Cluster, s Subsystems) *histo
 const adminIdleMax = 512
 
 // serve creates the admin API and the console. r.Operations must be complete.
-func (a *Admin) serve(r *platform.Resources, c *cluster.Cluster, guard *auth.Guard) error {
+func (a *Admin) serve(r *platform.Resources, c *cluster.Cluster, guard *auth.Guard, status *nodestatus.Admin) error {
 	log := r.Loggers.For(liveconfig.LogAdmin)
 	var checked operation.Handlers // set below; unlike handlers, it checks the caller
 	pages, err := console.New(console.Options{Node: &checked, HostID: c.ID().String(),
@@ -349,6 +349,7 @@ func (a *Admin) serve(r *platform.Resources, c *cluster.Cluster, guard *auth.Gua
 		LoginForm: pages.LoginForm,
 		IdleMax:   min(liveconfig.IdleMax(r.OpenFilesMax, r.Config.MemoryLimitBytes), adminIdleMax),
 
+		ScrapeTargets:  status.ScrapeTargets,
 		ShownClusterID: func() string { return shownClusterID(c.Log.State()) },
 	}, *r.Operations)
 	if err == nil {

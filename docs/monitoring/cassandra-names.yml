@@ -1,6 +1,6 @@
-# Recording rules that provide the metric names of Instaclustr's cassandra-exporter, for existing dashboards.
+# Recording rules that provide the metric names of Instaclustr's cassandra-exporter, for existing dashboards and alerts.
 # Load them with rule_files: [alerts.yml, cassandra-names.yml]. README.md lists the labels that they need.
-# Metrics that Helenus does not measure, or defines differently, are omitted.
+# Metrics that Helenus does not measure are omitted.
 groups:
   - name: cassandra-names
     rules:
@@ -163,6 +163,20 @@ groups:
       - record: cassandra_table_memtable_live_bytes
         expr: helenus_table_memtable_bytes
         labels: {table_type: table}
+      - record: cassandra_table_estimated_pending_compactions
+        expr: helenus_table_compactions_pending
+        labels: {table_type: table}
+      - record: cassandra_table_tombstones_scanned
+        expr: helenus_table_tombstones_per_read_p99
+        labels: {table_type: table, quantile: "0.99"}
+      # Each node reports 1 for itself, and 0 for each member that it considers down. Public alerts expect the member
+      # in exported_endpoint, which is what Prometheus calls the exporter's label endpoint on Kubernetes.
+      - record: cassandra_endpoint_active
+        expr: >-
+          label_replace(
+            label_replace(helenus_peers_down * 0 + 1, "endpoint", "$1", "instance", "(.*)")
+            or label_replace(helenus_peer_down * 0, "endpoint", "$1", "peer", "(.*)"),
+          "exported_endpoint", "$1", "endpoint", "(.*)")
       - record: cassandra_storage_load_bytes
         expr: helenus_load_bytes
       - record: cassandra_storage_hints_total
@@ -183,6 +197,8 @@ groups:
         expr: helenus_pool_active
       - record: cassandra_thread_pool_pending_tasks
         expr: helenus_pool_pending
+      - record: cassandra_thread_pool_blocked_tasks
+        expr: helenus_pool_blocked
       - record: cassandra_thread_pool_completed_tasks_total
         expr: helenus_pool_completed_total
       - record: cassandra_cache_capacity_bytes
@@ -197,5 +213,12 @@ groups:
         expr: helenus_cache_requests_total
       - record: cassandra_client_request_unavailable_exceptions_total
         expr: helenus_unavailable_total
+      # Unlike Cassandra's failures, these include timeouts and unavailable errors.
+      - record: cassandra_client_request_failures_total
+        expr: helenus_read_errors_total
+        labels: {operation: read}
+      - record: cassandra_client_request_failures_total
+        expr: helenus_write_errors_total
+        labels: {operation: write}
       - record: cassandra_dropped_messages_total
         expr: label_replace(helenus_messages_dropped_total, "message_type", "$1", "verb", "(.*)")

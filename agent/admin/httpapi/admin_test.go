@@ -85,7 +85,11 @@ func newServer(t *testing.T) *Server {
 	pages := map[string]http.Handler{"/{$}": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprint(w, "the console")
 	})}
-	s, err := New(Options{Registry: registry, Metrics: true, Log: quiet, Release: "5.0.9", Pages: pages}, table())
+	targets := func(onMetricsPort bool) ([]report.ScrapeTarget, error) {
+		return []report.ScrapeTarget{{Addresses: []string{fmt.Sprint("on metrics port: ", onMetricsPort)}}}, nil
+	}
+	s, err := New(Options{Registry: registry, Metrics: true, ScrapeTargets: targets, Log: quiet, Release: "5.0.9",
+		Pages: pages}, table())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -153,6 +157,8 @@ func TestRequests(t *testing.T) {
 			`"target":"ks.a,ks.b"`},
 		{"metrics", "GET", "/metrics", "", nil, 200, "helenus_writes_total 7"},
 		{"rebound name", "GET", "/v1/status", "", []string{"Host: evil.example:7199"}, 403, "not a loopback name"},
+		{"discovery", "GET", "/discovery", "", nil, 200, `[{"targets":["on metrics port: false"]`},
+		{"rebound name of discovery", "GET", "/discovery", "", []string{"Host: evil.example"}, 403, "not a loopback"},
 		{"rebound name of metrics", "GET", "/metrics", "", []string{"Host: evil.example"}, 403, "not a loopback name"},
 		{"address of a network", "GET", "/v1/status", "", []string{"Host: 10.0.0.1:7199"}, 403, "not a loopback name"},
 		{"localhost", "GET", "/v1/status", "", []string{"Host: localhost:7199"}, 200, ""},
@@ -222,7 +228,7 @@ func TestDuplicateOperationIsRejected(t *testing.T) {
 // The monitoring port serves metrics and health checks for any Host header, and nothing else.
 func TestMonitoringPort(t *testing.T) {
 	s := newServer(t)
-	for target, want := range map[string]int{"/metrics": 200, "/healthz": 200, "/readyz": 503, "/": 404,
+	for target, want := range map[string]int{"/metrics": 200, "/discovery": 200, "/healthz": 200, "/readyz": 503, "/": 404,
 		"/v1/status": 404, "/openapi.json": 404} {
 		r := httptest.NewRequest("GET", target, nil)
 		r.Host = "node7.example:9180"

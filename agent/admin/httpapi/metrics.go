@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"context"
+	"net/http"
 
 	"helenus/internal/adminapi/report"
 	"helenus/internal/metrics"
@@ -12,6 +13,15 @@ var percentiles = []struct {
 	name string
 	p    float64
 }{{"50", 0.5}, {"75", 0.75}, {"95", 0.95}, {"98", 0.98}, {"99", 0.99}, {"max", 1}}
+
+// discovery returns the handler of Prometheus's HTTP service discovery. It lists the members at the kind of port on
+// which it is served, because Prometheus uses one scheme and one login for all targets of a job.
+func (s *Server) discovery(onMetricsPort bool) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		targets, err := s.opt.ScrapeTargets(onMetricsPort)
+		s.respond(w, r, http.StatusOK, targets, err)
+	})
+}
 
 // metricsHandler returns the handler that reports all metrics of a registry.
 func metricsHandler(r *metrics.Registry) func(context.Context, report.Empty) (report.Metrics, error) {

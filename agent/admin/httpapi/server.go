@@ -47,10 +47,12 @@ const (
 // Options configure a Server.
 type Options struct {
 	Registry *metrics.Registry
-	Metrics  bool // serve /metrics
-	Log      *slog.Logger
-	Release  string // for the OpenAPI document
-	IdleMax  int    // idle connections per port; 0: no limit
+	Metrics  bool // serve /metrics and /discovery
+	// ScrapeTargets lists the members for /discovery, at their metrics ports or else at their admin ports.
+	ScrapeTargets func(onMetricsPort bool) ([]report.ScrapeTarget, error)
+	Log           *slog.Logger
+	Release       string // for the OpenAPI document
+	IdleMax       int    // idle connections per port; 0: no limit
 	// Member returns a client for the member with the given address or host ID. If nil, nothing is forwarded.
 	Member  func(name string) (operation.Node, error)
 	HostID  string      // of this node
@@ -130,6 +132,8 @@ func New(opt Options, table operation.Handlers) (*Server, error) {
 	if opt.Metrics {
 		watched.Handle("GET /metrics", opt.Registry.Handler())
 		mux.Handle("GET /metrics", s.viewed(opt.Registry.Handler()))
+		watched.Handle("GET /discovery", s.discovery(true))
+		mux.Handle("GET /discovery", s.viewed(s.discovery(false)))
 	}
 
 	for path, page := range opt.Pages {

@@ -79,6 +79,7 @@ func (a *Admin) Metrics() []metrics.Metric {
 	st := a.opts.Store.Stats()
 	hs := a.opts.Hints.Stats()
 	all := []metrics.Metric{
+		a.infoMetric(),
 		count("reads", "Reads coordinated.", cs.Reads.Load),
 		count("writes", "Writes coordinated.", cs.Writes.Load),
 		count("remote_reads", "Partition reads for which the coordinator was not a replica of "+
@@ -358,6 +359,8 @@ func (a *Admin) poolMetrics() []metrics.Metric {
 	return []metrics.Metric{
 		metric("pool_active", "Active tasks of a pool.", metrics.GaugeKind, func(p pool) int64 { return p.active }),
 		metric("pool_pending", "Pending tasks of a pool.", metrics.GaugeKind, func(p pool) int64 { return p.pending }),
+		metric("pool_blocked", "Tasks that wait because a pool is full.", metrics.GaugeKind,
+			func(p pool) int64 { return p.blocked }),
 		metric("pool_completed", "Completed tasks of a pool.", metrics.CounterKind,
 			func(p pool) int64 { return p.completed }),
 	}

@@ -4,6 +4,7 @@ import (
 	"math/bits"
 
 	"helenus/agent/query/stats"
+	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
 	"helenus/store"
@@ -22,13 +23,20 @@ func isCoarseBucket(endNanos int64) bool {
 // tableSample is what one scrape knows of a table.
 type tableSample struct {
 	store.TableStats
-	retention store.Retention
-	garbage   store.TableGarbage
+	retention          store.Retention
+	garbage            store.TableGarbage
+	pendingCompactions int
 }
 
 func (a *Admin) sampleTables() (out []tableSample) {
+	pending := map[schema.TableID]int{}
+	for t, tasks := range a.opts.Store.Compactor.Pending() {
+		pending[t.ID] = tasks
+	}
+
 	for _, f := range a.opts.Store.TableStats() {
-		out = append(out, tableSample{f, a.opts.Store.Retention(f.Table.ID), a.opts.Store.Garbage(f.Table.ID)})
+		id := f.Table.ID
+		out = append(out, tableSample{f, a.opts.Store.Retention(id), a.opts.Store.Garbage(id), pending[id]})
 	}
 	return out
 }
@@ -124,6 +132,11 @@ func (a *Admin) replicaMetrics() []metrics.Metric {
 				_, tombstones := c.PerRead((*metrics.Recent).Snapshot)
 				return uint64(tombstones.Sum)
 			})),
+		metric("table_tombstones_per_read_p99", "The p99 of the tombstones that a local read has scanned in the last "+
+			"five minutes.", metrics.None, metrics.GaugeKind, reads(func(c *store.Counters) uint64 {
+			_, tombstones := c.PerRead((*metrics.Recent).Window)
+			return uint64(tombstones.Percentile(0.99))
+		})),
 		metric("table_tombstone_warnings", "Local reads above tombstone_warn_threshold that succeeded.", metrics.None,
 			metrics.CounterKind, reads(func(c *store.Counters) uint64 { return c.TombstoneWarnings.Load() })),
 		metric("table_tombstone_failures", "Local reads that failed at tombstone_failure_threshold.", metrics.None,
@@ -148,6 +161,8 @@ func (a *Admin) replicaMetrics() []metrics.Metric {
 			metrics.HistogramKind, latency(func(c *store.Counters) *metrics.Recent { return &c.Writes })),
 		metric("table_sstables", "Number of SSTables of a table.", metrics.None, metrics.GaugeKind,
 			number(func(f *tableSample) int64 { return int64(f.Files) })),
+		metric("table_compactions_pending", "Estimated compactions of a table that are due.", metrics.None,
+			metrics.GaugeKind, number(func(f *tableSample) int64 { return int64(f.pendingCompactions) })),
 		metric("table_load", "Size of a table's SSTables.", metrics.Bytes, metrics.GaugeKind,
 			number(func(f *tableSample) int64 { return f.FileBytes })),
 		metric("table_memtable_data", "Size of the rows in a table's memtables.", metrics.Bytes, metrics.GaugeKind,

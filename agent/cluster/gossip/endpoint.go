@@ -37,6 +37,9 @@ const (
 	KeyImpaired
 	KeyDiskFill
 	KeyVitals
+	KeyVersion
+	KeyAdmin
+	KeyMetrics
 )
 
 // String returns the name that nodetool gossipinfo prints.
@@ -61,6 +64,9 @@ func (k Key) String() string {
 		KeyImpaired:   "IMPAIRED",
 		KeyDiskFill:   "DISK_FILL",
 		KeyVitals:     "VITALS",
+		KeyVersion:    "HELENUS_VERSION",
+		KeyAdmin:      "ADMIN_ADDRESS_AND_PORT",
+		KeyMetrics:    "METRICS_ADDRESS_AND_PORT",
 	}
 	if k == 0 || int(k) >= len(names) {
 		return fmt.Sprintf("KEY_%d", uint8(k))
@@ -115,6 +121,9 @@ type LocalState struct {
 	Notice     string     // advice for operators that is no reason to avoid the node, or NoTrouble
 	DiskFill   *DiskFill
 	Vitals     string // see package slowness
+	Version    string // of Helenus, whereas Release is the Cassandra release that it imitates
+	Admin      string // the host and port on which its admin API listens
+	Metrics    string // likewise for its metrics port, if it has one
 }
 
 // texts returns the non-empty fields as gossip values, sorted by key.
@@ -143,7 +152,8 @@ func (s *LocalState) texts() []value {
 	if s.DiskFill != nil {
 		list = append(list, value{key: KeyDiskFill, text: s.DiskFill.text()})
 	}
-	list = append(list, value{key: KeyVitals, text: s.Vitals})
+	list = append(list, value{key: KeyVitals, text: s.Vitals}, value{key: KeyVersion, text: s.Version},
+		value{key: KeyAdmin, text: s.Admin}, value{key: KeyMetrics, text: s.Metrics})
 	return slices.DeleteFunc(list, func(v value) bool { return v.text == "" })
 }
 

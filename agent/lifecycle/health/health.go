@@ -9,6 +9,8 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net"
+	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -126,6 +128,7 @@ func (m *Monitor) Advertise() {
 	state := m.opts.States.State()
 	trouble := m.diskTrouble()
 	notice := m.advertisedNotice() // second, so that a loss which is being accepted is in at least one of the two
+	config := m.opts.Settings.Config()
 	own := gossip.LocalState{
 		LoadBytes:  m.LoadBytes(),
 		Schema:     state.SchemaVersion(),
@@ -141,6 +144,11 @@ func (m *Monitor) Advertise() {
 		DiskFill:   m.advertisedFill(),
 		Applied:    state.Epoch,
 		Vitals:     m.opts.Slowness.Text(),
+		Version:    helenus.Version,
+		Admin:      net.JoinHostPort(config.AdminAddress, strconv.Itoa(config.AdminPort)),
+	}
+	if config.MetricsAddress != "" {
+		own.Metrics = net.JoinHostPort(config.MetricsAddress, strconv.Itoa(config.MetricsPort))
 	}
 	if n := state.Node(m.opts.Cluster.Self()); n != nil {
 		own.Status = gossipStatus(n.State) + "," + state.Partitioner.Format(n.Tokens[0])

@@ -3,6 +3,7 @@ package e2e
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net/http"
 	"os"
@@ -15,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"helenus"
 	"helenus/internal/test/testagent"
 	"helenus/internal/test/testenv"
 )
@@ -32,11 +34,7 @@ func TestBlockedPortFiresAlert(t *testing.T) {
 	l.awaitUp()
 
 	const metricsPort = 9180 // the default; each node has a network namespace of its own
-	var targets []string
-	for _, p := range l.nodes {
-		targets = append(targets, fmt.Sprint(p.host, ":", metricsPort))
-	}
-	startPrometheus(t, l.clients.Start, 9090, "alerts.yml", targets...)
+	startPrometheus(t, l.clients.Start, 9090, "alerts.yml", fmt.Sprint(l.nodes[0].host, ":", metricsPort))
 	c := &http.Client{Transport: &http.Transport{DialContext: l.clients.Dial, DisableKeepAlives: true}}
 	await := func(query string) { eventually(t, query, func() bool { return hasValue(c, 9090, query) }) }
 	await(`count(helenus_peers_down == 0) == 3`)
@@ -63,10 +61,57 @@ func TestBlockedPortFiresAlert(t *testing.T) {
 	await(`absent(` + alerts + `})`)
 }
 
+// TestTwoClusters has one job discover two clusters of the same name, whose nodes all have different ports. A node that
+// dies must stay a target, and count only for its own cluster.
+func TestTwoClusters(t *testing.T) {
+	testenv.NeedLong(t)
+	production := &lab{t: t, more: testagent.LongTimeouts + "cluster_name: test\n"}
+	production.begin(racks("dc1", 2)...)
+	production.awaitUp()
+	staging := newProcess(t, testagent.LongTimeouts)
+	staging.start()
+
+	var port int
+	testagent.Ports(t, &port)
+	target := func(p *process) string { return fmt.Sprintf("%s:%d", p.operator, p.admin) }
+	startPrometheus(t, (*exec.Cmd).Start, port, "alerts.yml", target(production.nodes[0]), target(staging))
+	await := func(query string) {
+		t.Helper()
+		eventually(t, query, func() bool { return hasValue(http.DefaultClient, port, query) })
+	}
+	await(fmt.Sprintf(`count(helenus_node_info{cluster_name="test", version=%q}) == 3`, helenus.Version))
+	await(`count(helenus:node) == 3 and count(helenus:cluster) == 2`)
+	for _, s := range samples(http.DefaultClient, port, "helenus_load_bytes") {
+		if len(s.Metric) != 3 {
+			t.Errorf("discovery has added labels to %v", s.Metric)
+		}
+	}
+
+	dead := production.nodes[1]
+	dead.kill()
+	await(fmt.Sprintf(`ALERTS{alertname="HelenusNodeDown", instance=%q, cluster_name="test", rack="rack2"}`,
+		target(dead)))
+
+	var got []string
+	for _, cluster := range variableValues(t, port, "cluster", "") {
+		instances := variableValues(t, port, "instance", cluster)
+		nodesDown := strings.ReplaceAll(dashboardQueries(t)[0], "$cluster", cluster)
+		got = append(got, fmt.Sprint(instances, " down: ", samples(http.DefaultClient, port, nodesDown)[0].Value[1]))
+	}
+	slices.Sort(got)
+	want := []string{
+		fmt.Sprintf("[%s] down: 0", target(staging)),
+		fmt.Sprintf("[%s %s] down: 1", target(production.nodes[0]), target(dead)),
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("the dashboard has %q, want %q", got, want)
+	}
+}
+
 // quiet matches the dashboard's metrics that a healthy cluster without repairs does not export.
 var quiet = regexp.MustCompile(`helenus_messages_timed_out_total|helenus_repair_time_left_seconds|helenus_slow_node`)
 
-// TestDashboard scrapes one of two nodes with a real Prometheus and checks that every dashboard query, and every
+// TestDashboard scrapes two nodes with a real Prometheus and checks that every dashboard query, and every
 // Cassandra-compatible metric name, returns data.
 func TestDashboard(t *testing.T) {
 	testenv.NeedLong(t)
@@ -120,27 +165,64 @@ func isTempDirInMemory(t *testing.T) bool {
 	return volume.Type == unix.TMPFS_MAGIC
 }
 
-// dashboardQueries returns the queries of docs/monitoring/grafana.json with their variables expanded.
-func dashboardQueries(t *testing.T) (out []string) {
+// dashboard is the part of docs/monitoring/grafana.json that queries Prometheus.
+type dashboard struct {
+	Templating struct {
+		List []struct{ Name, Definition, Regex string }
+	}
+	Panels []struct {
+		Targets []struct{ Expr string }
+	}
+}
+
+func readDashboard(t *testing.T) (board dashboard) {
 	t.Helper()
 	text, err := os.ReadFile(monitoring + "grafana.json")
 	if err != nil {
 		t.Fatal(err)
 	}
-
-	var board struct {
-		Panels []struct {
-			Targets []struct{ Expr string }
-		}
-	}
 	if err := json.Unmarshal(text, &board); err != nil {
 		t.Fatal(err)
 	}
+	return board
+}
 
-	for _, panel := range board.Panels {
+// variableValues returns the sorted values of one of the dashboard's variables while a cluster is selected. Like
+// Grafana, it applies the variable's regular expression to the text of each series.
+func variableValues(t *testing.T, port int, name, cluster string) (values []string) {
+	t.Helper()
+	for _, v := range readDashboard(t).Templating.List {
+		if v.Name != name {
+			continue
+		}
+		query := strings.NewReplacer("query_result", "", "$cluster", cluster, "$__range", "3h").Replace(v.Definition)
+		pattern := regexp.MustCompile(strings.Trim(v.Regex, "/"))
+		for _, s := range samples(http.DefaultClient, port, query) {
+			var pairs []string
+			for _, label := range slices.Sorted(maps.Keys(s.Metric)) {
+				pairs = append(pairs, fmt.Sprintf("%s=%q", label, s.Metric[label]))
+			}
+			if match := pattern.FindStringSubmatch(strings.Join(pairs, ", ")); match != nil {
+				values = append(values, match[pattern.SubexpIndex("value")])
+			}
+		}
+	}
+	slices.Sort(values)
+	return values
+}
+
+// dashboardQueries returns the queries of the dashboard's panels, for all jobs and instances.
+func dashboardQueries(t *testing.T) (out []string) {
+	t.Helper()
+	variables := strings.NewReplacer("$job", ".*", "$instance", ".*", "$__rate_interval", "1m")
+	for _, panel := range readDashboard(t).Panels {
 		for _, target := range panel.Targets {
+			isOfOneCluster := strings.Contains(target.Expr, "$instance") || strings.Contains(target.Expr, "$cluster")
+			if !isOfOneCluster {
+				t.Errorf("the query mixes clusters: %s", target.Expr)
+			}
 			if !quiet.MatchString(target.Expr) {
-				out = append(out, strings.NewReplacer("$instance", ".*", "$__rate_interval", "1m").Replace(target.Expr))
+				out = append(out, variables.Replace(target.Expr))
 			}
 		}
 	}

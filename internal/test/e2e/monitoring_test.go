@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -30,7 +31,7 @@ func program(t *testing.T, name string) string {
 func TestAlerts(t *testing.T) {
 	promtool := program(t, "promtool")
 	for _, args := range [][]string{{"check", "config", monitoring + "prometheus.yml"},
-		{"test", "rules", "testdata/alerts.yml"}} {
+		{"test", "rules", "testdata/alerts.yml", "testdata/clusters.yml", "testdata/cassandra-names.yml"}} {
 		if out, err := exec.Command(promtool, args...).CombinedOutput(); err != nil {
 			t.Errorf("%v: %v\n%s", args, err, out)
 		}
@@ -39,6 +40,7 @@ func TestAlerts(t *testing.T) {
 
 // startPrometheus runs a real Prometheus on a port of 127.0.0.1 until the test ends, and returns its output. It calls
 // start to start the process, which lets the caller choose the network namespace. rules names a shipped rule file.
+// Prometheus discovers the members through the given targets.
 func startPrometheus(t *testing.T, start func(*exec.Cmd) error, port int, rules string,
 	targets ...string) *testlog.Buffer {
 	t.Helper()
@@ -71,9 +73,14 @@ func writePrometheusConfig(t *testing.T, dir, rules string, targets ...string) s
 	if err != nil {
 		t.Fatal(err)
 	}
-	text := strings.NewReplacer("127.0.0.1:7199, 127.0.0.2:7199, 127.0.0.3:7199", strings.Join(targets, ", "),
+	head, _, _ := strings.Cut(string(config), "      - url: ")
+	text := strings.NewReplacer(
 		"scrape_interval: 15s", "scrape_interval: 1s\n  evaluation_interval: 1s",
-		"[alerts.yml]", "["+rules+"]").Replace(string(config))
+		"[alerts.yml]", "["+rules+"]").Replace(head)
+	for _, target := range targets {
+		text += fmt.Sprintf("      - {url: 'http://%s/discovery', refresh_interval: 1s}\n", target)
+	}
+
 	file := filepath.Join(dir, "prometheus.yml")
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
@@ -81,25 +88,28 @@ func writePrometheusConfig(t *testing.T, dir, rules string, targets ...string) s
 	return file
 }
 
-// hasValue reports whether a query returns a number.
-func hasValue(c *http.Client, port int, query string) bool {
+// sample is one series of the result of a query.
+type sample struct {
+	Metric map[string]string
+	Value  [2]any // the time and the number as text
+}
+
+// samples returns the result of a query. It is empty while Prometheus is starting.
+func samples(c *http.Client, port int, query string) []sample {
 	resp, err := c.Get(fmt.Sprintf("http://127.0.0.1:%d/api/v1/query?query=%s", port, url.QueryEscape(query)))
 	if err != nil {
-		return false // Prometheus is still starting
+		return nil
 	}
 	defer resp.Body.Close()
-	var response struct {
-		Data struct {
-			Result []struct{ Value [2]any }
-		}
-	}
+
+	var response struct{ Data struct{ Result []sample } }
 	if json.NewDecoder(resp.Body).Decode(&response) != nil {
-		return false
+		return nil
 	}
-	for _, r := range response.Data.Result {
-		if r.Value[1] != "NaN" {
-			return true
-		}
-	}
-	return false
+	return response.Data.Result
+}
+
+// hasValue reports whether a query returns a number.
+func hasValue(c *http.Client, port int, query string) bool {
+	return slices.ContainsFunc(samples(c, port, query), func(s sample) bool { return s.Value[1] != "NaN" })
 }
