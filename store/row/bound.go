@@ -3,6 +3,7 @@ package row
 import (
 	"bytes"
 	"cmp"
+	"sort"
 	"strings"
 
 	"helenus/internal/cql/schema"
@@ -64,6 +65,12 @@ func KeyBound(k Key, inclusive bool) Bound { return Bound{Key: k, HasKey: true, 
 func (s *Slice) Contains(order []byte) bool {
 	return (len(s.Start) == 0 || bytes.Compare(order, s.Start) > 0) &&
 		(len(s.End) == 0 || bytes.Compare(order, s.End) < 0)
+}
+
+// SlicesContain reports whether one of some sorted and disjoint slices contains a row.
+func SlicesContain(all []Slice, order []byte) bool {
+	i := sort.Search(len(all), func(i int) bool { return len(all[i].End) == 0 || bytes.Compare(order, all[i].End) < 0 })
+	return i < len(all) && all[i].Contains(order)
 }
 
 // Overlaps reports whether the slice has any position between two bounds, which are given by their Clustering.Order.

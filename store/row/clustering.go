@@ -3,6 +3,7 @@ package row
 import (
 	"bytes"
 	"fmt"
+	"sort"
 
 	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
@@ -199,6 +200,31 @@ func compareCells(a, b *Cell) int {
 		return int(a.Column) - int(b.Column)
 	}
 	return bytes.Compare(a.PathOrder, b.PathOrder)
+}
+
+// CellsOf returns the cells of one column. r may be nil.
+func (r *Row) CellsOf(c *schema.Column) []Cell {
+	if r == nil {
+		return nil
+	}
+	cells := r.Cells[sort.Search(len(r.Cells), func(i int) bool { return int(r.Cells[i].Column) >= c.Position }):]
+	if !c.IsComplex() {
+		cells = cells[:min(len(cells), 1)]
+	}
+	return cells[:sort.Search(len(cells), func(i int) bool { return int(cells[i].Column) > c.Position })]
+}
+
+// ElementsBetween returns those cells of a complex column whose paths are between two inclusive bounds. A nil bound is
+// open.
+func ElementsBetween(c *schema.Column, cells []Cell, from, to []byte) []Cell {
+	compare := PathType(c).Compare
+	if from != nil {
+		cells = cells[sort.Search(len(cells), func(i int) bool { return compare(cells[i].Path, from) >= 0 }):]
+	}
+	if to != nil {
+		cells = cells[:sort.Search(len(cells), func(i int) bool { return compare(cells[i].Path, to) > 0 })]
+	}
+	return cells
 }
 
 // ColumnsOf returns the static or the regular columns of t. Cell.Column is an index into them.

@@ -458,7 +458,9 @@ func (r *CommandReader) readPredicates(c *field.Reader, t *schema.Table) {
 		}
 		if err := p.check(t); err != nil {
 			c.Fail(err)
+			return
 		}
+		p.SortValues() // a coordinator of an earlier release has not
 		r.tests = append(r.tests, p)
 	}
 	r.command.Predicates = r.tests

@@ -211,3 +211,19 @@ func shardsOf(r *Row) (out []string) {
 func appendCounterPart(dst []byte, id helenus.HostID, clock, part int64) []byte {
 	return appendContext(dst, []shard{{id, globalShard, clock, part}})
 }
+
+// A row deletion removes the earlier increments, even if they are merged in another group of versions.
+func TestManyIncrementsWithDeletion(t *testing.T) {
+	const increments = 1000
+	var versions []*Row
+	for i := range int64(increments) {
+		cell := Cell{Flags: CounterCell, Timestamp: 1 + i%2, LocalTime: NoDeletionTime, Value: AppendCounterDelta(nil, 1)}
+		versions = append(versions, &Row{Liveness: NoLiveness(), Deletion: Live(), Cells: []Cell{cell}})
+	}
+	versions = append(versions, &Row{Liveness: NoLiveness(), Deletion: Deletion{Timestamp: 1, LocalTime: 1}})
+
+	merged := new(RowMerger).Merge(versions, Live())
+	if got := CounterSum(merged.Cells[0].Value); got != increments/2 {
+		t.Errorf("the sum is %d, want %d", got, increments/2)
+	}
+}

@@ -156,3 +156,30 @@ func keepReversed(p Partition) (*Buffered, error) {
 	slices.Reverse(k.Rows)
 	return k, err
 }
+
+// TestManyVersionsMatchModel writes one row so often that the versions are merged in groups, and in groups of groups.
+func TestManyVersionsMatchModel(t *testing.T) {
+	table := modelTable(t)
+	for seed := range uint64(200) {
+		r := rand.New(rand.NewPCG(seed, 2))
+		writes := make([]write, 1+r.IntN(600))
+		for i := range writes {
+			w := randomWrite(r, table)
+			if w.clustering != nil {
+				w.clustering = [][]byte{{'a'}, int32Bytes(0)}
+			}
+			if w.cell != nil {
+				w.cell.Timestamp += r.Int64N(3) // or the deletions would leave nothing
+				if w.cell.Path != nil {
+					w.cell.Path = int32Bytes(r.IntN(100))
+				}
+			}
+			writes[i] = w
+		}
+
+		want := text(t, table, model(table, writes).Partition(false))
+		if got := text(t, table, decode(t, table, build(t, table, writes))); got != want {
+			t.Fatalf("seed %d:\n%s\nwant\n%s", seed, got, want)
+		}
+	}
+}

@@ -40,6 +40,18 @@ type Predicate struct {
 	Element []byte
 	// Values are the operands. The predicate holds if any of them matches.
 	Values [][]byte
+
+	sorted bool // see SortValues
+}
+
+// SortValues sorts the operands of IN and NOT IN in place, so that a row is tested by a binary search. Values must not
+// change afterwards.
+func (p *Predicate) SortValues() {
+	isList := (p.Op == Equal || p.Op == NotIn) && len(p.Values) > 1
+	if isList && p.Element == nil && !p.Column.IsComplex() {
+		slices.SortFunc(p.Values, p.Column.Type.Compare)
+		p.sorted = true
+	}
 }
 
 // check validates a predicate that was received from another node.
@@ -107,6 +119,9 @@ func (p *Predicate) value(v []byte) bool {
 	}
 	t := p.Column.Type
 	switch {
+	case p.sorted:
+		_, found := slices.BinarySearchFunc(p.Values, v, t.Compare)
+		return found != (p.Op == NotIn)
 	case p.Op == NotIn:
 		return !slices.ContainsFunc(p.Values, func(want []byte) bool { return t.Compare(v, want) == 0 })
 	case p.Op == NotContains || p.Op == NotContainsKey:
@@ -179,23 +194,37 @@ func (p *Predicate) cells(r *Row, now int64) bool {
 	if r == nil {
 		return false
 	}
-	column := int32(p.Column.Position)
 	if p.Column.IsComplex() && (p.Op == NotContains || p.Op == NotContainsKey) {
 		return p.lacks(r, now)
 	}
-	for i := range r.Cells {
-		c := &r.Cells[i]
-		if c.Column < column {
-			continue
-		}
-		if c.Column > column {
-			return false
-		}
-		if c.IsLive(now) && p.cell(c) {
+	cells := r.CellsOf(p.Column)
+	if path := p.onlyPath(); path != nil {
+		cells = ElementsBetween(p.Column, cells, path, path)
+	}
+	for i := range cells {
+		if c := &cells[i]; c.IsLive(now) && p.cell(c) {
 			return true
 		}
 	}
 	return false
+}
+
+// onlyPath returns the path of the one element of a non-frozen set or map that can satisfy the predicate, or nil if
+// there may be several.
+func (p *Predicate) onlyPath() []byte {
+	switch {
+	case !p.Column.IsComplex():
+		return nil
+	case p.Element != nil:
+		return p.Element
+	case len(p.Values) != 1:
+		return nil
+	case p.Op == ContainsKey && p.Column.FoldsOf("keys") == 0:
+		return p.Values[0]
+	case p.Op == Contains && p.Column.Type.Kind == types.Set && p.Column.FoldsOf("values") == 0:
+		return p.Values[0]
+	}
+	return nil
 }
 
 // cell tests the cell of a simple column, or one element of a collection.
@@ -238,9 +267,7 @@ func (p *Predicate) lacks(r *Row, now int64) bool {
 	if p.Op == NotContainsKey {
 		has.Op = ContainsKey
 	}
-	lives := slices.ContainsFunc(r.Cells, func(c Cell) bool {
-		return c.Column == int32(p.Column.Position) && c.IsLive(now)
-	})
+	lives := slices.ContainsFunc(r.CellsOf(p.Column), func(c Cell) bool { return c.IsLive(now) })
 	return lives && !has.cells(r, now)
 }
 
@@ -269,7 +296,7 @@ func (e *evaluator) reset(c *Command, predicates []Predicate) {
 }
 
 // canceled must be called for each partition and row. The Meter looks at the Canceler only after hundreds of rows, which
-// can take minutes with a long IN list.
+// can take minutes with many or large operands.
 func (e *evaluator) canceled() error {
 	if e.cancel == nil {
 		return nil

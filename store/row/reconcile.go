@@ -87,7 +87,14 @@ type RowMerger struct {
 
 	counter  Cell   // the last merged counter cell
 	contexts []byte // backs the counter values in out
+
+	groups  []RowMerger // see mergeGroups
+	grouped []*Row      // their results
 }
+
+// versionsMax is the number of versions that are merged in one pass. A pass looks at every version for each cell, and a
+// batch can write a row in tens of thousands of versions.
+const versionsMax = 16
 
 // Merge merges versions of one row, which must all have the same clustering. active is the newest partition or range
 // deletion that covers the row; Merge removes the data that it deletes. It returns nil if nothing is left. The result
@@ -135,6 +142,10 @@ func (m *RowMerger) Merge(rows []*Row, active Deletion) *Row {
 		m.out.Liveness = NoLiveness()
 	}
 
+	if len(rows) > versionsMax && !inPieces {
+		rows = m.mergeGroups(rows, active)
+	}
+
 	// Complex deletions are merged before the cells, because keepCell looks them up in m.out. In the other order, the
 	// old elements of an overwritten collection would survive.
 	m.mergeComplex(rows, active)
@@ -148,6 +159,23 @@ func (m *RowMerger) Merge(rows []*Row, active Deletion) *Row {
 		return nil
 	}
 	return &m.out
+}
+
+// mergeGroups reduces the versions of a row to at most versionsMax. active must include the row deletions of all
+// versions. Otherwise a group could add a deleted increment to a later one of the same counter, and so keep it.
+func (m *RowMerger) mergeGroups(rows []*Row, active Deletion) []*Row {
+	if m.groups == nil {
+		m.groups = make([]RowMerger, versionsMax)
+	}
+	size := max(versionsMax, (len(rows)+versionsMax-1)/versionsMax)
+	m.grouped = m.grouped[:0]
+	for i := 0; i*size < len(rows); i++ {
+		group := rows[i*size : min((i+1)*size, len(rows))]
+		if merged := m.groups[i].Merge(group, active); merged != nil {
+			m.grouped = append(m.grouped, merged)
+		}
+	}
+	return m.grouped
 }
 
 // withNewestMarker returns those versions of a row whose row marker is the winning one. In a table that needs markers,
