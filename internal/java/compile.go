@@ -14,6 +14,7 @@ type compiler struct {
 	at          int
 	signature   *Signature
 	scope       []variable
+	inScope     map[string]int // the positions in scope, by name
 	vars        int
 	depth       int
 	path        path
@@ -95,13 +96,14 @@ func (c *compiler) declare(v variable) int {
 		c.fail("variable %s is already defined", v.name)
 	}
 	v.slot = c.vars
+	c.inScope[v.name] = len(c.scope)
 	c.scope = append(c.scope, v)
 	c.vars = c.vars + 1
 	return v.slot
 }
 
 func (c *compiler) find(name string) *variable {
-	if i := slices.IndexFunc(c.scope, func(v variable) bool { return v.name == name }); i >= 0 {
+	if i, ok := c.inScope[name]; ok {
 		return &c.scope[i]
 	}
 	return nil
@@ -114,7 +116,13 @@ func (c *compiler) nest() func() {
 		c.fail("nests deeper than %d levels", depthMax)
 	}
 	outer := len(c.scope)
-	return func() { c.scope, c.depth = c.scope[:outer], c.depth-1 }
+	return func() {
+		for _, v := range c.scope[outer:] {
+			delete(c.inScope, v.name)
+		}
+		c.scope = c.scope[:outer]
+		c.depth--
+	}
 }
 
 // class consumes the name of a primitive type or a supported class. It returns "" if there is none.

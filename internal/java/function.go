@@ -50,7 +50,8 @@ func Compile(body string, s Signature) (*Function, error) {
 		return nil, err
 	}
 	p := &Function{signature: s}
-	c := &compiler{src: body, tokens: list, signature: &p.signature, path: path{reachable: true}}
+	c := &compiler{src: body, tokens: list, signature: &p.signature, path: path{reachable: true},
+		inScope: make(map[string]int)}
 	err = attempt(func() {
 		for i, name := range s.Names {
 			t := javaType(s.Args[i])

@@ -81,6 +81,10 @@ type entryFinder struct {
 	spans  []Span     // the ranges of terms to look for
 	filter row.Filter // see filterFor
 	cost   cost       // see estimate
+
+	// terms has the exact spans of a long IN list, and ranges the others. isWanted fills them when it first needs them.
+	terms  map[string]bool
+	ranges []Span
 }
 
 // needsDeletions reports whether the read must also return the partitions that have a partition or range tombstone,

@@ -101,8 +101,26 @@ func (f *entryFinder) matches(r *row.Row, scratch *[]byte) (yes bool) {
 	return yes
 }
 
+// scannedSpansMax is the number of spans up to which scanning them for each row is cheaper than building a map.
+const scannedSpansMax = 16
+
 func (f *entryFinder) isWanted(term []byte) bool {
-	return slices.ContainsFunc(f.spans, func(s Span) bool { return s.Contains(term) })
+	contains := func(s Span) bool { return s.Contains(term) }
+	if len(f.spans) <= scannedSpansMax {
+		return slices.ContainsFunc(f.spans, contains)
+	}
+
+	if f.terms == nil {
+		f.terms = make(map[string]bool, len(f.spans))
+		for _, s := range f.spans {
+			if s.Exact() {
+				f.terms[string(s.From)] = true
+			} else {
+				f.ranges = append(f.ranges, s)
+			}
+		}
+	}
+	return f.terms[string(term)] || slices.ContainsFunc(f.ranges, contains)
 }
 
 func (s *rowScan) entry(k row.Key, order []byte) *Entry {
