@@ -73,6 +73,7 @@ func (t *Table) Finish() *Table {
 func (t *Table) finishDropped() {
 	t.withDropped = nil
 	all := *t
+	all.Statics, all.Regulars = slices.Clip(t.Statics), slices.Clip(t.Regulars) // appending must copy them
 	for _, d := range t.Dropped {
 		if c := t.byName[d.Name]; c != nil {
 			c.DroppedMicros = max(c.DroppedMicros, d.DroppedMicros)
@@ -82,7 +83,7 @@ func (t *Table) finishDropped() {
 		if d.Kind == Static {
 			group = &all.Statics
 		}
-		*group = append(slices.Clone(*group), &Column{ID: d.ID, Name: d.Name, Kind: d.Kind, Type: d.Type})
+		*group = append(*group, &Column{ID: d.ID, Name: d.Name, Kind: d.Kind, Type: d.Type})
 		t.withDropped = &all
 	}
 	if t.withDropped != nil {

@@ -94,14 +94,16 @@ func (v *View) WhereClause() string {
 	for rest := v.Where; len(rest) > 0; {
 		var relation []Condition
 		relation, rest = FirstRelation(rest)
-		text, gap := "", " "
+		var text strings.Builder
+		gap := " "
 		if strings.HasPrefix(relation[len(relation)-1].Text, TupleEnds) {
-			text, gap = "(", ""
+			text.WriteString("(")
+			gap = ""
 		}
 		for _, c := range relation {
-			text += types.QuoteName(c.Column) + gap + c.Text
+			text.WriteString(types.QuoteName(c.Column) + gap + c.Text)
 		}
-		parts = append(parts, text)
+		parts = append(parts, text.String())
 	}
 	return strings.Join(parts, " AND ")
 }

@@ -1,6 +1,7 @@
 package ddl
 
 import (
+	"maps"
 	"math"
 	"slices"
 
@@ -50,6 +51,14 @@ func (c AddColumns) apply(s *Catalog) (*Catalog, error) {
 		known[col.Name] = true
 	}
 
+	rules := rulesByColumn(c.Rules)
+	dropped := make(map[string][]schema.DroppedColumn)
+	for _, d := range t.Dropped {
+		dropped[d.Name] = append(dropped[d.Name], d)
+	}
+	// The published table shares these slices, so appending must copy them.
+	t.Statics, t.Regulars = slices.Clip(t.Statics), slices.Clip(t.Regulars)
+
 	changed := false
 	for _, def := range c.Columns {
 		if known[def.Name] {
@@ -64,7 +73,7 @@ func (c AddColumns) apply(s *Catalog) (*Catalog, error) {
 				return nil, err
 			}
 		}
-		col, err := newColumn(t, s.Schema.Keyspaces[c.Keyspace], def)
+		col, err := newColumn(t, s.Schema.Keyspaces[c.Keyspace], def, dropped[def.Name])
 		if err != nil {
 			return nil, err
 		}
@@ -77,17 +86,15 @@ func (c AddColumns) apply(s *Catalog) (*Catalog, error) {
 				"to a new table", def.Name, t.QualifiedName())
 		}
 
-		if i := slices.IndexFunc(c.Rules, func(r ColumnRule) bool { return r.Column == def.Name }); i >= 0 {
-			col.Mask, col.Checks = c.Rules[i].Mask, c.Rules[i].Checks
-		}
+		col.Mask, col.Checks = rules[def.Name].Mask, rules[def.Name].Checks
 		if col.ID == t.NextColumnID {
 			t.NextColumnID++
 		}
 
 		if def.Static {
-			t.Statics = append(slices.Clone(t.Statics), col)
+			t.Statics = append(t.Statics, col)
 		} else {
-			t.Regulars = append(slices.Clone(t.Regulars), col)
+			t.Regulars = append(t.Regulars, col)
 		}
 		known[def.Name], changed = true, true
 	}
@@ -119,9 +126,9 @@ func non(is bool) string {
 	return ""
 }
 
-// newColumn returns the column that ALTER TABLE ADD would add to t. If a dropped column had the same name, the new
-// column must be compatible with it and reuses its ID, because SSTables may still hold the old cells.
-func newColumn(t *schema.Table, ks *schema.Keyspace, def ColumnDef) (*schema.Column, error) {
+// newColumn returns the column that ALTER TABLE ADD would add to t. dropped has the dropped column of the same name,
+// if any. The new column must be compatible with it and reuses its ID, because SSTables may still hold the old cells.
+func newColumn(t *schema.Table, ks *schema.Keyspace, def ColumnDef, dropped []schema.DroppedColumn) (*schema.Column, error) {
 	typ, err := resolve(def.Type, ks)
 	if err != nil {
 		return nil, err
@@ -143,10 +150,7 @@ func newColumn(t *schema.Table, ks *schema.Keyspace, def ColumnDef) (*schema.Col
 			def.Name)
 	}
 
-	for _, d := range t.Dropped {
-		if d.Name != def.Name {
-			continue
-		}
+	for _, d := range dropped {
 		// The shards of the dropped counter may still be stored, and would be added to the new counter's value.
 		if d.Type.Kind == types.Counter && typ.Kind == types.Counter {
 			return nil, invalid("Cannot re-add previously dropped counter column %s", def.Name)
@@ -182,7 +186,7 @@ func (c DropColumns) apply(s *Catalog) (*Catalog, error) {
 		return s, err
 	}
 
-	changed := false
+	var dropped []schema.DroppedColumn
 	gone := make(map[string]bool)
 	for _, name := range c.Names {
 		col := t.Column(name)
@@ -207,25 +211,24 @@ func (c DropColumns) apply(s *Catalog) (*Catalog, error) {
 			return nil, err
 		}
 
-		gone[name], changed = true, true
+		gone[name] = true
 		d := schema.DroppedColumn{ID: col.ID, Name: name, Kind: col.Kind, Type: expandUserTypes(col.Type),
 			// The drop time is never earlier than the time of a previous drop of this column.
 			DroppedMicros: max(c.Micros, col.DroppedMicros)}
-		t.Dropped = slices.DeleteFunc(slices.Clone(t.Dropped),
-			func(d schema.DroppedColumn) bool { return d.Name == name })
-		t.Dropped = append(t.Dropped, d)
+		dropped = append(dropped, d)
 	}
 
-	if !changed {
+	if len(dropped) == 0 {
 		return s, nil
 	}
+
+	t.Dropped = slices.DeleteFunc(slices.Clone(t.Dropped), func(d schema.DroppedColumn) bool { return gone[d.Name] })
+	t.Dropped = append(t.Dropped, dropped...)
 
 	isGone := func(c *schema.Column) bool { return gone[c.Name] }
 	t.Statics = slices.DeleteFunc(slices.Clone(t.Statics), isGone)
 	t.Regulars = slices.DeleteFunc(slices.Clone(t.Regulars), isGone)
-	for name := range gone {
-		s = s.withKeyspace(withoutNotes(s.Schema.Keyspaces[c.Keyspace], "TABLE", "COLUMN", c.Table, name))
-	}
+	s = s.withKeyspace(withoutNotes(s.Schema.Keyspaces[c.Keyspace], "TABLE", "COLUMN", c.Table, gone))
 	return s.withTable(t)
 }
 
@@ -235,14 +238,21 @@ func (c RenameColumns) apply(s *Catalog) (*Catalog, error) {
 		return s, err
 	}
 
+	t.Finish() // clones the columns, so that they can be modified
+	byName := make(map[string]*schema.Column)
+	for _, col := range slices.Concat(t.PartitionKey, t.Clustering, t.Statics, t.Regulars) {
+		byName[col.Name] = col
+	}
+	byOldName := maps.Clone(byName)
+
 	for _, r := range c.Renames {
-		col := t.Column(r.From)
+		col := byName[r.From]
 		switch {
 		case col == nil || col.Hidden(): // also with IF EXISTS, as in Cassandra 5.0
 			return nil, invalid("Undefined column name %s in table %s", r.From, t.QualifiedName())
 		case col.Kind != schema.PartitionKey && col.Kind != schema.Clustering:
 			return nil, invalid("Cannot rename non PRIMARY KEY column %s", r.From)
-		case t.Column(r.To) != nil:
+		case byName[r.To] != nil:
 			return nil, invalid("Cannot rename column %s to %s in table '%s'; another column with that name "+
 				"already exists",
 				r.From, r.To, t.QualifiedName())
@@ -251,26 +261,16 @@ func (c RenameColumns) apply(s *Catalog) (*Catalog, error) {
 			return nil, err
 		}
 
-		renamed := *col
-		renamed.Name = r.To
-		next := *t
-		next.PartitionKey, next.Clustering = swap(t.PartitionKey, col, &renamed), swap(t.Clustering, col, &renamed)
-		t, s = next.Finish(), s.withNoteMoved(c.Keyspace, "COLUMN", c.Table, r.From, r.To)
+		col.Name = r.To
+		delete(byName, r.From)
+		byName[r.To] = col
 	}
 
-	s, err = s.withTable(t)
+	s, err = s.withNotesMoved(c.Keyspace, "COLUMN", c.Table, c.Renames).withTable(t)
 	if err != nil {
 		return nil, err
 	}
-	return s.renameInViews(t, c.Renames)
-}
-
-func swap(columns []*schema.Column, old, new *schema.Column) []*schema.Column {
-	columns = slices.Clone(columns)
-	if i := slices.Index(columns, old); i >= 0 {
-		columns[i] = new
-	}
-	return columns
+	return s.renameInViews(t, byOldName)
 }
 
 func (o AlterTableOptions) apply(s *Catalog) (*Catalog, error) {

@@ -78,11 +78,8 @@ func (c CreateFunction) apply(s *Catalog) (*Catalog, error) {
 	case ks == nil:
 		return nil, invalid("Keyspace '%s' doesn't exist", f.Keyspace)
 	}
-	for i, name := range f.ArgNames {
-		if slices.Contains(f.ArgNames[:i], name) {
-			return nil, invalid("Duplicate argument names for given function %s with argument names [%s]", f.Name,
-				strings.Join(f.ArgNames, ", "))
-		}
+	if err := CheckArgumentNames(&f); err != nil {
+		return nil, err
 	}
 
 	var err error

@@ -126,7 +126,7 @@ func (ca *Catalog) withoutReplaced(incoming *schema.Keyspace) (*Catalog, error) 
 			for _, v := range ca.Schema.ViewsOf(old) {
 				ks = ks.WithoutTable(v.Name)
 			}
-			ks = withoutNotes(ks, "TABLE", "COLUMN", t.Name, "" /* part */).WithoutTable(t.Name)
+			ks = withoutNotes(ks, "TABLE", "COLUMN", t.Name, nil /* parts */).WithoutTable(t.Name)
 		}
 	}
 	for _, t := range incoming.SortedTables() {

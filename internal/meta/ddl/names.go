@@ -3,6 +3,8 @@ package ddl
 import (
 	"slices"
 	"strings"
+
+	"helenus/internal/cql/schema"
 )
 
 // indexNameLengthMax leaves space in the name of an index's directory for a hash.
@@ -32,6 +34,32 @@ func CheckKeyspaceName(name string) error {
 	files := []string{"counter_id", "directory_id", "directory_list", "drained", "lock"}
 	if slices.Contains(files, strings.ToLower(name)) {
 		return invalid("Keyspace name '%s' is reserved for a file in the data directory; choose another name", name)
+	}
+	return nil
+}
+
+// Repeated returns the first name in a list that an earlier item has too.
+func Repeated[T any](list []T, nameOf func(T) string) (name string, found bool) {
+	seen := make(map[string]bool, len(list))
+	for _, item := range list {
+		name := nameOf(item)
+		if seen[name] {
+			return name, true
+		}
+		seen[name] = true
+	}
+	return "", false
+}
+
+func itself(name string) string { return name }
+
+func definedName(d ColumnDef) string { return d.Name }
+
+// CheckArgumentNames returns an error if two arguments of a function have the same name.
+func CheckArgumentNames(f *schema.Function) error {
+	if _, found := Repeated(f.ArgNames, itself); found {
+		return invalid("Duplicate argument names for given function %s with argument names [%s]", f.Name,
+			strings.Join(f.ArgNames, ", "))
 	}
 	return nil
 }

@@ -3,6 +3,7 @@ package ddl
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -66,15 +67,21 @@ func (Annotate) Kind() string { return "annotate" }
 
 // applyRules sets the masks and checks of columns. It modifies t and its columns, which must be unpublished.
 func applyRules(t *schema.Table, rules []ColumnRule) {
-	for _, group := range [][]*schema.Column{t.PartitionKey, t.Clustering, t.Statics, t.Regulars} {
-		for _, col := range group {
-			for i := range rules {
-				if rules[i].Column == col.Name {
-					col.Mask, col.Checks = rules[i].Mask, rules[i].Checks
-				}
-			}
+	byColumn := rulesByColumn(rules)
+	for _, col := range slices.Concat(t.PartitionKey, t.Clustering, t.Statics, t.Regulars) {
+		if rule, ok := byColumn[col.Name]; ok {
+			col.Mask, col.Checks = rule.Mask, rule.Checks
 		}
 	}
+}
+
+// rulesByColumn returns the first rule of each column.
+func rulesByColumn(rules []ColumnRule) map[string]ColumnRule {
+	byColumn := make(map[string]ColumnRule, len(rules))
+	for _, rule := range slices.Backward(rules) {
+		byColumn[rule.Column] = rule
+	}
+	return byColumn
 }
 
 // makeCompact rearranges the columns of a new COMPACT STORAGE table into the layout that Cassandra uses in SSTables. A
@@ -303,28 +310,32 @@ func (a Annotate) apply(s *Catalog) (*Catalog, error) {
 	return s.withKeyspace(ks.WithNote(key, n)), nil
 }
 
-// withNoteMoved moves the comment and security label of a renamed column or field to its new name.
-func (ca *Catalog) withNoteMoved(keyspace, kind, name, from, to string) *Catalog {
-	ks, key := ca.Schema.Keyspaces[keyspace], schema.NoteKey(kind, name, from)
-	n, ok := ks.Notes[key]
-	if !ok {
-		return ca
+// withNotesMoved moves the comments and security labels of renamed columns or fields to their new names.
+func (ca *Catalog) withNotesMoved(keyspace, kind, name string, renames []Rename) *Catalog {
+	ks := *ca.Schema.Keyspaces[keyspace]
+	ks.Notes = maps.Clone(ks.Notes)
+	for _, r := range renames {
+		from := schema.NoteKey(kind, name, r.From)
+		if n, ok := ks.Notes[from]; ok {
+			delete(ks.Notes, from)
+			ks.Notes[schema.NoteKey(kind, name, r.To)] = n
+		}
 	}
-	return ca.withKeyspace(ks.WithNote(key, schema.Note{}).WithNote(schema.NoteKey(kind, name, to), n))
+	return ca.withKeyspace(&ks)
 }
 
-// withoutNotes removes the comments and security labels of a dropped table or type, or of one of its columns or fields.
-func withoutNotes(ks *schema.Keyspace, kind, partKind, name, part string) *schema.Keyspace {
-	for key := range ks.Notes {
+// withoutNotes removes the comments and security labels of some columns or fields of a table or type. If parts is nil,
+// it removes those of the table or type and of all its parts. So does the empty name, because nodes of all releases
+// must get the same schema from a statement.
+func withoutNotes(ks *schema.Keyspace, kind, partKind, name string, parts map[string]bool) *schema.Keyspace {
+	all := parts == nil || parts[""]
+	next := *ks
+	next.Notes = maps.Clone(ks.Notes)
+	maps.DeleteFunc(next.Notes, func(key string, _ schema.Note) bool {
 		p := strings.Split(key, "\x00")
-		if p[1] != name {
-			continue
-		}
-		ofWhole := p[0] == kind && part == ""
-		ofPart := p[0] == partKind && (part == "" || p[2] == part)
-		if ofWhole || ofPart {
-			ks = ks.WithNote(key, schema.Note{})
-		}
-	}
-	return ks
+		ofWhole := p[0] == kind && all
+		ofPart := p[0] == partKind && (all || parts[p[2]])
+		return p[1] == name && (ofWhole || ofPart)
+	})
+	return &next
 }

@@ -66,12 +66,8 @@ func (c CreateTable) apply(s *Catalog) (*Catalog, error) {
 
 // checkClauses does the validation that needs only the statement itself, not the current schema.
 func (c CreateTable) checkClauses() error {
-	seen := make(map[string]bool)
-	for _, col := range c.Columns {
-		if seen[col.Name] {
-			return invalid("Duplicate column '%s' declaration for table '%s.%s'", col.Name, c.Keyspace, c.Name)
-		}
-		seen[col.Name] = true
+	if name, found := Repeated(c.Columns, definedName); found {
+		return invalid("Duplicate column '%s' declaration for table '%s.%s'", name, c.Keyspace, c.Name)
 	}
 	switch {
 	case c.KeyClauses == 0:
@@ -81,12 +77,8 @@ func (c CreateTable) checkClauses() error {
 	case c.KeyClauses > 1:
 		return invalid("Multiple PRIMARY KEY specified for table '%s.%s' (exactly one required)", c.Keyspace, c.Name)
 	}
-	clear(seen)
-	for _, k := range slices.Concat(c.PartitionKey, c.Clustering) {
-		if seen[k] {
-			return invalid("Duplicate column '%s' in PRIMARY KEY clause for table '%s'", k, c.Name)
-		}
-		seen[k] = true
+	if name, found := Repeated(slices.Concat(c.PartitionKey, c.Clustering), itself); found {
+		return invalid("Duplicate column '%s' in PRIMARY KEY clause for table '%s'", name, c.Name)
 	}
 	return noDuplicates(c.Properties)
 }
@@ -174,7 +166,7 @@ func checkKeyColumn(c *schema.Column, recreates bool) error {
 func (c CreateTable) order(t *schema.Table, columns map[string]*schema.Column) error {
 	var unknown []string
 	for _, o := range c.Order {
-		if !slices.Contains(c.Clustering, o.Column) {
+		if col := columns[o.Column]; col == nil || col.Kind != schema.Clustering {
 			unknown = append(unknown, o.Column)
 		}
 	}
@@ -262,7 +254,7 @@ func (d DropTable) apply(s *Catalog) (*Catalog, error) {
 	case len(s.Schema.ViewsOf(t)) > 0:
 		return nil, invalid("Cannot drop a table when materialized views still depend on it (%s)", t.Keyspace)
 	}
-	ks := withoutNotes(s.Schema.Keyspaces[d.Keyspace], "TABLE", "COLUMN", d.Name, "")
+	ks := withoutNotes(s.Schema.Keyspaces[d.Keyspace], "TABLE", "COLUMN", d.Name, nil)
 	return s.withKeyspace(ks.WithoutTable(d.Name)), nil
 }
 

@@ -23,17 +23,15 @@ func (c CreateType) apply(s *Catalog) (*Catalog, error) {
 		return nil, invalid("A user type with name '%s' already exists", c.Name)
 	}
 	t := &types.Type{Kind: types.UDT, Keyspace: c.Keyspace, Name: c.Name}
-	for _, f := range c.Fields {
-		if slices.Contains(t.FieldNames, f.Name) {
-			return nil, invalid("Duplicate field name '%s' in type '%s'", f.Name, c.Name)
-		}
-		t.FieldNames = append(t.FieldNames, f.Name)
+	if name, found := Repeated(c.Fields, definedName); found {
+		return nil, invalid("Duplicate field name '%s' in type '%s'", name, c.Name)
 	}
 	for _, f := range c.Fields {
 		typ, err := resolveField(f.Type, ks)
 		if err != nil {
 			return nil, err
 		}
+		t.FieldNames = append(t.FieldNames, f.Name)
 		t.Elems = append(t.Elems, typ)
 	}
 	return s.withKeyspace(ks.WithType(t)), nil
@@ -124,10 +122,15 @@ func (rf RenameFields) apply(s *Catalog) (*Catalog, error) {
 		return s, err
 	}
 
-	changed := false
+	// Several fields may have the same name until the statement ends. The first of them is the one to be renamed.
+	positions := make(map[string][]int)
+	for i, name := range t.FieldNames {
+		positions[name] = append(positions[name], i)
+	}
+
+	var done []Rename
 	for _, r := range rf.Renames {
-		i := slices.Index(t.FieldNames, r.From)
-		if i < 0 {
+		if len(positions[r.From]) == 0 {
 			if rf.IfFieldExists {
 				continue
 			}
@@ -135,22 +138,22 @@ func (rf RenameFields) apply(s *Catalog) (*Catalog, error) {
 			return nil, invalid("Unkown field %s in user type %s.%s", r.From, rf.Keyspace,
 				rf.Type)
 		}
-		t.FieldNames[i], changed = r.To, true
-		s = s.withNoteMoved(rf.Keyspace, "FIELD", rf.Type, r.From, r.To)
+		i := positions[r.From][0]
+		positions[r.From] = positions[r.From][1:]
+		at, _ := slices.BinarySearch(positions[r.To], i)
+		positions[r.To] = slices.Insert(positions[r.To], at, i)
+		t.FieldNames[i] = r.To
+		done = append(done, r)
 	}
 
-	seen := make(map[string]bool)
-	for _, f := range t.FieldNames {
-		if seen[f] { // Cassandra, too, prints the keyspace instead of the type
-			return nil, invalid("Duplicate field name %s in type %s", f, rf.Keyspace)
-		}
-		seen[f] = true
+	// Cassandra, too, prints the keyspace instead of the type.
+	if name, found := Repeated(t.FieldNames, itself); found {
+		return nil, invalid("Duplicate field name %s in type %s", name, rf.Keyspace)
 	}
-
-	if !changed {
+	if len(done) == 0 {
 		return s, nil
 	}
-	return s.withUserType(t), nil
+	return s.withNotesMoved(rf.Keyspace, "FIELD", rf.Type, done).withUserType(t), nil
 }
 
 // withUserType replaces the definition of a type, and updates every type, column and function that uses it.
@@ -267,7 +270,7 @@ func (d DropType) apply(s *Catalog) (*Catalog, error) {
 		return nil, inUse(d, "tables", users)
 	}
 
-	return s.withKeyspace(withoutNotes(ks, "TYPE", "FIELD", d.Name, "").WithoutType(d.Name)), nil
+	return s.withKeyspace(withoutNotes(ks, "TYPE", "FIELD", d.Name, nil).WithoutType(d.Name)), nil
 }
 
 func inUse(c DropType, what string, users []string) error {

@@ -305,6 +305,7 @@ func (ca *Catalog) withBase(t *schema.Table) (*Catalog, error) {
 	for _, view := range ca.Schema.ViewsOf(t) {
 		v := *view
 		v.NextColumnID = t.NextColumnID
+		v.Regulars = slices.Clip(v.Regulars) // the published view shares it, so appending must copy it
 		for _, col := range t.Regulars {
 			omitsUnselected := view.View.Added != "" && !view.View.AllColumns
 			if v.ColumnByID(col.ID) != nil || omitsUnselected || col.Name == view.View.Added {
@@ -314,7 +315,7 @@ func (ca *Catalog) withBase(t *schema.Table) (*Catalog, error) {
 			if !view.View.AllColumns {
 				of.Name = schema.HiddenName(col.Name)
 			}
-			v.Regulars = append(slices.Clone(v.Regulars), of)
+			v.Regulars = append(v.Regulars, of)
 		}
 
 		v.Finish() // clones the columns, so that they can be modified
@@ -331,26 +332,23 @@ func (ca *Catalog) withBase(t *schema.Table) (*Catalog, error) {
 	return next, nil
 }
 
-// renameInViews applies the renaming of a table's key columns to its views.
-func (ca *Catalog) renameInViews(t *schema.Table, renames []Rename) (*Catalog, error) {
+// renameInViews applies the renaming of a table's key columns to its views. byOldName has the table's columns with their
+// new names.
+func (ca *Catalog) renameInViews(t *schema.Table, byOldName map[string]*schema.Column) (*Catalog, error) {
+	rename := func(name *string) {
+		if col := byOldName[*name]; col != nil {
+			*name = col.Name
+		}
+	}
 	for _, view := range ca.Schema.ViewsOf(t) {
 		v, of := *view, *view.View
+		v.Finish() // clones the columns, so that they can be modified
+		for _, col := range slices.Concat(v.PartitionKey, v.Clustering) {
+			rename(&col.Name)
+		}
 		of.Where = slices.Clone(of.Where)
-		for _, r := range renames {
-			for _, group := range []*[]*schema.Column{&v.PartitionKey, &v.Clustering} {
-				for _, col := range *group {
-					if col.Name == r.From {
-						renamed := *col
-						renamed.Name = r.To
-						*group = swap(*group, col, &renamed)
-					}
-				}
-			}
-			for i := range of.Where {
-				if of.Where[i].Column == r.From {
-					of.Where[i].Column = r.To
-				}
-			}
+		for i := range of.Where {
+			rename(&of.Where[i].Column)
 		}
 		v.View = &of
 		var err error
