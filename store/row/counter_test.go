@@ -217,7 +217,12 @@ func TestManyIncrementsWithDeletion(t *testing.T) {
 	const increments = 1000
 	var versions []*Row
 	for i := range int64(increments) {
-		cell := Cell{Flags: CounterCell, Timestamp: 1 + i%2, LocalTime: NoDeletionTime, Value: AppendCounterDelta(nil, 1)}
+		cell := Cell{
+			Flags:     CounterCell,
+			Timestamp: 1 + i%2,
+			LocalTime: NoDeletionTime,
+			Value:     AppendCounterDelta(nil, 1),
+		}
 		versions = append(versions, &Row{Liveness: NoLiveness(), Deletion: Live(), Cells: []Cell{cell}})
 	}
 	versions = append(versions, &Row{Liveness: NoLiveness(), Deletion: Deletion{Timestamp: 1, LocalTime: 1}})

@@ -128,7 +128,12 @@ func non(is bool) string {
 
 // newColumn returns the column that ALTER TABLE ADD would add to t. dropped has the dropped column of the same name,
 // if any. The new column must be compatible with it and reuses its ID, because SSTables may still hold the old cells.
-func newColumn(t *schema.Table, ks *schema.Keyspace, def ColumnDef, dropped []schema.DroppedColumn) (*schema.Column, error) {
+func newColumn(
+	t *schema.Table,
+	ks *schema.Keyspace,
+	def ColumnDef,
+	dropped []schema.DroppedColumn,
+) (*schema.Column, error) {
 	typ, err := resolve(def.Type, ks)
 	if err != nil {
 		return nil, err
