@@ -159,7 +159,7 @@ func (f *sizeFlags) measure(ctx context.Context, c *cli.Context, tables []*table
 	}
 
 	for _, t := range missing {
-		if err := f.need.CheckAvailability(&t.Table, t.workload.Consistency); err != nil {
+		if err := f.need.CheckAvailability(&t.Table, &t.workload); err != nil {
 			return cli.Error(err)
 		}
 	}

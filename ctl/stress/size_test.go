@@ -131,3 +131,42 @@ func TestSizeUsesTLSIfNodeRequiresIt(t *testing.T) {
 		t.Errorf("the CQL connection began with %#x instead of a TLS handshake: %s", got, &errs)
 	}
 }
+
+// TestSizeInputsGivenInTwoWays compares the plans for inputs that a flag, a need file or the table itself can give.
+func TestSizeInputsGivenInTwoWays(t *testing.T) {
+	dir := t.TempDir()
+	saved, err := os.ReadFile(savedMeasurement)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, text := range map[string]string{
+		"plain.json": string(saved),
+		"ttl.json":   strings.Replace(string(saved), `"ttl_seconds": 0`, `"ttl_seconds": 2592000`, 1),
+		"need.yaml":  "tables: [{profile: plain.json, rate: 20k, replicas: 5, data: 1b, growth: 1m, ttl: 90d, hot: 10%}]",
+	} {
+		if err := os.WriteFile(dir+"/"+name, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	plan := func(line string) string {
+		code, out, errs := run("size " + dir + "/" + line)
+		if code != 0 {
+			t.Fatalf("%s: %s", line, errs)
+		}
+		return regexp.MustCompile(`(?m)^    ctl size .*$`).ReplaceAllString(out, "") // it repeats the command line
+	}
+	for one, other := range map[string]string{
+		"ttl.json --rate 10k":                    "plain.json --rate 10k --ttl 30d",
+		"ttl.json --rate 10k --data 1b":          "plain.json --rate 10k --data 1b --ttl 720h",
+		"ttl.json --rate 10k --ttl 0":            "plain.json --rate 10k",
+		"plain.json --rate 10k --data 2b":        "plain.json --rate 10000 --data 1TB", // a row has 500 bytes
+		"plain.json --rate 10k --growth 2m":      "plain.json --rate 10k --growth 1GB",
+		"plain.json --rate 1k --data 1b --ttl 0": "plain.json --rate 1k --data 1b --growth 0",
+		"need.yaml":                              "plain.json --rate 20k --replicas 5 --data 1b --growth 1m --ttl 90d --hot 10%",
+	} {
+		if got, want := plan(one), plan(other); got != want {
+			t.Errorf("%s:\n%s\n%s:\n%s", one, got, other, want)
+		}
+	}
+}

@@ -256,7 +256,7 @@ func nextSteps(file string) (string, error) {
 		nodes = max(nodes, t.workload.Replicas)
 	}
 
-	unavailable := func(t *tableFlags) bool { return need.CheckAvailability(&t.Table, t.workload.Consistency) != nil }
+	unavailable := func(t *tableFlags) bool { return need.CheckAvailability(&t.Table, &t.workload) != nil }
 	// Find the worst failure that all tables survive.
 	for _, failure := range []sizing.Failure{sizing.ZoneFailure, sizing.NodeFailure, sizing.NoFailure} {
 		need.Survive = failure

@@ -225,12 +225,11 @@ func (c *Campaign) readProfile(name string) (p *profile.Profile, err error) {
 			return nil, fmt.Errorf("profile: %w", err)
 		}
 	}
-	if p, err = profile.Parse(name, c.files[name]); err == nil && c.Scratch.Keyspace != "" {
-		p.Varied = true // no other tool reads these rows, and their size must be realistic
-		p.FlattenKeys()
-		err = p.MoveTo(c.Scratch.Keyspace, c.Scratch.Protected)
+	p, err = profile.Parse(name, c.files[name])
+	if err != nil || c.Scratch.Keyspace == "" {
+		return p, err
 	}
-	return p, err
+	return p.AsSample().MovedTo(c.Scratch.Keyspace, c.Scratch.Protected)
 }
 
 func (c *Campaign) readProfiles() error {

@@ -77,7 +77,7 @@ type Settings struct {
 	Scratch Scratch
 }
 
-// Scratch, if set, is a keyspace that the profiles use instead of their own; see profile.Profile.MoveTo.
+// Scratch, if set, is a keyspace that the profiles use instead of their own; see profile.Profile.MovedTo.
 type Scratch struct {
 	Keyspace  string
 	Protected []string

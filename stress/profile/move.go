@@ -2,6 +2,7 @@ package profile
 
 import (
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -17,19 +18,20 @@ var (
 		`CREATE\s+(TABLE|COLUMNFAMILY|TYPE|INDEX|CUSTOM|MATERIALIZED|FUNCTION|AGGREGATE|OR)\s)`)
 )
 
-// MoveTo makes the profile use another keyspace, which must exist. It fails if a statement could still touch one of the
-// protected keyspaces.
-func (p *Profile) MoveTo(keyspace string, protected []string) error {
+// MovedTo returns a copy of the profile that uses another keyspace, which must exist. It fails if a statement could
+// still touch one of the protected keyspaces.
+func (p *Profile) MovedTo(keyspace string, protected []string) (*Profile, error) {
 	if p.TableCQL.Text == "" {
-		return fmt.Errorf("%s has no table_definition; ctl stress init writes one for an existing table", p.File)
+		return nil, fmt.Errorf("%s has no table_definition; ctl stress init writes one for an existing table", p.File)
 	}
 
-	statements := []*string{&p.TableCQL.Text}
-	for i := range p.ExtraCQL {
-		statements = append(statements, &p.ExtraCQL[i].Text)
+	out := p.clone()
+	statements := []*string{&out.TableCQL.Text}
+	for i := range out.ExtraCQL {
+		statements = append(statements, &out.ExtraCQL[i].Text)
 	}
-	for i := range p.Queries {
-		statements = append(statements, &p.Queries[i].CQL)
+	for i := range out.Queries {
+		statements = append(statements, &out.Queries[i].CQL)
 	}
 
 	for _, cql := range statements {
@@ -43,39 +45,67 @@ func (p *Profile) MoveTo(keyspace string, protected []string) error {
 			return text
 		})
 		if escapes || !withinKeyspace.MatchString(moved) {
-			return fmt.Errorf("%s: %q reaches beyond the keyspace %s; remove it", p.File, *cql, p.Keyspace)
+			return nil, fmt.Errorf("%s: %q reaches beyond the keyspace %s; remove it", p.File, *cql, p.Keyspace)
 		}
 		*cql = moved
 	}
 
-	p.Keyspace = keyspace
-	p.KeyspaceCQL = Statement{}
-	p.Replicas = 0
-	return nil
+	out.Keyspace = keyspace
+	out.KeyspaceCQL = Statement{}
+	out.Replicas = 0
+	return out, nil
 }
 
-// FlattenKeys makes the populations of the partition key's columns uniform, and returns the first that was not, or the
-// zero Spec. A small sample of a skewed population has few duplicates, and so has lost the skew. The caller restores it
-// by choosing among the sample's partitions with the returned distribution.
-func (p *Profile) FlattenKeys() (skew gen.Spec) {
+// AsSample returns a copy of the profile for a scale model of its table. Its rows are Varied, because their size must be
+// realistic and no other tool reads them. The populations of its partition key's columns are uniform: a small sample of a
+// skewed population has few duplicates, and so has lost the skew. The caller restores it by choosing among the sample's
+// partitions with KeySkew.
+func (p *Profile) AsSample() *Profile {
+	out := p.clone()
+	out.Varied = true
+	for _, name := range p.skewedKeys() {
+		shape := p.Columns[name]
+		shape.Population, _ = shape.Population.Uniform()
+		out.Columns[name] = shape
+	}
+	return out
+}
+
+// KeySkew returns the first population of a partition key column that is not uniform, or the zero Spec.
+func (p *Profile) KeySkew() gen.Spec {
+	names := p.skewedKeys()
+	if len(names) == 0 {
+		return gen.Spec{}
+	}
+	return p.Columns[names[0]].Population
+}
+
+// skewedKeys returns the names in Columns of the partition key columns whose populations are not uniform.
+func (p *Profile) skewedKeys() (names []string) {
 	schema, _ := p.Schema() // a load reports the error
 	if schema == nil {
-		return skew
+		return nil
 	}
 	for _, column := range schema.Keys {
 		name := strings.ToLower(column.Name)
-		shape := p.Columns[name]
-		if shape.Population.IsZero() {
+		population := p.Columns[name].Population
+		if population.IsZero() {
 			continue
 		}
-		uniform, differs := shape.Population.Uniform()
-		if differs && skew.IsZero() {
-			skew = shape.Population
+		if _, differs := population.Uniform(); differs {
+			names = append(names, name)
 		}
-		shape.Population = uniform
-		p.Columns[name] = shape
 	}
-	return skew
+	return names
+}
+
+// clone returns a copy whose statements and columns can be replaced.
+func (p *Profile) clone() *Profile {
+	out := *p
+	out.ExtraCQL = slices.Clone(p.ExtraCQL)
+	out.Queries = slices.Clone(p.Queries)
+	out.Columns = maps.Clone(p.Columns)
+	return &out
 }
 
 func withoutComments(cql string) string {

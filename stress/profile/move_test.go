@@ -2,7 +2,7 @@ package profile
 
 import "testing"
 
-func TestMoveTo(t *testing.T) {
+func TestMovedTo(t *testing.T) {
 	for cql, want := range map[string]string{
 		`UPDATE Shop.t SET a.b = 'shop.t'`:   `UPDATE tmp.t SET a.b = 'shop.t'`,
 		`DELETE FROM "shop" /* it's */ . t`:  `DELETE FROM tmp. t`,
@@ -12,10 +12,41 @@ func TestMoveTo(t *testing.T) {
 		`USE shop`:                           "",
 	} {
 		p := &Profile{Keyspace: "shop", TableCQL: Statement{Text: "CREATE TABLE t ()"}, Queries: []Query{{CQL: cql}}}
-		err := p.MoveTo("tmp", []string{"shop", "other"})
-		if (err != nil) != (want == "") || (err == nil && p.Queries[0].CQL != want) {
-			t.Errorf("%s: %s, %v", cql, p.Queries[0].CQL, err)
+		moved, err := p.MovedTo("tmp", []string{"shop", "other"})
+		if (err != nil) != (want == "") || (err == nil && moved.Queries[0].CQL != want) {
+			t.Errorf("%s: %+v, %v", cql, moved, err)
 		}
+		if p.Keyspace != "shop" || p.Queries[0].CQL != cql {
+			t.Errorf("%s: the original has become %+v", cql, p)
+		}
+	}
+}
+
+func TestSampleHasUniformKeys(t *testing.T) {
+	p, err := Parse("", []byte(`
+keyspace: ks
+table: t
+table_definition: CREATE TABLE t (a int, b int, "C" int, v int, PRIMARY KEY ((a, b, "C")))
+columnspec:
+  - {name: a, population: uniform(1..10)}
+  - {name: b, population: zipf(1..20)}
+  - {name: '"C"', population: gaussian(1..30)}
+  - {name: v, population: zipf(1..40)}
+`))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	sample := p.AsSample()
+	for name, want := range map[string]string{
+		"a": "uniform(1..10)", "b": "uniform(1..20)", "c": "uniform(1..30)", "v": "zipf(1..40)",
+	} {
+		if got := sample.Columns[name].Population.String(); got != want {
+			t.Errorf("%s has the population %s, want %s", name, got, want)
+		}
+	}
+	if skew := p.KeySkew().String(); skew != "zipf(1..20)" || p.Varied || !sample.Varied {
+		t.Errorf("the original has the skew %q and Varied %t; the sample has Varied %t", skew, p.Varied, sample.Varied)
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 	"helenus/stress/gen"
 )
 
-// Profile is a parsed profile.
+// Profile is a parsed profile. Several steps of a command share it, so it never changes after Parse has returned it.
 type Profile struct {
 	File       string
 	Name       string // the specname, which prefixes operation names if there are several profiles

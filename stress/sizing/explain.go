@@ -39,6 +39,16 @@ func size(bytes float64) string { return overview.Size(float32(bytes)) }
 
 func duration(seconds float64) string { return overview.Long(time.Duration(seconds) * time.Second) }
 
+func ttlText(ttl time.Duration) string {
+	if ttl < day {
+		return sentence("%v seconds", ttl.Seconds())
+	}
+	if ttl == day {
+		return "1 day"
+	}
+	return sentence("%v days", days(ttl))
+}
+
 // sentence is like fmt.Sprintf, but formats each float64 with number. All verbs must be %v.
 func sentence(format string, args ...any) string {
 	for i, a := range args {
@@ -64,6 +74,7 @@ func (p *Plan) explain(need *Need, catalog *Catalog, loads []*demand) {
 			l.Consistency, l.copies, size(l.dataBytes())))
 		p.Measurements = append(p.Measurements, l.Measurement)
 		p.Warnings = append(p.Warnings, l.Warnings...)
+		p.Corrections = append(p.Corrections, l.corrections()...)
 		p.addMeasured(l.Measurement, l.warmup())
 	}
 	limit := "at most " + percent(need.Utilization) + " utilization"
@@ -157,7 +168,7 @@ func (p *Plan) addNotes(c *Catalog, loads []*demand) {
 	p.Notes = slices.Clone(p.Warnings)
 	remote := false
 	for _, l := range loads {
-		if l.overwrites() {
+		if l.overwrites() && !l.assumesOverwrites() { // otherwise a correction has said so
 			add("%v writes %v per day. What exceeds --growth is assumed to replace existing rows.", l.Profile,
 				size(l.dailyWrites()))
 		}
@@ -271,10 +282,7 @@ func (p *part) arithmetic() (all []Figure) {
 	}
 	expiry := ""
 	if ttl := p.ttl(); ttl > 0 {
-		expiry = sentence(", each kept for the TTL of %v days", days(ttl))
-		if ttl < day {
-			expiry = sentence(", each kept for the TTL of %v seconds", ttl.Seconds())
-		}
+		expiry = ", each kept for the TTL of " + ttlText(ttl)
 	}
 	add("Data", "%v: %v + %v per day for %v days%v = at most %v", p.Profile, size(p.Data.bytes(p.Measurement)),
 		size(p.dailyGrowth()), days(p.need.Horizon), expiry, size(p.dataBytes()))

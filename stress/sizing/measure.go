@@ -26,6 +26,7 @@ import (
 	"helenus/stress/capacity"
 	"helenus/stress/classic"
 	"helenus/stress/gen"
+	"helenus/stress/ops"
 	"helenus/stress/profile"
 )
 
@@ -41,10 +42,51 @@ type Workload struct {
 	Replicas     int
 }
 
-// Fingerprint identifies the workload.
+// evenDistribution chooses the partitions of a workload that has no skew.
+const evenDistribution = "uniform(1..1b)"
+
+// Fingerprint identifies the workload. It includes the skew that comes from the profile, so that a measurement which
+// ignored that skew is not taken for one of this workload.
 func (w *Workload) Fingerprint() string {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %d %s", w.Mix, w.Consistency, w.Distribution, w.Replicas, w.Text))
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %d %s", w.Mix, w.Consistency, w.skew(), w.Replicas, w.Text))
 	return fmt.Sprintf("%x", sum[:8])
+}
+
+// skew returns Distribution or else the skew of the profile's partition key. It is zero if there is neither.
+func (w *Workload) skew() gen.Spec {
+	if w.Distribution.IsZero() {
+		return w.Profile.KeySkew()
+	}
+	return w.Distribution
+}
+
+// withDefaults returns the workload with a Mix and a Distribution.
+func (w *Workload) withDefaults() Workload {
+	out := *w
+	if w.Mix == "" {
+		out.Mix = "insert=1"
+		for _, q := range w.Profile.Queries {
+			out.Mix += "," + q.Name + "=1"
+		}
+	}
+	out.Distribution = w.skew()
+	if out.Distribution.IsZero() {
+		out.Distribution = gen.MustSpec(evenDistribution)
+	}
+	return out
+}
+
+// weights returns the operations of the mix.
+func (w *Workload) weights() ([]classic.Weight, error) {
+	s, err := classic.Workload{
+		Profile:     w.Profile.File,
+		Mix:         w.withDefaults().Mix,
+		Consistency: w.Consistency,
+	}.Settings()
+	if err != nil {
+		return nil, err
+	}
+	return s.Mix, nil
 }
 
 // Experiment says how Measure and Verify run a workload.
@@ -92,18 +134,7 @@ func newExperiment(c *Cluster, x Experiment, w Workload, keyspace string) (*expe
 	}
 
 	fingerprint := w.Fingerprint()
-	if w.Mix == "" {
-		w.Mix = "insert=1"
-		for _, q := range w.Profile.Queries {
-			w.Mix += "," + q.Name + "=1"
-		}
-	}
-	if w.Distribution.IsZero() {
-		w.Distribution = w.Profile.FlattenKeys()
-	}
-	if w.Distribution.IsZero() {
-		w.Distribution = gen.MustSpec("uniform(1..1b)")
-	}
+	w = w.withDefaults()
 
 	e := &experiment{Experiment: x, Workload: w, cluster: c, began: x.Env.Now(), keyspace: keyspace}
 	e.Env.Out, e.Env.Terminal = io.Discard, false
@@ -335,13 +366,37 @@ func (e *experiment) measureIdle(ctx context.Context) error {
 
 // query runs a statement on a new connection, which also works after a node has restarted.
 func (e *experiment) query(ctx context.Context, format string, args ...any) ([]client.Record, error) {
-	cfg := stress.Config{Dial: e.Env.Dial, Username: e.Username, Password: e.Password}
-	conn, err := stress.Connect(ctx, cfg, e.Contact)
+	conn, err := stress.Connect(ctx, e.connection(), e.Contact)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = conn.Close() }() // never fails
 	return conn.QueryRecords(ctx, fmt.Sprintf(format, args...))
+}
+
+func (e *experiment) connection() stress.Config {
+	return stress.Config{Dial: e.Env.Dial, Username: e.Username, Password: e.Password}
+}
+
+// awaitSchema waits until all reachable nodes have applied the latest schema change.
+func (e *experiment) awaitSchema(ctx context.Context) error {
+	cfg := e.connection()
+	conn, err := stress.Connect(ctx, cfg, e.Contact)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = conn.Close() }() // never fails
+
+	nodes, err := ops.Members(ctx, conn)
+	if err != nil {
+		return err
+	}
+	for _, n := range nodes {
+		cfg.Addresses = append(cfg.Addresses, n.Address)
+	}
+	cfg.Reconnect = true
+	_, err = stress.AwaitSchemaAgreement(ctx, cfg, conn)
+	return err
 }
 
 // checkContact makes sure that the load goes to the cluster that was inspected, and that the user has confirmed.
@@ -371,7 +426,10 @@ func (e *experiment) alterAll(ctx context.Context, options func(client.Record) s
 // disableSnapshots keeps TRUNCATE and DROP from leaving snapshots of the tables and views, which would keep their
 // space.
 func (e *experiment) disableSnapshots(ctx context.Context) error {
-	return e.alterAll(ctx, func(client.Record) string { return "allow_auto_snapshot = false" })
+	err := e.alterAll(ctx, func(client.Record) string { return "allow_auto_snapshot = false" })
+	// A node that is behind goes straight to the latest schema. It would never see this option on a table that has
+	// been dropped since, and would take a snapshot.
+	return errors.Join(err, e.awaitSchema(ctx))
 }
 
 // drop drops the keyspace, and leaves no snapshot.

@@ -17,6 +17,8 @@ import (
 
 	"helenus"
 	"helenus/stress/capacity"
+	"helenus/stress/gen"
+	"helenus/stress/profile"
 )
 
 const measurementVersion = 3
@@ -112,7 +114,32 @@ func ParseMeasurement(data []byte) (*Measurement, error) {
 		return nil, fmt.Errorf("its version is %d instead of %d; give the profile instead, to measure again", m.Version,
 			measurementVersion)
 	}
+	m.warnOfIgnoredSkew()
 	return m, m.check()
+}
+
+// workload returns what was measured.
+func (m *Measurement) workload() (w Workload, err error) {
+	w = Workload{Text: []byte(m.ProfileText), Mix: m.Mix, Consistency: m.Consistency, Replicas: m.Replicas}
+	w.Profile, err = profile.Parse(m.Profile, w.Text)
+	if err != nil {
+		return w, err
+	}
+	w.Distribution, err = gen.ParseSpec(m.Distribution)
+	return w, err
+}
+
+// warnOfIgnoredSkew warns if the partitions were chosen evenly although the profile has a skewed key, as version 0.6.0
+// did without being asked.
+func (m *Measurement) warnOfIgnoredSkew() {
+	w, err := m.workload()
+	if err != nil || m.Distribution != evenDistribution {
+		return // a verification reports the error
+	}
+	if skew := w.Profile.KeySkew(); !skew.IsZero() {
+		m.warn(sentence("%v was measured with %v, although its partition key has the population %v. Unless --pop "+
+			"asked for that, measure it again, or the cluster will be too large.", m.Profile, m.Distribution, skew))
+	}
 }
 
 func (m *Measurement) check() error {

@@ -102,8 +102,39 @@ func (n *Need) datacenters() []string {
 	return slices.Sorted(maps.Keys(names))
 }
 
-// CheckAvailability returns an error if a table's requests at a consistency level cannot survive the failure.
-func (n *Need) CheckAvailability(t *Table, consistency string) error {
+// CheckAvailability returns an error if some requests of a table's workload cannot survive the failure. Operations may
+// have their own consistency levels in the profile. No run would show the problem, because no node is stopped.
+func (n *Need) CheckAvailability(t *Table, w *Workload) error {
+	if err := n.checkLevel(t, w.Consistency); err != nil {
+		return err
+	}
+	weights, err := w.weights()
+	if err != nil {
+		return err
+	}
+	for _, operation := range weights {
+		level := w.Profile.LevelOf(operation.Name)
+		if level == nil || operation.Share == 0 {
+			continue
+		}
+		if err := n.checkLevel(t, level.String()); err != nil {
+			return fmt.Errorf("the consistencyLevel of %s in %s: %w", operation.Name, w.Profile.File, err)
+		}
+	}
+	return nil
+}
+
+// checkMeasuredAvailability is CheckAvailability for the workload of a table's measurement.
+func (n *Need) checkMeasuredAvailability(t *Table) error {
+	w, err := t.workload()
+	if err != nil { // only a verification needs a valid profile
+		return n.checkLevel(t, t.Consistency)
+	}
+	return n.CheckAvailability(t, &w)
+}
+
+// checkLevel returns an error if a table's requests at a consistency level cannot survive the failure.
+func (n *Need) checkLevel(t *Table, consistency string) error {
 	level, err := helenus.ParseConsistency(consistency)
 	if err != nil {
 		return err
@@ -152,7 +183,7 @@ func (n *Need) loads() (all []*demand, err error) {
 				l.goals = append(l.goals, own...)
 			}
 		}
-		switch err := n.CheckAvailability(t, t.Consistency); {
+		switch err := n.checkMeasuredAvailability(t); {
 		case err != nil:
 			return nil, err
 		case t.Measurement.Replicas == 1 && l.copies > 1:
@@ -191,6 +222,43 @@ func (de *demand) dailyGrowth() float64 {
 
 // overwrites reports whether most writes replace rows, instead of adding to the data.
 func (de *demand) overwrites() bool { return de.dailyWrites() > 2*de.dailyGrowth() }
+
+// writesUntilExpiry returns the most that one replica is sent during the TTL, or 0 without one.
+func (de *demand) writesUntilExpiry() float64 {
+	return de.operationsIn(de.ttl()) * de.RowsWritten * de.RowBytes
+}
+
+// assumesOverwrites reports whether the table's size can only stay as given because most writes replace rows before
+// they expire, although the user has not said so.
+func (de *demand) assumesOverwrites() bool {
+	return de.Growth == nil && de.dailyGrowth() == 0 && exceeds(de.writesUntilExpiry(), de.Data.bytes(de.Measurement))
+}
+
+// exceeds reports whether one amount is larger than another by more than the error of the model.
+func exceeds(a, b float64) bool { return a > b*(1+demandError) }
+
+// corrections describes each contradiction between the table's size, growth, TTL and writes, and how it is resolved.
+func (de *demand) corrections() (all []string) {
+	add := func(format string, args ...any) { all = append(all, de.Profile+": "+sentence(format, args...)) }
+	data := de.Data.bytes(de.Measurement)
+	kept := de.writesUntilExpiry()
+
+	if de.assumesOverwrites() {
+		add("its writes of %v per day would add up to %v within the TTL of %v, but --data is %v. The plan assumes "+
+			"that %v of the writes replace rows. If each write adds a row, leave out --data; otherwise give --growth.",
+			size(de.dailyWrites()), size(kept), ttlText(de.ttl()), size(data), percent(1-data/kept))
+	}
+	if de.ttl() > 0 && exceeds(data, kept) {
+		add("--data is %v, but its writes can keep only %v from expiring with the TTL of %v. The plan has space for "+
+			"all the data, and capacity for no other writes. Check --rate, --ops and --ttl.",
+			size(data), size(kept), ttlText(de.ttl()))
+	}
+	if exceeds(de.dailyGrowth(), de.dailyWrites()) {
+		add("--growth is %v per day, but its writes add at most %v. The plan has space for the growth, and capacity "+
+			"for no other writes. Check --rate, --ops and --average.", size(de.dailyGrowth()), size(de.dailyWrites()))
+	}
+	return all
+}
 
 // warmup returns the curve that applies. Reads of rows that were overwritten meet versions in several SSTables.
 func (de *demand) warmup() Warmup {

@@ -97,6 +97,9 @@ const verifyAdvice = "These are candidates: their latency is not predicted. Veri
 // WriteText prints the answers, the arithmetic of the best ones, and the inputs.
 func (p *Plan) WriteText(w io.Writer) {
 	fmt.Fprintf(w, "Need: %s\n\n", p.Need)
+	for _, c := range p.Corrections {
+		fmt.Fprintf(w, "WARNING: %s\n\n", c)
+	}
 	writeTable(w, p.Table())
 
 	if total := p.Total(); total != "" {
@@ -140,7 +143,7 @@ func (a *Answer) Title() string {
 // WriteTFVars prints the first answer as variables of the module in cloud/terraform.
 func (p *Plan) WriteTFVars(w io.Writer) {
 	a := &p.Answers[0]
-	comments := append([]string{"ctl size: " + p.Need}, p.Warnings...)
+	comments := slices.Concat([]string{"ctl size: " + p.Need}, p.Corrections, p.Warnings)
 	if a.Arch != "" {
 		comments = append(comments, "The package must be built for "+a.Arch+".")
 	}

@@ -12,12 +12,14 @@ const perZoneMax = 100
 
 // Plan is the result of Solve.
 type Plan struct {
-	Need         string         `json:"need"`
-	Answers      []Answer       `json:"answers"`          // by datacenter, and then best first
-	Verify       []string       `json:"verify,omitempty"` // the commands that verify the best answers; set by the caller
-	Currency     string         `json:"currency,omitempty"`
-	Figures      []Figure       `json:"figures"`
-	Warnings     []string       `json:"warnings,omitempty"` // of the measurements
+	Need     string   `json:"need"`
+	Answers  []Answer `json:"answers"`          // by datacenter, and then best first
+	Verify   []string `json:"verify,omitempty"` // the commands that verify the best answers; set by the caller
+	Currency string   `json:"currency,omitempty"`
+	Figures  []Figure `json:"figures"`
+	Warnings []string `json:"warnings,omitempty"` // of the measurements
+	// Corrections say where a table's size, growth, TTL and writes contradict each other, and what the plan assumes.
+	Corrections  []string       `json:"corrections,omitempty"`
 	Notes        []string       `json:"notes"`
 	Measurements []*Measurement `json:"measurements"` // by table
 }

@@ -170,6 +170,9 @@ func (v *verifier) prepare(ctx context.Context) error {
 		}
 		v.tables = append(v.tables, t)
 		v.noteLimitedSearches(t)
+		for _, c := range t.part.corrections() {
+			v.progress("WARNING: %v", c)
+		}
 	}
 	slices.SortStableFunc(v.tables, func(a, b *verifiedTable) int { return cmp.Compare(b.part.rate, a.part.rate) })
 	if err := v.cluster.CheckUnused(ctx, v.keyspaces()); err != nil {

@@ -388,7 +388,8 @@ func TestOwnConsistencyLevelsMustSurviveFailure(t *testing.T) {
 		} {
 			m := savedMeasurement(t)
 			m.ProfileText = replacer.Replace(m.ProfileText)
-			if _, err := verifierOf(t, tableOf(m, 1e5, 1e9), 10).newTable(0); (err == nil) != survives {
+			// Both a prediction and a verification begin with this.
+			if _, err := needOf(tableOf(m, 1e5, 1e9)).loads(); (err == nil) != survives {
 				t.Errorf("%v for\n%s", err, m.ProfileText)
 			}
 		}

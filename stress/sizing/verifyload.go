@@ -13,7 +13,6 @@ import (
 	"helenus/stress/campaign"
 	"helenus/stress/capacity"
 	"helenus/stress/classic"
-	"helenus/stress/gen"
 	"helenus/stress/ops"
 	"helenus/stress/profile"
 )
@@ -53,16 +52,11 @@ type verifiedTable struct {
 
 func (v *verifier) newTable(index int) (*verifiedTable, error) {
 	p := &v.candidate.parts[index]
-	w := Workload{Text: []byte(p.ProfileText), Mix: p.Mix, Consistency: p.Consistency, Replicas: int(p.replicas)}
-	var err error
-	w.Profile, err = profile.Parse(p.Profile, w.Text)
+	w, err := p.workload()
 	if err != nil {
 		return nil, err
 	}
-	w.Distribution, err = gen.ParseSpec(p.Distribution)
-	if err != nil {
-		return nil, err
-	}
+	w.Replicas = int(p.replicas)
 
 	t := &verifiedTable{part: p}
 	t.wanted = int64(max(v.Density*p.bytes*float64(len(v.cluster.nodes))/p.replicas/t.partitionBytes(), 1))
@@ -83,27 +77,8 @@ func (v *verifier) newTable(index int) (*verifiedTable, error) {
 		return nil, err
 	}
 
-	s, err := t.settings(classic.Workload{Mix: t.Mix})
-	if err != nil {
-		return nil, err
-	}
-	t.weights = s.Mix
-	return t, t.checkAvailability()
-}
-
-// checkAvailability returns an error if an operation has a consistency level of its own that cannot survive the
-// failure. The runs would not show that, because no node is stopped.
-func (t *verifiedTable) checkAvailability() error {
-	for _, w := range t.weights {
-		level := t.Profile.LevelOf(w.Name)
-		if level == nil || w.Share == 0 {
-			continue
-		}
-		if err := t.part.need.CheckAvailability(t.part.Table, level.String()); err != nil {
-			return fmt.Errorf("the consistencyLevel of %s in %s: %w", w.Name, t.Profile.File, err)
-		}
-	}
-	return nil
+	t.weights, err = w.weights()
+	return t, err
 }
 
 func (t *verifiedTable) partitionBytes() float64 { return t.part.RowBytes * t.part.PartitionRows }
