@@ -113,7 +113,7 @@ func countRead(ps row.Partitions) {
 	case *indexRead:
 		r.countWork()
 	case *profiledRead:
-		r.profile.read(r)
+		r.profiles.read(r)
 		countRead(r.Partitions)
 	}
 }

@@ -38,11 +38,14 @@ type Sample struct {
 	Error int64 // the most by which Count can overestimate
 }
 
-// ErrProfiling says that another profile is being taken.
-var ErrProfiling = errors.New("store: a profile is already running")
+// ProfilesMax limits the profiles that run at a time, because each one adds work to every read and write.
+const ProfilesMax = 8
+
+// ErrProfiling says that ProfilesMax other profiles are being taken.
+var ErrProfiling = errors.New("store: too many profiles are running")
 
 // Profile samples the reads and writes of some tables for the given time, and returns the top partitions for each
-// Sampler. It tracks at most capacity partitions per Sampler. Only one profile can run at a time.
+// Sampler. It tracks at most capacity partitions per Sampler. Profiles that overlap do not affect each other.
 func (s *Store) Profile(
 	ctx context.Context, tables []schema.TableID, length time.Duration, capacity int,
 ) ([samplerCount][]Sample, error) {
@@ -57,9 +60,10 @@ func (s *Store) Profile(
 			byPartition: map[partitionID]*rankedPartition{},
 		}
 	}
-	if !s.profile.CompareAndSwap(nil, p) {
+	if !s.addProfile(p) {
 		return [samplerCount][]Sample{}, ErrProfiling
 	}
+
 	timer := time.NewTimer(length)
 	defer timer.Stop()
 	var err error
@@ -68,8 +72,61 @@ func (s *Store) Profile(
 		err = ctx.Err()
 	case <-timer.C:
 	}
-	s.profile.Store(nil)
+	s.removeProfile(p)
 	return p.result(), err
+}
+
+// addProfile starts to feed a profile, and reports whether fewer than ProfilesMax were running.
+func (s *Store) addProfile(p *profile) bool {
+	for {
+		old := s.profiles.Load()
+		next := profiles{p}
+		if old != nil {
+			next = append(next, *old...)
+		}
+		if len(next) > ProfilesMax {
+			return false
+		}
+		if s.profiles.CompareAndSwap(old, &next) {
+			return true
+		}
+	}
+}
+
+func (s *Store) removeProfile(p *profile) {
+	for {
+		old := s.profiles.Load()
+		next := new(slices.DeleteFunc(slices.Clone(*old), func(other *profile) bool { return other == p }))
+		if len(*next) == 0 {
+			next = nil
+		}
+		if s.profiles.CompareAndSwap(old, next) {
+			return
+		}
+	}
+}
+
+// profiles are the calls of Store.Profile that are in progress. The list is replaced as a whole, never changed.
+type profiles []*profile
+
+func (all profiles) wrote(table schema.TableID, k row.Key, size int) {
+	for _, p := range all {
+		p.wrote(table, k, size)
+	}
+}
+
+func (all profiles) read(r *profiledRead) {
+	for _, p := range all {
+		p.read(r)
+	}
+}
+
+// watch wraps a read if any profile includes its table.
+func (all profiles) watch(r *keyRead) row.Partitions {
+	if !slices.ContainsFunc(all, func(p *profile) bool { return p.tables[r.table.id] }) {
+		return r
+	}
+	return &profiledRead{Partitions: r, profiles: all}
 }
 
 // profile holds the rankings of a call of Store.Profile that is in progress.
@@ -101,6 +158,9 @@ func (p *profile) wrote(table schema.TableID, k row.Key, size int) {
 // is only one.
 func (p *profile) read(r *profiledRead) {
 	inner := r.Partitions.(*keyRead)
+	if !p.tables[inner.table.id] {
+		return
+	}
 	took := int64(inner.table.store.now() - inner.began)
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -208,21 +268,13 @@ func (h *rankHeap) Pop() any {
 // profiledRead counts rows and tombstones of a read for a profile.
 type profiledRead struct {
 	row.Partitions // a *keyRead
-	profile        *profile
+	profiles       profiles
 	seen           []seenPartition
 }
 
 type seenPartition struct {
 	key              string
 	rows, tombstones int64
-}
-
-// watch wraps a read if the profile includes its table.
-func (p *profile) watch(r *keyRead) row.Partitions {
-	if !p.tables[r.table.id] {
-		return r
-	}
-	return &profiledRead{Partitions: r, profile: p}
 }
 
 // Next implements row.Partitions.

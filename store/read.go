@@ -141,7 +141,7 @@ func (t *table) readVersion(c *row.Command, v *version, mode ReadMode) row.Parti
 	r.pages = pagesMax
 	r.filesRead = 0
 	r.startMeter()
-	p := s.profile.Load()
+	p := s.profiles.Load()
 	r.timed = r.timer.shouldTime() || mode != NonBlocking || r.timedTable != t || p != nil
 	if r.timed {
 		r.began = s.now()

@@ -169,7 +169,7 @@ type Store struct {
 	keyReadPool   checked.Pool // *keyRead
 	memtablePools *memtable.Pools
 	began         time.Time
-	profile       atomic.Pointer[profile] // nil: no profile is being taken
+	profiles      atomic.Pointer[profiles] // nil: no profile is being taken
 
 	tables      atomic.Pointer[tableSet]
 	schemaMutex lock.Mutex // held while tables are added, changed or dropped

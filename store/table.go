@@ -325,7 +325,7 @@ func (t *table) applyUpdate(g *tableMemtable, update []byte, began time.Duration
 
 	t.counters.Writes.Record(int64(t.store.now() - began))
 	t.store.UsageMeter.noteRequest(t, u.Key().Bytes)
-	if p := t.store.profile.Load(); p != nil {
+	if p := t.store.profiles.Load(); p != nil {
 		p.wrote(t.id, u.Key(), len(update))
 	}
 	return err

@@ -50,9 +50,10 @@ func runWithGarbage(t *testing.T, program, args string) string {
 		operation.TableStats.By(func(context.Context, report.TablesRequest) (report.TableList, error) {
 			return report.TableList{Tables: []report.TableStats{
 				{
-					Keyspace: "ks",
-					Table:    "a",
-					Garbage:  &report.Garbage{Bytes: new(int64(gib)), TombstoneBytes: new(int64(7))},
+					Keyspace:   "ks",
+					Table:      "a",
+					IndexBytes: new(int64(3 * gib)),
+					Garbage:    &report.Garbage{Bytes: new(int64(gib)), TombstoneBytes: new(int64(7))},
 				},
 				{Keyspace: "ks", Table: "b", Garbage: &report.Garbage{}},
 			}}, nil
@@ -101,6 +102,8 @@ func TestOnlyCtlShowsGarbage(t *testing.T) {
 		{"tablestats -H", "Garbage (estimate): 1 GiB Tombstones that must be kept (estimate): 7 bytes"},
 		{"tablestats", "Garbage (estimate): not measured yet"},
 		{"tablestats -F json", `"1073741824"`},
+		{"tablestats -H", "Space used by indexes: 3 GiB"},
+		{"tablestats -F json", `"space_used_by_indexes"`},
 	} {
 		for _, program := range []string{"ctl", "nodetool"} {
 			out := strings.Join(strings.Fields(runWithGarbage(t, program, tt.args)), " ") + " "

@@ -13,7 +13,7 @@ import (
 	"helenus/internal/adminapi/report"
 )
 
-// This file has the parts of tablestats that nodetool lacks: garbage, deleted data and large partitions.
+// This file has the parts of tablestats that nodetool lacks: index sizes, garbage, deleted data and large partitions.
 
 // addLargePartitions asks for the largest partitions of the tables that have any. Their keys are row data, so a caller
 // who may not see them gets the statistics without them.
@@ -40,10 +40,19 @@ func addLargePartitions(ctx context.Context, c *cli.Context, tables []report.Tab
 
 // removeAdditions removes what nodetool does not report, for the text and for -F alike.
 func removeAdditions(t *report.TableStats) {
+	t.IndexBytes = nil
 	t.Garbage = nil
 	t.UnlistedSSTables = nil
 	t.Retention.Holds = nil
 	t.TombstoneWarnings, t.TombstoneFailures = 0, 0
+}
+
+// indexSize formats the size of a table's secondary indexes. It returns "" if they have no files.
+func indexSize(t *report.TableStats, human bool) string {
+	if t.IndexBytes == nil || *t.IndexBytes == 0 {
+		return ""
+	}
+	return formatBytes(*t.IndexBytes, human)
 }
 
 func printGarbage(w io.Writer, g *report.Garbage, indent string, human bool) {
@@ -93,6 +102,9 @@ func printLargePartitions(w io.Writer, t *report.TableStats, indent string, huma
 
 // addDataShape adds the same to the statistics of one table in the output of -F.
 func addDataShape(to map[string]any, t *report.TableStats, human bool) {
+	if size := indexSize(t, human); size != "" {
+		to["space_used_by_indexes"] = size
+	}
 	if g := t.Garbage; g != nil {
 		size := func(bytes *int64) any {
 			if bytes == nil {

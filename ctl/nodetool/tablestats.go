@@ -344,6 +344,9 @@ func printTable(w io.Writer, t *report.TableStats, indent, name string, human bo
 	for _, path := range t.UnlistedSSTables {
 		fmt.Fprintf(w, "%sUnlisted SSTable: %s\n", indent, escape.Line(path))
 	}
+	if size := indexSize(t, human); size != "" {
+		fmt.Fprintf(w, "%sSpace used by indexes: %s\n", indent, size)
+	}
 	printGarbage(w, t.Garbage, indent, human)
 	printRetention(w, t, indent)
 	printLargePartitions(w, t, indent, human)

@@ -65,18 +65,39 @@ func (a *Admin) tableStats(_ context.Context, r report.TablesRequest) (report.Ta
 	for _, s := range snapshots {
 		kept[[2]string{s.Keyspace, s.Table}] += s.TrueSSTableBytes
 	}
+	exclusive, err := a.opts.Store.Snapshots.ExclusiveBytes()
+	if err != nil {
+		return report.TableList{}, err
+	}
+
 	out := report.TableList{Tables: []report.TableStats{}}
 	for _, f := range a.opts.Store.TableStats() {
 		if slices.ContainsFunc(tables, func(t *schema.Table) bool { return t.ID == f.Table.ID }) {
 			one := a.tableReport(&f)
 			one.SnapshotBytes = kept[[2]string{one.Keyspace, one.Table}]
+			one.ExclusiveSnapshotBytes = takeBytes(exclusive, one.DataDirectories)
 			out.Tables = append(out.Tables, one)
 		}
 	}
+	if r.Keyspace == "" {
+		for _, bytes := range exclusive {
+			out.DroppedSnapshotBytes += bytes
+		}
+	}
+
 	slices.SortFunc(out.Tables, func(a, b report.TableStats) int {
 		return cmp.Or(strings.Compare(a.Keyspace, b.Keyspace), strings.Compare(a.Table, b.Table))
 	})
 	return out, nil
+}
+
+// takeBytes removes some directories from sizes, and returns their total.
+func takeBytes(sizes map[string]int64, dirs []string) (total int64) {
+	for _, dir := range dirs {
+		total += sizes[dir]
+		delete(sizes, dir)
+	}
+	return total
 }
 
 func (a *Admin) tableReport(f *store.TableStats) report.TableStats {
@@ -93,6 +114,7 @@ func (a *Admin) tableReport(f *store.TableStats) report.TableStats {
 		LargestSSTable:       f.LargestFile,
 		LiveBytes:            f.FileBytes,
 		TotalBytes:           f.FileBytes + f.ObsoleteBytes,
+		IndexBytes:           new(f.IndexBytes),
 		CompressionRatio:     -1,
 		Partitions:           f.Partitions,
 		MemtableCells:        f.MemtableCells,
@@ -349,7 +371,7 @@ func (a *Admin) profile(ctx context.Context, r report.ProfileRequest) (report.Pr
 	found, err := a.opts.Store.Profile(ctx, ids, time.Duration(r.Millis)*time.Millisecond, r.Capacity)
 	if errors.Is(err, store.ErrProfiling) {
 		return report.Profile{}, report.Errorf(report.Conflict,
-			"another profile is running on this node; try again later")
+			"%d other profiles are running on this node; try again later", store.ProfilesMax)
 	}
 
 	out := report.Profile{Samplers: map[string][]report.Sampled{}}

@@ -36,6 +36,13 @@ type TableStats struct {
 	CompressionRatio float64 `json:"compression_ratio"` // compressed over uncompressed size; -1 without data
 	Partitions       int64   `json:"partitions"`        // an estimate
 
+	// IndexBytes is the size of the table's secondary indexes, which LiveBytes and TotalBytes leave out. Cassandra and
+	// release 0.6 report neither it nor ExclusiveSnapshotBytes.
+	IndexBytes *int64 `json:"index_bytes,omitempty"`
+	// ExclusiveSnapshotBytes is the size of the files that only snapshots and incremental backups keep. Unlike
+	// SnapshotBytes, it counts a file once even if several snapshots have it.
+	ExclusiveSnapshotBytes int64 `json:"exclusive_snapshot_bytes,omitempty"`
+
 	MemtableCells  int64  `json:"memtable_cells"`
 	MemtableBytes  int64  `json:"memtable_bytes"`
 	MemtableMapped int64  `json:"memtable_mapped_bytes"` // off-heap memory
@@ -100,9 +107,20 @@ type TableStats struct {
 	Unmeasured      Unmeasured `json:"unmeasured,omitempty"`       // by their names in tablestats -F json
 }
 
+// DiskBytes returns the size of the table's live SSTables and of its indexes.
+func (t TableStats) DiskBytes() int64 {
+	if t.IndexBytes == nil {
+		return t.LiveBytes
+	}
+	return t.LiveBytes + *t.IndexBytes
+}
+
 // TableList is the response to tablestats, sorted by keyspace and table.
 type TableList struct {
 	Tables []TableStats `json:"tables"`
+	// DroppedSnapshotBytes is like ExclusiveSnapshotBytes for the tables that were dropped. It is 0 unless all
+	// keyspaces were requested.
+	DroppedSnapshotBytes int64 `json:"dropped_snapshot_bytes,omitempty"`
 }
 
 // SSTables lists the data files that may contain a partition.
