@@ -322,7 +322,7 @@ const adminIdleMax = 512
 func (a *Admin) serve(r *platform.Resources, c *cluster.Cluster, guard *auth.Guard, status *nodestatus.Admin) error {
 	log := r.Loggers.For(liveconfig.LogAdmin)
 	var checked operation.Handlers // set below; unlike handlers, it checks the caller
-	pages, err := console.New(console.Options{Node: &checked, HostID: c.ID().String(),
+	pages, err := console.New(console.Options{Node: &checked, HostID: c.ID().String(), HasLeft: c.Members.HasLeft,
 		Member:  func(name string) (operation.Node, error) { return a.API.Member(name) },
 		Address: c.Node.Broadcast.Addr().String(), Release: helenus.Version, Now: r.Now, Log: log})
 	if err != nil {

@@ -177,13 +177,9 @@ func settings(c *Cluster) (out []report.Finding) {
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
-		if slices.Contains(perNodeSettings, name) {
-			continue
-		}
-
 		of := byName[name]
 		have := slices.DeleteFunc(slices.Clone(nodes), func(n *Node) bool { return of[n].Name == "" })
-		text, odd := disagreement(have, func(n *Node) string { return canonical(of[n].Value) })
+		text, odd := disagreement(have, func(n *Node) string { return ComparableValue(of[n]) })
 		if len(odd) == 0 {
 			continue
 		}
@@ -202,6 +198,15 @@ func settings(c *Cluster) (out []report.Finding) {
 		out = append(out, f)
 	}
 	return out
+}
+
+// ComparableValue returns a text that is the same for two nodes unless they disagree on a setting. It is empty for a
+// setting that is expected to differ.
+func ComparableValue(s report.Setting) string {
+	if slices.Contains(perNodeSettings, s.Name) {
+		return ""
+	}
+	return canonical(s.Value)
 }
 
 // canonical returns one spelling for the values of a setting that are equal, such as 1d and 24h.

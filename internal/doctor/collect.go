@@ -13,7 +13,6 @@ import (
 
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
-	"helenus/internal/meta/ddl"
 )
 
 const (
@@ -154,7 +153,7 @@ func keyspaces(ctx context.Context, here operation.Node) (out []Keyspace, _ erro
 
 	shares := map[string]map[string]float64{} // keyspaces with the same replication have the same ownership
 	for _, ks := range about.Keyspaces {
-		if ddl.IsSystemKeyspace(ks.Name) {
+		if IsSystemKeyspace(ks.Name) {
 			continue
 		}
 

@@ -9,7 +9,6 @@ import (
 
 	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
-	"helenus/internal/meta/ddl"
 )
 
 // This file has the rules on the statements of the last four to five minutes. Each needs both a bad ratio and a volume
@@ -42,7 +41,7 @@ type workload struct {
 func newWorkload(c *Cluster) *workload {
 	w := &workload{calls: c.Statements.Sum().Calls, deletes: map[string]int64{}}
 	for i := range c.Statements.Statements {
-		if s := &c.Statements.Statements[i]; s.Table != "" && s.Calls > 0 && !ddl.IsSystemKeyspace(s.Keyspace) {
+		if s := &c.Statements.Statements[i]; s.Table != "" && s.Calls > 0 && !IsSystemKeyspace(s.Keyspace) {
 			w.statements = append(w.statements, s)
 			w.deletes[s.QualifiedTable()] += s.Deletes
 		}

@@ -1,7 +1,10 @@
 package console
 
 import (
+	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/json"
 	"fmt"
 	"math"
 	"net/http"
@@ -18,9 +21,8 @@ import (
 
 const (
 	loadTTL = 10 * time.Second
-	// A plan is reused for planTTL, unless the ring or the goal changes, or a node's load drifts by planDrift of its
-	// share.
-	planTTL, planDrift = 10 * time.Minute, 0.03
+	// planTTL is how long a plan is reused while the ring, the goal and the load stay the same.
+	planTTL = 10 * time.Minute
 	// planRest is the pause between two plans for a measure, as a multiple of the time that planning took.
 	planRest = 20
 	// movesMax limits the moves that are listed.
@@ -42,7 +44,9 @@ type ringLoad struct {
 	Actual    report.NodeLoads         // without nodes if only the expected load is known
 	Err       error
 	goal      balance.Goal
-	inputs    string // identifies the tokens, the replication and the stored goal
+	layout    string            // identifies the tokens and the replication
+	stored    string            // identifies the stored goal
+	samples   [sha256.Size]byte // identifies the measured load
 }
 
 // Heat returns the CSS class for a node's deviation from its share.
@@ -120,7 +124,13 @@ func (l *ringLoad) measure(ctx context.Context, n operation.Node) error {
 		return err
 	}
 	l.Shares, l.Tolerance = v.Ownership.Before, load.Goal.WithDefaults().Tolerance
-	l.inputs = fmt.Sprint(l.Ring.Hash(), l.Ring.Replication(), load.Goal)
+	l.layout = fmt.Sprint(l.Ring.Hash(), l.Ring.Replication())
+	l.stored = fmt.Sprint(load.Goal)
+	densities, err := json.Marshal(load.Densities)
+	if err != nil {
+		return err
+	}
+	l.samples = sha256.Sum256(densities)
 	l.Actual, err = live.Explain(l.Ring, &load, l.goal)
 	return err
 }
@@ -153,31 +163,38 @@ type ringPlan struct {
 	load *ringLoad
 }
 
-func (p *ringPlan) suits(l *ringLoad) bool {
-	for id, s := range l.Shares {
-		if math.Abs(s.Deviation-p.load.Shares[id].Deviation) > planDrift {
-			return false
-		}
-	}
-	return p.Err == nil && p.load.inputs == l.inputs && (p.load.Outliers() == 0) == (l.Outliers() == 0)
+// IsFor reports whether the plan was made from the same ring, goal and load as l has.
+func (p *ringPlan) IsFor(l *ringLoad) bool {
+	return p.load.layout == l.layout && p.load.stored == l.stored && p.load.samples == l.samples
 }
 
-// plan returns the plan for l, or nil if it has to wait. Planning takes seconds of CPU, so all viewers share the
-// result, even if the one who has started it disconnects.
+// OwnWarnings returns the warnings of the plan without the notes on its measurement, which the page shows for the
+// latest one.
+func (p *ringPlan) OwnWarnings() []string {
+	return slices.DeleteFunc(slices.Clone(p.Warnings), func(text string) bool {
+		return slices.Contains(p.load.Ring.Notes, text)
+	})
+}
+
+// plan returns the plan for l. Planning takes seconds of CPU, so all viewers share the result, even if the one who has
+// started it disconnects. During the pause between two plans it returns the last one, which may be for another load or
+// goal. It returns nil if ctx ends first.
 func (c *Console) plan(ctx context.Context, l *ringLoad) *ringPlan {
 	if c.plansLock.Acquire(ctx, 1) != nil {
 		return nil
 	}
 	defer c.plansLock.Release(1)
+
 	began := c.opt.Now()
-	if p := c.plans[l.goal.By]; p != nil {
-		switch age := began.Sub(p.At).Abs(); {
-		case p.load == l, age < planTTL && p.suits(l):
+	// The moves of a plan for other tokens would make no sense, so a change of the ring ends the pause.
+	if p := c.plans[l.goal.By]; p != nil && p.load.layout == l.layout {
+		age := began.Sub(p.At).Abs()
+		isCurrent := p.Err == nil && age < planTTL && p.IsFor(l)
+		if p.load == l || isCurrent || age < planRest*p.took {
 			return p
-		case age < planRest*p.took:
-			return nil
 		}
 	}
+
 	p := &ringPlan{load: l}
 	p.Plan, p.Err = planner.MakePlan(l.Ring, l.goal)
 	p.At = c.opt.Now()
@@ -187,6 +204,8 @@ func (c *Console) plan(ctx context.Context, l *ringLoad) *ringPlan {
 
 type balancePage struct {
 	By       string
+	StoredBy string // the measure of the stored goal
+	Missing  []string
 	Load     *ringLoad
 	Rings    []ringPicture
 	Run      report.Balancing
@@ -199,8 +218,14 @@ func (c *Console) balance(ctx context.Context, r *http.Request, out *content) er
 	if err != nil {
 		return err
 	}
-	p := &balancePage{By: balance.MeasureBytes, MovesMax: movesMax}
-	if r.URL.Query().Get("by") == balance.MeasureTraffic {
+	stored, err := operation.BalanceGoal.Ask(ctx, c.opt.Node, report.Empty{})
+	if err != nil {
+		return err
+	}
+
+	p := &balancePage{By: balance.MeasureBytes, StoredBy: stored.Goal.WithDefaults().By, Missing: cluster.Missing,
+		MovesMax: movesMax}
+	if cmp.Or(r.URL.Query().Get("by"), p.StoredBy) == balance.MeasureTraffic {
 		p.By = balance.MeasureTraffic
 	}
 	p.Run, err = operation.BalanceStatus.Ask(ctx, c.opt.Node, report.Empty{})
@@ -209,13 +234,11 @@ func (c *Console) balance(ctx context.Context, r *http.Request, out *content) er
 	}
 	p.Load = c.load(ctx, p.By)
 	if p.Load.Shares != nil {
-		p.Rings = rings(cluster, p.Load)
+		p.Rings = rings(cluster, c.colors.of(cluster.Members), p.Load)
 		if p.Run.State.Over() {
 			p.Plan = c.plan(ctx, p.Load)
 		}
 	}
-	out.Title = "Balance"
-	out.Cluster = cluster.About.Name
-	out.Body = p
+	c.show(out, "Balance", cluster, p)
 	return nil
 }

@@ -18,6 +18,7 @@ type skewed struct {
 	load         report.RingLoad
 	run          report.Balancing
 	measurements int
+	down         string // a host ID
 }
 
 func newSkewed() *skewed {
@@ -36,13 +37,19 @@ func (s *skewed) Do(ctx context.Context, spec *operation.Spec, request any) (any
 	case operation.Ring.Spec, operation.Status.Spec:
 		var ring report.Ring
 		for i, n := range s.load.Nodes {
+			liveness := report.Up
+			if n.HostID == s.down {
+				liveness = report.Down
+			}
 			ring.Members = append(ring.Members, report.Member{Address: fmt.Sprint("10.0.0.", i+1), HostID: n.HostID,
-				Datacenter: "dc1", Rack: "r1", Liveness: report.Up, Movement: report.Normal,
+				Datacenter: "dc1", Rack: "r1", Liveness: liveness, Movement: report.Normal,
 				Tokens: []string{n.HostID}})
 		}
 		return ring, nil
 	case operation.DescribeCluster.Spec:
 		return report.Cluster{Partitioner: "Murmur3Partitioner"}, nil
+	case operation.BalanceGoal.Spec:
+		return report.BalanceGoalStatus{Goal: s.load.Goal}, nil
 	case operation.BalanceStatus.Spec:
 		return s.run, nil
 	case operation.BalanceLoad.Spec:
@@ -110,4 +117,43 @@ func TestViewersShareOnePlan(t *testing.T) {
 	if plansAfter(time.Hour) {
 		t.Error("planned during a run")
 	}
+}
+
+// A load that grows everywhere leaves the shares as they are, but changes what a run would stream.
+func TestPlanFollowsTheLoad(t *testing.T) {
+	s, at := newSkewed(), now
+	c := newConsole(t, s)
+	c.opt.Now = func() time.Time { return at }
+	grow := func() string {
+		at = at.Add(loadTTL)
+		for i := range s.load.Densities[0].Bytes.Amounts {
+			s.load.Densities[0].Bytes.Amounts[i] *= 2
+		}
+		s.load.Nodes[0].UnflushedBytes += 100 << 20
+		return get(serve(c), "/balance").Body.String()
+	}
+
+	says(t, grow(), "1 move, about 44 MiB", "measures the load again")
+	page := grow()
+	says(t, page, "1 move, about 88 MiB")
+	omits(t, page, "outdated")
+
+	c.plans["bytes"].took = time.Minute
+	page = grow()
+	says(t, page, "300 MiB in memtables", "This plan is outdated", "1 move, about 88 MiB")
+	omits(t, page, "200 MiB in memtables")
+
+	s.load.Nodes[0].HostID = "260" // which is also its token
+	omits(t, grow(), "outdated")
+}
+
+func TestBalanceHeadline(t *testing.T) {
+	s := newSkewed()
+	s.load.Goal.Tolerance = 0.6
+	s.down = "1000"
+	says(t, get(mux(t, s), "/balance").Body.String(), `<h1 class="warning">The nodes that responded are balanced`,
+		"no data from 10.0.0.2")
+
+	s.load.Goal.By = "traffic"
+	says(t, get(mux(t, s), "/balance").Body.String(), `aria-current="true">Traffic`, "goal is to balance by traffic")
 }

@@ -12,10 +12,7 @@ import (
 // TestBrowser has a real Chromium open the pages: its script must run, and the policy that
 // keeps everything foreign out must not stop the page's own files.
 func TestBrowser(t *testing.T) {
-	browser, err := exec.LookPath("chromium")
-	if err != nil || testing.Short() {
-		t.Skip("needs chromium; runs in make test-long")
-	}
+	browser := needBrowser(t)
 	s := httptest.NewServer(mux(t, cluster()))
 	defer s.Close()
 	for _, page := range []string{"/", "/node?id=one", "/table?name=shop.orders", "/events"} {
@@ -35,6 +32,16 @@ func TestBrowser(t *testing.T) {
 			}
 		}
 	}
+}
+
+// needBrowser returns the path of Chromium, or skips the test.
+func needBrowser(t *testing.T) string {
+	t.Helper()
+	browser, err := exec.LookPath("chromium")
+	if err != nil || testing.Short() {
+		t.Skip("needs chromium; runs in make test-long")
+	}
+	return browser
 }
 
 func browserFlags(t *testing.T, more ...string) []string {

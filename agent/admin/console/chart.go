@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"helenus/internal/adminapi/overview"
+	"helenus/internal/adminapi/report"
 )
 
 // The size of a plot in SVG units. The page scales it to fit.
@@ -24,6 +25,7 @@ const ticksMax = 6
 type line struct {
 	name, class string
 	values      []float32
+	current     float32 // for the legend
 }
 
 // unit is the unit of a plot's values.
@@ -41,22 +43,58 @@ var (
 	throughput = unit{"throughput", overview.Throughput, binaryCeiling}
 )
 
-// trafficCharts renders the requests of the cluster, or of the one node in it.
-func trafficCharts(c *overview.Cluster) []template.HTML {
-	s := &c.Series
-	return append([]template.HTML{
-		plot(c, "Client requests per second", perSecond,
-			line{"reads", "a", s.Reads}, line{"writes", "b", s.Writes}, line{"errors", "e", s.Errors}),
-		plot(c, "Replica operations per second", perSecond,
-			line{"reads", "a", s.ReplicaReads}, line{"writes", "b", s.ReplicaWrites}),
-	}, latencyCharts(c)...)
+// timeline is what the charts of a page are drawn from. If the page shows 15 minutes, both views are the same.
+type timeline struct {
+	past   *overview.Cluster // has the series of the chosen span
+	recent *overview.Cluster // has the last 15 minutes, for all figures that are shown as current
 }
 
-func tableCharts(c *overview.Cluster) []template.HTML {
-	return append([]template.HTML{
-		plot(c, "Replica reads per second", perSecond, line{"reads", "a", c.Series.Reads}),
-		plot(c, "Replica writes per second", perSecond, line{"writes", "b", c.Series.Writes}),
-	}, latencyCharts(c)...)
+// line returns a line with the values of one series in the past and in the recent view.
+func (t timeline) line(name, class string, past, recent []float32) line {
+	return line{name: name, class: class, values: past, current: t.recent.Latest(recent)}
+}
+
+// chartGroup is the data of the "charts" template.
+type chartGroup struct {
+	Plots []template.HTML
+	// Gaps names the members that have no data for a part of the span, and Departed those that have left during it.
+	Gaps, Departed []string
+}
+
+func (t timeline) group(plots ...[]template.HTML) chartGroup {
+	return chartGroup{slices.Concat(plots...), t.past.Gaps, departedSince(t.past, t.past.Begin())}
+}
+
+// departedSince returns the addresses of the members that have left the cluster after a time.
+func departedSince(c *overview.Cluster, since time.Time) (addresses []string) {
+	for _, e := range c.Departures {
+		if e.Time.After(since) && !slices.Contains(addresses, e.Departed()) {
+			addresses = append(addresses, e.Departed())
+		}
+	}
+	return addresses
+}
+
+// trafficCharts renders the requests of the cluster, or of the one node in it.
+func (t timeline) trafficCharts() []template.HTML {
+	past, recent := &t.past.Series, &t.recent.Series
+	return []template.HTML{
+		plot(t.past, "Client requests per second", perSecond,
+			t.line("reads", "a", past.Reads, recent.Reads),
+			t.line("writes", "b", past.Writes, recent.Writes),
+			t.line("errors", "e", past.Errors, recent.Errors)),
+		plot(t.past, "Replica operations per second", perSecond,
+			t.line("reads", "a", past.ReplicaReads, recent.ReplicaReads),
+			t.line("writes", "b", past.ReplicaWrites, recent.ReplicaWrites)),
+	}
+}
+
+func (t timeline) tableCharts() []template.HTML {
+	past, recent := &t.past.Series, &t.recent.Series
+	return []template.HTML{
+		plot(t.past, "Replica reads per second", perSecond, t.line("reads", "a", past.Reads, recent.Reads)),
+		plot(t.past, "Replica writes per second", perSecond, t.line("writes", "b", past.Writes, recent.Writes)),
+	}
 }
 
 // withGaps returns a copy of latencies. A step without requests has the latency 0, which must leave a gap instead of
@@ -71,36 +109,59 @@ func withGaps(values []float32) []float32 {
 	return values
 }
 
-func latencyCharts(c *overview.Cluster) []template.HTML {
-	s, where := &c.Series, ""
-	if len(c.Nodes) > 1 {
+func (t timeline) latencyCharts() []template.HTML {
+	where := ""
+	if len(t.past.Nodes) > 1 {
 		where = " <small>slowest node</small>"
 	}
+
+	past, recent := &t.past.Series, &t.recent.Series
 	return []template.HTML{
-		plot(c, "Read latency"+where, micros,
-			line{"p50", "s", withGaps(s.ReadP50)}, line{"p99", "a", withGaps(s.ReadP99)}),
-		plot(c, "Write latency"+where, micros,
-			line{"p50", "s", withGaps(s.WriteP50)}, line{"p99", "b", withGaps(s.WriteP99)}),
+		plot(t.past, "Read latency"+where, micros,
+			t.line("p50", "s", withGaps(past.ReadP50), recent.ReadP50),
+			t.line("p99", "a", withGaps(past.ReadP99), recent.ReadP99)),
+		plot(t.past, "Write latency"+where, micros,
+			t.line("p50", "s", withGaps(past.WriteP50), recent.WriteP50),
+			t.line("p99", "b", withGaps(past.WriteP99), recent.WriteP99)),
 	}
 }
 
-// resourceCharts renders the machine of n, which is the only node in c.
-func resourceCharts(c *overview.Cluster, n *overview.Node) []template.HTML {
-	s, limit := &n.Series, ""
+// resourceCharts renders the machine of a node.
+func (t timeline) resourceCharts(n *overview.Node) []template.HTML {
+	limit := ""
 	if n.MemoryBytes > 0 {
 		limit = " <small>of " + overview.Size(n.MemoryBytes) + "</small>"
 	}
+
+	past, recent := t.pastOf(n), &n.Series
 	return []template.HTML{
-		plot(c, "CPU", fraction, line{"machine", "a", s.CPU}, line{"this node", "b", s.ProcessCPU}),
-		plot(c, "CPU for elastic work", fraction,
-			line{"long reads", "a", s.LongReadCPU}, line{"maintenance", "b", s.MaintenanceCPU}),
-		plot(c, "Memory"+limit, size, line{"resident", "a", s.Memory}),
-		plot(c, "Disk", fraction, line{"full", "a", s.DiskUsed}, line{"busy", "b", s.DiskBusy}),
-		plot(c, "Network", throughput, line{"in", "a", s.Received}, line{"out", "b", s.Sent}),
+		plot(t.past, "CPU", fraction,
+			t.line("machine", "a", past.CPU, recent.CPU),
+			t.line("this node", "b", past.ProcessCPU, recent.ProcessCPU)),
+		plot(t.past, "CPU for elastic work", fraction,
+			t.line("long reads", "a", past.LongReadCPU, recent.LongReadCPU),
+			t.line("maintenance", "b", past.MaintenanceCPU, recent.MaintenanceCPU)),
+		plot(t.past, "Memory"+limit, size, t.line("resident", "a", past.Memory, recent.Memory)),
+		plot(t.past, "Disk", fraction,
+			t.line("full", "a", past.DiskUsed, recent.DiskUsed),
+			t.line("busy", "b", past.DiskBusy, recent.DiskBusy)),
+		plot(t.past, "Network", throughput,
+			t.line("in", "a", past.Received, recent.Received),
+			t.line("out", "b", past.Sent, recent.Sent)),
 	}
 }
 
-// plot renders lines on the time axis of c, with a legend of their latest values. title is HTML. console.js shows the
+// pastOf returns a node's series for the chosen span.
+func (t timeline) pastOf(n *overview.Node) *report.Series {
+	for i := range t.past.Nodes {
+		if t.past.Nodes[i].HostID == n.HostID {
+			return &t.past.Nodes[i].Series
+		}
+	}
+	return &report.Series{}
+}
+
+// plot renders lines on the time axis of c, with a legend of their current values. title is HTML. console.js shows the
 // values under the pointer.
 func plot(c *overview.Cluster, title string, u unit, lines ...line) template.HTML {
 	var w strings.Builder
@@ -120,7 +181,7 @@ func plot(c *overview.Cluster, title string, u unit, lines ...line) template.HTM
 		c.Step.Seconds(), c.End.Unix())
 	fmt.Fprintf(&w, `<figcaption><h2>%s</h2><ul class="legend">`, title)
 	for _, l := range lines {
-		fmt.Fprintf(&w, `<li class="%s"><b>%s</b> %s</li>`, l.class, u.format(c.Latest(l.values)), l.name)
+		fmt.Fprintf(&w, `<li class="%s"><b>%s</b> %s</li>`, l.class, u.format(l.current), l.name)
 	}
 
 	name, _, _ := strings.Cut(title, " <")
@@ -149,10 +210,6 @@ func plot(c *overview.Cluster, title string, u unit, lines ...line) template.HTM
 		}
 	}
 	w.WriteString(`</svg>`)
-	if shaded != "" {
-		w.WriteString(`<span class="note">shaded: a node has no data</span>`)
-	}
-
 	w.WriteString(`<output></output></div><svg class="times" aria-hidden="true">`)
 	for _, t := range ticks {
 		fmt.Fprintf(&w, `<text x="%.1f%%" y="15">%s</text>`, t.place*100, t.label)

@@ -23,14 +23,15 @@ type page struct {
 	count   int
 }
 
-func openPage(t *testing.T, browser, url string) *page {
+func openPage(t *testing.T, browser, url string, flags ...string) *page {
 	t.Helper()
 	in, to, err := os.Pipe()
 	from, out, err2 := os.Pipe()
 	if err := errors.Join(err, err2); err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.Command(browser, browserFlags(t, "--remote-debugging-pipe", "--window-size=1280,1000")...)
+	flags = append(flags, "--remote-debugging-pipe", "--window-size=1280,1000")
+	cmd := exec.Command(browser, browserFlags(t, flags...)...)
 	cmd.ExtraFiles = []*os.File{in, out}
 	log := new(bytes.Buffer)
 	cmd.Stderr = log
@@ -120,18 +121,24 @@ func (p *page) wait(expression string) {
 // point moves the mouse to the middle of an element, and presses it there if click is true.
 func (p *page) point(element string, click bool) { p.press(element, click, "") }
 
-// press is point that holds the button down until an expression is true.
-func (p *page) press(element string, click bool, during string) {
+// middleOf scrolls to an element, and returns the position of its middle.
+func (p *page) middleOf(element string) (x, y float64) {
 	p.t.Helper()
 	p.wait(element + " != null")
 	at := p.value(
 		`(e => { e.scrollIntoView({block: 'center'}); const b = e.getBoundingClientRect(); return (b.x + b.width / 2) + ' ' + (b.y + b.height / 2) })(` +
 			element + ")",
 	)
-	var x, y float64
 	if _, err := fmt.Sscan(fmt.Sprint(at), &x, &y); err != nil {
 		p.t.Fatalf("%s: %v: %v", element, at, err)
 	}
+	return x, y
+}
+
+// press is point that holds the button down until an expression is true.
+func (p *page) press(element string, click bool, during string) {
+	p.t.Helper()
+	x, y := p.middleOf(element)
 	do := func(kind string) {
 		p.must("Input.dispatchMouseEvent",
 			map[string]any{"type": kind, "x": x, "y": y, "button": "left", "clickCount": 1}, new(any))
@@ -153,10 +160,7 @@ func link(text string) string {
 
 // TestClicks goes through the console with the mouse, as a person does.
 func TestClicks(t *testing.T) {
-	browser, err := exec.LookPath("chromium")
-	if err != nil || testing.Short() {
-		t.Skip("needs chromium; runs in make test-long")
-	}
+	browser := needBrowser(t)
 	s := httptest.NewServer(mux(t, cluster()))
 	defer s.Close()
 	p := openPage(t, browser, s.URL+"/")

@@ -37,9 +37,10 @@ const (
 type Options struct {
 	Node    operation.Node // the local node
 	Member  func(name string) (operation.Node, error)
-	HostID  string // host ID of the local node
-	Address string // address of the local node
-	Release string // Helenus version
+	HostID  string      // host ID of the local node
+	Address string      // address of the local node
+	HasLeft func() bool // reports whether the local node has left its cluster
+	Release string      // Helenus version
 	Now     func() time.Time
 	Log     *slog.Logger
 }
@@ -61,6 +62,8 @@ type Console struct {
 	loads         map[loadKey]*ringLoad
 	plansLock     *semaphore.Weighted
 	plans         map[string]*ringPlan // by measure
+
+	colors palette
 }
 
 // overviewKey includes the viewer's level, because what the nodes report depends on it.
@@ -157,11 +160,25 @@ type content struct {
 	LogOut  bool   // the role has a session that it can end
 	Release string
 	At      time.Time
-	Long    bool   // show 12 hours of history instead of 15 minutes
-	Trend   bool   // show 90 days
-	Path    string // URL of this page, ready for a span parameter to be appended
-	Every   int    // refresh interval in seconds; 0 disables refreshing
+	Long    bool              // show 12 hours of history instead of 15 minutes
+	Trend   bool              // show 90 days
+	Path    string            // URL of this page, ready for a span parameter to be appended
+	Every   int               // refresh interval in seconds; 0 disables refreshing
+	Colors  map[string]string // the CSS class of each member, by host ID
 	Body    any
+}
+
+// show makes body the content of the page. cluster is the overview from which it was made.
+func (c *Console) show(out *content, title string, cluster *overview.Cluster, body any) {
+	out.Title = title
+	out.Cluster = cluster.About.Name
+	out.Body = body
+	out.Colors = c.colors.of(cluster.Members)
+	for _, m := range cluster.Members {
+		if m.HostID == c.opt.HostID {
+			out.Self = m.Name()
+		}
+	}
 }
 
 // policy is the Content-Security-Policy: load resources only from this origin, and forbid framing.
@@ -205,10 +222,14 @@ func (c *Console) page(name string, fill func(context.Context, *http.Request, *c
 			code = http.StatusServiceUnavailable
 			what.Title = "Temporarily unavailable"
 			what.Body = err.Error()
-			switch report.KindOf(err) {
-			case report.NotFound:
+			switch kind := report.KindOf(err); {
+			case c.opt.HasLeft():
+				code, what.Title = http.StatusGone, "This node has left the cluster"
+				what.Body = "Open the console of a node that is still a member."
+				what.Every = 0
+			case kind == report.NotFound:
 				code, what.Title = http.StatusNotFound, "Not found"
-			case report.Forbidden:
+			case kind == report.Forbidden:
 				code = http.StatusForbidden
 				what.Title = "Not allowed"
 				what.Every = 0
@@ -219,9 +240,17 @@ func (c *Console) page(name string, fill func(context.Context, *http.Request, *c
 }
 
 // LoginForm renders the login form, which leads to the path next. It reveals nothing about the node or the cluster.
-func (c *Console) LoginForm(w http.ResponseWriter, status int, next, problem string) {
-	c.render(w, "login", status,
-		&content{Page: "login", Title: "Log in · Helenus", Body: struct{ Next, Problem string }{next, problem}})
+func (c *Console) LoginForm(w http.ResponseWriter, status int, next, role, problem string) {
+	c.render(
+		w,
+		"login",
+		status,
+		&content{
+			Page:  "login",
+			Title: "Log in · Helenus",
+			Body:  struct{ Next, Role, Problem string }{next, role, problem},
+		},
+	)
 }
 
 func (c *Console) render(w http.ResponseWriter, name string, code int, what *content) {

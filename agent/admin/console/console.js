@@ -1,5 +1,5 @@
-// Refreshes the page while it is visible, shows chart values under the pointer, and highlights
-// the hovered node in both the ring and the table. Without JavaScript the whole page reloads instead.
+// Refreshes the page while it is visible, and says so when it cannot. It also shows chart values under the pointer, and
+// highlights the hovered node in both the ring and the table. Without JavaScript the whole page reloads instead.
 'use strict';
 (() => {
   const main = document.getElementById('main');
@@ -35,60 +35,110 @@
     }
   }
 
-  main.addEventListener('pointermove', e => {
+  function track(e) {
     const svg = e.target.closest?.('.plot .area')?.querySelector('svg');
     const box = svg?.getBoundingClientRect();
     const was = pointer;
     pointer = box ? { x: Math.min(1, Math.max(0, (e.clientX - box.left) / box.width)) } : null;
     if (pointer || was) point();
+  }
+  main.addEventListener('pointermove', track);
+  main.addEventListener('pointerdown', track);
+  main.addEventListener('pointerleave', e => {
+    if (e.pointerType === 'touch') return; // a finger leaves at the end of each tap
+    pointer = null;
+    point();
   });
-  main.addEventListener('pointerleave', () => { pointer = null; point(); });
-  main.addEventListener('pointerover', e => {
-    const id = e.target.closest?.('[data-node]')?.dataset.node;
+
+  function pick(id) {
     for (const n of main.querySelectorAll('[data-node]')) n.classList.toggle('pick', n.dataset.node === id);
-  });
+  }
+  main.addEventListener('pointerover', e => pick(e.target.closest?.('[data-node]')?.dataset.node));
 
   // Replacing an element between pointerdown and pointerup would swallow the click.
   let pressed = false;
   addEventListener('pointerdown', () => { pressed = true; }, true);
   for (const end of ['pointerup', 'pointercancel', 'blur']) addEventListener(end, () => { pressed = false; }, true);
 
-  let lost = false;
-  async function refresh() {
-    const every = Number(main.dataset.every) * 1000;
-    if (!every) return;
-    if (!document.hidden && document.getSelection().isCollapsed) {
-      try {
-        const answer = await fetch(location.href, { cache: 'no-store' });
-        if (answer.status === 401 || answer.status === 403) { // the session has ended; show the login form
-          location.reload();
-          return;
-        }
-        const page = new DOMParser().parseFromString(await answer.text(), 'text/html');
-        const next = page.getElementById('main');
-        if (!next) throw new Error('no page');
-        if (pressed) {
-          setTimeout(refresh, every);
-          return;
-        }
-        const picked = main.querySelector('.pick')?.dataset.node;
-        const scrolled = [...main.querySelectorAll('.wide')].map(w => w.scrollLeft);
-        main.replaceChildren(...next.childNodes);
-        main.querySelectorAll('.wide').forEach((w, i) => { w.scrollLeft = scrolled[i] || 0; });
-        if (picked) for (const n of main.querySelectorAll('[data-node]')) n.classList.toggle('pick', n.dataset.node === picked);
-        document.title = page.title;
-        lost = false;
-        point();
-      } catch {
-        lost = true;
-      }
-      live.className = lost ? 'lost' : '';
-      live.textContent = lost ? 'node not responding' : 'live';
-    }
-    setTimeout(refresh, every);
+  const lateMillis = 10000; // a refresh that is overdue by this much makes the page stale, whatever the reason
+  const timeoutMillis = 20000; // longer than the node works on a page
+  const everyMillis = () => Number(main.dataset.every) * 1000;
+  let updated = Date.now(); // when the content was last replaced
+  let attempted = Date.now(); // when the last request ended
+  let fetching = 0; // when the running request began; 0 if there is none
+  let hasFailed = false; // the last request
+
+  // Returns why the content must not be replaced now, or ''.
+  function pauseReason() {
+    if (document.hidden) return 'Paused while the page is hidden';
+    if (!document.getSelection().isCollapsed) return 'Paused while text is selected';
+    return '';
   }
-  if (Number(main.dataset.every)) {
-    live.textContent = 'live';
-    setTimeout(refresh, Number(main.dataset.every) * 1000);
+
+  // Returns why the content may be outdated, or ''.
+  function staleReason() {
+    const overdueMillis = Date.now() - updated - everyMillis();
+    if (overdueMillis > 0 && pauseReason()) return pauseReason();
+    if (hasFailed || (fetching && Date.now() - fetching > lateMillis)) return 'The node is not responding';
+    if (overdueMillis > lateMillis) return pressed ? 'Paused while a button is held' : 'Waiting for the node';
+    return '';
+  }
+
+  function showStatus() {
+    const reason = everyMillis() ? staleReason() : '';
+    let text = everyMillis() ? 'live' : 'not refreshed';
+    if (reason) text = `${reason}. This page is from ${main.dataset.at} UTC.`;
+    document.body.classList.toggle('stale', reason !== '');
+    if (live.textContent !== text) live.textContent = text; // a screen reader announces every assignment
+  }
+
+  // Replaces the content, and keeps the highlighted node, the scroll positions and the keyboard focus.
+  function replace(next) {
+    const picked = main.querySelector('.pick')?.dataset.node;
+    const scrolled = [...main.querySelectorAll('.wide')].map(w => w.scrollLeft);
+    const focused = document.activeElement;
+    const peers = () => [...main.querySelectorAll(focused.tagName)].filter(e => e.href === focused.href);
+    const place = peers().indexOf(focused);
+
+    main.replaceChildren(...next.childNodes);
+    Object.assign(main.dataset, next.dataset);
+
+    main.querySelectorAll('.wide').forEach((w, i) => { w.scrollLeft = scrolled[i] || 0; });
+    if (place >= 0) peers()[place]?.focus({ preventScroll: true });
+    pick(picked);
+    point();
+  }
+
+  async function refresh() {
+    const response = await fetch(location.href, { cache: 'no-store', signal: AbortSignal.timeout(timeoutMillis) });
+    if (response.status === 401 || response.status === 403) { // the session has ended; show the login form
+      location.reload();
+      return;
+    }
+    const page = new DOMParser().parseFromString(await response.text(), 'text/html');
+    const next = page.getElementById('main');
+    if (!next) throw new Error('the response is no console page');
+    if (pressed || pauseReason()) return;
+    replace(next);
+    document.title = page.title;
+    updated = Date.now();
+  }
+
+  async function tick() {
+    showStatus();
+    const isDue = everyMillis() > 0 && Math.abs(Date.now() - attempted) >= everyMillis();
+    if (!isDue || fetching || pauseReason()) return;
+
+    fetching = Date.now();
+    hasFailed = await refresh().then(() => false, () => true);
+    fetching = 0;
+    attempted = Date.now();
+    showStatus();
+  }
+
+  if (live) { // the login form has no status, and is never refreshed
+    setInterval(tick, 250);
+    document.addEventListener('visibilitychange', tick);
+    tick();
   }
 })();

@@ -126,7 +126,8 @@ func answers[Request, Answer any](o operation.Operation[Request, Answer], a Answ
 func newConsole(t *testing.T, node operation.Node) *Console {
 	t.Helper()
 	c, err := New(Options{Node: node, HostID: "one", Address: "10.0.0.1", Release: "1.2.3",
-		Now: func() time.Time { return now }, Log: slog.New(slog.DiscardHandler),
+		HasLeft: func() bool { return false },
+		Now:     func() time.Time { return now }, Log: slog.New(slog.DiscardHandler),
 		Member: func(string) (operation.Node, error) { return node, nil }})
 	if err != nil {
 		t.Fatal(err)
@@ -137,7 +138,10 @@ func newConsole(t *testing.T, node operation.Node) *Console {
 // mux serves the pages as agent/admin/httpapi does, but without a login.
 func mux(t *testing.T, node operation.Node) http.Handler {
 	t.Helper()
-	c := newConsole(t, node)
+	return serve(newConsole(t, node))
+}
+
+func serve(c *Console) http.Handler {
 	m := http.NewServeMux()
 	for path, page := range c.Pages() {
 		m.Handle("GET "+path, page)

@@ -3,8 +3,10 @@ package console
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"helenus/internal/adminapi/operation"
@@ -17,13 +19,16 @@ const (
 	diagnosisTTL = 30 * time.Second
 	// diagnosisWait is how long the overview page waits for them, because it must stay responsive when nodes hang.
 	diagnosisWait = 3 * time.Second
+	// doctorEvery is the refresh interval of the doctor's page, in seconds.
+	doctorEvery = 10
 )
 
 // diagnosis is a result of the doctor operation.
 type diagnosis struct {
 	report.Diagnosis
-	At  time.Time
-	Err error
+	At     time.Time
+	Err    error
+	health string // of the members when the checks began; see healthOf
 }
 
 // Critical returns the number of critical findings.
@@ -46,16 +51,27 @@ func (d *diagnosis) Rules() (names []string) {
 	return names
 }
 
-// diagnose returns findings that are at most diagnosisTTL old. A failure is reused as well, unless retry is set. The
-// result is shared and must not be modified.
-func (c *Console) diagnose(ctx context.Context, retry bool) *diagnosis {
+// healthOf returns a text that changes when a member goes down, becomes slow or has trouble, and when it recovers.
+func healthOf(members []report.Member) string {
+	var text strings.Builder
+	for i := range members {
+		m := &members[i]
+		fmt.Fprintln(&text, m.HostID, overview.State(m), overview.SlowResources(m), m.Unreachable, m.Trouble != "")
+	}
+	return text.String()
+}
+
+// diagnose returns findings that are at most diagnosisTTL old, and that do not contradict the health of the members in
+// cluster. A failure is reused as well, unless retry is set. The result is shared and must not be modified.
+func (c *Console) diagnose(ctx context.Context, cluster *overview.Cluster, retry bool) *diagnosis {
 	if err := c.diagnosisLock.Acquire(ctx, 1); err != nil {
 		return &diagnosis{Err: err}
 	}
 	defer c.diagnosisLock.Release(1)
 	level := operation.CallerOf(ctx).Level
 	cached := c.diagnoses[level]
-	isFresh := cached != nil && c.opt.Now().Sub(cached.At).Abs() < diagnosisTTL
+	health := healthOf(cluster.Members)
+	isFresh := cached != nil && cached.health == health && c.opt.Now().Sub(cached.At).Abs() < diagnosisTTL
 	if isFresh && (cached.Err == nil || !retry) {
 		return cached
 	}
@@ -66,6 +82,7 @@ func (c *Console) diagnose(ctx context.Context, retry bool) *diagnosis {
 		d = &diagnosis{Err: ctx.Err()}
 	}
 	d.At = c.opt.Now()
+	d.health = health
 	if !errors.Is(d.Err, context.Canceled) { // a viewer who has left must not spoil the page for others
 		c.diagnoses[level] = d
 	}
@@ -95,11 +112,13 @@ func (c *Console) doctor(ctx context.Context, _ *http.Request, out *content) err
 		return err
 	}
 	certificates := c.certificates(ctx, cluster, out.At)
-	p := &doctorPage{c.diagnose(ctx, true), certificates[:min(len(certificates), certificatesMax)], cluster.Missing}
-	out.Title = "Doctor"
-	out.Cluster = cluster.About.Name
-	out.Body = p
-	out.Every = int(diagnosisTTL / time.Second)
+	p := &doctorPage{
+		c.diagnose(ctx, cluster, true),
+		certificates[:min(len(certificates), certificatesMax)],
+		cluster.Missing,
+	}
+	c.show(out, "Doctor", cluster, p)
+	out.Every = doctorEvery
 	return nil
 }
 
@@ -108,7 +127,7 @@ func (c *Console) certificates(ctx context.Context, cluster *overview.Cluster, n
 	for i := range cluster.Nodes {
 		if n := &cluster.Nodes[i]; n.Host != nil {
 			for _, one := range n.Host.Certificates {
-				out = append(out, certificate{n.Address, one.Use, one.Managed, &one.Expires, now})
+				out = append(out, certificate{n.Name(), one.Use, one.Managed, &one.Expires, now})
 			}
 		}
 	}

@@ -27,25 +27,24 @@ const (
 	shareMin    = 0.02 // smallest fraction of the ring drawn for a node, so that it stays visible
 	labelsMax   = 30
 	tokensMax   = 8192
-	hues        = 12
 )
 
-// rings draws one ring per datacenter. It relies on c.Nodes being sorted by datacenter. With a load, the nodes are
-// sized and colored by it.
-func rings(c *overview.Cluster, load *ringLoad) (out []ringPicture) {
+// rings draws one ring per datacenter. It relies on c.Nodes being sorted by datacenter. colors has the CSS class of
+// each host ID. With a load, the nodes are sized and colored by that instead.
+func rings(c *overview.Cluster, colors map[string]string, load *ringLoad) (out []ringPicture) {
 	for begin := 0; begin < len(c.Nodes); {
 		end := begin + 1
 		for end < len(c.Nodes) && c.Nodes[end].Datacenter == c.Nodes[begin].Datacenter {
 			end++
 		}
-		out = append(out, ringPicture{c.Nodes[begin].Datacenter, ring(c.Nodes[begin:end], begin, load)})
+		out = append(out, ringPicture{c.Nodes[begin].Datacenter, ring(c.Nodes[begin:end], colors, load)})
 		begin = end
 	}
 	return out
 }
 
-// ring draws the nodes of one datacenter. first is the index of nodes[0] in the cluster, which selects the colors.
-func ring(nodes []overview.Node, first int, load *ringLoad) template.HTML {
+// ring draws the nodes of one datacenter.
+func ring(nodes []overview.Node, colors map[string]string, load *ringLoad) template.HTML {
 	var w strings.Builder
 	fmt.Fprintf(&w, `<svg class="ring" viewBox="-262 -200 524 400" role="img" aria-label="%d nodes on the ring">`,
 		len(nodes))
@@ -76,7 +75,7 @@ func ring(nodes []overview.Node, first int, load *ringLoad) template.HTML {
 	at := 0.0
 	for i := range nodes {
 		n, width := &nodes[i], weights[i]/total
-		color := fmt.Sprint("n", (first+i)%hues)
+		color := colors[n.HostID]
 		detail := ""
 		if deviation, ok := load.deviation(n.HostID); ok {
 			color, detail = load.Heat(deviation), multiple(deviation)
@@ -145,7 +144,7 @@ func plural(n int) string {
 }
 
 func describe(n *overview.Node) string {
-	text := fmt.Sprintf("%s, %s, rack %s, %d tokens", n.Address, overview.State(&n.Member), n.Rack, n.TokenCount)
+	text := fmt.Sprintf("%s, %s, rack %s, %d tokens", n.Name(), overview.State(&n.Member), n.Rack, n.TokenCount)
 	if n.Stores != nil {
 		text += fmt.Sprintf(", %.1f%% of the data", *n.Stores*100)
 	}
@@ -166,7 +165,7 @@ func label(w *strings.Builder, n *overview.Node, detail string, middle float64) 
 	}
 	y -= above
 	fmt.Fprintf(w, `<text class="name" x="%.1f" y="%.1f" text-anchor="%s">%s</text>`, x, y+4, anchor,
-		template.HTMLEscapeString(n.Address))
+		template.HTMLEscapeString(n.Name()))
 	if detail != "" {
 		fmt.Fprintf(w, `<text class="state" x="%.1f" y="%.1f" text-anchor="%s">%s</text>`, x, y+18, anchor, detail)
 	}

@@ -16,16 +16,17 @@ type latencyPage struct {
 	*overview.Cluster
 	SlowNodes []*overview.Node
 	Listed    []*overview.Node // the slow ones first
-	Charts    []template.HTML
+	Charts    chartGroup
 	Matrix    matrix
 }
 
 func (c *Console) latency(ctx context.Context, _ *http.Request, out *content) error {
-	cluster, err := c.look(ctx, overview.Request{History: out.span(), Peers: true})
+	t, err := c.timeline(ctx, overview.Request{Peers: true}, out)
 	if err != nil {
 		return err
 	}
 
+	cluster := t.recent
 	p := &latencyPage{Cluster: cluster, Matrix: matrixOf(cluster.Nodes)}
 	var others []*overview.Node
 	for i := range cluster.Nodes {
@@ -36,38 +37,45 @@ func (c *Console) latency(ctx context.Context, _ *http.Request, out *content) er
 		}
 	}
 	p.Listed = slices.Concat(p.SlowNodes, others)
-	p.Charts = []template.HTML{
-		chartByNode(cluster, "Read p99", func(s *report.Series) []float32 { return s.ReadP99 }),
-		chartByNode(cluster, "Write p99", func(s *report.Series) []float32 { return s.WriteP99 }),
-	}
 
-	out.Title, out.Cluster = "Latency", cluster.About.Name
-	out.Body = p
+	colors := c.colors.of(cluster.Members)
+	p.Charts = t.group([]template.HTML{
+		t.chartByNode("Read p99", colors, func(s *report.Series) []float32 { return s.ReadP99 }),
+		t.chartByNode("Write p99", colors, func(s *report.Series) []float32 { return s.WriteP99 }),
+	})
+	c.show(out, "Latency", cluster, p)
 	return nil
 }
 
-// chartByNode plots a latency of the coordinators for which it is highest now.
-func chartByNode(c *overview.Cluster, title string, of func(*report.Series) []float32) template.HTML {
-	var lines []line
-	for i := range c.Nodes {
-		// The series of a node that has started recently is shorter, and all end at about the same time.
-		values := withGaps(of(&c.Nodes[i].Series))
-		values = values[max(0, len(values)-len(c.Partial)):]
-		values = append(slices.Repeat([]float32{-1}, len(c.Partial)-len(values)), values...)
-		lines = append(lines, line{name: template.HTMLEscapeString(c.Nodes[i].Address), values: values})
-	}
-	slices.SortStableFunc(lines, func(a, b line) int { return cmp.Compare(c.Latest(b.values), c.Latest(a.values)) })
+// chartNodesMax limits the lines of a chart by node.
+const chartNodesMax = 3
 
-	classes := []string{"b", "a", "s"}
+// chartByNode plots a latency of the coordinators for which it was highest in the last minute. colors has the CSS class
+// of each host ID.
+func (t timeline) chartByNode(title string, colors map[string]string, of func(*report.Series) []float32) template.HTML {
 	title += " by coordinator"
-	if len(lines) > len(classes) {
-		lines = lines[:len(classes)]
-		title += " <small>highest three</small>"
+	nodes := t.recent.Nodes
+	if len(nodes) > chartNodesMax {
+		title += " <small>highest three of the last minute</small>"
+		nodes = slices.Clone(nodes)
+		slices.SortStableFunc(nodes, func(a, b overview.Node) int {
+			return cmp.Compare(t.recent.Peak(of(&b.Series)), t.recent.Peak(of(&a.Series)))
+		})
+		nodes = nodes[:chartNodesMax]
 	}
-	for i := range lines {
-		lines[i].class = classes[i]
+
+	var lines []line
+	steps := len(t.past.Partial)
+	for i := range nodes {
+		// The series of a node that has started recently is shorter, and all end at about the same time.
+		n := &nodes[i]
+		values := withGaps(of(t.pastOf(n)))
+		values = values[max(0, len(values)-steps):]
+		values = append(slices.Repeat([]float32{-1}, steps-len(values)), values...)
+		lines = append(lines, line{name: template.HTMLEscapeString(n.Name()), class: "own " + colors[n.HostID],
+			values: values, current: overview.Last(of(&n.Series))})
 	}
-	return plot(c, title, micros, lines...)
+	return plot(t.past, title, micros, lines...)
 }
 
 const (
@@ -169,4 +177,36 @@ func (m *matrix) markHighCells() {
 	each(func(between [2]string, cell *matrixCell) {
 		cell.IsHigh = cell.NetworkMicros() >= highRatio*lowest[between]+highMicros
 	})
+}
+
+// TimingOut names the rows to which requests have timed out.
+func (m matrix) TimingOut() []string {
+	return m.columnsWith(func(c matrixCell) bool { return c.Timeouts > 0 })
+}
+
+// Lagging names the rows to which round trips stand out.
+func (m matrix) Lagging() []string {
+	return m.columnsWith(func(c matrixCell) bool { return c.IsHigh })
+}
+
+// columnsWith names the columns that have the most matching cells. A node that stalls also sees its own requests take
+// long, which puts one such cell into each of the other columns.
+func (m matrix) columnsWith(matches func(matrixCell) bool) (names []string) {
+	counts := make([]int, len(m.Rows))
+	most := 1
+	for _, from := range m.Rows {
+		for i, cell := range from.Cells {
+			if matches(cell) {
+				counts[i]++
+				most = max(most, counts[i])
+			}
+		}
+	}
+
+	for i, n := range counts {
+		if n == most {
+			names = append(names, m.Rows[i].Name)
+		}
+	}
+	return names
 }

@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/http/httptest"
 	"net/netip"
-	"os/exec"
 	"strings"
 	"sync"
 	"testing"
@@ -143,48 +142,97 @@ func TestSessionsEnd(t *testing.T) {
 	}
 }
 
-// TestLoginInBrowser logs in and out with the keyboard and the mouse, with TLS and on plain loopback.
-func TestLoginInBrowser(t *testing.T) {
-	browser, err := exec.LookPath("chromium")
-	if err != nil || testing.Short() {
-		t.Skip("needs chromium; runs in make test-long")
-	}
-	s := newSecured(t)
+// listen serves on a loopback port until the test ends, and returns its address. wrap may replace the listener.
+func (s *secured) listen(wrap func(net.Listener) net.Listener) netip.AddrPort {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
-		t.Fatal(err)
+		s.t.Fatal(err)
 	}
 	ended := make(chan error)
-	go func() { ended <- s.Run(t.Context(), ln) }()
-	t.Cleanup(func() { <-ended })
+	go func() { ended <- s.Run(s.t.Context(), wrap(ln)) }()
+	s.t.Cleanup(func() { <-ended })
+	return ln.Addr().(*net.TCPAddr).AddrPort()
+}
+
+const (
+	atForm   = "document.readyState === 'complete' && document.querySelector('.login') != null"
+	loggedIn = "document.querySelector('.role span')?.textContent === 'ops' && " + isLive
+)
+
+// logIn fills in the login form and sends it.
+func (p *page) logIn(role, password string) {
+	p.t.Helper()
+	p.wait(atForm)
+	for _, field := range [][2]string{{"username", role}, {"password", password}} {
+		p.point("document.querySelector('[name="+field[0]+"]')", true)
+		p.value("document.activeElement.select()")
+		p.must("Input.insertText", map[string]any{"text": field[1]}, new(any))
+	}
+	p.point("document.querySelector('.login button')", true)
+}
+
+// TestLoginInBrowser logs in and out with the keyboard and the mouse, with TLS and on plain loopback.
+func TestLoginInBrowser(t *testing.T) {
+	browser := needBrowser(t)
+	s := newSecured(t)
+	address := s.listen(func(ln net.Listener) net.Listener { return ln })
 	p := openPage(t, browser, "about:blank")
 	p.must("Security.setIgnoreCertificateErrors", map[string]any{"ignore": true}, new(any))
-	const atForm = "document.readyState === 'complete' && document.querySelector('.login') != null"
-	login := func(role, password string) {
-		p.wait(atForm)
-		for _, field := range [][2]string{{"username", role}, {"password", password}} {
-			p.point("document.querySelector('[name="+field[0]+"]')", true)
-			p.must("Input.insertText", map[string]any{"text": field[1]}, new(any))
-		}
-		p.point("document.querySelector('.login button')", true)
-	}
-	const loggedIn = "document.querySelector('.role span')?.textContent === 'ops' && " +
-		"document.getElementById('live').textContent === 'live'"
 	for _, scheme := range []string{"https", "http"} {
-		p.must("Page.navigate", map[string]any{"url": fmt.Sprintf("%s://%s/tables", scheme, ln.Addr())}, new(any))
-		login("ops", "wrong")
+		p.must("Page.navigate", map[string]any{"url": fmt.Sprintf("%s://%s/tables", scheme, address)}, new(any))
+		p.logIn("ops", "wrong")
 		p.wait("document.querySelector('[role=alert]')?.textContent.includes('incorrect')")
-		login("app", "secret")
+		p.wait("document.querySelector('[name=username]').value === 'ops'")
+		p.logIn("app", "secret")
 		p.wait("document.querySelector('[role=alert]')?.textContent.includes('GRANT SELECT ON ALL MBEANS')")
-		login("ops", "secret")
+		p.logIn("ops", "secret")
 		p.wait(loggedIn + " && location.pathname === '/tables' && document.cookie === ''")
 		p.point("document.querySelector('.role button')", true)
 		p.wait(atForm + " && location.pathname === '/'")
 	}
-	login("ops", "secret")
+	p.logIn("ops", "secret")
 	p.wait(loggedIn)
 	s.apply(meta.DropRole{Name: "ops"})
 	p.wait(atForm) // the next refresh finds that the session has ended
+}
+
+// farListener makes its connections seem to come from another host.
+type farListener struct{ net.Listener }
+
+func (l farListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return farConn{c}, nil
+}
+
+type farConn struct{ net.Conn }
+
+func (farConn) RemoteAddr() net.Addr {
+	return net.TCPAddrFromAddrPort(netip.MustParseAddrPort("203.0.113.9:50000"))
+}
+
+// A browser on another host names the node, is sent to HTTPS, and must log in again when its session has expired.
+func TestLoginFromAnotherHostExpires(t *testing.T) {
+	browser := needBrowser(t)
+	s := newSecured(t)
+	address := s.listen(func(ln net.Listener) net.Listener { return farListener{ln} })
+	p := openPage(t, browser, "about:blank", "--host-resolver-rules=MAP db1.test 127.0.0.1", "--no-proxy-server")
+	p.must("Security.setIgnoreCertificateErrors", map[string]any{"ignore": true}, new(any))
+
+	p.must("Page.navigate", map[string]any{"url": fmt.Sprintf("http://db1.test:%d/", address.Port())}, new(any))
+	p.wait(atForm + " && location.protocol === 'https:'")
+	p.logIn("ops", "secret")
+	p.wait(loggedIn)
+	p.point(link("Tables"), true)
+	p.wait(loggedIn + " && location.pathname === '/tables'")
+
+	s.mu.Lock()
+	s.now = s.now.Add(12 * time.Hour)
+	s.mu.Unlock()
+	p.logIn("ops", "secret") // the next refresh shows the form
+	p.wait(loggedIn + " && location.pathname === '/tables'")
 }
 
 func (s *secured) State() *meta.State {

@@ -3,7 +3,6 @@ package console
 import (
 	"cmp"
 	"context"
-	"html/template"
 	"net/http"
 	"slices"
 	"time"
@@ -25,7 +24,7 @@ const (
 
 type overviewPage struct {
 	*overview.Cluster
-	Charts       []template.HTML
+	Charts       chartGroup
 	Rings        []ringPicture
 	Doctor       *diagnosis
 	LatestEvents eventList
@@ -36,21 +35,23 @@ type overviewPage struct {
 }
 
 func (c *Console) overview(ctx context.Context, _ *http.Request, out *content) error {
-	cluster, err := c.look(ctx, overview.Request{History: out.span(), Tables: true,
-		Events: latestEventsMax, Log: 4 * latestErrorsMax, Statements: costliestMax})
+	t, err := c.timeline(ctx, overview.Request{Tables: true,
+		Events: latestEventsMax, Log: 4 * latestErrorsMax, Statements: costliestMax}, out)
 	if err != nil {
 		return err
 	}
+
+	cluster := t.recent
 	p := &overviewPage{
 		Cluster: cluster,
-		Rings:   rings(cluster, nil),
+		Rings:   rings(cluster, c.colors.of(cluster.Members), nil),
 		Work:    cluster.Work(),
 		Busiest: cluster.UserTables(),
 	}
-	p.Charts = trafficCharts(cluster)
+	p.Charts = t.group(t.trafficCharts(), t.latencyCharts())
 	brief, cancel := context.WithTimeout(ctx, diagnosisWait)
 	defer cancel()
-	p.Doctor = c.diagnose(brief, false)
+	p.Doctor = c.diagnose(brief, cluster, false)
 	p.LatestEvents = eventList{out.At, cluster.Events[:min(len(cluster.Events), latestEventsMax)]}
 	recent := slices.DeleteFunc(slices.Clone(cluster.Log),
 		func(g overview.LogGroup) bool { return out.At.Sub(g.Time) > 12*time.Hour })
@@ -58,9 +59,7 @@ func (c *Console) overview(ctx context.Context, _ *http.Request, out *content) e
 	overview.Busiest(p.Busiest)
 	p.Busiest = p.Busiest[:min(len(p.Busiest), busiestMax)]
 	p.Costliest = newStatementTable(&cluster.Statements, statementChoices{}, out.At)
-	out.Title = "Overview"
-	out.Cluster = cluster.About.Name
-	out.Body = p
+	c.show(out, "Overview", cluster, p)
 	return nil
 }
 
@@ -69,149 +68,32 @@ type nodePage struct {
 	Node         *overview.Node
 	Info         report.Info
 	Certificates []certificate
-	Charts       []template.HTML
+	Charts       chartGroup
 	Work         []overview.Work
 }
 
 func (c *Console) node(ctx context.Context, r *http.Request, out *content) error {
-	name := cmp.Or(r.URL.Query().Get("id"), c.opt.Address)
-	cluster, err := c.look(ctx,
-		overview.Request{History: out.span(), Only: name, Tables: true, Hosts: true})
+	name := cmp.Or(r.URL.Query().Get("id"), c.opt.HostID)
+	t, err := c.timeline(ctx, overview.Request{Only: name, Tables: true, Hosts: true}, out)
 	if err != nil {
 		return err
 	}
+
+	cluster := t.recent
 	if len(cluster.Nodes) == 0 {
 		return report.Errorf(report.NotFound, "No node has the address or host ID %s.", name)
 	}
 	p := &nodePage{Cluster: cluster, Node: &cluster.Nodes[0], Work: cluster.Work()}
 	if p.Node.Responded() {
-		p.Charts = append(trafficCharts(cluster), resourceCharts(cluster, p.Node)...)
+		p.Charts = t.group(t.trafficCharts(), t.latencyCharts(), t.resourceCharts(p.Node))
 		p.Certificates = c.certificates(ctx, cluster, out.At)
 		p.Info, err = operation.Info.Ask(ctx, c.to(&p.Node.Member), report.Empty{})
 		if err != nil {
 			return err
 		}
 	}
-	out.Title = p.Node.Address
-	out.Cluster = cluster.About.Name
-	out.Body = p
+	c.show(out, p.Node.Name(), cluster, p)
 	return nil
-}
-
-type tablesPage struct {
-	Keyspaces []keyspaceTables
-	Missing   []string
-	System    bool // list system keyspaces instead of user keyspaces
-}
-
-type keyspaceTables struct {
-	report.Keyspace
-	Tables []overview.Table
-}
-
-func (c *Console) tables(ctx context.Context, r *http.Request, out *content) error {
-	cluster, err := c.look(ctx, overview.Request{Tables: true})
-	if err != nil {
-		return err
-	}
-	p := &tablesPage{Missing: cluster.Missing, System: r.URL.Query().Get("system") != ""}
-	for _, ks := range cluster.About.Keyspaces {
-		if overview.IsSystem(ks.Name) != p.System {
-			continue
-		}
-		one := keyspaceTables{Keyspace: ks}
-		for _, t := range cluster.Tables {
-			if t.Keyspace == ks.Name {
-				one.Tables = append(one.Tables, t)
-			}
-		}
-		p.Keyspaces = append(p.Keyspaces, one)
-	}
-	out.Title = "Tables"
-	out.Cluster = cluster.About.Name
-	out.Body = p
-	return nil
-}
-
-type tablePage struct {
-	*overview.Cluster
-	Table  overview.Table
-	Charts []template.HTML
-	Nodes  []tableAtNode
-	// Deleted is the node that keeps the most deleted data, or nil if none keeps any.
-	Deleted *tableAtNode
-	Largest largestPartitions
-}
-
-// largestPartitions lists the large partitions of one node: the node with the largest partition.
-type largestPartitions struct {
-	Address    string
-	Bytes      float64 // 0 if no node has a large partition
-	Partitions []report.LargePartition
-	Err        error
-}
-
-type tableAtNode struct {
-	Address string
-	report.TableStats
-}
-
-func (c *Console) table(ctx context.Context, r *http.Request, out *content) error {
-	name := r.URL.Query().Get("name")
-	cluster, err := c.look(ctx,
-		overview.Request{Tables: true, History: report.HistoryRequest{Long: out.Long, Table: name}})
-	if err != nil {
-		return err
-	}
-
-	p := &tablePage{Cluster: cluster}
-	for _, t := range cluster.Tables {
-		if t.Keyspace+"."+t.Name == name {
-			p.Table = t
-		}
-	}
-	if p.Table.Name == "" {
-		return report.Errorf(report.NotFound, "Table %s does not exist.", name)
-	}
-
-	var largestAt *report.Member
-	for i := range cluster.Nodes {
-		n := &cluster.Nodes[i]
-		for _, t := range n.Tables {
-			if t.Keyspace+"."+t.Table != name {
-				continue
-			}
-			at := tableAtNode{n.Address, t}
-			p.Nodes = append(p.Nodes, at)
-			if len(t.Retention.Holds) > 0 && (p.Deleted == nil || t.Retention.Retained > p.Deleted.Retention.Retained) {
-				p.Deleted = &at
-			}
-			if t.HasLargePartitions && t.PartitionBytes.Max > p.Largest.Bytes {
-				largestAt, p.Largest = &n.Member, largestPartitions{Address: n.Address, Bytes: t.PartitionBytes.Max}
-			}
-		}
-	}
-
-	if largestAt != nil {
-		p.Largest.Partitions, p.Largest.Err = c.largePartitions(ctx, largestAt, &p.Table)
-	}
-
-	p.Charts = tableCharts(cluster)
-	out.Title = name
-	out.Cluster = cluster.About.Name
-	out.Body = p
-	return nil
-}
-
-func (c *Console) largePartitions(
-	ctx context.Context, at *report.Member, t *overview.Table,
-) ([]report.LargePartition, error) {
-	if need := operation.LargePartitions.Spec.Level; operation.CallerOf(ctx).Level < need {
-		return nil, report.Errorf(report.Forbidden, "Partition keys need the access level %s.", need)
-	}
-	list, err := operation.LargePartitions.Ask(ctx, c.to(at),
-		report.TablesRequest{Keyspace: t.Keyspace, Tables: []string{t.Name}})
-	return list.Partitions, err
 }
 
 // eventList is the data of the "events" template.
@@ -222,14 +104,15 @@ type eventList struct {
 
 type eventsPage struct {
 	eventList
-	Kind    report.EventKind // empty: all
-	Kinds   []report.EventKind
-	Missing []string
-	Hidden  bool // the viewer may not see users and details
+	Kind     report.EventKind // empty: all
+	Kinds    []report.EventKind
+	Missing  []string
+	Departed []string // the former members, whose own events are gone
+	Hidden   bool     // the viewer may not see users and details
 }
 
 func (c *Console) events(ctx context.Context, r *http.Request, out *content) error {
-	cluster, err := c.look(ctx, overview.Request{Events: recordsMax})
+	cluster, err := c.look(ctx, overview.Request{Events: recordsMax, Departures: true})
 	if err != nil {
 		return err
 	}
@@ -244,9 +127,8 @@ func (c *Console) events(ctx context.Context, r *http.Request, out *content) err
 		}
 	}
 	slices.Sort(p.Kinds)
-	out.Title = "Events"
-	out.Cluster = cluster.About.Name
-	out.Body = p
+	p.Departed = departedSince(cluster, time.Time{})
+	c.show(out, "Events", cluster, p)
 	return nil
 }
 
@@ -275,64 +157,26 @@ func (c *Console) log(ctx context.Context, r *http.Request, out *content) error 
 		if len(cluster.Nodes) == 0 {
 			return report.Errorf(report.NotFound, "No node has the address or host ID %s.", name)
 		}
-		p.Node, p.Groups = cluster.Nodes[0].Address, nil
+		p.Node, p.Groups = cluster.Nodes[0].Name(), nil
 		for _, record := range slices.Backward(cluster.Nodes[0].Log) {
-			p.Groups = append(p.Groups, overview.LogGroup{LogRecord: record, Node: p.Node, Count: 1})
+			p.Groups = append(p.Groups, cluster.LogGroupOf(&cluster.Nodes[0], record))
 		}
 	}
-	out.Title = "Log"
-	out.Cluster = cluster.About.Name
-	out.Body = p
+	c.show(out, "Log", cluster, p)
 	return nil
 }
 
-type settingsPage struct {
-	Node                string
-	Members             []string
-	Configured, Default []report.Setting
-}
-
-func (c *Console) settings(ctx context.Context, r *http.Request, out *content) error {
-	p := &settingsPage{Node: cmp.Or(r.URL.Query().Get("node"), c.opt.Address)}
-	ring, err := operation.Status.Ask(ctx, c.opt.Node, report.KeyspaceRequest{})
-	if err != nil {
-		return err
+// timeline returns the recent view that q asks for, and the view of the span that the page shows.
+func (c *Console) timeline(ctx context.Context, q overview.Request, out *content) (t timeline, err error) {
+	// A page of one node lacks nothing when another has left.
+	q.Departures = q.Only == ""
+	t.recent, err = c.look(ctx, q)
+	t.past = t.recent
+	if err != nil || (!out.Long && !out.Trend) {
+		return t, err
 	}
 
-	var at operation.Node
-	for i := range ring.Members {
-		m := &ring.Members[i]
-		p.Members = append(p.Members, m.Address)
-		if m.Address == p.Node || m.HostID == p.Node {
-			p.Node, at = m.Address, c.to(m)
-		}
-	}
-	if at == nil {
-		return report.Errorf(report.NotFound, "No node has the address or host ID %s.", p.Node)
-	}
-	slices.SortFunc(p.Members, report.CompareAddresses)
-
-	all, err := operation.Settings.Ask(ctx, at, report.Empty{})
-	if err != nil {
-		return err
-	}
-	for _, s := range all.Settings {
-		if s.From == "default" {
-			p.Default = append(p.Default, s)
-		} else {
-			p.Configured = append(p.Configured, s)
-		}
-	}
-
-	about, err := operation.DescribeCluster.Ask(ctx, c.opt.Node, report.Empty{})
-	out.Title = "Settings"
-	out.Cluster = about.Name
-	out.Body = p
-	out.Every = 0
-	return err
-}
-
-// span returns the part of the nodes' history that the page shows.
-func (c *content) span() report.HistoryRequest {
-	return report.HistoryRequest{Long: c.Long, Trend: c.Trend}
+	span := report.HistoryRequest{Long: out.Long, Trend: out.Trend, Table: q.History.Table}
+	t.past, err = c.look(ctx, overview.Request{History: span, Only: q.Only, Departures: q.Departures})
+	return t, err
 }

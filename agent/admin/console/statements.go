@@ -70,7 +70,7 @@ func newStatementTable(all *report.Statements, view statementChoices, now time.T
 	columns := overview.StatementColumns()
 	statements := slices.Clone(all.Statements)
 	sorted := max(slices.IndexFunc(columns, func(c overview.StatementColumn) bool { return c.Key == view.Sort }), 0)
-	columns[sorted].Sort(statements)
+	columns[sorted].SortAsShown(statements)
 	for i, c := range columns {
 		t.Columns = append(t.Columns, statementHeading{Title: c.Title, Link: statementChoices{c.Key, view.Total}.Link(),
 			Sorted: i == sorted, More: c.PerCall || c.Key == "errors"})
@@ -99,6 +99,8 @@ type statementsPage struct {
 	Table  statementTable
 	View   statementChoices
 	Advice []report.Finding
+	// IsAdviceUnknown is set if the doctor has not finished in time, as when a node hangs.
+	IsAdviceUnknown bool
 }
 
 func (c *Console) statements(ctx context.Context, r *http.Request, out *content) error {
@@ -114,13 +116,13 @@ func (c *Console) statements(ctx context.Context, r *http.Request, out *content)
 	p := &statementsPage{Statements: &all, Table: newStatementTable(&all, view, out.At), View: view}
 	brief, cancel := context.WithTimeout(ctx, diagnosisWait)
 	defer cancel()
-	for _, f := range c.diagnose(brief, false).Findings {
+	found := c.diagnose(brief, cluster, false)
+	p.IsAdviceUnknown = found.Err != nil
+	for _, f := range found.Findings {
 		if doctor.IsAboutStatements(f.Rule) {
 			p.Advice = append(p.Advice, f)
 		}
 	}
-	out.Title = "Statements"
-	out.Cluster = cluster.About.Name
-	out.Body = p
+	c.show(out, "Statements", cluster, p)
 	return nil
 }

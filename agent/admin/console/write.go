@@ -17,13 +17,14 @@ import (
 // functions returns the formatting functions available to templates.
 func functions() template.FuncMap {
 	return template.FuncMap{
-		"size":   overview.Size[int64],
-		"rate":   overview.Rate,
-		"micros": overview.Micros,
-		"last":   overview.Last,
-		"plural": plural,
-		"state":  func(m report.Member) string { return overview.State(&m) },
-		"slow":   func(m report.Member) string { return overview.SlowResources(&m) },
+		"size":     overview.Size[int64],
+		"rate":     overview.Rate,
+		"micros":   overview.Micros,
+		"last":     overview.Last,
+		"contains": strings.Contains,
+		"plural":   plural,
+		"state":    func(m report.Member) string { return overview.State(&m) },
+		"slow":     func(m report.Member) string { return overview.SlowResources(&m) },
 		"sizeOf": func(n *int64) string {
 			if n == nil {
 				return "–"
@@ -78,7 +79,6 @@ func functions() template.FuncMap {
 			return t.Format("Jan 2 15:04")
 		},
 		"hundredths": func(share float64) int { return int(share * 100) },
-		"hue":        func(i int) int { return i % hues },
 		"rounded":    func(v float64) float32 { return float32(v) },
 		"seconds":    func(n int64) string { return overview.Long(time.Duration(n) * time.Second) },
 		"ago": func(now time.Time, t *time.Time) string {

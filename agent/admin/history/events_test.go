@@ -72,3 +72,40 @@ func TestAuditedEvents(t *testing.T) {
 		}
 	}
 }
+
+func TestSwitchEventsSayWhichWay(t *testing.T) {
+	for operation, want := range map[string]string{
+		`switchbinary {"on":false}`: "Operation disablebinary was run on 10.0.0.1",
+		`switchthrift {"on":true}`:  "Operation enablethrift was run on 10.0.0.1",
+	} {
+		e := NewEvents(time.Now)
+		e.Audited(
+			netip.MustParseAddrPort("10.0.0.1:7000"),
+			audit.Record{Type: audit.AdminOperation, Operation: operation},
+			nil,
+		)
+		if got := e.list(0)[0].Text; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+// The console names the members whose history is gone by these events.
+func TestDepartures(t *testing.T) {
+	dead := meta.Node{HostID: helenus.HostID{1}, Broadcast: netip.MustParseAddrPort("10.0.0.1:7000")}
+	joining := meta.Node{HostID: helenus.HostID{2}, Broadcast: netip.MustParseAddrPort("10.0.0.2:7000"),
+		State: ring.Joining, Replaces: dead.HostID}
+	joined := meta.Node{HostID: joining.HostID, Broadcast: joining.Broadcast, State: ring.Normal}
+
+	e := NewEvents(time.Now)
+	replaced := &meta.State{Epoch: 1, Nodes: []*meta.Node{&joined}}
+	e.MetadataChanged(&meta.State{Nodes: []*meta.Node{&dead, &joining}}, replaced)
+	e.MetadataChanged(replaced, &meta.State{Epoch: 2})
+	var got []string
+	for _, one := range e.list(0) {
+		got = append(got, one.Departed())
+	}
+	if want := []string{"", "10.0.0.1", "10.0.0.2"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

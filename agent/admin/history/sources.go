@@ -71,6 +71,7 @@ func (e *Events) Audited(self helenus.Endpoint, r audit.Record, operations opera
 	if i := slices.IndexFunc(operations, func(h operation.Handler) bool { return h.Name == name }); i >= 0 {
 		spec = operations[i].Spec
 	}
+	name = switchName(name, arguments)
 
 	switch {
 	case r.Type != audit.AdminOperation && r.Error == "":
@@ -117,6 +118,20 @@ var commandNames = map[string]string{
 	operation.UnsetSetting.Spec.Name:   "config unset",
 }
 
+// switchName returns ctl's command for an operation that turns a port on or off, because the operation's own name does
+// not say which. It returns any other name unchanged.
+func switchName(name, arguments string) string {
+	port, isSwitch := strings.CutPrefix(name, "switch")
+	var request report.Switch
+	if !isSwitch || json.Unmarshal([]byte(arguments), &request) != nil {
+		return name
+	}
+	if request.On {
+		return "enable" + port
+	}
+	return "disable" + port
+}
+
 func operationText(name, outcome string, node helenus.Endpoint) string {
 	words := cmp.Or(commandNames[name], strings.ReplaceAll(name, "_", " "))
 	return fmt.Sprintf("Operation %s %s on %s", words, outcome, node.Addr())
@@ -161,12 +176,12 @@ func (e *Events) MetadataChanged(before, after *meta.State) {
 			switch {
 			case after.Node(n.HostID) != nil:
 			case wasReplaced(before, after, n):
-				record(report.TopologyEvent, "%s replaced the dead node that was at %s",
+				record(report.TopologyEvent, "%s"+report.ReplacedText+"%s",
 					before.ReplacementOf(n.HostID).Broadcast.Addr(), n.Broadcast.Addr())
 			case n.State == ring.Joining:
 				record(report.TopologyEvent, "%s was removed before it had joined", n.Broadcast.Addr())
 			default:
-				record(report.TopologyEvent, "%s left the cluster", n.Broadcast.Addr())
+				record(report.TopologyEvent, "%s"+report.LeftText, n.Broadcast.Addr())
 			}
 		}
 	}

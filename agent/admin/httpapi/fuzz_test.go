@@ -45,7 +45,7 @@ func FuzzUnauthenticatedRequest(f *testing.F) {
 			Pages: map[string]http.Handler{"/{$}": http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
 				t.Error("a page was shown")
 			})},
-			LoginForm: func(w http.ResponseWriter, status int, _, _ string) { w.WriteHeader(status) },
+			LoginForm: func(w http.ResponseWriter, status int, _, _, _ string) { w.WriteHeader(status) },
 		}, operation.Handlers{operation.Drain.By(func(context.Context, report.Empty) (report.Empty, error) {
 			t.Error("an operation ran")
 			return report.Empty{}, nil

@@ -70,8 +70,9 @@ type Options struct {
 
 	// Pages and Assets are the console's handlers, by path. Assets need no login.
 	Pages, Assets map[string]http.Handler
-	// LoginForm renders the console's login form, which posts username, password and next to /login.
-	LoginForm func(w http.ResponseWriter, status int, next, problem string)
+	// LoginForm renders the console's login form, which posts username, password and next to /login. role fills in
+	// the username after a failed attempt.
+	LoginForm func(w http.ResponseWriter, status int, next, role, problem string)
 }
 
 // Server serves a table of operations.

@@ -130,7 +130,7 @@ func (s *Server) page(next http.Handler) http.Handler {
 		var err error
 		if !ok {
 			if s.opt.Auth != nil && !hasCredentials(r) {
-				s.opt.LoginForm(w, http.StatusUnauthorized, r.URL.RequestURI(), "")
+				s.opt.LoginForm(w, http.StatusUnauthorized, r.URL.RequestURI(), "", "")
 				return
 			}
 			c, err = s.identify(r)
@@ -139,7 +139,7 @@ func (s *Server) page(next http.Handler) http.Handler {
 			err = s.mayView(c, "the console")
 		}
 		if err != nil {
-			s.opt.LoginForm(w, statusOf(report.KindOf(err)), r.URL.RequestURI(), err.Error())
+			s.opt.LoginForm(w, statusOf(report.KindOf(err)), r.URL.RequestURI(), "", err.Error())
 			return
 		}
 		next.ServeHTTP(w, as(r, c))
@@ -173,7 +173,7 @@ func (s *Server) login(w http.ResponseWriter, r *http.Request) {
 		err = s.mayView(c, "the console")
 	}
 	if err != nil {
-		s.opt.LoginForm(w, statusOf(report.KindOf(err)), next, err.Error())
+		s.opt.LoginForm(w, statusOf(report.KindOf(err)), next, name, err.Error())
 		return
 	}
 	if key, ok := sessionKey(r); ok {

@@ -50,6 +50,14 @@ type Cluster struct {
 	// Statements are the costliest of the last minutes; see Request.Statements.
 	Statements report.Statements `json:"statements"`
 	Problems   []string          `json:"problems"` // the cluster-wide queries that failed
+
+	// Members are all members, even if Request.Only has restricted Nodes.
+	Members []report.Member `json:"-"`
+	// Gaps names the nodes that lack a step of the series, other than the newest one.
+	Gaps []string `json:"-"`
+	// Departures are the events that have removed a member, oldest first. Its history and its own events have gone with
+	// it. They are nil unless requested.
+	Departures []report.Event `json:"-"`
 }
 
 // Node is a cluster member together with the reports that it returned. Missing reports are left empty.
@@ -62,6 +70,7 @@ type Node struct {
 	MemoryBytes int64                  `json:"memory_bytes,omitempty"` // of the machine or container
 	Host        *report.Host           `json:"-"`                      // nil unless requested
 	Peers       []report.PeerLatency   `json:"-"`                      // nil unless requested
+	Settings    []report.Setting       `json:"-"`                      // nil unless requested
 	Events      []report.Event         `json:"-"`
 	Log         []report.LogRecord     `json:"-"`
 	Activity    []report.TableActivity `json:"activity"`
@@ -72,6 +81,8 @@ type Node struct {
 	// the node's own streaming progress during a movement
 	Copied     report.DataMovement `json:"copied"`
 	FetchError string              `json:"fetch_error,omitempty"` // set if the node did not respond
+	// DroppedSnapshotBytes is what the snapshots of dropped tables take, if tables were requested.
+	DroppedSnapshotBytes int64 `json:"-"`
 
 	last int64 // the number of the last step in Series; see report.History.Step
 	step int64 // the step length in seconds
@@ -84,13 +95,16 @@ func (n *Node) Responded() bool { return n.Liveness != report.Down && n.FetchErr
 type Table struct {
 	Keyspace    string  `json:"keyspace"`
 	Name        string  `json:"name"`
-	LoadBytes   int64   `json:"load_bytes"`   // on disk, including all replicas
+	LoadBytes   int64   `json:"load_bytes"`   // on disk, including indexes and all replicas
 	MemoryBytes int64   `json:"memory_bytes"` // in memtables
 	SSTables    int     `json:"sstables"`
 	Reads       float32 `json:"reads"` // replica reads per second
 	Writes      float32 `json:"writes"`
 	ReadP99     float32 `json:"read_p99"` // microseconds, on the slowest node
 	WriteP99    float32 `json:"write_p99"`
+
+	GarbageBytes  int64 `json:"-"` // an estimate, and a part of LoadBytes; unknown until all nodes have measured it
+	SnapshotBytes int64 `json:"-"` // see report.TableStats.ExclusiveSnapshotBytes
 }
 
 // Bytes returns the size of the table on disk and in memory. It is negative if unknown.
@@ -105,11 +119,15 @@ type Request struct {
 	Hosts bool
 	// Peers also collects the latencies from each node to all others.
 	Peers bool
+	// Settings also collects the configuration of each node.
+	Settings bool
+	// Departures also finds the members that have left, and marks the steps that lack them as partial.
+	Departures bool
 	// Events is the most events of each kind, and Log the most warnings and errors, that each node returns.
 	Events, Log int
 	// Statements is how many statements to list.
 	Statements int
-	// Only restricts the view to the node with this address or host ID.
+	// Only restricts the view to the node with this address, name or host ID.
 	Only string
 }
 
@@ -124,7 +142,7 @@ func Collect(
 		return nil, err
 	}
 
-	c := &Cluster{At: time.Now().UTC(), Backup: ring.Backup, Feeds: ring.Feeds}
+	c := &Cluster{At: time.Now().UTC(), Backup: ring.Backup, Feeds: ring.Feeds, Members: ring.Members}
 	note := func(what string, err error) {
 		if err != nil && report.KindOf(err) != report.Unsupported { // tolerate an older release
 			c.Problems = append(c.Problems, what+": "+err.Error())
@@ -139,7 +157,7 @@ func Collect(
 	note("repair status", err)
 
 	for _, m := range ring.Members {
-		if q.Only == "" || q.Only == m.Address || q.Only == m.HostID {
+		if q.Only == "" || IsNamed(&m, q.Only) {
 			n := Node{Member: m}
 			if ring.Effective {
 				n.Stores = m.Owns
@@ -187,8 +205,49 @@ func Collect(
 
 	_ = g.Wait() // errors are recorded per node
 	c.add()
+	if q.Departures {
+		note("list of former members", c.addDepartures(ctx, to))
+	}
 	return c, nil
 }
+
+// IsNamed reports whether name is a member's address, its address and port if that address is shared, or its host ID.
+func IsNamed(m *report.Member, name string) bool {
+	return name == m.Address || name == m.Name() || name == m.HostID
+}
+
+// addDepartures asks the node with the longest history, because a younger one has not seen the earlier departures.
+func (c *Cluster) addDepartures(ctx context.Context, to func(m *report.Member) operation.Node) error {
+	var oldest *Node
+	for i := range c.Nodes {
+		n := &c.Nodes[i]
+		if n.Responded() && (oldest == nil || len(n.Series.Reads) > len(oldest.Series.Reads)) {
+			oldest = n
+		}
+	}
+	if oldest == nil {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
+	defer cancel()
+	events, err := operation.Events.Ask(ctx, to(&oldest.Member), report.EventsRequest{})
+	for _, e := range events.Events {
+		if e.Departed() == "" {
+			continue
+		}
+		c.Departures = append(c.Departures, e)
+		for step := range c.Partial {
+			if e.Time.After(c.Begin().Add(time.Duration(step) * c.Step)) {
+				c.Partial[step] = true
+			}
+		}
+	}
+	return err
+}
+
+// Begin returns the beginning of the first step.
+func (c *Cluster) Begin() time.Time { return c.End.Add(-time.Duration(len(c.Partial)) * c.Step) }
 
 // logIn connects to a node that has a connection of its own, as a Cassandra node does. Within nodeTimeout, a slow login
 // would be canceled at every refresh, and the node would never be shown.
@@ -226,6 +285,13 @@ func (n *Node) ask(ctx context.Context, at operation.Node, q Request, moving boo
 			n.Peers = latencies.Peers
 		}
 	}
+	if q.Settings {
+		settings, err := operation.Settings.Ask(ctx, at, report.Empty{})
+		if err != nil {
+			return err
+		}
+		n.Settings = settings.Settings
+	}
 	if q.Events > 0 {
 		if events, err := operation.Events.Ask(ctx, at, report.EventsRequest{Limit: q.Events}); err == nil {
 			n.Events = events.Events
@@ -257,6 +323,7 @@ func (n *Node) ask(ctx context.Context, at operation.Node, q Request, moving boo
 			return err
 		}
 		n.Tables = tables.Tables
+		n.DroppedSnapshotBytes = tables.DroppedSnapshotBytes
 	}
 	return nil
 }
@@ -283,7 +350,7 @@ func (c *Cluster) add() {
 	for i := range c.Nodes {
 		n := &c.Nodes[i]
 		if !n.Responded() {
-			c.Missing = append(c.Missing, n.Address)
+			c.Missing = append(c.Missing, n.Name())
 		}
 		if n.step > 0 {
 			c.Step = time.Duration(n.step) * time.Second
@@ -300,10 +367,15 @@ func (c *Cluster) add() {
 		// The steps before a node's series begins are complete without it: the node or the table is new.
 		n := &c.Nodes[i]
 		begin := length - len(n.Series.Reads) - int(min(last-n.last, int64(length)))
+		hasGap := false
 		for at := max(begin, 0); at < length && len(n.Series.Reads) > 0; at++ {
 			if at-begin >= len(n.Series.Reads) || n.Series.Reads[at-begin] < 0 {
 				c.Partial[at] = true
+				hasGap = hasGap || at < length-1
 			}
+		}
+		if hasGap {
+			c.Gaps = append(c.Gaps, n.Name())
 		}
 	}
 
@@ -376,21 +448,30 @@ func (c *Cluster) addTables() {
 		t := byName[[2]string{keyspace, name}]
 		if t == nil {
 			t = &Table{Keyspace: keyspace, Name: name, LoadBytes: -1, MemoryBytes: -1, SSTables: -1, Reads: -1,
-				Writes: -1}
+				Writes: -1, GarbageBytes: -1, SnapshotBytes: -1}
 			byName[[2]string{keyspace, name}] = t
 		}
 		return t
 	}
 
+	var unmeasured []*Table // their garbage
 	for i := range c.Nodes {
 		n := &c.Nodes[i]
+		exists := map[[2]string]bool{}
 		// Compute the load from the tables. Unlike the value in gossip, it is current and includes memtables.
 		load := int64(0)
 		for _, s := range n.Tables {
-			load += s.LiveBytes + s.MemtableBytes
+			exists[[2]string{s.Keyspace, s.Table}] = true
+			load += s.DiskBytes() + s.MemtableBytes
 			t := table(s.Keyspace, s.Table)
-			t.LoadBytes, t.MemoryBytes = sum(t.LoadBytes, s.LiveBytes), sum(t.MemoryBytes, s.MemtableBytes)
+			t.LoadBytes, t.MemoryBytes = sum(t.LoadBytes, s.DiskBytes()), sum(t.MemoryBytes, s.MemtableBytes)
 			t.SSTables = sum(t.SSTables, s.SSTables)
+			t.SnapshotBytes = sum(t.SnapshotBytes, snapshotBytes(&s))
+			if garbage := garbageBytes(&s); garbage >= 0 {
+				t.GarbageBytes = sum(t.GarbageBytes, garbage)
+			} else {
+				unmeasured = append(unmeasured, t)
+			}
 			if s.Reads+s.Writes+s.RangeReads == 0 { // a table has no history until it is used
 				t.Reads, t.Writes = sum(t.Reads, 0), sum(t.Writes, 0)
 			}
@@ -399,17 +480,61 @@ func (c *Cluster) addTables() {
 			n.LoadBytes = &load
 		}
 
-		for _, a := range c.Nodes[i].Activity {
+		// The history of a dropped table outlives it for a moment.
+		hasListedAll := n.Responded() && len(n.Tables) > 0
+		for _, a := range n.Activity {
+			if hasListedAll && !exists[[2]string{a.Keyspace, a.Table}] {
+				continue
+			}
 			t := table(a.Keyspace, a.Table)
 			t.Reads, t.Writes = sum(t.Reads, a.Reads), sum(t.Writes, a.Writes)
 			t.ReadP99, t.WriteP99 = max(t.ReadP99, a.ReadP99), max(t.WriteP99, a.WriteP99)
 		}
 	}
 
+	for _, t := range unmeasured {
+		t.GarbageBytes = -1
+	}
 	for _, t := range byName {
 		c.Tables = append(c.Tables, *t)
 	}
 	slices.SortFunc(c.Tables, func(a, b Table) int {
 		return cmp.Or(cmp.Compare(a.Keyspace, b.Keyspace), cmp.Compare(a.Name, b.Name))
 	})
+}
+
+// garbageBytes returns a node's estimate of the garbage in a table, or -1 if it has none yet.
+func garbageBytes(s *report.TableStats) int64 {
+	switch {
+	case s.SSTables == 0:
+		return 0
+	case s.Garbage == nil || s.Garbage.Bytes == nil:
+		return -1
+	}
+	return *s.Garbage.Bytes
+}
+
+// snapshotBytes returns the space that the snapshots of a table take. An older node reports only an upper bound.
+func snapshotBytes(s *report.TableStats) int64 {
+	if s.IndexBytes == nil {
+		return s.SnapshotBytes
+	}
+	return s.ExclusiveSnapshotBytes
+}
+
+// LastMinute returns the steps of a series that are in its last minute. It is empty if the steps are longer than that.
+func (c *Cluster) LastMinute(values []float32) []float32 {
+	if c.Step == 0 {
+		return nil
+	}
+	return values[max(len(values)-int(time.Minute/c.Step), 0):]
+}
+
+// Peak returns the highest value of the last minute of a series, or -1 if it has none.
+func (c *Cluster) Peak(values []float32) float32 {
+	peak := float32(-1)
+	for _, v := range c.LastMinute(values) {
+		peak = max(peak, v)
+	}
+	return peak
 }

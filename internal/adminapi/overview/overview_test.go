@@ -71,8 +71,8 @@ func TestCollect(t *testing.T) {
 	if got := c.Summary(); got != "1 of 6 nodes is down" {
 		t.Errorf(`summary = %q, want "1 of 6 nodes is down"`, got)
 	}
-	if r := c.Remarks(); len(r) != 2 || r[0].Weight != Trouble || r[1].Weight != Warning {
-		t.Errorf("remarks = %+v, want one of weight Trouble, then one of weight Warning", r)
+	if r := c.Remarks(); len(r) != 3 || r[0].Weight != Trouble || r[1].Weight != Warning || r[2].Weight != Warning {
+		t.Errorf("remarks = %+v, want trouble for node 6, then warnings for the failed requests and for node 4", r)
 	}
 }
 

@@ -65,6 +65,7 @@ func (c *Cluster) Summary() string {
 // too brief or too harmless to be findings, such as pending hints. The most severe come first.
 func (c *Cluster) Remarks() []Remark {
 	trouble, warnings := c.diagnose()
+	warnings = append(c.failingRequests(), warnings...)
 	var notices []Remark
 
 	waiting, needRepair := map[string]int64{}, map[string]bool{}
@@ -73,7 +74,7 @@ func (c *Cluster) Remarks() []Remark {
 		n := &c.Nodes[i]
 		if n.FetchError != "" {
 			warnings = append(warnings,
-				Remark{Warning, n.Address + " is up, but its admin API did not respond: " + n.FetchError, ""})
+				Remark{Warning, n.Name() + " is up, but its admin API did not respond: " + n.FetchError, ""})
 		}
 		for _, h := range n.Hints {
 			waiting[h.Address] += h.SizeBytes
@@ -127,6 +128,24 @@ func (c *Cluster) Remarks() []Remark {
 	remarks = append(remarks, warnings...)
 	remarks = append(remarks, notices...)
 	return append(remarks, c.moving()...)
+}
+
+// failingRequests returns a remark if clients have had enough errors in the last minute to notice them.
+func (c *Cluster) failingRequests() []Remark {
+	const failuresMin, shareMin = 20, 0.01
+	count := func(rates []float32) (n float64) {
+		for _, rate := range c.LastMinute(rates) {
+			n += float64(max(rate, 0)) * c.Step.Seconds()
+		}
+		return n
+	}
+
+	failures := count(c.Series.Errors)
+	if failures < failuresMin || failures < shareMin*(count(c.Series.Reads)+count(c.Series.Writes)) {
+		return nil
+	}
+	return []Remark{{Warning, Count(failures) + " client requests have failed in the last minute.",
+		"The rates and latencies can include them. ctl statements --sort errors lists the statements."}}
 }
 
 // diagnose returns the doctor's critical findings and its warnings. It sends no requests.

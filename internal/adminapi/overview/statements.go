@@ -11,7 +11,7 @@ import (
 type StatementColumn struct {
 	Key     string // for sorting
 	Title   string
-	PerCall bool // Text shows the mean; the order is still by the sum
+	PerCall bool // Text shows the mean, although Sort orders by the sum
 
 	value  func(*report.Statement) int64
 	format func(float64) string
@@ -39,10 +39,19 @@ func StatementColumns() []StatementColumn {
 
 // Text formats the column's figure for a statement.
 func (c *StatementColumn) Text(s *report.Statement) string {
+	return c.format(c.shown(s))
+}
+
+func (c *StatementColumn) shown(s *report.Statement) float64 {
 	if c.PerCall {
-		return c.format(float64(c.value(s)) / float64(max(s.Calls, 1)))
+		return float64(c.value(s)) / float64(max(s.Calls, 1))
 	}
-	return c.format(float64(c.value(s)))
+	return float64(c.value(s))
+}
+
+// SortAsShown orders statements by the figure that Text formats, with the highest first.
+func (c *StatementColumn) SortAsShown(statements []report.Statement) {
+	slices.SortStableFunc(statements, func(a, b report.Statement) int { return cmp.Compare(c.shown(&b), c.shown(&a)) })
 }
 
 // Sort orders statements by the column, with the highest first.

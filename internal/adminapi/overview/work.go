@@ -8,6 +8,7 @@ import (
 
 	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
+	"helenus/internal/doctor"
 )
 
 // Work is a long-running activity on a node.
@@ -29,22 +30,25 @@ func share(done, total int64) float64 {
 func (c *Cluster) Work() (out []Work) {
 	for i := range c.Nodes {
 		n := &c.Nodes[i]
+		isNode := func(name string) bool { return name == n.Address || name == report.WithHostID(n.Address, n.HostID) }
+		isStreaming := c.Moves() && slices.ContainsFunc(c.Movement.Waits, isNode)
 		for _, j := range n.Jobs {
-			if j.State != report.Running {
+			// These jobs wait for the streams, and would show the same work again with another estimate.
+			repeatsStreams := isStreaming && (j.Kind == "bootstrap" || j.Kind == "move")
+			if j.State != report.Running || repeatsStreams {
 				continue
 			}
-			w := Work{What: strings.TrimSpace(j.Kind + " " + j.Target), At: n.Address, Done: share(j.Done, j.Total)}
+			w := Work{What: strings.TrimSpace(j.Kind + " " + j.Target), At: n.Name(), Done: share(j.Done, j.Total)}
 			if j.ETASeconds != nil {
 				w.Left = Long(time.Duration(*j.ETASeconds)*time.Second) + " left"
 			}
 			out = append(out, w)
 		}
 
-		isNode := func(name string) bool { return name == n.Address || name == report.WithHostID(n.Address, n.HostID) }
-		if c.Moves() && slices.ContainsFunc(c.Movement.Waits, isNode) {
+		if isStreaming {
 			w := Work{
 				What: "streaming data from other nodes",
-				At:   n.Address,
+				At:   n.Name(),
 				Done: share(n.Copied.DoneBytes, n.Copied.ExpectedBytes),
 				Left: bytesize.Format(n.Copied.DoneBytes) + " so far",
 			}
@@ -55,7 +59,7 @@ func (c *Cluster) Work() (out []Work) {
 		}
 
 		for _, k := range n.Compactions.Active {
-			out = append(out, Work{What: strings.ToLower(k.Kind) + " of " + k.Keyspace + "." + k.Table, At: n.Address,
+			out = append(out, Work{What: strings.ToLower(k.Kind) + " of " + k.Keyspace + "." + k.Table, At: n.Name(),
 				Done: share(k.CompletedBytes, k.TotalBytes), Left: bytesize.Format(k.FileBytes) + " in total"})
 		}
 	}
@@ -68,9 +72,7 @@ func (c *Cluster) UserTables() []Table {
 }
 
 // IsSystem reports whether keyspace is a system keyspace.
-func IsSystem(keyspace string) bool {
-	return keyspace == "system" || strings.HasPrefix(keyspace, "system_")
-}
+func IsSystem(keyspace string) bool { return doctor.IsSystemKeyspace(keyspace) }
 
 // Busiest sorts tables by descending request rate, then by descending size.
 func Busiest(tables []Table) {

@@ -180,3 +180,21 @@ type Event struct {
 	User   string `json:"user,omitempty"`
 	Detail string `json:"detail,omitempty"`
 }
+
+// The parts of an event's text by which Departed recognizes it. Nodes have stored such texts, so they must not change.
+const (
+	LeftText     = " left the cluster"                    // follows the address
+	ReplacedText = " replaced the dead node that was at " // precedes the address
+)
+
+// Departed returns the address of the member that the event has removed from the cluster, or "".
+func (e *Event) Departed() string {
+	if e.Kind != TopologyEvent {
+		return ""
+	}
+	if address, ok := strings.CutSuffix(e.Text, LeftText); ok {
+		return address
+	}
+	_, address, _ := strings.Cut(e.Text, ReplacedText)
+	return address
+}
