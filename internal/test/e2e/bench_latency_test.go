@@ -42,8 +42,8 @@ type latencyBench struct {
 	coresAlone             float64 // used by the servers and the client under the paced load alone
 }
 
-// eachServer calls measure for Helenus with its defaults, and for Cassandra with its own, in alternating rounds. Neither
-// has a throttle, and each is suspended while the other is measured.
+// eachServer calls measure for Helenus with its defaults, and for Cassandra with its own, in alternating rounds.
+// Neither has a throttle, and each is suspended while the other is measured.
 func eachServer(t *testing.T, rows preset.Table, measure func(b *latencyBench)) {
 	const unthrottled = streamsFree + "compaction_throughput: 0MiB/s\n"
 	data := writeFiles(t, rows)
@@ -149,7 +149,7 @@ func (s *server) holdsDeletedFiles() bool {
 	})
 }
 
-func (b *latencyBench) wants(name string) bool {
+func (b *bench) wants(name string) bool {
 	return len(b.only) == 0 || slices.Contains(b.only, name)
 }
 

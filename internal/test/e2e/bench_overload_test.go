@@ -3,86 +3,293 @@
 package e2e
 
 import (
-	"bufio"
-	"encoding/binary"
+	"cmp"
 	"errors"
+	"flag"
 	"fmt"
-	"io"
-	"math/rand/v2"
-	"net"
 	"os"
 	"slices"
 	"strconv"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"helenus"
-	"helenus/internal/cql/proto"
-	"helenus/stress/preset"
 )
 
-// TestBenchOverload measures a server's capacity, and then offers it multiples of that in an open loop.
-// Goodput counts the requests that succeed within stormPatience.
-func TestBenchOverload(t *testing.T) {
-	benchWanted(t)
-	goodput := newFigure(t, "overload", "Overload: goodput in percent of each server's capacity")
-	latency := newFigure(t, "overload-latency", "Overload: p99 of the successful requests, in ms")
-	eachServer(t, table("disk", stormKeys, stormRows), func(b *latencyBench) {
-		if b.s.isHelenus() && b.nodes == 1 { // a node that remembers an overload detects the next one sooner
-			b.s.kill()
-			b.s.restart()
-		}
-		s := b.newStorm()
-		defer s.close()
-		defer setPriority(b.t, 0)
-		setPriority(b.t, -10) // so that requests are sent on time however busy the server is
-		if b.s.warmDepth > 0 && b.round == 0 {
-			b.repeatUntilWarm("overload", b.s, func() int64 { return s.saturate(warmRound, 1) })
-		}
-		capacity := s.capacity(b.size.cell)
-		for _, times := range []float64{1.5, 3} {
-			row := fmt.Sprintf("%g times the capacity", times)
-			b.t.Log(row)
-			var probe sync.WaitGroup
-			probe.Go(b.probeCluster)
-			good, atFirst, later := s.run(b.size.paced, capacity*times)
-			probe.Wait()
-			goodput.add(row, b.s.name, 100*good/capacity)
-			latency.add(row, fmt.Sprintf("%s, first %.0f s", b.s.name, stormOnset.Seconds()), atFirst.Seconds()*1e3)
-			latency.add(row, b.s.name+", later", later.Seconds()*1e3)
-		}
-	})
+var (
+	quotaFlag = flag.Float64(
+		"quota",
+		0.1,
+		"TestBenchOverload: cores of each of three nodes; a single node has no quota",
+	)
+	serverFlag = flag.String("server", "", "TestBenchOverload: measure only Helenus, Cassandra or baseline")
+	levelFlag  = flag.String("level", "LOCAL_QUORUM", "TestBenchOverload: consistency level")
+	fanOutFlag = flag.String("fan-out", "1,8", "TestBenchOverload: comma-separated numbers of connections to each node")
+)
+
+const (
+	// stormOnset is how long a server has to detect an overload. The goodput does not count that time.
+	stormOnset = 5 * time.Second
+	// The role lightRole sends lightRate reads and as many writes per second, and waits as long as the Java driver does.
+	lightRole    = "light"
+	lightRate    = 30
+	javaPatience = 2 * time.Second
+	// After an overload, errors must end within errorsEnd, and the latency must be normal after latencyEnd.
+	errorsEnd  = 10 * time.Second
+	latencyEnd = 30 * time.Second
+)
+
+// overloadBench is one server of TestBenchOverload.
+type overloadBench struct {
+	*bench
+	s       *server
+	level   helenus.Consistency
+	quotas  []limits // of each node; empty for a single node
+	figures map[string]*figure
 }
 
-// newStorm connects to all nodes. Its read is cheap for the clients, which share the CPUs, and expensive for the nodes.
-func (b *latencyBench) newStorm() *storm {
-	s := &storm{t: b.t, data: b.data, began: time.Now()}
-	for _, n := range b.s.nodes {
-		c := b.connectTo(n)
-		s.id = must(c.Prepare(b.t.Context(), "SELECT row FROM bench.disk WHERE key = ? AND c0 = '' ALLOW FILTERING",
-			"")).ID
-		s.gather(n.address, 64/b.nodes)
+// TestBenchOverload offers a server three times its capacity for each kind of request, and then 60% of it, while
+// another role sends a light load from the same address. It also measures batch jobs, which have a fixed number of
+// requests in flight: on healthy nodes, and beside a slow and a paused replica. -loads selects among the stormKinds and
+// the jobs.
+func TestBenchOverload(t *testing.T) {
+	benchWanted(t)
+	// Roles need passwords, and nodes with passwords need certificates to form a cluster.
+	*passwordsFlag, *tlsFlag = true, *nodesFlag > 1
+	defer func() { *passwordsFlag, *tlsFlag = false, false }()
+	defer setPriority(t, 0)
+
+	figures := overloadFigures(t)
+	var all []*overloadBench
+	for _, name := range []string{"Helenus", rival()} {
+		if *serverFlag == "" || *serverFlag == name {
+			all = append(all, newOverloadBench(t, name, figures))
+		}
 	}
+	if len(all) == 0 {
+		t.Fatalf("-server is %q; use Helenus or %s", *serverFlag, rival())
+	}
+	setPriority(t, -10) // so that requests are sent on time however busy the server is
+
+	alternate := func(measure func(b *overloadBench)) {
+		for range all[0].size.rounds {
+			for _, b := range all {
+				b.s.resume()
+				b.agree(b.s)
+				measure(b)
+				b.s.pause()
+			}
+		}
+	}
+	for _, kind := range stormKinds() {
+		for _, word := range benchWords(*fanOutFlag) {
+			if all[0].wants(kind.name) {
+				alternate(func(b *overloadBench) { b.flood(kind, must(strconv.Atoi(word))) })
+			}
+		}
+	}
+	if all[0].wants("jobs") {
+		alternate((*overloadBench).runJobs)
+	}
+}
+
+func overloadFigures(t *testing.T) map[string]*figure {
+	where := map[int]string{1: "one node", 3: "three nodes"}[*nodesFlag]
+	figures := map[string]*figure{}
+	for name, title := range map[string]string{
+		"capacity": "capacity in requests per second",
+		"goodput":  "goodput in percent of each server's capacity",
+		"latency":  "p99 of the successful requests, in ms",
+		"light":    "successes of another role, in percent",
+		"errors":   "errors from 10 s after the overload",
+		"recovery": "p99 at 60% of the capacity, in ms",
+		"jobs":     "a job with 512 requests in flight",
+	} {
+		figures[name] = newFigure(t, fmt.Sprintf("overload-%s-%d", name, *nodesFlag), "Overload of "+where+": "+title)
+	}
+	return figures
+}
+
+// newOverloadBench starts a server, creates its roles and tables, and suspends it.
+func newOverloadBench(t *testing.T, name string, figures map[string]*figure) *overloadBench {
+	const (
+		views    = "materialized_views_enabled: true\n"
+		settings = "memory_limit: 512MiB\n"
+	)
+	b := &overloadBench{bench: newBench(t), level: must(helenus.ParseConsistency(*levelFlag)), figures: figures}
+	if b.nodes > 1 {
+		for range b.nodes {
+			b.quotas = append(b.quotas, newLimits(t)) // before the processes, so that they are removed after them
+		}
+	}
+
+	security := newBenchSecurity(t)
+	switch {
+	case name == "Cassandra":
+		b.s = newCassandra(t, name, b.size.heap, cassandraSynced+views, b.nodes)
+	case b.nodes > 1:
+		b.s = newHelenusNodes(b.bench, name, settings, func(p *process) string {
+			if name == rival() {
+				p.binary = *baselineFlag
+			}
+			return security.agentYAML(p)
+		})
+	case name == rival():
+		b.s = b.newRival(name, "", settings)
+	default:
+		b.s = newHelenus(t, name, settings, 1)
+	}
+	for i, g := range b.quotas {
+		g.set(t, "cpu.cfs_period_us", quotaPeriodMicros)
+		g.add(t, b.s.nodes[i].pid())
+	}
+
+	b.s.createRole(benchRole)
+	b.s.createRole(lightRole)
+	awaitSchemaAgreement(t, b.clients(lightRole, 1))
+	b.setup(b.s, awake())
+	for _, kind := range slices.Concat(stormKinds(), lightKinds()) {
+		if kind.name == "" || b.wants(kind.name) || b.wants("jobs") {
+			kind.create(t, b.clients(benchRole, 1))
+		}
+	}
+	b.s.pause()
+	return b
+}
+
+// quotaPeriodMicros is the default period of a CPU quota.
+const quotaPeriodMicros = 100_000
+
+// setCores gives a node a CPU quota, or removes it if cores is 0.
+func (g limits) setCores(t *testing.T, cores float64) {
+	g.set(t, "cpu.cfs_quota_us", cmp.Or(int(cores*quotaPeriodMicros), -1))
+}
+
+func (b *overloadBench) setCores(cores float64) {
+	for _, g := range b.quotas {
+		g.setCores(b.t, cores)
+	}
+}
+
+func (b *overloadBench) clients(role string, connections int) stormOptions {
+	return stormOptions{addresses: b.s.addresses(), username: role, password: role, connections: connections,
+		streams: javaStreams}
+}
+
+// begin connects a storm, warms the server up, and applies the quota.
+func (b *overloadBench) begin(kind stormKind, opts stormOptions) *storm {
+	s := newStorm(b.t, kind, b.level, opts)
+	if b.s.warmDepth > 0 {
+		b.repeatUntilWarm(kind.name, b.s, func() int64 { return s.count(warmRound, kind.depth) })
+	}
+	b.setCores(*quotaFlag)
 	return s
 }
 
-// probeCluster logs how a cluster's own traffic fares in the middle of a storm. A schema change needs a round of Raft,
-// and a write at ALL fails if gossip has given up on a node.
-func (b *latencyBench) probeCluster() {
-	c := b.connect()
-	wait(b.size.paced / 2)
+// end removes the quota, and waits for the work that a storm has left, which would otherwise burden the next one.
+func (b *overloadBench) end(s *storm) {
+	s.close()
+	b.setCores(0)
+	b.s.awaitIdle()
+}
+
+// flood measures one kind of request.
+func (b *overloadBench) flood(kind stormKind, connections int) {
+	var light []*storm
+	for _, k := range lightKinds() {
+		s := newStorm(b.t, k, b.level, b.clients(lightRole, 1))
+		defer s.close()
+		light = append(light, s)
+	}
+	s := b.begin(kind, b.clients(benchRole, connections))
+	defer b.end(s)
+
+	capacity := s.capacity(cmp.Or(*cellFlag, 6*time.Second))
+	before := s.offer(stormOnset, 0.6*capacity)
+
+	lasts := cmp.Or(*pacedFlag, time.Minute)
+	var others sync.WaitGroup
+	for _, l := range light {
+		others.Go(func() { l.offer(lasts, lightRate) })
+	}
+	others.Go(func() { b.probeCluster(lasts) })
+	during := s.offer(lasts, 3*capacity)
+	after := s.offer(latencyEnd+stormOnset, 0.6*capacity)
+	others.Wait()
+
+	all := s.collect()
+	row, name := fmt.Sprintf("%s, %d per node", kind.name, connections), b.s.name
+	b.logSeconds(row, all, period{before.from, after.to})
+	late := all.dueIn(after.after(errorsEnd))
+	b.figures["capacity"].add(row, name, capacity)
+	b.figures["goodput"].add(row, name, 100*all.goodput(during.after(stormOnset), 2*kind.timeout)/capacity)
+	b.figures["latency"].add(row, name, all.dueIn(during).p99Millis())
+	b.figures["light"].add(row, name, min(light[0].collect().percentInTime(javaPatience),
+		light[1].collect().percentInTime(javaPatience)))
+	b.figures["errors"].add(row, name, float64(len(late)-len(late.with(stormSucceeded))))
+	b.figures["recovery"].add(row, name+", before", all.dueIn(before).p99Millis())
+	b.figures["recovery"].add(row, name+", 30 s after", all.dueIn(after.after(latencyEnd)).p99Millis())
+}
+
+// logSeconds logs the course of a storm.
+func (b *overloadBench) logSeconds(title string, all stormResults, whole period) {
+	const step = 5 * time.Second
+	text := fmt.Sprintf("%s, %s:", b.s.name, title)
+	for from := whole.from; from+step/2 < whole.to; from += step {
+		part := all.dueIn(period{from, from + step})
+		failed := part.with(stormFailed)
+		text += fmt.Sprintf("\n%4.0f s: %6d succeeded, p99 %5.0f ms, %6d rejected, %6d failed",
+			(from - whole.from).Seconds(), len(part.with(stormSucceeded)), part.p99Millis(),
+			len(part.with(stormRejected)), len(failed))
+		if len(failed) > 0 {
+			text += fmt.Sprintf(" (%.90v)", failed[0].err)
+		}
+	}
+	b.t.Log(text)
+}
+
+// probeCluster logs how a cluster's own traffic fares in the middle of a storm. A schema change needs a round of Raft.
+func (b *overloadBench) probeCluster(stormLasts time.Duration) {
+	c := b.clients(lightRole, 1).connect(b.t, b.s.nodes[0].address)
+	defer c.Close()
+	wait(stormLasts / 2)
 	began := time.Now()
 	_, err := c.Query(b.t.Context(), fmt.Sprintf("ALTER TABLE bench.awake WITH comment = '%v'", began))
-	b.t.Logf("  a schema change took %v (error: %v)", time.Since(began).Round(time.Millisecond), err)
-	cfg := b.config(benchLoad{workload: awake(), level: helenus.All}, b.s, shape{b.nodes, 1})
-	cfg.Duration, cfg.Rate = b.size.paced/4, 5
-	if res, err := preset.Run(b.t.Context(), cfg); err != nil {
-		b.t.Logf("  writes at ALL: %v", err)
-	} else {
-		b.t.Logf("  writes at ALL: p99 %.0f ms, errors %v", res.Latency.P99/1e3, res.Errors)
+	b.t.Logf("a schema change took %v (error: %v)", time.Since(began).Round(time.Millisecond), err)
+}
+
+// runJobs measures the goodput and the errors of batch jobs. Their clients avoid the last node while that is slow.
+func (b *overloadBench) runJobs() {
+	const inFlight = 512
+	lasts := cmp.Or(*cellFlag, 15*time.Second)
+	last := len(b.s.nodes) - 1
+	run := func(kind, condition string, nodes int, fault func()) {
+		opts := b.clients(benchRole, 1)
+		opts.addresses = opts.addresses[:nodes]
+		s := b.begin(stormKindNamed(kind), opts)
+		s.next.Store(time.Now().UnixMicro()) // new keys
+		fault()
+		p := s.saturate(lasts, inFlight)
+		b.s.resume()
+		b.end(s)
+		b.agree(b.s)
+
+		all, row := s.collect(), kind+", "+condition
+		b.figures["jobs"].add(row, b.s.name+", per second", all.goodput(p, 2*s.kind.timeout))
+		b.figures["jobs"].add(row, b.s.name+", errors", float64(len(all)-len(all.with(stormSucceeded))))
+	}
+
+	for _, kind := range []string{"plain", "reads"} {
+		run(kind, "healthy", len(b.s.nodes), func() {})
+	}
+	if last == 0 {
+		return
+	}
+	for _, kind := range []string{"plain", "reads", "batches"} {
+		run(kind, "one replica is slow", last, func() { b.quotas[last].setCores(b.t, *quotaFlag/5) })
+		run(kind, "one replica is paused", last, func() { _ = syscall.Kill(b.s.nodes[last].pid(), syscall.SIGSTOP) })
 	}
 }
 
@@ -96,226 +303,4 @@ func setPriority(t *testing.T, nice int) {
 	if err != nil {
 		t.Logf("cannot set the clients' priority: %v", err)
 	}
-}
-
-const (
-	stormKeys = 20
-	stormRows = 500
-	// stormPatience is the default request timeout of the Java driver.
-	stormPatience = 2 * time.Second
-	// stormOnset is how long a server has to detect an overload. That time is reported separately.
-	stormOnset = 5 * time.Second
-	streamsMax = 1 << 15
-)
-
-// storm is a set of clients that send requests at a fixed rate.
-type storm struct {
-	data    preset.Table
-	t       *testing.T
-	id      []byte
-	conns   []*stormConn
-	began   time.Time
-	next    atomic.Int64 // the next key
-	pending atomic.Int64 // requests in flight
-	loop    atomic.Bool  // closed loop: each response triggers the next request
-	// hotShare is the fraction of the requests, chosen at random, that go to key 0 and not to one of the others.
-	hotShare float64
-
-	mu    sync.Mutex // guards taken
-	taken [2][]took  // latencies of successes and of rejections
-	last  [2][]took  // the result of the last collect
-}
-
-// took is the scheduled time and the latency of one request.
-type took struct {
-	due, lasted time.Duration
-	hot         bool
-}
-
-type stormConn struct {
-	net.Conn
-	due  [streamsMax]atomic.Int64 // nanoseconds since began, by stream; 0: not in flight
-	hot  [streamsMax]atomic.Bool
-	sent atomic.Int64
-}
-
-func (s *storm) gather(addr string, n int) {
-	for range n {
-		nc, err := net.Dial("tcp4", addr)
-		if err != nil {
-			s.t.Fatal(err)
-		}
-		c := &stormConn{Conn: nc}
-		if _, err := c.Write(request(&proto.Request{Header: proto.Header{Op: proto.OpStartup},
-			Options: []proto.Option{{Key: proto.OptionCQLVersion, Value: "3.0.0"}}})); err != nil {
-			s.t.Fatal(err)
-		}
-		if _, err := io.ReadFull(nc, make([]byte, proto.HeaderSize)); err != nil {
-			s.t.Fatal(err)
-		}
-		s.conns = append(s.conns, c)
-		go s.listen(c)
-	}
-}
-
-func (s *storm) close() {
-	for _, c := range s.conns {
-		c.Close()
-	}
-}
-
-// send sends one read. It returns false if the stream ID is still in use or the write fails.
-func (s *storm) send(c *stormConn, due time.Duration) bool {
-	stream := c.sent.Add(1) % streamsMax
-	if !c.due[stream].CompareAndSwap(0, int64(due)) {
-		return false
-	}
-	s.pending.Add(1)
-	hot, number := s.chooseKey()
-	c.hot[stream].Store(hot)
-	key := binary.BigEndian.AppendUint64(nil, uint64(s.data.Key(uint64(number))))
-	r := &proto.Request{Header: proto.Header{Op: proto.OpExecute}, ID: s.id,
-		Params: proto.Params{Consistency: helenus.One, Values: []proto.Value{{Bytes: key}}}}
-	b := request(r)
-	binary.BigEndian.PutUint16(b[2:], uint16(stream))
-	_, err := c.Write(b)
-	return err == nil
-}
-
-func (s *storm) chooseKey() (hot bool, number int64) {
-	switch {
-	case s.hotShare == 0:
-		return false, s.next.Add(1) % stormKeys
-	case rand.Float64() < s.hotShare:
-		return true, 0
-	}
-	return false, 1 + s.next.Add(1)%(stormKeys-1)
-}
-
-func (s *storm) listen(c *stormConn) {
-	in := bufio.NewReaderSize(c, 64<<10)
-	for {
-		head, err := in.Peek(proto.HeaderSize)
-		if err != nil {
-			return // closed
-		}
-		stream := binary.BigEndian.Uint16(head[2:])
-		refused := 0
-		size := int(binary.BigEndian.Uint32(head[5:]))
-		if proto.Opcode(head[4]) == proto.OpError {
-			refused = 1
-		}
-		if _, err := in.Discard(proto.HeaderSize + size); err != nil {
-			return
-		}
-		now := time.Since(s.began)
-		due := time.Duration(c.due[stream].Swap(0))
-		s.mu.Lock()
-		s.taken[refused] = append(s.taken[refused], took{due, now - due, c.hot[stream].Load()})
-		s.mu.Unlock()
-		s.pending.Add(-1)
-		if s.loop.Load() && !s.send(c, now) {
-			return
-		}
-	}
-}
-
-// capacity returns the highest rate of a closed loop, in requests per second.
-func (s *storm) capacity(cell time.Duration) (perSecond float64) {
-	for _, inFlight := range []int{4, 16, 256} {
-		perSecond = max(perSecond, float64(s.saturate(cell, inFlight))/cell.Seconds())
-	}
-	s.t.Logf("capacity: %.0f requests per second", perSecond)
-	return perSecond
-}
-
-// saturate keeps that many requests in flight, and returns how many have succeeded in the given time.
-func (s *storm) saturate(lasts time.Duration, inFlight int) int64 {
-	s.loop.Store(true)
-	for i := range inFlight {
-		s.send(s.conns[i%len(s.conns)], time.Since(s.began))
-	}
-	wait(lasts)
-	s.loop.Store(false)
-	end := time.Since(s.began)
-	return int64(len(slices.DeleteFunc(s.collect()[0], func(x took) bool { return x.due+x.lasted > end })))
-}
-
-// collect waits for the requests in flight, and returns the successes and the rejections since its last call.
-func (s *storm) collect() (taken [2][]took) {
-	for end := time.Now().Add(time.Minute); s.pending.Load() > 0 && time.Now().Before(end); {
-		wait(100 * time.Millisecond)
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	taken, s.taken = s.taken, taken
-	s.last = taken
-	return taken
-}
-
-// run applies one load and logs its latencies. It returns the goodput per second after stormOnset, and the p99 of the
-// successes during and after it.
-func (s *storm) run(lasts time.Duration, perSecond float64) (goodput float64, atFirst, later time.Duration) {
-	lasts += stormOnset
-	begin := time.Since(s.began)
-	lost := 0
-	late := time.Duration(0)
-	for n := 0; ; n++ {
-		due := begin + time.Duration(float64(n)/perSecond*float64(time.Second))
-		if due > begin+lasts {
-			break
-		}
-		if ahead := due - time.Since(s.began); ahead > time.Millisecond {
-			wait(ahead)
-		} else {
-			late = max(late, -ahead)
-		}
-		if !s.send(s.conns[n%len(s.conns)], due) {
-			lost++
-		}
-	}
-	taken := s.collect()
-	for i, what := range []string{"successes", "rejections"} {
-		s.t.Logf("  %s: %s", what, summary(taken[i], begin, lasts))
-	}
-	if lost > 0 || late > 100*time.Millisecond {
-		s.t.Logf("  %d requests were not sent, for lack of streams; the clients were late by up to %v", lost, late)
-	}
-	for _, x := range taken[0] {
-		if ended := x.due + x.lasted - begin; ended > stormOnset && ended <= lasts && x.lasted < stormPatience {
-			goodput += 1 / (lasts - stormOnset).Seconds()
-		}
-	}
-	p99 := func(sorted []time.Duration) time.Duration { return append(sorted, 0)[len(sorted)*99/100] }
-	parts := split(taken[0], begin)
-	return goodput, p99(parts[0]), p99(parts[1])
-}
-
-// split returns the sorted latencies during stormOnset, and those after it.
-func split(all []took, begin time.Duration) (parts [2][]time.Duration) {
-	for _, x := range all {
-		i := 0
-		if x.due > begin+stormOnset {
-			i = 1
-		}
-		parts[i] = append(parts[i], x.lasted)
-	}
-	slices.Sort(parts[0])
-	slices.Sort(parts[1])
-	return parts
-}
-
-func summary(all []took, begin, lasts time.Duration) string {
-	parts := split(all, begin)
-	text := fmt.Sprintf("%.0f per second", float64(len(all))/lasts.Seconds())
-	for i, when := range []string{"at first", "then"} {
-		at := func(part float64) time.Duration {
-			return append(parts[i], 0)[int(part*float64(len(parts[i])))].Round(100 * time.Microsecond)
-		}
-		if n := len(parts[i]); n > 0 {
-			text += fmt.Sprintf("; %s %d, p50 %v, p99 %v, max %v", when, n, at(0.5), at(0.99),
-				parts[i][n-1].Round(time.Millisecond))
-		}
-	}
-	return text
 }

@@ -118,8 +118,9 @@ func (s *server) noteAuditLog() {
 	}
 }
 
-// createRole creates benchRole, if -passwords is set. A superuser would skip the checks of permissions.
-func (s *server) createRole() {
+// createRole creates a role whose password is its name, if -passwords is set. A superuser would skip the checks of
+// permissions.
+func (s *server) createRole(name string) {
 	if !*passwordsFlag {
 		return
 	}
@@ -137,7 +138,7 @@ func (s *server) createRole() {
 		defer c.Close()
 		for _, text := range []string{"CREATE ROLE IF NOT EXISTS %[1]s WITH LOGIN = true AND PASSWORD = '%[1]s'",
 			"GRANT ALL ON ALL KEYSPACES TO %s"} {
-			if _, err := c.Query(s.t.Context(), fmt.Sprintf(text, benchRole)); err != nil {
+			if _, err := c.Query(s.t.Context(), fmt.Sprintf(text, name)); err != nil {
 				return err.Error()
 			}
 		}

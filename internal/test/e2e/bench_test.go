@@ -58,8 +58,8 @@ func benchWanted(t *testing.T) {
 	if (*tlsFlag || *auditFlag || *shapesFlag != "") && t.Name() != "TestBenchPeer" {
 		t.Fatal("-tls, -audit and -shapes apply only to TestBenchPeer")
 	}
-	if *baselineFlag != "" && *nodesFlag != 1 {
-		t.Fatal("-baseline applies only to a single node")
+	if *baselineFlag != "" && *nodesFlag != 1 && t.Name() != "TestBenchOverload" {
+		t.Fatal("-baseline applies only to a single node, except in TestBenchOverload")
 	}
 	if *passwordsFlag && (t.Name() != "TestBenchPeer" || *nodesFlag != 3 || !*tlsFlag) {
 		t.Fatal("-passwords applies only to TestBenchPeer with -nodes=3 and -tls")
@@ -271,7 +271,7 @@ func (b *bench) start() {
 	}
 	for _, s := range b.servers {
 		s.noteCipher()
-		s.createRole()
+		s.createRole(benchRole)
 		s.pause()
 	}
 }

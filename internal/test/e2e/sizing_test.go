@@ -241,6 +241,15 @@ func (g limits) set(t *testing.T, file string, value any) {
 	}
 }
 
+// add moves a running process into the cgroups.
+func (g limits) add(t *testing.T, pid int) {
+	for _, dir := range g {
+		if err := os.WriteFile(dir+"/cgroup.procs", fmt.Append(nil, pid), 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 // enter returns the commands that move a shell into the cgroups.
 func (g limits) enter() (script string) {
 	for _, dir := range g {

@@ -40,11 +40,7 @@ func TestSlowNodeIsNamed(t *testing.T) {
 	l.victim = l.nodes[2]
 	l.fillTable()
 
-	for _, dir := range l.limits {
-		if err := os.WriteFile(dir+"/cgroup.procs", fmt.Append(nil, l.victim.cmd.Process.Pid), 0); err != nil {
-			t.Fatal(err)
-		}
-	}
+	l.limits.add(t, l.victim.cmd.Process.Pid)
 	defer inBackground(t, l.sendRequests)()
 
 	var at unix.Stat_t
