@@ -46,6 +46,16 @@ type Mutation struct {
 // Borrowed implements wire.Borrowed.
 func (*Mutation) Borrowed() {}
 
+// expiry lets a replica drop a plain write that has timed out, for which its coordinator stores a hint. Any other
+// mutation completes something that has been applied or decided: a view update, a counter update, a logged batch, a
+// Paxos round or a replay. Dropping it would only prolong the time for which that is incomplete.
+func (m *Mutation) expiry() wire.Expiry {
+	if m.Plain {
+		return wire.ExpiresAfterSend
+	}
+	return wire.ExpiresAfterStart
+}
+
 // AppendTo implements wire.Message.
 func (m *Mutation) AppendTo(dst []byte) []byte {
 	dst = types.AppendUnsignedVInt(dst, uint64(m.Epoch))
@@ -197,6 +207,7 @@ func (r *Replica) writeVerbs() []wire.Verb {
 	return []wire.Verb{
 		{ID: VerbMutation, Name: "MUTATION", Lane: wire.Small, Spread: true, Timeout: 2 * time.Second,
 			NewRequest: newMutation,
+			Expiry:     func(m wire.Message) wire.Expiry { return m.(*Mutation).expiry() },
 			Handle:     func(q *wire.Request) { r.atEpoch(q.Message.(*Mutation).Epoch, q, (*Replica).mutate) }},
 		{
 			ID:         VerbConfirm,

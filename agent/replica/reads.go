@@ -210,11 +210,12 @@ func (r *Replica) readVerbs() []wire.Verb {
 	// A read waits until this node has applied the coordinator's epoch. With older metadata, the node might not know
 	// the table, or that it has become a replica.
 	handle := func(q *wire.Request) { r.atEpoch(q.Message.(*ReadRequest).Epoch, q, (*Replica).serveRead) }
+	expiry := func(wire.Message) wire.Expiry { return wire.ExpiresAfterSend }
 	return []wire.Verb{
 		{ID: VerbRead, Name: "READ", Lane: wire.Small, Spread: true, Timeout: 5 * time.Second,
-			NewRequest: newReadRequest, NewResponse: newReadResponse, Handle: handle},
+			NewRequest: newReadRequest, NewResponse: newReadResponse, Expiry: expiry, Handle: handle},
 		{ID: VerbReadLarge, Name: "READ_LARGE", Lane: wire.Large, Timeout: 10 * time.Second,
-			NewRequest: newReadRequest, NewResponse: newReadResponse, Handle: handle},
+			NewRequest: newReadRequest, NewResponse: newReadResponse, Expiry: expiry, Handle: handle},
 	}
 }
 

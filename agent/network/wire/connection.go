@@ -204,7 +204,9 @@ func (l *link) serve(nc net.Conn, frames io.ReadWriter) {
 func (l *link) writeLoop(frames io.Writer) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for sentSecond := int64(0); ; {
+	var sentSecond int64
+	var stampedAt time.Duration
+	for {
 		for len(l.out) == 0 && l.closeErr == nil {
 			l.work.Wait()
 		}
@@ -212,7 +214,8 @@ func (l *link) writeLoop(frames io.Writer) {
 			return
 		}
 
-		b := l.takeLocked(l.wire.now())
+		now := l.wire.now()
+		b := l.takeLocked(now)
 		if len(b) == 0 {
 			continue // all queued calls have timed out
 		}
@@ -220,7 +223,11 @@ func (l *link) writeLoop(frames io.Writer) {
 		l.writing = true
 		l.mu.Unlock()
 		if !isHeartbeat(b) {
-			b = l.wire.withSecond(b, kindPing, &sentSecond)
+			if l.lane.carriesData() && now-stampedAt >= stampEvery {
+				stampedAt = now
+				sentSecond = 0 // so that the frame is sent
+			}
+			b = l.wire.withSecond(b, header{kind: kindPing, arg: stampAt(now)}, &sentSecond)
 		}
 		_, err := frames.Write(b)
 

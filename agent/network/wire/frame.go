@@ -26,8 +26,10 @@ type header struct {
 	flags  byte
 	verb   VerbID
 	id     uint64
-	arg    uint32 // in a request, the microseconds left; in a response, those spent; in a failure, the error code
-	sum    uint32 // checksum of the body
+	// arg is the microseconds left in a request, and those spent in a response. In a failure it is the error code, and
+	// in a heartbeat it may be a stamp; see transit.
+	arg uint32
+	sum uint32 // checksum of the body
 }
 
 const (

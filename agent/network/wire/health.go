@@ -66,14 +66,13 @@ func (w *Wire) Drain(ctx context.Context) {
 }
 
 func (w *Wire) busy() (busy bool) {
-	carriesData := func(lane Lane) bool { return lane == Small || lane == Large }
-	w.eachLink(func(l *link) { busy = busy || (carriesData(l.lane) && l.calls.used() > 0) })
+	w.eachLink(func(l *link) { busy = busy || (l.lane.carriesData() && l.calls.used() > 0) })
 	w.mu.Lock()
 	conns := slices.Clone(w.inbound)
 	w.mu.Unlock()
 	return busy || slices.ContainsFunc(conns, func(c *inbound) bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		return carriesData(c.lane) && c.owedLocked() > 0
+		return c.lane.carriesData() && c.owedLocked() > 0
 	})
 }

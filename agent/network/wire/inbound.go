@@ -34,6 +34,7 @@ type inbound struct {
 	lz4        bool
 	pressed    bool    // many responses are queued, so the reader should flush them
 	enc        encoder // for responses that the reader itself generates
+	transit    transit
 
 	moved atomic.Int64 // when a byte was last read or written, since Wire.began
 
@@ -346,6 +347,7 @@ func (inb *inbound) drain(r *frameReader, came time.Duration) error {
 			if inb.access >= MemberAccess {
 				inb.wire.opts.Seconds.Hear(int64(h.id))
 			}
+			inb.transit.hear(h.arg, came)
 			continue
 		case h.kind == kindPing:
 			inb.append(header{kind: kindPong}, nil)
@@ -372,7 +374,6 @@ func (inb *inbound) drain(r *frameReader, came time.Duration) error {
 // startHandler passes a request to its handler, unless it has expired or there is no memory for it. When the handler
 // returns, the Request may already have ended and been reused.
 func (inb *inbound) startHandler(h *header, body []byte, denied bool, came time.Duration) error {
-	deadline := came + time.Duration(h.arg)*time.Microsecond
 	v := inb.wire.verb(h.verb)
 	if v == nil || v.Handle == nil {
 		inb.refuse(h, helenus.CodeProtocol, fmt.Sprintf("this node does not know verb %d", h.verb))
@@ -386,11 +387,7 @@ func (inb *inbound) startHandler(h *header, body []byte, denied bool, came time.
 		return nil
 	}
 
-	if inb.wire.now() >= deadline {
-		v.stats.expired.Add(1)
-		return nil
-	}
-
+	timeout := time.Duration(h.arg) * time.Microsecond
 	n, err := h.rawLen(body, inb.wire.opts.FrameBytesMax)
 	if err != nil && !denied { // the body of a denied frame was skipped
 		return err
@@ -406,7 +403,7 @@ func (inb *inbound) startHandler(h *header, body []byte, denied bool, came time.
 	r.id = h.id
 	r.cost = requestBytes + n
 	r.came = came
-	r.deadline = deadline
+	r.deadline = came + timeout
 	r.From = inb.from
 	if h.flags&frameLZ4 == 0 {
 		r.body = append(r.body[:0], body...)
@@ -423,6 +420,21 @@ func (inb *inbound) startHandler(h *header, body []byte, denied bool, came time.
 	if err != nil {
 		r.open = false
 		r.encodeFailure(helenus.CodeProtocol, bounded(fmt.Sprintf("cannot decode request %s: %v", v.Name, err)))
+		return nil
+	}
+
+	now := inb.wire.now()
+	if v.Expiry != nil {
+		switch v.Expiry(r.Message) {
+		case ExpiresAfterSend:
+			r.deadline -= inb.transit.delay
+		case ExpiresAfterStart:
+			r.deadline = now + max(timeout, time.Microsecond)
+		case ExpiresAfterRead:
+		}
+	}
+	if now >= r.deadline {
+		r.Drop()
 		return nil
 	}
 
@@ -580,7 +592,7 @@ func (inb *inbound) writeLocked() {
 	for !inb.closed && len(inb.out)+len(inb.blocks) > 0 {
 		dated := len(inb.blocks) > 0 // a block that is queued during the next write may need a later second
 		if dated || !isHeartbeat(inb.out) {
-			inb.out = inb.wire.withSecond(inb.out, kindPong, &inb.second)
+			inb.out = inb.wire.withSecond(inb.out, header{kind: kindPong}, &inb.second)
 		}
 		if b := inb.out; len(b) > 0 {
 			inb.out = inb.spare[:0]

@@ -19,18 +19,20 @@ func (noSeconds) Second() (int64, uint32) { return 0, 0 }
 func (noSeconds) Hear(int64) {}
 
 // withSecond puts a frame with this node's second in front of frames, unless the connection has sent that second
-// already. sent is the last second that it has sent. The frame is a heartbeat of kind k with the second as its id,
+// already. sent is the last second that it has sent. The frame is the heartbeat h with the second as its id,
 // which releases that know no seconds ignore.
 //
 // It is called once per write rather than once per message. The second may then be later than that at which a message
 // was queued, which does no harm.
-func (w *Wire) withSecond(frames []byte, k kind, sent *int64) []byte {
+func (w *Wire) withSecond(frames []byte, h header, sent *int64) []byte {
 	second, _ := w.opts.Seconds.Second()
 	if second == *sent {
 		return frames
 	}
 	*sent = second
-	return slices.Insert(frames, 0, appendFrame(nil, header{kind: k, id: uint64(second)}, nil)...)
+	h.id = uint64(second)
+	var frame [headerBytes]byte
+	return slices.Insert(frames, 0, appendFrame(frame[:0], h, nil)...)
 }
 
 // isHeartbeat reports whether frames is a single heartbeat, which has no effect and so needs no second.

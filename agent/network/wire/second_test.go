@@ -49,7 +49,7 @@ func TestSecondPrecedesMessages(t *testing.T) {
 		time.Sleep(time.Minute) // only heartbeats
 		for range 3 {
 			a.ask(b.self, verbEcho, nil, 0)
-			time.Sleep(100 * time.Millisecond)
+			time.Sleep(stampEvery / 4) // each stamp repeats the second
 			synctest.Wait()
 			of(a).second.Store(402)
 		}

@@ -37,6 +37,9 @@ func (l Lane) String() string {
 	return fmt.Sprintf("lane %d", uint8(l))
 }
 
+// carriesData reports whether the lane is for the reads and writes of clients.
+func (l Lane) carriesData() bool { return l == Small || l == Large }
+
 // Message is the body of a request or response. It must be a pointer.
 //
 // A message owns its bytes. The receiver gets a copy of its own, also from this node, and may keep it for as long as it
@@ -80,11 +83,28 @@ type Verb struct {
 	// message has no body, and the receiver gets nil.
 	NewRequest  func() Message
 	NewResponse func() Message
+	// Expiry says when a request is dropped without being handled. If it is nil, that is ExpiresAfterRead.
+	Expiry func(Message) Expiry
 	// Handle serves a request. The request must be ended, by Handle or later, with exactly one call of Reply, Fail or
 	// Drop. Handle runs on the connection's goroutine and must not block. It is nil for verbs that this node only
 	// sends.
 	Handle func(*Request)
 }
+
+// Expiry says from when the timeout of a request counts on the node that receives it.
+type Expiry uint8
+
+// The kinds of expiry.
+const (
+	// ExpiresAfterRead counts from when the request is read from its socket.
+	ExpiresAfterRead Expiry = iota
+	// ExpiresAfterSend also counts the time in the sockets. It is for requests that are useless once their caller has
+	// stopped waiting.
+	ExpiresAfterSend
+	// ExpiresAfterStart counts from when the handler is called, so the request is never dropped. It is for requests that
+	// complete something which has already happened.
+	ExpiresAfterStart
+)
 
 // verb is an entry of the table.
 type verb struct {
