@@ -93,6 +93,7 @@ func newClientPath(r *platform.Resources, c *cluster.Cluster, d *dataPath) *clie
 		Budget:          p.memory,
 		Responses:       r.NewResponsePool("responses to clients"),
 		Statements:      p.engine,
+		Windows:         d.windows,
 		SyncCork:        &r.SyncCork,
 		ResponseCork:    &r.ResponseCork,
 		Workers:         liveconfig.Workers(r.Cores),
@@ -176,7 +177,7 @@ func clientLimits(cfg *config.Config) server.Limits {
 		ConnectionsPerHost: cfg.ConnectionsPerIPMax,
 		IdleTimeout:        cfg.NativeIdleTimeout,
 		InFlightPerHost:    cfg.InFlightPerAddrBytesMax,
-		Deadline:           min(cfg.Timeouts.Read, cfg.Timeouts.Write),
+		Deadline:           admissionTimeouts(cfg).Request,
 	}
 	l.RequestsPerSecondPerRole = cfg.RoleRequestsPerSecondMax
 	if cfg.RateLimiting {

@@ -2,14 +2,17 @@ package agent
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"helenus"
 	"helenus/agent/admin/tableops"
+	"helenus/agent/admission"
 	"helenus/agent/cluster"
 	"helenus/agent/cluster/catalog"
 	"helenus/agent/cluster/gossip"
 	"helenus/agent/cluster/snitch"
+	"helenus/agent/config"
 	"helenus/agent/config/liveconfig"
 	"helenus/agent/coord"
 	"helenus/agent/hint"
@@ -38,6 +41,7 @@ type dataPath struct {
 	ledger  *paxos.Ledger
 	paxos   *paxos.Acceptor
 	hints   *hint.Hints
+	windows *admission.Windows
 	dynamic *snitch.Dynamic // nil if disabled
 	coord   *coord.Coordinator
 	tracer  *tracing.Tracer
@@ -93,6 +97,9 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 	d.paxos = paxos.New(paxos.Options{Store: d.store, Replica: d.replica, Wire: c.Wire, Clock: c.Clock, Partitioner: p,
 		Ledger: d.ledger, States: c.Applied, Panics: r.Panics, Self: self})
 
+	d.windows = admission.New(admissionTimeouts(&r.Config), r.Panics)
+	r.Settings.Subscribe(func(cfg *config.Config) { d.windows.SetTimeouts(admissionTimeouts(cfg)) })
+
 	d.hints, err = hint.Open(hint.Options{
 		FS:           r.PlainFS,
 		Dir:          r.Config.HintsDir(),
@@ -104,6 +111,7 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 		Space:        d.store,
 		Fetcher:      c.Members,
 		Commit:       d.catalog.Commit,
+		Windows:      d.windows,
 		Now:          c.Clock.Now,
 		Refusals:     r.Refusals,
 		Log:          r.Loggers.For(liveconfig.LogHints),
@@ -130,6 +138,7 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 	}
 	d.coord = coord.New(coord.Options{
 		Scheduler:   r.Scheduler,
+		Windows:     d.windows,
 		Self:        self,
 		Datacenter:  c.Node.Datacenter,
 		Partitioner: p,
@@ -175,7 +184,7 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 		Rand:        r.Rand,
 		Panics:      r.Panics,
 	})
-	return d, r.Metrics.Register(d.tracer.Metrics()...)
+	return d, r.Metrics.Register(slices.Concat(d.tracer.Metrics(), d.windows.Metrics(), d.coord.Metrics())...)
 }
 
 // truncate executes a client's TRUNCATE.
@@ -250,4 +259,8 @@ type peerHealth struct {
 func (p peerHealth) Healthy(id helenus.HostID) bool {
 	e := p.Snapshot().Endpoint(id)
 	return e != nil && e.RPCReady() && !e.Impaired() && !p.wire.Unreachable()[id]
+}
+
+func admissionTimeouts(cfg *config.Config) admission.Timeouts {
+	return admission.Timeouts{Request: min(cfg.Timeouts.Read, cfg.Timeouts.Write), Scan: cfg.Timeouts.Range}
 }

@@ -19,7 +19,9 @@ func (c *Coordinator) ClientWrites(id schema.TableID) int64 {
 
 // recordWrite adds a write that has ended to the statistics.
 func (c *Coordinator) recordWrite(w *Write) {
-	w.Took = c.deadlines.now() - w.began
+	took := c.deadlines.now() - w.began
+	w.place.Leave(took)
+	w.Took = w.waited + took
 	c.stats.Latencies.Writes.Record(int64(w.Took))
 	if w.isClientWrite() {
 		for i := range w.Targets {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/admission"
 	"helenus/agent/coord/lwt"
 	"helenus/agent/paxos"
 	"helenus/agent/replica"
@@ -29,16 +30,26 @@ func (c *Coordinator) CAS(op *CAS) {
 		op.Done.CASDone(op)
 		return
 	}
+	op.coord = c
+	if op.Ticket.Enter(admission.Conditional, &op.place, (*waitingCAS)(op)) {
+		c.startCAS(op, 0)
+	}
+}
+
+// startCAS runs a conditional write that has waited for its place.
+func (c *Coordinator) startCAS(op *CAS, waited time.Duration) {
 	began := c.deadlines.now()
 	c.limitLargeRows(op.Command)
 	c.limitLargeRows(op.Written)
 	c.background.Go(func() {
 		defer c.opts.Panics.Contain("coord")
-		op.Err = c.lwt.CAS(lwt.Request{State: op.State, Serial: op.Serial, Command: op.Command, Trace: op.Trace},
-			lwt.Write{Statement: (*casStatement)(op), Written: op.Written, Consistency: op.Consistency,
-				Contended: &op.Contended})
+		q := lwt.Request{State: op.State, Serial: op.Serial, Command: op.Command, Trace: op.Trace, Place: &op.place}
+		op.Err = c.lwt.CAS(q, lwt.Write{Statement: (*casStatement)(op), Written: op.Written,
+			Consistency: op.Consistency, Contended: &op.Contended})
+		took := c.deadlines.now() - began
+		op.place.Leave(took)
 		c.noteLaterDefinition(op.Err, op.State)
-		c.stats.Latencies.CASWrites.Record(int64(c.deadlines.now() - began))
+		c.stats.Latencies.CASWrites.Record(int64(waited + took))
 		c.clientWrites.add(op.Command.Table.ID, op.State)
 		op.Done.CASDone(op)
 	})
@@ -60,7 +71,7 @@ func (s *casStatement) Mutation(micros, ballotMicros int64) ([]byte, error) {
 func (c *Coordinator) serialRead(r *Read) {
 	c.background.Go(func() {
 		defer c.opts.Panics.Contain("coord")
-		q := lwt.Request{State: r.State, Serial: r.Consistency, Command: r.Command, Trace: r.Trace}
+		q := lwt.Request{State: r.State, Serial: r.Consistency, Command: r.Command, Trace: r.Trace, Place: &r.place}
 		c.readDone(r, c.lwt.Read(q, time.Now().Add(c.timeouts().Read), &r.Tombstones, r.passPartitions))
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/admission"
 	"helenus/agent/clock"
 	"helenus/agent/coord/batchlog"
 	"helenus/agent/coord/lwt"
@@ -90,7 +91,9 @@ type Options struct {
 	Log         *slog.Logger     // nil: nothing is logged
 	// Scheduler paces the merging of long responses. It may be nil.
 	Scheduler *elastic.Scheduler
-	Observer  lwt.Observer // also sees the writes that have no condition; may be nil
+	// Windows say whether batchlog replays must give way to clients. It may be nil.
+	Windows  *admission.Windows
+	Observer lwt.Observer // also sees the writes that have no condition; may be nil
 	Thresholds
 }
 
@@ -130,6 +133,8 @@ type Coordinator struct {
 
 	deadlines       deadlines
 	forwardedWrites forwardedWrites
+	backlogs        backlogs
+	viewBacklog     atomic.Int32 // view updates that have taken longer than viewWaitMax, and have not ended
 
 	loadedViewBatch lock.Mutex // see viewUpdate.updatesOf
 }
@@ -150,6 +155,7 @@ type Stats struct {
 	Contentions atomic.Uint64 // Paxos rounds that lost to another round
 	Replayed    atomic.Uint64 // batches replayed for failed coordinators
 	Replanned   atomic.Uint64 // requests planned again because their replicas had changed
+	LeftOut     atomic.Uint64 // copies of writes that a slow replica was not sent; see limitCopies
 
 	// BlockingRepairs counts the read repairs that their read waited for, and BackgroundRepairs the others.
 	BlockingRepairs, BackgroundRepairs atomic.Uint64
@@ -204,6 +210,7 @@ func New(opts Options) *Coordinator {
 			Go:         c.background.Go,
 			Closed:     c.ctx.Done(),
 			Replayed:   &c.stats.Replayed,
+			Windows:    opts.Windows,
 			Panics:     opts.Panics,
 			Log:        c.opts.Log,
 		})
@@ -219,6 +226,20 @@ func New(opts Options) *Coordinator {
 
 // Stats returns the live counters.
 func (c *Coordinator) Stats() *Stats { return &c.stats }
+
+// Metrics returns the metrics of the work that replicas have not kept up with.
+func (c *Coordinator) Metrics() []metrics.Metric {
+	return []metrics.Metric{
+		metrics.CounterFunc("slow_replica_hints", "Writes that a slow replica was not sent, because it had too many "+
+			"unanswered ones. It gets them as hints.", metrics.None, func() float64 { return float64(c.stats.LeftOut.Load()) }),
+		metrics.GaugeFunc(
+			"view_updates_overdue",
+			"Materialized view updates that have been running for more than 100 ms.",
+			metrics.None,
+			func() float64 { return float64(c.viewBacklog.Load()) },
+		),
+	}
+}
 
 // Read starts a read. r.Done.ReadDone is called at the end, possibly before Read returns.
 func (c *Coordinator) Read(r *Read) {
@@ -268,10 +289,10 @@ func (r *Read) hasChoiceOfLead() bool {
 	return !oneReplica && !oneRowPerKey
 }
 
-// ReadFrom starts a read of exactly the given replicas, for a changefeed. All of them must respond, and it completes only
-// when all have been repaired, whatever the table's read_repair option says. Each must replicate all that the command
-// reads. Its keys must be in token order, and share one request. The read fails if the replicas change, has no limit on
-// tombstones, and does not count as a client's.
+// ReadFrom starts a read of exactly the given replicas, for a changefeed. All of them must respond, and it completes
+// only when all have been repaired, whatever the table's read_repair option says. Each must replicate all that the
+// command reads. Its keys must be in token order, and share one request. The read fails if the replicas change, has no
+// limit on tombstones, and does not count as a client's.
 func (c *Coordinator) ReadFrom(replicas []*ring.Node, r *Read) {
 	assert.That(len(replicas) > 0, "coord: read from no replicas")
 	r.coord = c
@@ -298,6 +319,10 @@ func (c *Coordinator) limitLargeRows(command *row.Command) {
 
 // startRead plans a read with r.State and contacts the replicas. It is called again if the replicas have changed.
 func (c *Coordinator) startRead(r *Read) {
+	isSerial := r.Consistency.IsSerial() && r.Command.Keys != nil && !isNodeLocal(r.State, r.Command.Table)
+	if (isSerial && !r.enter(admission.Conditional)) || (r.Command.Keys == nil && !r.enter(admission.Scan)) {
+		return
+	}
 	if r.Trace != nil {
 		kind := "single-partition"
 		if r.Command.Keys == nil {
@@ -305,7 +330,7 @@ func (c *Coordinator) startRead(r *Read) {
 		}
 		r.Trace.Event("Executing " + kind + " query on " + r.Command.Table.QualifiedName())
 	}
-	if r.Consistency.IsSerial() && r.Command.Keys != nil && !isNodeLocal(r.State, r.Command.Table) {
+	if isSerial {
 		c.serialRead(r)
 		return
 	}
@@ -349,6 +374,7 @@ func isStorageFailure(err error) bool {
 }
 
 func (c *Coordinator) readDone(r *Read, err error) {
+	r.leavePlace(err)
 	if mayRetry := r.from == nil || !c.isOutdated(err); mayRetry && c.retryRead(r, err) {
 		return
 	}
@@ -359,7 +385,7 @@ func (c *Coordinator) readDone(r *Read, err error) {
 		return
 	}
 	r.Err = readError(err, r.Consistency)
-	r.Took = c.deadlines.now() - r.began
+	r.Took = r.waited + c.deadlines.now() - r.began
 	took := int64(r.Took)
 	l := &c.stats.Latencies
 	switch {

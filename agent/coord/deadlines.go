@@ -53,11 +53,17 @@ func (d *deadlines) watch(op *replicatedWrite, timeout, intermediate time.Durati
 	d.wakeLocked(now)
 }
 
-// requeue watches the final deadline of a write whose intermediate timeout has passed.
-func (d *deadlines) requeue(op *replicatedWrite) {
+// requeue watches the final deadline of a write whose intermediate timeout has passed. With atHalf, the write has
+// another intermediate timeout after half of its time, unless the one that has passed was that late.
+func (d *deadlines) requeue(op *replicatedWrite, atHalf bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	op.at, op.hasIntermediateTimeout = op.end, false
+	half := op.began + (op.end-op.began)/2
+	op.hasIntermediateTimeout = atHalf && op.at < half
+	op.at = op.end
+	if op.hasIntermediateTimeout {
+		op.at = half
+	}
 	d.insertLocked(op, true)
 	d.wakeLocked(d.now())
 }

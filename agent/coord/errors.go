@@ -58,6 +58,11 @@ func isWriteTimeout(err error) bool {
 	return ok && codedErr.Code == helenus.CodeWriteTimeout
 }
 
+func isReadTimeout(err error) bool {
+	codedErr, ok := errors.AsType[*helenus.Error](err)
+	return ok && codedErr.Code == helenus.CodeReadTimeout
+}
+
 // errNoResponse is the error of a replica that did not respond in time.
 var errNoResponse error = &wire.Error{Kind: wire.Timeout, Reason: "no response before the timeout"}
 

@@ -94,14 +94,16 @@ func (r *replicatedWrite) sendForwardedDirectly(x *replicaCopy) {
 	}
 }
 
-// intermediateTimeout is called at most once, partway to the write's deadline. It stops waiting for this node's own
+// intermediateTimeout is called partway to the write's deadline. It stops waiting for this node's own
 // copy (see ownCopyWaitMax), and sends the forwarded copies that have not been acknowledged directly to their replicas.
-// Then it queues the write again for its final deadline.
+// Then it queues the write again: for half of its timeout if it still holds a place, and otherwise for its final
+// deadline.
 func (r *replicatedWrite) intermediateTimeout() {
 	r.mu.Lock()
 	r.waitsForOwnCopy = false
 	answer := r.outcomeLocked()
 	r.mu.Unlock()
+	r.updatePlace()
 	answer.finishOrRetry(r.coord)
 	for i := range r.copies {
 		if y := &r.copies[i]; y.forwarded {
@@ -111,7 +113,7 @@ func (r *replicatedWrite) intermediateTimeout() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.ended { // otherwise nothing would remove it from the queue before its deadline
-		r.coord.deadlines.requeue(r)
+		r.coord.deadlines.requeue(r, r.place.IsHeld())
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"helenus/agent/coord/batchlog"
 	"helenus/agent/replica"
 	"helenus/internal/meta"
+	"helenus/internal/ring"
 )
 
 // This file connects the Coordinator to package batchlog.
@@ -83,6 +84,9 @@ type batchlogCluster struct{ peers }
 func (b batchlogCluster) WriteLate(s *meta.State, updates [][]byte, began meta.WriteStart, done func(error)) {
 	b.c.writeLate(s, updates, began, done)
 }
+
+// IsSlow implements batchlog.Cluster.
+func (b batchlogCluster) IsSlow(n *ring.Node) bool { return b.c.isSlow(n.HostID) }
 
 // WriteTimeout implements batchlog.Cluster.
 func (b batchlogCluster) WriteTimeout() time.Duration { return b.c.timeouts().Write }

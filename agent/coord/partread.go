@@ -254,6 +254,9 @@ func (c *replicaCall) note(call *wire.Call, took time.Duration, send []*replicaC
 		return nextStep{unused: g.clearLocked()}
 	}
 	c.took = took
+	if call.Err == nil && c.node.HostID != g.coord.opts.Self {
+		g.read.inTransit.Store(max(g.read.inTransit.Load(), int64(took-call.Served)))
+	}
 	claimed := false
 	if m, ok := call.Response.(*replica.ReadResponse); ok && call.Err == nil && len(m.Data) > 0 {
 		var err error

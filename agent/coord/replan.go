@@ -89,6 +89,7 @@ func (c *Coordinator) awaitNewerState(planned *meta.State, end time.Duration, th
 // or its timestamp must be later. It returns false if err is final.
 func (c *Coordinator) retryWrite(w *Write, err error) bool {
 	if errors.Is(err, errNotLater) {
+		w.place.Release()
 		c.background.Go(func() { // the caller may be inside WriteDone, which must not start a write
 			defer c.opts.Panics.Contain("coord")
 			c.writeWithLaterTimestamp(w)
@@ -98,6 +99,7 @@ func (c *Coordinator) retryWrite(w *Write, err error) bool {
 	if !c.isOutdated(err) {
 		return false
 	}
+	w.place.Release()
 	c.whenNewerState(w.State, w.began+c.timeouts().Write, func(s *meta.State) {
 		if s == nil {
 			w.Err = replica.WriteTimeout(w.Consistency, w.Type, 0, 1)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/admission"
 	"helenus/agent/replica"
 	"helenus/internal/assert"
 	"helenus/internal/checked"
@@ -83,6 +84,8 @@ type replicatedRead struct {
 
 	// received is the size of the responses of all parts that have not been released. The read's Claim covers it.
 	received atomic.Int64
+	// inTransit becomes Read.inTransit. Losing a value to a race is harmless.
+	inTransit atomic.Int64
 
 	mu        checked.Mutex // guards the fields below
 	partReads []*partRead
@@ -133,6 +136,8 @@ func (c *Coordinator) readReplicas(r *Read) {
 	case here:
 		x.recycleUnsent()
 		c.readLocally(r)
+	case !r.enter(admission.Read): // a read by key that this node serves alone queues nowhere, and needs no place
+		x.recycleUnsent()
 	default:
 		t := r.Command.Table
 		x.slow = slices.Clone(r.failed)
@@ -654,6 +659,7 @@ func (rr *replicatedRead) notifyOwnerAndUnlock() {
 		}
 	}
 	rr.partReads = nil
+	rr.request.inTransit = time.Duration(rr.inTransit.Load())
 	rr.coord.readDone(rr.request, err)
 }
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/admission"
 	"helenus/agent/network/wire"
 	"helenus/agent/replica"
 	"helenus/agent/tracing"
@@ -44,6 +45,9 @@ type replicatedWrite struct {
 	ended           bool // see endIfSettled
 	ownCopyWrite    ownCopyWrite
 
+	place    admission.Place // taken over from the request; see updatePlace
+	admitted time.Duration   // when the request got it
+
 	began, end  time.Duration   // immutable; measured with deadlines.now
 	late        meta.WriteStart // see Write.late
 	stamp       replica.Stamp
@@ -73,8 +77,11 @@ type replicaCopy struct {
 	parts        []copiedPartition
 	firstPart    [1]copiedPartition // storage for parts
 	payload      []byte             // the updates for this replica, encoded as a mutation
-	alive        bool
-	settled      bool // the outcome is known, although it may not have been counted in the tallies yet
+	alive        bool               // it is asked
+	backlog      *backlog           // nil unless it is asked
+	condition    replicaCondition   // when the write began
+	isNear       bool               // it is in this datacenter, and was responding then
+	settled      bool               // the outcome is known, although it may not have been counted in the tallies yet
 	failed       bool
 	reason       uint16
 	overloaded   bool
@@ -123,8 +130,14 @@ func (c *Coordinator) writeToAll(w *Write) {
 		storedHere:      w.isStoredHere(),
 	}
 
+	timeout := c.timeouts().Write
+	var needsSilent bool
 	w.Err = op.planCopies()
+	if w.Err == nil {
+		needsSilent, w.Err = op.limitCopies(timeout)
+	}
 	if w.Err != nil {
+		w.place.Release()
 		if w.settled != nil {
 			w.settled(false)
 		}
@@ -133,13 +146,18 @@ func (c *Coordinator) writeToAll(w *Write) {
 		return
 	}
 
+	if needsSilent {
+		w.stopHoldingBack()
+	}
+	w.place.MoveTo(&op.place)
+	op.admitted = w.began
+
 	w.sent = true
 	op.chooseForwarders()
 	if op.trace != nil {
 		op.traceCopies()
 	}
 
-	timeout := c.timeouts().Write
 	again := time.Duration(0)
 	switch {
 	case op.id != 0:
@@ -154,6 +172,15 @@ func (c *Coordinator) writeToAll(w *Write) {
 	op.outcome().finishOrRetry(c)
 	op.sendCopies(timeout)
 	op.endIfSettled()
+}
+
+// stopHoldingBack is called for a write that will probably wait for its whole timeout, because it needs a replica that
+// does not respond. Requests that do not need that replica must not wait for it too.
+func (w *Write) stopHoldingBack() {
+	w.place.Release()
+	if u, isViewUpdate := w.Done.(*viewUpdate); isViewUpdate {
+		u.finish()
+	}
 }
 
 // planCopies finds the replicas of every partition and what each of them gets.
@@ -188,9 +215,9 @@ func (r *replicatedWrite) planCopies() error {
 
 // levelAmong returns the consistency level that the write must reach in a set of replicas.
 //
-// A replayed batch leaves the batchlog once it has reached that level. If hints are refused, ANY would leave a partition
-// on one replica, whose loss would make the batch partial. With fewer than three replicas that is accepted, because one
-// dead node would otherwise hold back the batchlog.
+// A replayed batch leaves the batchlog once it has reached that level. If hints are refused, ANY would leave a
+// partition on one replica, whose loss would make the batch partial. With fewer than three replicas that is accepted,
+// because one dead node would otherwise hold back the batchlog.
 func (r *replicatedWrite) levelAmong(replicas []*ring.Node) helenus.Consistency {
 	if r.late.Millis != 0 && len(replicas) > 2 {
 		return helenus.Two
@@ -254,10 +281,7 @@ func (r *replicatedWrite) expectResponses() {
 	for i := range r.copies {
 		x := &r.copies[i]
 		if !x.alive && r.level != helenus.Any {
-			x.settled = true
-			x.failed = true
-			x.reason = replica.ReasonNodeDown
-			r.unsettled--
+			r.markDown(x)
 			continue
 		}
 		for _, p := range x.parts {
@@ -473,6 +497,11 @@ func (r *replicatedWrite) settleCopy(x *replicaCopy, err error) {
 	known, served := x.settled, x.served
 	x.settled = true
 	r.mu.Unlock()
+	if x.backlog != nil && !known {
+		c := r.coord
+		now := c.deadlines.now()
+		x.backlog.end(now, now-r.began, r.end-r.began, err)
+	}
 	if r.trace != nil && x.alive && !known {
 		r.trace.Responded(x.node.Endpoint, served, err, writeSteps(len(x.payload))...)
 	}
@@ -493,7 +522,9 @@ func (r *replicatedWrite) settleCopy(x *replicaCopy, err error) {
 
 // countAndComplete counts the outcome of a copy, and notifies the owner if that decides the write.
 func (r *replicatedWrite) countAndComplete(x *replicaCopy, err error) {
-	r.countCopy(x, err).finishOrRetry(r.coord)
+	decided := r.countCopy(x, err)
+	r.updatePlace()
+	decided.finishOrRetry(r.coord)
 	r.endIfSettled()
 }
 
@@ -673,6 +704,7 @@ func (r *replicatedWrite) endIfSettled() {
 	if !ends {
 		return
 	}
+	r.place.Release() // if no copy was asked
 	r.coord.deadlines.remove(r)
 	r.coord.forwardedWrites.remove(r)
 	if r.settled != nil {

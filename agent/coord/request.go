@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/admission"
 	"helenus/agent/replica"
 	"helenus/agent/tracing"
 	"helenus/internal/budget"
@@ -34,7 +35,12 @@ type Write struct {
 	// If a replica rejects the write because the partition has a conditional write with an equal or later timestamp,
 	// the coordinator raises Stamp, rewrites Mutation, and tries again.
 	Stamp replica.Stamp
+	// Ticket is set for a client's write, which then needs a place; see places.go.
+	Ticket admission.Ticket
 
+	coord    *Coordinator // set by Coordinator.Write
+	place    admission.Place
+	waited   time.Duration // for the place
 	origin   writeOrigin
 	priority store.WritePriority // see replica.LocalWrite
 	laterBy  time.Duration       // how far replicas have asked for Stamp to be raised
@@ -76,8 +82,8 @@ func (w *Write) isClientWrite() bool {
 	return w.origin == fromClient && w.late.Millis == 0 && w.Type != helenus.WriteCAS
 }
 
-// isStoredHere reports whether this node has applied the write under its current plan, as the leader of a counter update
-// has at first. After a replan that copy does not count, because a refetch may have discarded it.
+// isStoredHere reports whether this node has applied the write under its current plan, as the leader of a counter
+// update has at first. After a replan that copy does not count, because a refetch may have discarded it.
 func (w *Write) isStoredHere() bool { return w.origin == fromCounterLeader && !w.sent }
 
 // isPlain reports whether replicas with periodic sync may acknowledge the write before it is on disk. The batchlog
@@ -128,6 +134,13 @@ type Read struct {
 	Slow bool
 	Err  error
 	Took time.Duration // set at the end; 0: it was not measured
+	// Ticket is as in Write.
+	Ticket admission.Ticket
+
+	place     admission.Place
+	kind      admission.Kind // of the place
+	waited    time.Duration  // for the place
+	inTransit time.Duration  // the longest time that a request to a replica and its response have spent in sockets
 
 	coord      *Coordinator
 	began      time.Duration // start time, measured with deadlines.now
@@ -138,8 +151,8 @@ type Read struct {
 	failed     []*ring.Node  // the replicas that have failed a follow-up request, and are asked last
 }
 
-// Scanned counts what the replicas of a read have skipped, in all its parts. Each part counts once, however many replicas
-// have read it.
+// Scanned counts what the replicas of a read have skipped, in all its parts. Each part counts once, however many
+// replicas have read it.
 type Scanned struct {
 	Tombstones int
 	Filtered   int // see row.Scan
@@ -201,6 +214,11 @@ type CAS struct {
 	Done         CASOwner
 	Err          error
 	Contended    bool // set at the end if it had to wait for another conditional write to the partition
+	// Ticket is as in Write.
+	Ticket admission.Ticket
+
+	coord *Coordinator
+	place admission.Place
 }
 
 // CASOwner decides what a conditional write does.

@@ -119,6 +119,16 @@ func (t *tally) isOutOfReach() bool {
 	return false
 }
 
+// needs reports whether the consistency level would be out of reach if an expected replica failed.
+func (t *tally) needs(dc helenus.Datacenter, sets writeSets) bool {
+	for i := range t.requirements {
+		if s := &t.requirements[i]; s.counts(dc, sets) && s.received+s.open <= s.need {
+			return true
+		}
+	}
+	return false
+}
+
 // expectsResponses reports whether a replica that counts towards the consistency level may still respond.
 func (t *tally) expectsResponses() bool {
 	for i := range t.requirements {

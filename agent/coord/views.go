@@ -7,15 +7,22 @@ import (
 
 	"helenus"
 	"helenus/agent/replica"
+	"helenus/internal/checked"
 	"helenus/internal/cql/types"
 	"helenus/internal/meta"
 	"helenus/store"
 	"helenus/store/row"
 )
 
-// viewWaitMax is how long a write waits for its materialized view updates. A read of a view therefore usually sees
-// earlier writes, while slow views cannot stall the base table.
-const viewWaitMax = 100 * time.Millisecond
+const (
+	// viewWaitMax is how long a write usually waits for its materialized view updates. A read of a view therefore usually
+	// sees earlier writes, while a few slow updates do not delay the base table.
+	viewWaitMax = 100 * time.Millisecond
+	// viewBacklogMax is how many updates may continue after their writes have stopped waiting. Further writes wait for
+	// up to half of the write timeout, which slows their clients down. Those could otherwise write faster than the
+	// views can follow, until all updates time out and turn into hints and replays.
+	viewBacklogMax = 64
+)
 
 // NewID implements replica.Views.
 func (c *Coordinator) NewID() [16]byte {
@@ -30,8 +37,11 @@ type viewUpdate struct {
 	priority store.WritePriority
 	once     sync.Once
 	done     func()
-	timer    *time.Timer
 	loaded   bool // the current batch holds Coordinator.loadedViewBatch
+
+	mu        checked.Mutex // guards the fields below
+	timer     *time.Timer   // nil once the update has ended
+	isOverdue bool          // it counts in Coordinator.viewBacklog
 }
 
 // UpdateViews implements replica.Views. It sends the changes to the views' replicas, one
@@ -39,11 +49,43 @@ type viewUpdate struct {
 // batch is sent again from system.batches.
 func (c *Coordinator) UpdateViews(u *replica.ViewUpdate) {
 	t := &viewUpdate{coord: c, left: u.Batches, priority: u.Priority, done: u.Done, began: c.deadlines.now()}
+	t.mu.Lock()
 	t.timer = time.AfterFunc(viewWaitMax, func() {
 		defer c.opts.Panics.Contain("coord")
-		t.finish()
+		if !t.waitLonger() {
+			t.finish()
+		}
 	})
+	t.mu.Unlock()
 	t.sendNext()
+}
+
+// waitLonger is called when the timer fires. It restarts the timer and returns true if the write must keep waiting.
+func (u *viewUpdate) waitLonger() bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.timer == nil || u.isOverdue {
+		return false
+	}
+	u.isOverdue = true
+	if u.coord.viewBacklog.Add(1) <= viewBacklogMax {
+		return false
+	}
+	u.timer.Reset(u.coord.timeouts().Write/2 - viewWaitMax)
+	return true
+}
+
+// end is called once, when nothing more is sent.
+func (u *viewUpdate) end() {
+	u.coord.stats.Latencies.ViewWrites.Record(int64(u.coord.deadlines.now() - u.began))
+	u.mu.Lock()
+	u.timer.Stop()
+	u.timer = nil
+	if u.isOverdue {
+		u.coord.viewBacklog.Add(-1)
+	}
+	u.mu.Unlock()
+	u.finish()
 }
 
 func (u *viewUpdate) sendNext() {
@@ -104,9 +146,7 @@ func (u *viewUpdate) sent(err error) {
 		u.coord.loadedViewBatch.Unlock()
 	}
 	if len(u.left) == 0 || err != nil {
-		u.coord.stats.Latencies.ViewWrites.Record(int64(u.coord.deadlines.now() - u.began))
-		u.timer.Stop()
-		u.finish()
+		u.end()
 		return
 	}
 	go func() { // WriteDone must not start a write

@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"helenus"
+	"helenus/agent/admission"
 	"helenus/agent/replica"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
@@ -12,6 +13,14 @@ import (
 // Write starts a write. w.Done.WriteDone is called at the end, possibly before Write returns.
 func (c *Coordinator) Write(w *Write) {
 	c.stats.Writes.Add(1)
+	w.coord = c
+	if w.Ticket.Enter(admission.Write, &w.place, (*waitingWrite)(w)) {
+		c.beginWrite(w)
+	}
+}
+
+// beginWrite starts a write that has its place, or needs none.
+func (c *Coordinator) beginWrite(w *Write) {
 	w.began = c.deadlines.now()
 	w.Type = w.effectiveType()
 	c.startWrite(w)
@@ -51,6 +60,7 @@ func (c *Coordinator) startWrite(w *Write) {
 		w.Err = c.findReplicas(w)
 	}
 	if w.Err != nil {
+		w.place.Release()
 		w.Err = w.afterAttempt(w.Err)
 		c.stats.WriteErrors.Add(1)
 		w.Done.WriteDone(w)

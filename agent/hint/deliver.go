@@ -347,8 +347,8 @@ func (d *delivery) send(ctx context.Context) error {
 	err := cmp.Or(d.handOver(ctx, d.routed(routeHandOver)), d.readdress(ctx, d.routed(routeReaddress)),
 		d.sendToTarget(d.routed(routeTarget)), d.refusalErr)
 	d.queue.window.Adjust(d.sent, time.Since(began), batchTimeTarget, batchHintsMax)
-	if err != nil {
-		d.queue.window = replica.Window{}
+	if err != nil || d.hints.opts.Windows.AreClientsSlow() {
+		d.queue.window.Yield()
 	}
 	d.splitRejected(ctx)
 	d.settle()

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/admission"
 	"helenus/agent/network/wire"
 	"helenus/agent/replica"
 	"helenus/internal/assert"
@@ -62,6 +63,9 @@ type Options struct {
 	// Commit commits a change to the cluster metadata. lowerRepairs uses it to keep running repairs from invalidating
 	// stored hints, and does nothing if it is nil.
 	Commit func(ctx context.Context, c meta.Change) (*meta.State, error)
+
+	// Windows say whether hints must give way to clients. It may be nil.
+	Windows *admission.Windows
 
 	Now func() time.Time
 	Log *slog.Logger

@@ -176,15 +176,23 @@ func (h *Hints) release(bytes int) {
 	h.receiving.mu.Unlock()
 }
 
+// yieldingGrantBytes is the grant of a node whose clients are slow. It holds a few small hints.
+const yieldingGrantBytes = 2 << 10
+
 // replyGrant is called when a batch has been applied. It releases the bytes that were reserved for the batch, and
 // responds with the next grant. The argument done is the size of the batch.
 func (h *Hints) replyGrant(q *wire.Request, response *grant, done int) {
 	m := q.Message.(*batch)
 	r := &h.receiving
 	bytesPerSec := h.opts.Settings().BytesPerSec
+	want := int(m.Want)
+	if h.opts.Windows.AreClientsSlow() { // the sender may have no clients, and so not notice it
+		want = min(want, max(int(m.Need), yieldingGrantBytes))
+	}
+
 	r.mu.Lock()
 	r.credits.used -= done
-	want := r.pacer.allowance(int(m.Need), int(m.Want), bytesPerSec, time.Now())
+	want = r.pacer.allowance(int(m.Need), want, bytesPerSec, time.Now())
 	bytes := r.credits.give(q.From, int(m.Need), min(want, mutationBytesMax), h.opts.Now())
 	r.mu.Unlock()
 	response.Bytes = uint32(bytes)

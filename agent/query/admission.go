@@ -2,6 +2,7 @@ package query
 
 import (
 	"helenus"
+	"helenus/agent/admission"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/store/row"
@@ -25,6 +26,50 @@ func (ex *execution) passGate(t *schema.Table, key []byte) error {
 	}
 	ex.passedGate = true
 	return gate.AdmitPartition(t, key)
+}
+
+// ticket returns the ticket for a read or write of a keyspace. Drivers and operators must be able to read the system
+// tables of an overloaded node, so those need no place.
+func (ex *execution) ticket(keyspace string) admission.Ticket {
+	if meta.IsSystemKeyspace(keyspace) {
+		return admission.Ticket{}
+	}
+	return ex.req.Ticket
+}
+
+// KindOf returns the kind of place that a request will probably need, without running it. ok is false if it needs none,
+// or if only parsing it would tell.
+func (e *Engine) KindOf(req *Request) (kind admission.Kind, ok bool) {
+	id := req.ID
+	if req.Verb == VerbBatch && len(req.Batch) > 0 {
+		id = req.Batch[0].ID
+	} else if req.Verb != VerbExecute {
+		return 0, false
+	}
+	p := e.prepared.get(id)
+	if p == nil {
+		return 0, false
+	}
+
+	switch s := p.statement.(type) {
+	case *modifyPlan:
+		kind = admission.Write
+		if s.conditional() {
+			kind = admission.Conditional
+		}
+		return kind, !meta.IsSystemKeyspace(s.table.Keyspace)
+	case *selectPlan:
+		switch {
+		case !s.where.wholeKey():
+			kind = admission.Scan
+		case req.Params.Consistency.IsSerial():
+			kind = admission.Conditional
+		default:
+			kind = admission.Read
+		}
+		return kind, !meta.IsSystemKeyspace(s.Table.Keyspace)
+	}
+	return 0, false
 }
 
 // admitCommand admits a request to the partitions that it is about to read. kind says what it then does with them.

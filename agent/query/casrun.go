@@ -76,6 +76,7 @@ func (r *casRun) start() error {
 		Consistency: p.Consistency,
 		Trace:       x.req.Trace,
 		Done:        r,
+		Ticket:      x.ticket(r.command.Table.Keyspace),
 	}
 	x.engine.opts.Coordinator.CAS(&x.cas)
 	return nil

@@ -7,6 +7,7 @@ import (
 	"helenus/agent/query/guardrail"
 
 	"helenus"
+	"helenus/agent/admission"
 	"helenus/agent/query/expr"
 	"helenus/agent/security/audit"
 	"helenus/internal/cql/parse"
@@ -233,7 +234,7 @@ func (r *cellsRun) startRead() error {
 	}
 	c.Now = x.nowSeconds
 	x.read = Read{Command: c, State: x.state, Consistency: x.req.Params.Consistency, Trace: x.req.Trace, Done: r,
-		Abandoned: &x.req.Session.Closed, Memory: x.req.Memory, Scan: &r.scan}
+		Abandoned: &x.req.Session.Closed, Memory: x.req.Memory, Scan: &r.scan, Ticket: x.ticket(c.Table.Keyspace)}
 	x.engine.opts.Coordinator.Read(&x.read)
 	return nil
 }
@@ -293,6 +294,8 @@ func (r *cellsRun) WriteDone(w *Write) {
 	x.took += w.Took
 	x.usage.countWrite(w)
 	if w.Err == nil && x.modifyRun.kind != helenus.WriteCounter && r.writes(true) {
+		// Overloaded would tell the client that nothing was written, so the second write must not be rejected.
+		x.req.Ticket = admission.Ticket{}
 		x.runInBackground(func() { r.startWrite(true) })
 		return
 	}
@@ -309,7 +312,7 @@ func (r *cellsRun) startConditional() error {
 	x.modify(helenus.WriteSimple)
 	c.Now, c.Memory = x.nowSeconds, x.req.Memory
 	x.cas = CAS{Command: c, State: x.state, Serial: p.SerialConsistency, Consistency: p.Consistency,
-		Trace: x.req.Trace, Done: r}
+		Trace: x.req.Trace, Done: r, Ticket: x.ticket(c.Table.Keyspace)}
 	var written []row.Slice
 	for _, change := range r.Updates[0].Changes {
 		if change.Clustering != nil {

@@ -170,6 +170,7 @@ func (m *modifyRun) readLists() {
 			Trace:       x.req.Trace,
 			Done:        m,
 			Memory:      x.req.Memory,
+			Ticket:      x.ticket(m.command.Table.Keyspace),
 		}
 		x.engine.opts.Coordinator.Read(&x.read)
 		return
@@ -350,6 +351,9 @@ func (m *modifyRun) send(mutation []byte, done coord.WriteOwner) {
 	}
 	x.write = Write{Mutation: mutation, State: x.state, Targets: m.targets,
 		Consistency: x.req.Params.Consistency, Type: m.kind, Trace: x.req.Trace, Done: done}
+	for i := 0; i < len(m.targets) && x.write.Ticket.Client == nil; i++ {
+		x.write.Ticket = x.ticket(m.targets[i].Keyspace)
+	}
 	if m.usesNodeTimestamp {
 		x.write.Stamp.Micros = x.timestamp
 	}

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"helenus"
+	"helenus/agent/admission"
 	"helenus/agent/query/ddlplan"
 	"helenus/agent/query/expr"
 	"helenus/agent/query/stats"
@@ -120,6 +121,8 @@ type Request struct {
 	Out              RowWriter
 	Memory           *budget.Claim // pays for computed values and the rows of a SELECT; may be nil
 	Owner            RequestOwner
+	// Ticket makes the request's reads and writes wait for their places. If it is zero, they need none.
+	Ticket admission.Ticket
 
 	Result Result
 

@@ -27,6 +27,8 @@ func (e *Engine) abandon(x *execution, generation uint64, caught *assert.Panic) 
 		e.opts.Panics.Report(caught, "statement", "(already completed)")
 		return
 	}
+	x.write.Abandon()
+	x.read.Abandon()
 	r := x.req
 	e.opts.Panics.Report(caught, "statement", e.textOf(r))
 	x.endAudit(internalError(caught))

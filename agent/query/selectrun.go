@@ -66,8 +66,8 @@ func (p *selectPlan) execute(x *execution) {
 	}
 }
 
-// startWithRoleLock reads system_views.statements when no other read of the same role is running. Every role may read that
-// table, and could otherwise stall the node with thousands of busy goroutines. The read has ended when it returns.
+// startWithRoleLock reads system_views.statements when no other read of the same role is running. Every role may read
+// that table, and could otherwise stall the node with thousands of busy goroutines. The read has ended when it returns.
 func (p *selectPlan) startWithRoleLock(x *execution) {
 	ctx, cancel := context.WithDeadline(context.Background(), x.deadline.End())
 	defer cancel()
@@ -103,7 +103,8 @@ func (p *selectPlan) start(x *execution) {
 
 func (r *selectRun) startRead(x *execution) {
 	x.read = Read{Command: &r.command, State: x.state, Consistency: r.level, Trace: x.readTrace(), Done: r,
-		Abandoned: &x.req.Session.Closed, Memory: x.req.Memory, Scan: &r.scan}
+		Abandoned: &x.req.Session.Closed, Memory: x.req.Memory, Scan: &r.scan,
+		Ticket: x.ticket(r.command.Table.Keyspace)}
 	x.engine.opts.Coordinator.Read(&x.read)
 }
 

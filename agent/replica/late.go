@@ -106,3 +106,7 @@ func (w *Window) Adjust(count int, took, target time.Duration, sizeMax int) {
 		w.doublings++
 	}
 }
+
+// Yield returns the window to its smallest size. It is called after a failure, and while clients' requests are slow.
+// Deferred writes then keep only a small share of the replicas, but never stop.
+func (w *Window) Yield() { w.doublings = 0 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"os"
 	"syscall"
 	"time"
 	"unsafe"
@@ -21,6 +22,8 @@ type timedConn struct {
 	raw     syscall.RawConn
 	take    func(fd uintptr) bool // t.receive, bound once to avoid an allocation per read
 	stamped bool                  // SO_TIMESTAMPNS is enabled
+	// nonBlocking is set by setBlocking. mayHaveMore is set if the last read has not left the socket empty.
+	nonBlocking, mayHaveMore bool
 
 	emptied time.Time // when a read has last left the socket empty
 	// The bytes of the last read have arrived between first and last. counts is the part of their wait before that read
@@ -69,16 +72,27 @@ func (t *timedConn) askForStamps() {
 
 // Read implements net.Conn.
 func (t *timedConn) Read(b []byte) (n int, err error) {
+	if t.nonBlocking && !t.mayHaveMore {
+		return 0, os.ErrDeadlineExceeded
+	}
+
 	t.stamp = time.Time{}
 	t.blocked = true
-	if time.Since(t.emptied) < awayMin {
+	if !t.nonBlocking && time.Since(t.emptied) < awayMin {
 		n, err = t.TCPConn.Read(b)
 	} else {
 		n, err = t.readStamped(b)
 	}
-	t.noteRead(time.Now(), n < len(b))
+	t.mayHaveMore = n == len(b)
+	if n == 0 && t.nonBlocking { // the bytes of the previous read have not been handled yet, and keep their times
+		t.emptied = time.Now()
+		return n, err
+	}
+	t.noteRead(time.Now(), !t.mayHaveMore)
 	return n, err
 }
+
+func (t *timedConn) setBlocking(on bool) { t.nonBlocking = !on }
 
 // noteRead estimates when the bytes of a read have arrived. isEmpty is false if the socket may have more.
 func (t *timedConn) noteRead(now time.Time, isEmpty bool) {
@@ -113,7 +127,7 @@ func (t *timedConn) readStamped(b []byte) (int, error) {
 	if len(b) == 0 {
 		return 0, nil
 	}
-	if !t.stamped {
+	if !t.stamped && time.Since(t.emptied) >= awayMin {
 		t.askForStamps()
 	}
 	t.into = b
@@ -146,6 +160,8 @@ func (t *timedConn) receive(fd uintptr) bool {
 		switch {
 		case errors.Is(err, unix.EINTR):
 			continue
+		case errors.Is(err, unix.EAGAIN) && t.nonBlocking:
+			err = os.ErrDeadlineExceeded
 		case errors.Is(err, unix.EAGAIN):
 			t.blocked = true
 			return false

@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"helenus"
+	"helenus/agent/admission"
 	"helenus/agent/query"
 	"helenus/agent/tracing"
 	"helenus/internal/assert"
@@ -65,11 +66,14 @@ func (c *conn) start(e proto.Envelope) {
 	k.body = append(k.body[:0], e.Body...)
 	e.Body = k.body
 	k.warning = warning
+	k.request.Ticket = c.ticket()
 	if err := k.take(e); err != nil {
 		k.failed(err)
 		return
 	}
-	c.execute(&k.request)
+	if !c.rejectEarly(k) {
+		c.execute(&k.request)
+	}
 }
 
 // compileBytes returns the memory for parsing and planning the statements in a frame. It is charged together with the
@@ -112,6 +116,9 @@ func (c *conn) admit(cost int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if need := c.owedLocked() + cost - c.charged; need > 0 {
+		if c.exceedsMemoryShare() {
+			return false
+		}
 		n := max(need, chargeBytes)
 		if !c.charge(n) {
 			if n = need; !c.charge(n) {
@@ -119,6 +126,7 @@ func (c *conn) admit(cost int) bool {
 			}
 		}
 		c.charged += n
+		c.reportMemoryLocked()
 	}
 	c.inFlight++
 	c.bodies += cost
@@ -242,8 +250,8 @@ func (ca *call) encode(r *query.Request) (err error) {
 
 // failed sends an error response.
 func (ca *call) failed(err error) {
-	var codedErr *helenus.Error
-	if !errors.As(err, &codedErr) {
+	codedErr, isCoded := errors.AsType[*helenus.Error](err)
+	if !isCoded {
 		codedErr = helenus.Errorf(helenus.CodeServer, "%s", err.Error())
 		var panicErr *assert.Panic
 		if errors.As(err, &panicErr) {
@@ -305,6 +313,7 @@ func (ca *call) release(pool *checked.Pool) {
 	r := &ca.request
 	clear(r.Batch)
 	r.Session = nil
+	r.Ticket = admission.Ticket{}
 	r.Trace = nil
 	r.Text = ""
 	r.Result = query.Result{}

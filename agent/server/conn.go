@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/admission"
 	"helenus/agent/query"
 	"helenus/agent/security/audit"
 	"helenus/agent/security/auth"
@@ -38,6 +39,7 @@ type conn struct {
 	decoder         proto.Decoder
 	request         proto.Request // reused for control messages
 	session         query.Session
+	client          *admission.Client
 	version         proto.Version // 0 until the first frame; fixed from then on
 	ready           bool          // STARTUP is done
 	throwOnOverload bool          // the client set THROW_ON_OVERLOAD
@@ -53,6 +55,8 @@ type conn struct {
 	begins          time.Time // approximate start time of the current request; see beginTime
 	sinceRead       int       // number of requests started since begins was last updated
 	slice           timeSlice
+	hasRejected     bool             // rejectEarly has rejected a request of this read cycle
+	rejection       []byte           // its response, once it is known for the current role
 	writes, reads   []*query.Request // admitted but not started; see execute
 	starting        []*query.Request // the requests that batch starts
 	batch           workers.Batch
@@ -72,19 +76,22 @@ type conn struct {
 	mu        checked.Mutex // guards what follows
 	cond      *sync.Cond    // only the reader waits on this
 	out       output
-	inFlight  int                // requests
-	bodies    int                // bytes charged for requests in flight
-	unwritten int                // bytes taken from out but not yet written to the socket
-	charged   int                // bytes charged to the budget, never less than owedLocked
-	reported  int                // the value of inFlight last added to the server's stats
-	queued    budget.Reservation // pays for the large responses in out
-	spare     []byte             // buffer for the next write
-	writing   bool               // a goroutine is in writeLocked
-	draining  bool               // the reader is starting requests, and will flush their responses afterwards
-	late      bool               // those requests are late, so their responses do not wait for that flush
-	corked    bool               // Options.ResponseCork holds back a wake-up of the writer
-	closed    bool               // nothing is appended or written any more
-	gone      bool               // nc is closed
+	inFlight  int // requests
+	bodies    int // bytes charged for requests in flight
+	unwritten int // bytes taken from out but not yet written to the socket
+	charged   int // bytes charged to the budget, never less than owedLocked
+	reported  int // the value of inFlight last added to the server's stats
+	// reportedBytes is the value of charged that was last added to the bytes of reportedRole.
+	reportedBytes int
+	reportedRole  *role
+	queued        budget.Reservation // pays for the large responses in out
+	spare         []byte             // buffer for the next write
+	writing       bool               // a goroutine is in writeLocked
+	draining      bool               // the reader is starting requests, and will flush their responses afterwards
+	late          bool               // those requests are late, so their responses do not wait for that flush
+	corked        bool               // Options.ResponseCork holds back a wake-up of the writer
+	closed        bool               // nothing is appended or written any more
+	gone          bool               // nc is closed
 
 	wake chan struct{} // wakes the writer goroutine
 
@@ -125,6 +132,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 	c.cond = sync.NewCond(&c.mu)
 	c.batch.Do = c.startPart
 	c.session.Gate = c
+	c.client = s.opts.Windows.NewClient(c, &s.anonymous)
 	c.decoder.FrameSizeMax = min(s.opts.FrameBytesMax, preAuthFrameMax)
 	if s.limits.Load().NewestOnly {
 		c.decoder.Oldest = proto.Highest
@@ -167,7 +175,7 @@ func (c *conn) readLoop(ctx context.Context) {
 			break
 		}
 
-		n, err := c.nc.Read(room)
+		n, err := c.read(room)
 		c.server.stats.Bytes.Add(uint64(n))
 		if n == 0 && errors.Is(err, os.ErrDeadlineExceeded) && c.nc.SetReadDeadline(time.Time{}) == nil {
 			c.decoder.Rest() // the watchdog asked us to shrink the buffers
@@ -197,11 +205,30 @@ func (c *conn) readLoop(ctx context.Context) {
 			break
 		}
 		if c.server.queue.isOverloaded(c.begins) {
-			c.yield() // more data is probably waiting
+			c.letOthersRun()
 		}
 	}
 
 	c.end()
+}
+
+// read waits for data, and returns as much as has arrived. TLS returns one record at a time, and a driver may send one
+// for each request. The responses of a busy connection would then take a system call each.
+func (c *conn) read(room []byte) (n int, err error) {
+	n, err = c.nc.Read(room)
+	if c.socket == nil || err != nil {
+		return n, err
+	}
+
+	c.socket.setBlocking(false)
+	defer c.socket.setBlocking(true)
+	for more := 0; n < len(room) && err == nil; n += more {
+		more, err = c.nc.Read(room[n:])
+	}
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		return n, nil
+	}
+	return n, err
 }
 
 // socketTimer estimates how long requests wait in a socket.
@@ -210,6 +237,8 @@ type socketTimer interface {
 	waited(now time.Time) (first, last time.Duration)
 	// discount excludes some time, which has just passed, from the queueing time of the bytes that are still unread.
 	discount(d time.Duration)
+	// setBlocking says whether reads wait for data. Otherwise they fail with os.ErrDeadlineExceeded, which TLS survives.
+	setBlocking(bool)
 }
 
 // arrivals estimates when the requests of one socket read have arrived. It assumes that they came at a steady pace.
@@ -266,6 +295,17 @@ func (c *conn) discountWait(since time.Time) {
 	if c.socket != nil {
 		c.socket.discount(d)
 	}
+}
+
+// discountBackpressure is discountWait for a wait at one of the connection's limits. isQueued reports whether requests
+// of the connection were waiting for places when that began. Those have then used up the limit, and the socket only
+// continues their queue.
+func (c *conn) discountBackpressure(since time.Time, isQueued bool) {
+	if isQueued {
+		c.slice.discount(c.server.now().Sub(since))
+		return
+	}
+	c.discountWait(since)
 }
 
 func (c *conn) logError(err error) {
@@ -420,7 +460,7 @@ func (c *conn) waitForCapacity() bool {
 	defer c.mu.Unlock()
 	if c.fullLocked() {
 		// Capacity is freed by writing responses, and every write signals us when it ends.
-		defer c.discountWait(c.server.now())
+		defer c.discountBackpressure(c.server.now(), c.client.IsWaiting())
 		for !c.hasCapacityLocked() && !c.closed {
 			c.cond.Wait()
 		}
@@ -440,6 +480,7 @@ func (c *conn) settleLocked() {
 		c.release(d)
 		c.charged -= d
 	}
+	c.reportMemoryLocked()
 }
 
 // linger lets the client read the final error before the socket is closed. Closing a socket with unread input resets

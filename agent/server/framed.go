@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"helenus"
+	"helenus/agent/admission"
 	"helenus/agent/query"
 	"helenus/agent/security/auth"
 	"helenus/internal/assert"
@@ -49,6 +50,9 @@ type Link struct {
 
 // Session returns the connection's session.
 func (l *Link) Session() *query.Session { return &l.conn.session }
+
+// Ticket returns the query.Request.Ticket for the current request.
+func (l *Link) Ticket() admission.Ticket { return l.conn.ticket() }
 
 // Memory returns the Claim that pays for the current response.
 func (l *Link) Memory() *budget.Claim { return l.memory }

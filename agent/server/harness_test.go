@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/admission"
 	"helenus/agent/query"
 	"helenus/agent/tracing"
 	"helenus/internal/budget"
@@ -445,6 +446,10 @@ type fakeStatements struct{}
 
 func (fakeStatements) Detach(r *query.Request) (detached, writes bool) {
 	return r.Verb == query.VerbExecute, string(r.ID) == "void"
+}
+
+func (fakeStatements) KindOf(r *query.Request) (admission.Kind, bool) {
+	return admission.Write, r.Verb == query.VerbExecute
 }
 
 func (fakeStatements) PreparedText(id []byte) string {

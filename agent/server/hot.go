@@ -147,7 +147,7 @@ func (q *queue) refusesPartition(
 		t.outcome.Store(startedHot)
 		return false, rank
 	}
-	t.outcome.Store(refusedHot)
+	t.outcome.Store(refusedLate)
 	q.noteRefusal(now, t)
 	return true, rank
 }

@@ -138,7 +138,12 @@ func TestRejectionsNameTheirCause(t *testing.T) {
 		if err := c.AdmitPartition(table, []byte("other")); err != nil {
 			t.Errorf("another partition: %v", err)
 		}
-		wantError(t, c.shed(now, waitLate), helenus.CodeOverloaded, "Role ann has used its share")
+		wantError(
+			t,
+			c.shed(now, waitLate, true /* hasUsedShare */),
+			helenus.CodeOverloaded,
+			"Role ann has used its share",
+		)
 		for _, m := range s.Metrics() {
 			m.Read(func(v metrics.Value) { reports = append(reports, fmt.Sprint(v.Labels, v.Number > 0)) })
 		}

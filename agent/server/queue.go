@@ -57,19 +57,19 @@ type queue struct {
 	timeout    time.Duration // Options.WaitMax
 }
 
-// shedding is the state of one connection's load shedding. It belongs to the connection's reader.
+// shedding is the state of one connection's load shedding. Times are in Unix nanoseconds. The fields are atomic,
+// because requests are rejected not only by the reader, but also for their partition, and while they wait for a place.
 type shedding struct {
-	until time.Time
-	lasts time.Duration // the length of the last period of shedding
-	// lastRefusal is in Unix nanoseconds. It is atomic because the engine may reject a request for its partition.
+	until       atomic.Int64
+	lasts       atomic.Int64 // the length of the last period of shedding
 	lastRefusal atomic.Int64
 }
 
-// admission is what becomes of a request.
-type admission uint8
+// verdict is what becomes of a request.
+type verdict uint8
 
 const (
-	startNow admission = iota
+	startNow verdict = iota
 	// startLater means that the connection has used up its time slice. Its reader must let the others run, begin a new
 	// slice, and ask again.
 	startLater
@@ -78,7 +78,7 @@ const (
 
 // admit decides what to do with the next request of a connection. waited is how long the request has been queued. began
 // is true if the node has just become overloaded.
-func (q *queue) admit(now time.Time, waited time.Duration, t *timeSlice) (_ admission, began bool) {
+func (q *queue) admit(now time.Time, waited time.Duration, t *timeSlice) (_ verdict, began bool) {
 	overloaded := q.isOverloaded(now)
 	if !overloaded {
 		t.ignorePartitions()
@@ -93,8 +93,7 @@ func (q *queue) admit(now time.Time, waited time.Duration, t *timeSlice) (_ admi
 		q.noteProgress(now)
 	}
 	if isLate && !sheds && q.missesDeadline(now, waited) {
-		t.shedding.begin(now)
-		q.probe.Store(max(q.probe.Load(), t.shedding.until.UnixNano()))
+		q.beginShedding(now, &t.shedding)
 		q.noteRefusal(now, t)
 		sheds = true
 	}
@@ -119,6 +118,25 @@ func (q *queue) admit(now time.Time, waited time.Duration, t *timeSlice) (_ admi
 		q.noteRefusal(now, t)
 	}
 	return a, !overloaded
+}
+
+// rejectsWaiter decides about a request that waits for a place. As in the socket, a connection begins to shed when a
+// request has waited for its timeout, and then allows only a part of that.
+func (q *queue) rejectsWaiter(now time.Time, waited, timeout time.Duration, s *shedding) bool {
+	deadline := min(timeout, q.waitLimit())
+	if s.isActive(now) {
+		return waited >= deadline/(deadlineDefault/waitMax)
+	}
+	if waited < deadline {
+		return false
+	}
+	q.beginShedding(now, s)
+	return true
+}
+
+func (q *queue) beginShedding(now time.Time, s *shedding) {
+	s.begin(now)
+	q.probe.Store(max(q.probe.Load(), s.until.Load()))
 }
 
 // missesDeadline reports whether the queue has made a late request miss its deadline. A pause of the whole machine does
@@ -155,15 +173,16 @@ func (q *queue) waitLimit() time.Duration { return cmp.Or(q.timeout, waitUseless
 func (q *queue) isOverloaded(now time.Time) bool { return now.UnixNano() < q.until.Load() }
 
 func (s *shedding) isActive(now time.Time) bool {
-	return now.Before(s.until) && now.UnixNano()-s.lastRefusal.Load() < int64(quietTime)
+	return now.UnixNano() < s.until.Load() && now.UnixNano()-s.lastRefusal.Load() < int64(quietTime)
 }
 
 func (s *shedding) begin(now time.Time) {
-	probeFailed := now.After(s.until) && now.Sub(s.until) < sheddingTime
-	if probeFailed {
-		s.lasts = min(2*s.lasts, sheddingTimeMax)
-	} else {
-		s.lasts = sheddingTime
+	lasts := sheddingTime
+	sinceEnd := time.Duration(now.UnixNano() - s.until.Load())
+	if probeFailed := sinceEnd > 0 && sinceEnd < sheddingTime; probeFailed {
+		lasts = min(2*time.Duration(s.lasts.Load()), sheddingTimeMax)
 	}
-	s.until = now.Add(s.lasts)
+	s.lasts.Store(int64(lasts))
+	s.until.Store(now.Add(lasts).UnixNano())
+	s.lastRefusal.Store(now.UnixNano())
 }

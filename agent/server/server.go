@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/admission"
 	"helenus/agent/query"
 	"helenus/agent/security/audit"
 	"helenus/agent/tracing"
@@ -36,6 +37,7 @@ type Engine interface {
 type Statements interface {
 	PreparedText(id []byte) string
 	Detach(*query.Request) (detached, writes bool)
+	KindOf(*query.Request) (kind admission.Kind, ok bool)
 }
 
 // Tracer records traced requests.
@@ -66,6 +68,8 @@ type Options struct {
 	Audit      *audit.Log     // records logins; may be nil
 	Tracer     Tracer
 	Statements Statements // if it is nil, each request is started by itself
+	// Windows bound the requests that the engine's coordinator has started. It may be nil.
+	Windows *admission.Windows
 	// SyncCork is corked while a connection starts a batch of writes. ResponseCork holds back the writing of responses.
 	// Both may be nil.
 	SyncCork, ResponseCork *workers.Cork
@@ -139,8 +143,10 @@ type clients struct {
 	rate       rateLimit
 	queue      queue
 	rejections rejections
-	seed       maphash.Seed // of partitionHash
-	overdrawn  atomic.Bool  // a connection may exceed the budget; see conn.overdraw
+	seed       maphash.Seed   // of partitionHash
+	anonymous  admission.Role // of the connections that have not logged in
+	roleCount  atomic.Int32   // len(roles)
+	overdrawn  atomic.Bool    // a connection may exceed the budget; see conn.overdraw
 
 	mu      checked.Mutex // guards what follows
 	conns   map[*conn]struct{}

@@ -47,7 +47,7 @@ type timeSlice struct {
 const (
 	startedOther = iota
 	startedHot
-	refusedHot
+	refusedLate // after its slice had admitted it
 )
 
 // begin resets the slice after a socket read, or after the reader has let the others run.
@@ -59,7 +59,7 @@ func (t *timeSlice) begin() {
 
 // admit starts a request, unless the slice is used up, or the connection sheds requests and this one has waited too
 // long. The first request of a slice always fits.
-func (t *timeSlice) admit(now time.Time, waited time.Duration, sheds bool) admission {
+func (t *timeSlice) admit(now time.Time, waited time.Duration, sheds bool) verdict {
 	isUsedUp := t.used > t.length
 	if isUsedUp && !sheds {
 		return startLater
@@ -102,7 +102,7 @@ func (t *timeSlice) finish(now time.Time) {
 	took := now.Sub(t.started)
 	outcome := t.outcome.Load()
 	t.started = time.Time{}
-	if outcome == refusedHot {
+	if outcome == refusedLate {
 		return // like any rejection, it is free
 	}
 	if t.cost < time.Microsecond {

@@ -2,6 +2,7 @@ package server
 
 import (
 	"bytes"
+	"fmt"
 	"hash/maphash"
 	"maps"
 	"slices"
@@ -64,18 +65,29 @@ func (c *conn) AdmitPartition(t *schema.Table, key []byte) error {
 	return c.overloaded("Partition %#x of %s.%s "+rest, key, t.Keyspace, t.Name)
 }
 
-// shed returns the error for a request that queue.admit has rejected.
-func (c *conn) shed(now time.Time, waited time.Duration) *helenus.Error {
+// shed returns the error for a request that has waited too long, or whose role has used its share.
+func (c *conn) shed(now time.Time, waited time.Duration, hasUsedShare bool) *helenus.Error {
 	const text = "Request waited for %d ms. Server is currently in an overloaded state and cannot accept more requests."
 	if !c.slice.shedding.isActive(now) {
 		return c.overloaded(text, waited.Milliseconds())
 	}
 	c.noteShed(now)
-	if r := c.role.Load(); r != nil && waited < waitMax {
-		return c.overloaded(text+" Role %s has used its share of the node.", waited.Milliseconds(), r.name)
+	if r := c.role.Load(); r != nil && hasUsedShare {
+		return c.overloaded(text+usedShareText, waited.Milliseconds(), r.name)
 	}
 	return c.overloaded(text, waited.Milliseconds())
 }
+
+// errBacklog returns the error of rejectEarly. It is short, because a flood gets it several times for each success.
+func (c *conn) errBacklog() *helenus.Error {
+	text := "Server is overloaded."
+	if r := c.role.Load(); r != nil {
+		text += fmt.Sprintf(usedShareText, r.name)
+	}
+	return helenus.Errorf(helenus.CodeOverloaded, "%s", text)
+}
+
+const usedShareText = " Role %s has used its share of the node."
 
 // noteShed counts a rejection, and reports the overload if that is due.
 func (c *conn) noteShed(now time.Time) {

@@ -306,6 +306,7 @@ func (s *session) execute(r *query.Request, level, serial Level) (query.Result, 
 	r.Params.Consistency, r.Params.SerialConsistency = levels[level], levels[serial]
 	r.Session = s.link.Session()
 	r.Memory = s.link.Memory()
+	r.Ticket = s.link.Ticket()
 	r.Trace = s.trace
 	r.Owner = done
 	s.opts.Engine.Execute(r)

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/admission"
 	"helenus/agent/clock"
 	"helenus/agent/network/wire"
 	"helenus/agent/replica"
@@ -35,6 +36,8 @@ import (
 type Cluster interface {
 	// Alive reports whether requests can be sent to a node.
 	Alive(*ring.Node) bool
+	// IsSlow reports whether a live node lags behind with this node's writes.
+	IsSlow(*ring.Node) bool
 	// Call sends a request to another node.
 	Call(*ring.Node, *wire.Call)
 	// NoteOutdated fetches newer metadata than planned if a node has rejected a request with replica.ReasonOutdated.
@@ -62,9 +65,10 @@ type Options struct {
 	Clock      *clock.Clock
 	Replica    Replica
 	States     interface{ State() *meta.State }
-	Go         func(func())    // starts a goroutine that shutdown waits for
-	Closed     <-chan struct{} // closed at shutdown
-	Replayed   *atomic.Uint64  // counts replayed batches
+	Go         func(func())       // starts a goroutine that shutdown waits for
+	Closed     <-chan struct{}    // closed at shutdown
+	Replayed   *atomic.Uint64     // counts replayed batches
+	Windows    *admission.Windows // say whether replays must give way to clients; may be nil
 	Panics     *assert.Panics
 	Log        *slog.Logger
 }
@@ -196,6 +200,11 @@ func (l *Log) ChooseNodes(s *meta.State, id [16]byte) (chosen []*ring.Node) {
 	}
 	if len(live) == 0 && joining != nil {
 		return []*ring.Node{joining}
+	}
+
+	// Each batch would wait half of the write timeout for a slow node. If only one other is left, this node stands in.
+	if fast := slices.DeleteFunc(slices.Clone(live), l.cluster.IsSlow); len(fast) > 0 {
+		live = fast
 	}
 
 	start := int(binary.BigEndian.Uint32(id[:]) % uint32(max(1, len(live)))) // spread the load

@@ -147,7 +147,7 @@ func (b *storedBatch) size() (n int) {
 // waits.
 //
 // f sends all batches of a page concurrently, so the page size grows only while f takes less than half the write
-// timeout.
+// timeout, and while clients are fast.
 func (l *Log) eachPage(
 	ctx context.Context, f func(*meta.State, []storedBatch) (delay time.Duration),
 ) (scanTime time.Duration, err error) {
@@ -169,6 +169,9 @@ func (l *Log) eachPage(
 			delay = f(s, page)
 			inCallback = time.Since(called)
 			window.Adjust(len(page), inCallback, l.cluster.WriteTimeout()/2, replayBatchesMax)
+			if l.opts.Windows.AreClientsSlow() {
+				window.Yield()
+			}
 		})
 		scanTime += time.Since(began) - inCallback
 		l.replayMutex.Unlock()

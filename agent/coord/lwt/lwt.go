@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/admission"
 	"helenus/agent/clock"
 	"helenus/agent/network/wire"
 	"helenus/agent/paxos"
@@ -76,6 +77,9 @@ type Request struct {
 	Serial  helenus.Consistency // SERIAL or LOCAL_SERIAL
 	Command *row.Command        // the rows to read; a conditional write reads exactly one partition
 	Trace   *tracing.Trace      // may be nil
+	// Place is suspended while the statement waits for others on its partition. One hot partition would otherwise fill
+	// the window with statements that do nothing. It may be nil.
+	Place *admission.Place
 }
 
 // Write is the writing half of a conditional write.

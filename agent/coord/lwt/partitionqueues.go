@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/admission"
 	"helenus/agent/network/wire"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
@@ -49,7 +50,7 @@ const (
 
 // enterQueue waits until this node runs no other round of the partition. Unless it fails, leaveQueue must be called.
 func (r *paxosRun) enterQueue() (waited bool, err error) {
-	r.queue, waited = r.proposer.partitionQueues.enter(partitionName(r.command), r.giveUp)
+	r.queue, waited = r.proposer.partitionQueues.enter(partitionName(r.command), r.giveUp, r.place)
 	if r.queue == nil {
 		return waited, r.errTimeout()
 	}
@@ -60,7 +61,7 @@ func (r *paxosRun) leaveQueue() { r.proposer.releaseLease(r.proposer.partitionQu
 
 // enter blocks until the partition is free. It returns nil if that has not happened by end, and reports
 // whether it has waited.
-func (q *partitionQueues) enter(name string, end time.Time) (_ *partitionQueue, waited bool) {
+func (q *partitionQueues) enter(name string, end time.Time, place *admission.Place) (_ *partitionQueue, waited bool) {
 	q.mu.Lock()
 	at := q.findLocked(name)
 	if !at.busy {
@@ -71,6 +72,9 @@ func (q *partitionQueues) enter(name string, end time.Time) (_ *partitionQueue, 
 	ready := make(chan struct{})
 	at.waiting = append(at.waiting, ready)
 	q.mu.Unlock()
+
+	place.Suspend()
+	defer place.Resume()
 	timer := time.NewTimer(time.Until(end))
 	defer timer.Stop()
 	select {
@@ -161,6 +165,8 @@ func (r *paxosRun) acquireLease() {
 	}
 
 	r.trace.Event("Waiting for other coordinators of the contended partition")
+	r.place.Suspend()
+	defer r.place.Resume()
 	end := time.Now().Add(min(leaseWaitMax, time.Until(r.giveUp)))
 	for to := r.participants.grantor(l.silent); to != nil; to = r.participants.grantor(l.silent) {
 		t := r.proposer.sendLease(to, l.leaseRequest(LeaseAcquire), time.Until(end))

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/admission"
 	"helenus/agent/network/wire"
 	"helenus/agent/paxos"
 	"helenus/agent/replica"
@@ -21,6 +22,7 @@ type paxosRun struct {
 	command  *row.Command
 	written  *row.Command // may be nil
 	trace    *tracing.Trace
+	place    *admission.Place
 	reads    bool      // set for a serial read; determines which kind of errors are returned
 	needsAll bool      // all replicas must respond, not only a majority
 	deadline time.Time // the client's deadline
@@ -60,7 +62,7 @@ type paxosRun struct {
 func (pr *Proposer) newPaxosRun(q Request) *paxosRun {
 	now := time.Now()
 	timeout, contention := pr.cluster.Timeouts()
-	return &paxosRun{proposer: pr, state: q.State, serial: q.Serial, command: q.Command, trace: q.Trace,
+	return &paxosRun{proposer: pr, state: q.State, serial: q.Serial, command: q.Command, trace: q.Trace, place: q.Place,
 		deadline: now.Add(timeout), giveUp: now.Add(min(timeout, contention))}
 }
 

@@ -72,7 +72,8 @@ func (s *serialRows) read() error {
 		command.After, command.AfterValues = nil, nil
 	}
 	s.nextKey++
-	request := Request{State: s.request.State, Serial: s.request.Serial, Command: &command, Trace: s.request.Trace}
+	request := s.request
+	request.Command = &command
 	x := s.proposer.newPaxosRun(request)
 	x.deadline = s.deadline
 	x.giveUp = s.deadline

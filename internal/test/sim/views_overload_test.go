@@ -2,7 +2,6 @@ package sim
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -27,7 +26,8 @@ func (r *testCluster) writeHotPartition(n *Node, count int) int64 {
 	return r.flood(n, "UPDATE ks.b SET v = 1 WHERE k = 0 AND c = %d", count)
 }
 
-// flood is like writeHotPartition for any statement, which is formatted with the number of the write.
+// flood is like writeHotPartition for any statement, which is formatted with the number of the write. It repeats the
+// writes that are rejected, so that all of them reach the replicas.
 func (r *testCluster) flood(n *Node, statement string, count int) int64 {
 	var timeouts atomic.Int64
 	r.do("burst", func(*Actor) error {
@@ -40,7 +40,10 @@ func (r *testCluster) flood(n *Node, statement string, count int) int64 {
 		for i := range count {
 			all.Go(func() error {
 				_, err := c.Query(context.Background(), fmt.Sprintf(statement, i))
-				if e, ok := errors.AsType[*helenus.Error](err); ok && e.Code == helenus.CodeWriteTimeout {
+				for hasCode(err, helenus.CodeOverloaded) {
+					_, err = c.Query(context.Background(), fmt.Sprintf(statement, i))
+				}
+				if hasCode(err, helenus.CodeWriteTimeout) {
 					timeouts.Add(1)
 					return nil
 				}

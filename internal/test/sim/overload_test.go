@@ -1,0 +1,334 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"helenus"
+	"helenus/internal/cql/client"
+	"helenus/internal/pause"
+	"helenus/internal/test/testenv"
+)
+
+// The simulation has no model of the CPU. These tests give a cluster a capacity by limiting the bandwidth between its
+// nodes, and assert the counts that make an overload collapse: timeouts, and the hints that follow from them.
+
+// overloadSettings leave enough memory for the requests, so that they are not limited by that.
+var overloadSettings = withSettings(roomyLog, "memory_limit", "1GiB", "memtable_heap_space", "8MiB")
+
+// traffic is a load whose statements have one number each, which differs for each of them.
+type traffic struct {
+	statement string
+	level     helenus.Consistency
+	through   []*Node
+
+	mu                          sync.Mutex
+	next                        int
+	succeeded, rejected, failed []int // the numbers
+	failure                     error
+}
+
+// trafficCounts are the outcomes of some statements.
+type trafficCounts struct{ succeeded, rejected, failed int }
+
+func (t *traffic) counts() trafficCounts {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return trafficCounts{len(t.succeeded), len(t.rejected), len(t.failed)}
+}
+
+func (t *traffic) send(conns []*client.Conn) {
+	t.mu.Lock()
+	number := t.next
+	t.next++
+	t.mu.Unlock()
+
+	c := conns[number%len(conns)]
+	req := c.QueryRequest(fmt.Sprintf(t.statement, number))
+	req.Params.Consistency = t.level
+	_, err := c.Do(context.Background(), req)
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch {
+	case err == nil:
+		t.succeeded = append(t.succeeded, number)
+	case hasCode(err, helenus.CodeOverloaded):
+		t.rejected = append(t.rejected, number)
+	default:
+		t.failed = append(t.failed, number)
+		t.failure = err
+	}
+}
+
+// runTraffic connects, calls load, and waits for what that has started. It returns the outcomes until load has
+// returned, and those of all statements.
+func (r *testCluster) runTraffic(
+	t *traffic,
+	load func(send func(), all *sync.WaitGroup),
+) (inTime, total trafficCounts) {
+	since := func(before trafficCounts) trafficCounts {
+		c := t.counts()
+		return trafficCounts{c.succeeded - before.succeeded, c.rejected - before.rejected, c.failed - before.failed}
+	}
+	before := t.counts()
+	r.do("traffic", func(*Actor) error {
+		var conns []*client.Conn
+		for _, n := range t.through {
+			c, err := client.Connect(
+				context.Background(),
+				n.Address(),
+				client.Config{Dial: n.Dial, InFlightMax: 1 << 14},
+			)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			conns = append(conns, c)
+		}
+
+		var all sync.WaitGroup
+		load(func() { t.send(conns) }, &all)
+		inTime = since(before)
+		all.Wait()
+		return nil
+	})
+	return inTime, since(before)
+}
+
+// offer sends statements at a fixed rate.
+func (r *testCluster) offer(t *traffic, perSecond int, lasts time.Duration) (inTime, total trafficCounts) {
+	return r.runTraffic(t, func(send func(), all *sync.WaitGroup) {
+		for range perSecond * int(lasts/time.Second) {
+			all.Go(send)
+			pause.For(context.Background(), time.Second/time.Duration(perSecond))
+		}
+	})
+}
+
+// saturate keeps a number of statements in flight.
+func (r *testCluster) saturate(t *traffic, inFlight int, lasts time.Duration) (inTime, total trafficCounts) {
+	return r.runTraffic(t, func(send func(), all *sync.WaitGroup) {
+		end := time.Now().Add(lasts)
+		for range inFlight {
+			all.Go(func() {
+				for time.Now().Before(end) {
+					send()
+				}
+			})
+		}
+		pause.For(context.Background(), lasts)
+	})
+}
+
+// total adds up a metric over the nodes that are up.
+func (r *testCluster) total(metric string) (sum int) {
+	for _, n := range r.nodes {
+		if n.Up() {
+			value, _ := n.life.metrics.Number(metric)
+			sum += int(value)
+		}
+	}
+	return sum
+}
+
+// wantsLedger checks that the table ks.b has the key of each write that succeeded, and of none that was rejected.
+func (r *testCluster) wantsLedger(t *traffic) {
+	stored := map[string]bool{}
+	for _, k := range r.lines("SELECT k FROM ks.b") {
+		stored[k] = true
+	}
+	isStored := func(number int) bool { return stored[fmt.Sprint(number)] }
+	if i := slices.IndexFunc(t.succeeded, func(n int) bool { return !isStored(n) }); i >= 0 {
+		r.Errorf("write %d was acknowledged, and is lost", t.succeeded[i])
+	}
+	if i := slices.IndexFunc(t.rejected, isStored); i >= 0 {
+		r.Errorf("write %d was rejected, and is stored", t.rejected[i])
+	}
+}
+
+func (r *testCluster) setAllLinks(l *Link) {
+	for i, n := range r.nodes {
+		r.setLinks(n, r.nodes[:i], l)
+	}
+}
+
+const overloadInsert = "INSERT INTO ks.b (k, c, v) VALUES (%d, 0, 1)"
+
+// TestOverloadDoesNotCollapse offers three times the capacity, and then less than the capacity.
+func TestOverloadDoesNotCollapse(t *testing.T) {
+	const lasts = 20 * time.Second
+	for _, kind := range []struct {
+		name, statement string
+		level           helenus.Consistency
+		hasView, kills  bool
+	}{
+		{name: "plain", statement: overloadInsert, level: helenus.Quorum},
+		{name: "one", statement: overloadInsert, level: helenus.One},
+		{name: "view", statement: overloadInsert, level: helenus.Quorum, hasView: true},
+		{name: "view and kill", statement: overloadInsert, level: helenus.Quorum, hasView: true, kills: true},
+		{name: "batch", level: helenus.Quorum,
+			statement: "BEGIN BATCH " + overloadInsert + "; UPDATE ks.r SET v = 1 WHERE k = '%[1]d'; APPLY BATCH"},
+		{name: "lwt", statement: overloadInsert + " IF NOT EXISTS", level: helenus.Quorum},
+	} {
+		t.Run(kind.name, func(t *testing.T) {
+			if kind.name != "batch" {
+				testenv.Slow(t)
+			}
+			layout := Layout{Nodes: 3, Settings: overloadSettings}
+			if kind.kills {
+				layout.Nodes++
+			}
+			inCluster(t, 1, layout, func(r *testCluster) {
+				r.define(createBase)
+				if kind.hasView {
+					r.define(createView)
+					r.awaitSameView()
+				}
+				r.setAllLinks(&Link{Delay: time.Millisecond, BytesPerSecond: 6 << 10})
+				load := &traffic{statement: kind.statement, level: kind.level, through: r.nodes[:3]}
+
+				const measures = 5 * time.Second
+				r.saturate(load, 24, measures) // at first, views and the replicas beyond the level may fall behind
+				measured, _ := r.saturate(load, 24, measures)
+				capacity := measured.succeeded / int(measures/time.Second)
+
+				victim := r.nodes[len(r.nodes)-1]
+				if kind.kills {
+					r.At(lasts/2, "kill", func() { r.kill(victim) })
+				}
+				hints := r.total("hints_stored")
+				inTime, total := r.offer(load, 3*capacity, lasts)
+				hints = r.total("hints_stored") - hints
+				t.Logf("capacity %d per second: %+v, %d hints", capacity, total, hints)
+
+				// A write has two copies for other nodes. With a view, so has the update of each of its three replicas.
+				copies := 2 * total.succeeded
+				if kind.hasView {
+					copies *= 4
+				}
+				if kind.kills {
+					r.restart(victim)
+				} else if total.failed > total.succeeded/100 || hints > copies/20 {
+					r.Errorf(
+						"the overload has caused %d errors and %d hints, for %d successes: %v",
+						total.failed,
+						hints,
+						total.succeeded,
+						load.failure,
+					)
+				}
+				if want := capacity * int(lasts/time.Second) * 7 / 10; inTime.succeeded < want || total.rejected == 0 {
+					r.Errorf("%d writes have succeeded and %d were rejected; want at least %d successes",
+						inTime.succeeded, total.rejected, want)
+				}
+
+				r.offer(load, capacity*6/10, 10*time.Second)
+				if _, after := r.offer(load, capacity*6/10, 5*time.Second); after.rejected+after.failed > 0 {
+					r.Errorf("10 s after the overload: %+v: %v", after, load.failure)
+				}
+
+				r.setAllLinks(nil)
+				r.awaitEmptyQueues(2 * time.Minute)
+				r.wantsLedger(load)
+				if kind.hasView {
+					r.awaitSameView()
+				}
+			})
+		})
+	}
+}
+
+// TestLaggingReplicaHoldsNobodyBack compares a batch job at LOCAL_QUORUM on healthy nodes with the same job beside a
+// fault.
+func TestLaggingReplicaHoldsNobodyBack(t *testing.T) {
+	const (
+		inFlight = 300
+		lasts    = 4 * time.Second
+	)
+	local := Link{Delay: 50 * time.Millisecond} // limits the rate, and with it the cost of the test
+	for name, fault := range map[string]func(r *testCluster, near, far []*Node){
+		"paused": func(_ *testCluster, near, _ []*Node) { near[2].Pause(true) },
+		"slow": func(r *testCluster, near, _ []*Node) {
+			r.setLinks(near[2], near[:2], &Link{Delay: local.Delay, BytesPerSecond: 16 << 10})
+		},
+		"distant": func(r *testCluster, near, far []*Node) {
+			for _, n := range near {
+				r.setLinks(n, far, &Link{Delay: 300 * time.Millisecond})
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			if name != "slow" {
+				testenv.Slow(t)
+			}
+			layout := Layout{Nodes: 3, Settings: overloadSettings}
+			if name == "distant" {
+				layout.Nodes, layout.Datacenters = 6, 2
+			}
+			inCluster(t, 1, layout, func(r *testCluster) {
+				r.define(createBase)
+				isFar := func(n *Node) bool { return slices.Index(r.nodes, n)%max(layout.Datacenters, 1) != 0 }
+				near := slices.DeleteFunc(slices.Clone(r.nodes), isFar)
+				far := slices.DeleteFunc(slices.Clone(r.nodes), func(n *Node) bool { return !isFar(n) })
+				r.setAllLinks(&local)
+				load := &traffic{statement: overloadInsert, level: helenus.LocalQuorum, through: near[:2]}
+
+				healthy, _ := r.saturate(load, inFlight, lasts)
+				fault(r, near, far)
+				faulty, total := r.saturate(load, inFlight, lasts)
+				if faulty.succeeded < healthy.succeeded*9/10 || total.rejected+total.failed > 0 {
+					r.Errorf("%d writes have succeeded on healthy nodes, and then %+v", healthy.succeeded, total)
+				}
+				if leftOut := r.total("slow_replica_hints"); (leftOut > 0) != (name != "distant") {
+					r.Errorf("%d writes were not sent to a slow replica", leftOut)
+				}
+
+				near[2].Pause(false)
+				r.setAllLinks(nil)
+				r.RunFor(10 * time.Second)
+				r.awaitEmptyQueues(2 * time.Minute)
+				r.wants(near[2], helenus.LocalOne, "SELECT count(*) FROM ks.b", fmt.Sprint(len(load.succeeded)))
+			})
+		})
+	}
+}
+
+// TestSilentReplicaStopsOnlyItsOwnWrites pauses a node whose partitions have no other replica.
+func TestSilentReplicaStopsOnlyItsOwnWrites(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 2, Replicas: 1, Settings: overloadSettings}, func(r *testCluster) {
+		coordinator, paused := r.nodes[0], r.nodes[1]
+		insert := func(n *Node) *traffic {
+			return &traffic{level: helenus.One, through: r.nodes[:1],
+				statement: "UPDATE ks.r SET v = %d WHERE k = '" + r.keysOf(1, n)[0] + "'"}
+		}
+		doomed, healthy := insert(paused), insert(coordinator)
+		paused.Pause(true)
+
+		r.runTraffic(doomed, func(sendDoomed func(), all *sync.WaitGroup) {
+			c, _ := client.Connect(context.Background(), coordinator.Address(), client.Config{Dial: coordinator.Dial})
+			defer c.Close()
+			for i := range 800 {
+				all.Go(sendDoomed)
+				if i%4 == 0 {
+					all.Go(func() { healthy.send([]*client.Conn{c}) })
+				}
+				pause.For(context.Background(), 5*time.Millisecond)
+			}
+			all.Wait()
+		})
+		paused.Pause(false)
+
+		if got := healthy.counts(); got.rejected+got.failed > 0 {
+			r.Errorf("the writes to the healthy node: %+v", got)
+		}
+		if got := doomed.counts(); got.rejected == 0 || !strings.Contains(fmt.Sprint(doomed.failure), "time") {
+			r.Errorf("the writes to the paused node: %+v: %v", got, doomed.failure)
+		}
+	})
+}
