@@ -34,7 +34,7 @@ import (
 type running struct {
 	*Agent
 	*client.Conn
-	t    *testing.T
+	t    testing.TB
 	stop func()
 }
 
@@ -73,13 +73,13 @@ func deterministicRand() func([]byte) {
 }
 
 // start opens an agent on a disk, with settings as name=value.
-func start(t *testing.T, disk vfs.FS, settings ...string) *running {
+func start(t testing.TB, disk vfs.FS, settings ...string) *running {
 	t.Helper()
 	return startLogging(t, disk, slog.New(slog.DiscardHandler), settings...)
 }
 
 // startLogging is start with a log.
-func startLogging(t *testing.T, disk vfs.FS, log *slog.Logger, settings ...string) *running {
+func startLogging(t testing.TB, disk vfs.FS, log *slog.Logger, settings ...string) *running {
 	t.Helper()
 	flags := map[string]string{"cluster_name": "assembled", "num_tokens": "4", "listen_address": "127.0.0.1",
 		"rpc_address":           "127.0.0.1",
@@ -139,7 +139,7 @@ func startLogging(t *testing.T, disk vfs.FS, log *slog.Logger, settings ...strin
 }
 
 // firstPassword returns the generated password of the initial superuser.
-func firstPassword(t *testing.T, disk vfs.FS) string {
+func firstPassword(t testing.TB, disk vfs.FS) string {
 	t.Helper()
 	b, err := vfs.ReadFile(disk, "/data/first-superuser-password", 1<<10)
 	if err != nil {

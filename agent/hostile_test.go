@@ -19,7 +19,7 @@ import (
 )
 
 // errorOf runs a statement and returns its error.
-func errorOf(t *testing.T, c *client.Conn, text string) error {
+func errorOf(t testing.TB, c *client.Conn, text string) error {
 	_, err := c.Query(t.Context(), text)
 	return err
 }

@@ -148,7 +148,7 @@ func newDDLNode(t *testing.T) *ddlNode {
 	return n
 }
 
-func (n *ddlNode) open(t *testing.T) {
+func (n *ddlNode) open(t testing.TB) {
 	n.running = startLogging(t, n.disk, slog.New(slog.NewTextHandler(&n.logged, nil)),
 		"dynamic_data_masking_enabled=true", "drop_compact_storage_enabled=true")
 }

@@ -33,13 +33,8 @@ func (c *compiler) addToColumn(p *modifyPlan, col *schema.Column, a *parse.Assig
 	if err != nil {
 		return err
 	}
-	for _, op := range slices.Concat(p.rowOperations, p.staticOperations) {
-		if add, ok := op.(*addToColumn); ok && add.col == col {
-			add.terms = append(add.terms, addedTerm{v, sign(a.Op)[0]})
-			return nil
-		}
-	}
-	p.addOperation(col, &addToColumn{col: col, terms: []addedTerm{{v, sign(a.Op)[0]}}})
+	add := combine(p, col, &addToColumn{col: col})
+	add.terms = append(add.terms, addedTerm{v, sign(a.Op)[0]})
 	return nil
 }
 
@@ -48,7 +43,7 @@ func (c *addToColumn) apply(x *execution, m *modifyRun) error {
 	if len(cs) == 0 || !cs[0].IsLive(m.now) {
 		return nil
 	}
-	sum := cs[0].Value
+	sum := slices.Clip(cs[0].Value) // so that appending to it copies it
 	for _, term := range c.terms {
 		v, err := term.value.Eval(&x.Env, nil)
 		switch {
@@ -59,7 +54,10 @@ func (c *addToColumn) apply(x *execution, m *modifyRun) error {
 		case v.Bytes == nil:
 			return helenus.Invalid("Invalid null value to be added to column %s", c.col.Name)
 		case c.col.Type.Kind == types.Text || c.col.Type.Kind == types.ASCII:
-			sum = slices.Concat(sum, v.Bytes)
+			if err := x.Reserve(len(sum) + len(v.Bytes)); err != nil {
+				return err
+			}
+			sum = append(sum, v.Bytes...)
 			continue
 		}
 		if sum, err = types.Calculate(term.sign, c.col.Type, c.col.Type, sum, v.Bytes); err != nil {

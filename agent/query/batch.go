@@ -55,6 +55,7 @@ func (c *compiler) planBatch(s *parse.Batch) (statement, error) {
 func (p *batchPlan) execute(x *execution) {
 	m := x.modify(p.kind.writeType())
 	m.batchTimestamp = p.timestamp
+	m.sharesValues = true
 	for _, item := range p.items {
 		m.items = append(m.items, modifyItem{item.plan, x.Values})
 	}

@@ -5,6 +5,7 @@ import (
 
 	"helenus"
 	"helenus/agent/query/expr"
+	"helenus/internal/cql/parse"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/store/row"
@@ -61,17 +62,25 @@ func (c *compiler) finishConditional(p *modifyPlan) error {
 			return helenus.Invalid(all + "use IF condition on non static columns")
 		}
 	}
-	p.cas = newCASPlan([]*modifyPlan{p}, false)
+	if _, inBatch := c.tree.(*parse.Batch); inBatch { // the batch has one plan for all its statements
+		return nil
+	}
+	var err error
+	p.cas, err = newCASPlan(&c.Env.Meter, []*modifyPlan{p}, false /* batch */)
+	if err != nil {
+		return err
+	}
 	return c.CheckMetadata(p.cas.refused.Columns)
 }
 
-// newCASPlan plans the combined read and the result columns for the statements of one conditional request.
-func newCASPlan(plans []*modifyPlan, batch bool) *casPlan {
+// newCASPlan plans the combined read and the result columns for the statements of one conditional request,
+// which must all be on one table.
+func newCASPlan(meter *expr.Meter, plans []*modifyPlan, batch bool) (*casPlan, error) {
 	t := plans[0].table
 	p := &casPlan{view: &expr.Selection{Table: t}}
 	show := func(col *schema.Column) {
-		if slot := p.view.Slot(col); !slices.Contains(p.shown, slot) {
-			p.shown = append(p.shown, slot)
+		if !p.view.Has(col) {
+			p.shown = append(p.shown, p.view.Slot(col))
 		}
 	}
 
@@ -79,14 +88,21 @@ func newCASPlan(plans []*modifyPlan, batch bool) *casPlan {
 	rows := false
 	statics := false
 	var looked []*schema.Column
+	isLooked := make(map[*schema.Column]bool)
+	p.selected.Statics, p.selected.Regulars = row.NoColumns(t)
 	for _, m := range plans {
+		if err := meter.Steps(len(m.conditions) + len(m.rowOperations) + len(m.staticOperations)); err != nil {
+			return nil, err
+		}
+		p.selectOperands(m)
 		all = all || m.ifExists || m.ifNotExists
 		rows = rows || m.makesRow || m.removesRows || len(m.rowOperations) > 0
 		statics = statics || len(m.staticOperations) > 0
 		for _, kind := range []schema.ColumnKind{schema.Regular, schema.Static} {
 			for i := range m.conditions {
-				if col := m.conditions[i].column; col.Kind == kind {
+				if col := m.conditions[i].column; col.Kind == kind && !isLooked[col] {
 					looked = append(looked, col)
+					isLooked[col] = true
 				}
 			}
 		}
@@ -110,7 +126,7 @@ func newCASPlan(plans []*modifyPlan, batch bool) *casPlan {
 
 	p.writesStatics = statics
 	for _, col := range t.Statics {
-		if slices.Contains(looked, col) {
+		if isLooked[col] {
 			p.testedStatics = append(p.testedStatics, col)
 		}
 	}
@@ -121,18 +137,29 @@ func newCASPlan(plans []*modifyPlan, batch bool) *casPlan {
 		col := p.view.Columns[slot]
 		columns = append(columns, col)
 		unread := (col.Kind == schema.Regular && !rows) || (col.Kind == schema.Static && !statics)
-		p.hidden = append(p.hidden, unread && !slices.Contains(looked, col))
+		p.hidden = append(p.hidden, unread && !isLooked[col])
 	}
 	p.refused = appliedMetadata(t, columns)
 
 	p.selectColumns(plans, looked)
-	return p
+	return p, nil
 }
 
-// selectColumns sets p.selected. looked are the columns that conditions test.
+// selectOperands selects the columns whose new values depend on their old ones.
+func (p *casPlan) selectOperands(m *modifyPlan) {
+	for _, col := range m.readsColumns {
+		p.selected.Select(col)
+	}
+	for col, op := range m.combined {
+		if _, adds := op.(*addToColumn); adds {
+			p.selected.Select(col)
+		}
+	}
+}
+
+// selectColumns selects the columns that the result shows, and looked, which are those that conditions test.
 func (p *casPlan) selectColumns(plans []*modifyPlan, looked []*schema.Column) {
 	f := &p.selected
-	f.Statics, f.Regulars = row.NoColumns(plans[0].table)
 	// A single IF EXISTS fails only if the row or static row that it tests is absent, so it never shows its values.
 	onlyExists := len(plans) == 1 && plans[0].ifExists
 	tested := schema.Static
@@ -146,16 +173,6 @@ func (p *casPlan) selectColumns(plans []*modifyPlan, looked []*schema.Column) {
 	}
 	for _, col := range looked {
 		f.Select(col)
-	}
-	for _, m := range plans {
-		for _, col := range m.readsColumns {
-			f.Select(col)
-		}
-		for _, op := range slices.Concat(m.rowOperations, m.staticOperations) {
-			if add, ok := op.(*addToColumn); ok {
-				f.Select(add.col)
-			}
-		}
 	}
 }
 

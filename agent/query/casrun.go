@@ -39,9 +39,15 @@ func (m *modifyRun) startConditional(batch bool) error {
 	if batch {
 		var plans []*modifyPlan
 		for i := range m.items {
-			plans = append(plans, m.items[i].plan)
+			if p := m.items[i].plan; p.table == m.items[0].plan.table { // planCommand refuses the others
+				plans = append(plans, p)
+			}
 		}
-		r.plan = newCASPlan(plans, true)
+		var err error
+		r.plan, err = newCASPlan(&m.exec.Meter, plans, true /* batch */)
+		if err != nil {
+			return err
+		}
 	}
 	return r.start()
 }
@@ -119,6 +125,9 @@ func (r *casRun) planCommand() error {
 
 	for i := range items {
 		p := r.modify.bind(i)
+		if err := x.Steps(len(p.conditions)); err != nil {
+			return err
+		}
 		keys, err := p.where.keys(x)
 		switch {
 		case err != nil:
@@ -161,6 +170,7 @@ func (r *casRun) planCommand() error {
 		}
 	}
 
+	r.conditionSlices = UnitedSlices(r.conditionSlices)
 	r.command = row.Command{Table: t, Now: x.nowSeconds, Keys: r.keys, Memory: x.req.Memory}
 	if len(r.conditionSlices) == 0 && len(r.slices) == 0 {
 		r.slices = append(r.slices, row.Slice{})
@@ -305,7 +315,6 @@ func (r *casRun) holds(p *modifyPlan) (bool, error) {
 	case p.ifExists:
 		return exists, nil
 	}
-	view.Load()
 	for i := range p.conditions {
 		if ok, err := p.conditions[i].holds(x, view); err != nil || !ok {
 			return false, err
@@ -316,12 +325,13 @@ func (r *casRun) holds(p *modifyPlan) (bool, error) {
 
 // foundRow returns a row that was read, or nil if it does not exist.
 func (r *casRun) foundRow(order []byte) *row.Row {
-	for _, u := range r.found.Rows {
-		if bytes.Equal(u.Row.Clustering.Order, order) {
-			return u.Row
-		}
+	i, found := slices.BinarySearchFunc(r.found.Rows, order, func(u row.Unfiltered, order []byte) int {
+		return bytes.Compare(u.Row.Clustering.Order, order)
+	})
+	if !found {
+		return nil
 	}
-	return nil
+	return r.found.Rows[i].Row
 }
 
 // writeResult writes the result: the column [applied] and, if that is false, the current values.
@@ -341,6 +351,9 @@ func (r *casRun) writeResult(applied bool) error {
 		out.Cell([]byte{0})
 		r.view.Row = found
 		r.view.Load()
+		if err := r.exec.Steps(len(r.plan.shown)); err != nil {
+			return err
+		}
 		for i, slot := range r.plan.shown {
 			if r.plan.hidden[i] {
 				out.Cell(nil)
@@ -365,12 +378,11 @@ func (r *casRun) shownRows(applied bool) (rows []*row.Row) {
 		return nil
 	}
 	for _, u := range r.found.Rows {
-		isAsked := func(s row.Slice) bool { return s.Contains(u.Row.Clustering.Order) }
-		if len(r.conditionSlices) == 0 || slices.ContainsFunc(r.conditionSlices, isAsked) {
+		if len(r.conditionSlices) == 0 || row.SlicesContain(r.conditionSlices, u.Row.Clustering.Order) {
 			rows = append(rows, u.Row)
 		}
 	}
-	hasStatic := func(col *schema.Column) bool { return len(expr.Cells(r.found.Static, col)) > 0 }
+	hasStatic := func(col *schema.Column) bool { return len(r.found.Static.CellsOf(col)) > 0 }
 	foundOnlyStatic := len(rows) == 0 && r.found.Static != nil
 	if foundOnlyStatic && (r.plan.writesStatics || slices.ContainsFunc(r.plan.testedStatics, hasStatic)) {
 		rows = append(rows, nil)

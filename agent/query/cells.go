@@ -122,7 +122,6 @@ func (ex *execution) cells() error {
 		if err != nil {
 			return err
 		}
-		p.counters = hasCounters(u.Table)
 		if p.counters && r.Logged {
 			return helenus.Invalid("Cannot include a counter statement in a logged batch")
 		}

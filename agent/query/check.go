@@ -1,8 +1,8 @@
 package query
 
 import (
+	"cmp"
 	"encoding/json"
-	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -166,38 +166,32 @@ func (c *check) test(m *expr.Meter, v []byte) error {
 // checks maps each column of a table to its CHECK conditions. It is nil if the table has no constraints.
 type checks map[*schema.Column][]check
 
-// tableChecks compiles the constraints of a table, once for all statements of a batch.
-func (c *compiler) tableChecks(t *schema.Table) (out checks, err error) {
-	if out = c.checks[t]; out != nil {
-		return out, nil
+// addChecks compiles the constraints of a column.
+func (r *tableRules) addChecks(code *expr.Compiler, col *schema.Column) error {
+	list, err := checksOf(code, col)
+	if err != nil || len(list) == 0 {
+		return err
 	}
-	for _, col := range t.AllColumns() {
-		list, err := checksOf(&c.Compiler, col)
-		if err != nil {
-			return nil, err
-		}
-		if len(list) > 0 {
-			if out == nil {
-				out = make(checks)
-			}
-			out[col] = list
-		}
+	if r.checks == nil {
+		r.checks = make(checks)
 	}
-	if out != nil {
-		if c.checks == nil {
-			c.checks = make(map[*schema.Table]checks)
-		}
-		c.checks[t] = out
+	r.checks[col] = list
+
+	isOutsideKey := col.Kind == schema.Regular || col.Kind == schema.Static
+	if isOutsideKey && slices.ContainsFunc(list, isNotNull) {
+		r.required = append(r.required, col)
 	}
-	return out, nil
+	return nil
 }
+
+func isNotNull(c check) bool { return c.Function && c.Left == "NOT NULL" }
 
 // set checks the new value of a column. A DELETE is allowed unless the column is NOT NULL.
 func (c checks) set(m *expr.Meter, col *schema.Column, v []byte, removal bool) error {
 	if !removal {
 		return c.test(m, col, v)
 	}
-	if slices.ContainsFunc(c[col], func(k check) bool { return k.Function && k.Left == "NOT NULL" }) {
+	if slices.ContainsFunc(c[col], isNotNull) {
 		return helenus.Invalid("Column '%s' can not be set to null.", col.Name)
 	}
 	return nil
@@ -205,7 +199,7 @@ func (c checks) set(m *expr.Meter, col *schema.Column, v []byte, removal bool) e
 
 func (c checks) test(m *expr.Meter, col *schema.Column, v []byte) error {
 	for i := range c[col] {
-		if err := c[col][i].test(m, v); err != nil {
+		if err := cmp.Or(c[col][i].test(m, v), m.Step(len(v))); err != nil {
 			return err
 		}
 	}
@@ -222,16 +216,10 @@ func (c checks) testKey(m *expr.Meter, columns []*schema.Column, parts [][]byte)
 	return nil
 }
 
-// required refuses an INSERT or UPDATE that leaves out a NOT NULL column.
-func (c checks) required(v verb, named func(col *schema.Column) bool) error {
-	if c == nil || v == verbDelete {
-		return nil
-	}
-	for _, col := range slices.SortedFunc(maps.Keys(c),
-		func(a, b *schema.Column) int { return strings.Compare(a.Name, b.Name) }) {
-		isNotNull := func(k check) bool { return k.Function && k.Left == "NOT NULL" }
-		isOutsideKey := col.Kind == schema.Regular || col.Kind == schema.Static
-		if isOutsideKey && !named(col) && slices.ContainsFunc(c[col], isNotNull) {
+// checkRequired refuses an INSERT or UPDATE that leaves out a NOT NULL column.
+func (r *tableRules) checkRequired(named map[string]bool) error {
+	for _, col := range r.required {
+		if !named[col.Name] {
 			return helenus.Invalid("Column '%s' has to be specified as part of this query.", col.Name)
 		}
 	}
@@ -241,17 +229,31 @@ func (c checks) required(v verb, named func(col *schema.Column) bool) error {
 // definedChecks validates the constraints in a column definition, individually and in combination, and returns their
 // text.
 func definedChecks(code *expr.Compiler, col *schema.Column, in []parse.Check) (texts []string, err error) {
-	var all []check
+	// Only inequalities can be many, and two of them contradict each other only if they are the same.
+	var all, others []check
+	inequalities := make(map[string]check)
 	for _, one := range in {
 		c, err := newCheck(code, col, one)
 		if err != nil {
 			return nil, err
 		}
-		for i := range all {
-			if err := all[i].contradicts(&c); err != nil {
+
+		earlier := all
+		if c.Op == parse.Neq && c.Value != nil && c.pattern == nil {
+			earlier = others
+			if same, repeated := inequalities[one.String()]; repeated {
+				earlier = []check{same}
+			}
+			inequalities[one.String()] = c
+		} else {
+			others = append(others, c)
+		}
+		for i := range earlier {
+			if err := earlier[i].contradicts(&c); err != nil {
 				return nil, err
 			}
 		}
+
 		if _, err := parseChecks(one.String()); err != nil { // as for a column named "json"
 			return nil, helenus.Invalid("Constraint %s cannot be stored: %v", one, err)
 		}

@@ -23,7 +23,7 @@ type compiler struct {
 	tree   parse.Statement
 	stmt   statement
 	result *ResultMetadata
-	checks map[*schema.Table]checks
+	rules  map[*schema.Table]*tableRules
 }
 
 // tokenBytes is the memory for the syntax tree and the plan of a statement, per token; see TestCompileBytes.
@@ -65,6 +65,7 @@ func (e *Engine) compileText(env *expr.Env, state *meta.State, keyspace, text st
 		return nil, err
 	}
 
+	c.Used = distinct(c.Used) // each statement of a batch checks all of them
 	switch s := c.stmt.(type) {
 	case *selectPlan:
 		s.used = c.Used
@@ -87,6 +88,16 @@ func (e *Engine) compileText(env *expr.Env, state *meta.State, keyspace, text st
 	return c, nil
 }
 
+// distinct removes repeated functions in place.
+func distinct(used []expr.Used) []expr.Used {
+	seen := make(map[expr.Used]bool)
+	return slices.DeleteFunc(used, func(u expr.Used) bool {
+		repeated := seen[u]
+		seen[u] = true
+		return repeated
+	})
+}
+
 // keyMarkers returns the index of the bind marker for each partition key column. Drivers use these indexes to route a
 // request to its replicas. If a column has several markers, the last marker is used. The result is nil if a key column
 // has no marker, or if a batch writes to several tables.
@@ -98,18 +109,15 @@ func (c *compiler) keyMarkers() []int {
 		slices.ContainsFunc(b.items, func(m modifyItem) bool { return m.plan.table != c.Target }) {
 		return nil
 	}
-	var out []int
-	for _, col := range c.Target.PartitionKey {
-		at := -1
-		for i, name := range c.Receivers {
-			if name == col.Name && c.Specs[i].Type.Equal(col.Type) {
-				at = i
-			}
+	out := slices.Repeat([]int{-1}, len(c.Target.PartitionKey))
+	for i, name := range c.Receivers {
+		col := c.Target.Column(name)
+		if col != nil && col.Kind == schema.PartitionKey && c.Specs[i].Type.Equal(col.Type) {
+			out[col.Position] = i
 		}
-		if at < 0 {
-			return nil
-		}
-		out = append(out, at)
+	}
+	if slices.Contains(out, -1) {
+		return nil
 	}
 	return out
 }

@@ -31,6 +31,10 @@ func (c *compiler) conditions(p *modifyPlan, in []parse.Condition) ([]condition,
 			return nil, err
 		}
 		out = append(out, cond)
+		if p.tested == nil {
+			p.tested = make(map[*schema.Column]bool)
+		}
+		p.tested[cond.column] = true
 	}
 	return out, nil
 }
@@ -50,7 +54,7 @@ func (c *compiler) condition(p *modifyPlan, in *parse.Condition) (condition, err
 	case in.Key != nil:
 		to, err = c.conditionOnElement(&out, in, to)
 	case in.Field != "":
-		to, err = conditionOnField(&out, in, to)
+		to, err = c.conditionOnField(&out, in, to)
 	}
 	if err != nil {
 		return out, err
@@ -113,11 +117,11 @@ func (c *compiler) conditionOnElement(out *condition, in *parse.Condition, to Co
 	return expr.Part("value("+name+")", to, out.typ), err
 }
 
-func conditionOnField(out *condition, in *parse.Condition, to ColumnSpec) (ColumnSpec, error) {
+func (c *compiler) conditionOnField(out *condition, in *parse.Condition, to ColumnSpec) (ColumnSpec, error) {
 	if out.typ.Kind != types.UDT {
 		return to, helenus.Invalid("Invalid field access syntax for non-UDT column %s", out.column.Name)
 	}
-	out.field = slices.Index(out.typ.FieldNames, in.Field)
+	out.field = c.FieldIndex(out.typ, in.Field)
 	if out.field < 0 {
 		return to, helenus.Invalid("Unknown field %s for column %s", in.Field, out.column.Name)
 	}
@@ -125,17 +129,29 @@ func conditionOnField(out *condition, in *parse.Condition, to ColumnSpec) (Colum
 	return expr.Part(out.column.Name+"."+in.Field, to, out.typ), nil
 }
 
-// subject returns the value that the condition compares. Given the value of the column, it returns either that whole
-// value or the element or field that the condition names.
-func (c *condition) subject(x *execution, got []byte) ([]byte, error) {
+// subject returns the value that the condition compares: that of its column, or the element or field that it names. A
+// request may have thousands of conditions, so a part of a non-frozen column is looked up in the column's cells.
+func (c *condition) subject(x *execution, view *expr.Row) ([]byte, error) {
+	if c.field >= 0 && c.column.IsComplex() {
+		return view.Element(c.column, expr.FieldPath(c.field)), nil
+	}
+
+	var whole []byte
+	if c.key == nil || !c.column.IsComplex() {
+		view.Scratch = view.Scratch[:0]
+		whole = view.ColumnValue(c.column)
+		if err := x.Step(len(whole)); err != nil {
+			return nil, err
+		}
+	}
 	if c.field >= 0 {
-		if fields := expr.FieldsOf(got); c.field < len(fields) {
+		if fields := expr.FieldsOf(whole); c.field < len(fields) {
 			return fields[c.field], nil
 		}
 		return nil, nil
 	}
 	if c.key == nil {
-		return got, nil
+		return whole, nil
 	}
 
 	k, err := c.key.Eval(&x.Env, nil)
@@ -147,15 +163,23 @@ func (c *condition) subject(x *execution, got []byte) ([]byte, error) {
 		return nil, helenus.Invalid("Invalid 'unset' value in condition")
 	case k.Bytes == nil, what == "list" && len(k.Bytes) == 0:
 		return nil, helenus.Invalid("Invalid null value for %s element access", what)
+	case what == "map" && c.column.IsComplex():
+		return view.Element(c.column, k.Bytes), nil
 	case what == "map":
-		return row.MapValue(c.column.Type, got, k.Bytes), nil
+		return row.MapValue(c.column.Type, whole, k.Bytes), nil
 	}
 
 	i := int(int32(binary.BigEndian.Uint32(k.Bytes)))
 	if i < 0 {
 		return nil, helenus.Invalid("Invalid negative list index %d", i)
 	}
-	if list := expr.ElementsOf(c.column.Type, got); i < len(list) {
+	if c.column.IsComplex() {
+		if cells := view.Cells(c.column); i < len(cells) { // the view has only live cells
+			return view.Element(c.column, cells[i].Path), nil
+		}
+		return nil, nil
+	}
+	if list := expr.ElementsOf(c.column.Type, whole); i < len(list) {
 		return list[i], nil
 	}
 	return nil, nil
@@ -170,7 +194,12 @@ func boolIndex(b bool) int {
 
 // holds reports whether the condition is true for the current row.
 func (c *condition) holds(x *execution, view *expr.Row) (bool, error) {
-	got, err := c.subject(x, view.Values[slices.Index(view.Of.Columns, c.column)])
+	if c.testsPath() {
+		wants, err := c.wants(x)
+		return err == nil && view.Element(c.column, wants[0]) != nil, err
+	}
+
+	got, err := c.subject(x, view)
 	if err != nil {
 		return false, err
 	}
@@ -179,6 +208,14 @@ func (c *condition) holds(x *execution, view *expr.Row) (bool, error) {
 		return false, err
 	}
 	return slices.ContainsFunc(wants, func(want []byte) bool { return c.compare(got, want) }), nil
+}
+
+// testsPath reports whether the condition only asks if a non-frozen set has an element, or such a map a key.
+func (c *condition) testsPath() bool {
+	if !c.column.IsComplex() || c.key != nil || c.field >= 0 {
+		return false
+	}
+	return c.op == parse.ContainsKey || (c.op == parse.Contains && c.typ.Kind == types.Set)
 }
 
 func (c *condition) wants(x *execution) ([][]byte, error) {
@@ -213,7 +250,7 @@ func (c *condition) wants(x *execution) ([][]byte, error) {
 		}
 		out = append(out, v.Bytes)
 	}
-	return out, nil
+	return out, x.Steps(len(out))
 }
 
 // isNull reports whether the given operand is an empty collection that must be treated as null. A non-frozen collection

@@ -79,14 +79,8 @@ func (c *compiler) counterOperation(p *modifyPlan, col *schema.Column, a *parse.
 		return helenus.Invalid("Cannot set the value of counter column %s (counters can only be "+
 			"incremented/decremented, not set)", col.Name)
 	}
-	term := counterTerm{value: v, minus: a.Op == parse.Subtract}
-	for _, op := range slices.Concat(p.rowOperations, p.staticOperations) {
-		if add, ok := op.(*addToCounter); ok && add.col == col {
-			add.terms = append(add.terms, term)
-			return nil
-		}
-	}
-	p.addOperation(col, &addToCounter{col: col, terms: []counterTerm{term}})
+	add := combine(p, col, &addToCounter{col: col})
+	add.terms = append(add.terms, counterTerm{value: v, minus: a.Op == parse.Subtract})
 	return nil
 }
 

@@ -113,7 +113,7 @@ func (ex *execution) trim() {
 	if max(cap(m.buf), m.builder.InputBytes()) > keptMax || cap(m.items) > keptMax/16 {
 		*m = modifyRun{}
 	}
-	m.lists = m.lists[:0]
+	m.lists = nil
 	c := &ex.casRun
 	c.plan = nil
 	c.found = row.Buffered{}

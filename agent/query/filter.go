@@ -63,6 +63,7 @@ func (p *selectPlan) bindFilters(x *execution, out []row.Predicate) ([]row.Predi
 				return nil, err
 			}
 		}
+		b.SortValues()
 		out = append(out, b)
 	}
 

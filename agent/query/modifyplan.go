@@ -1,6 +1,7 @@
 package query
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -26,6 +27,7 @@ const (
 // modifyPlan is a planned INSERT, UPDATE or DELETE.
 type modifyPlan struct {
 	functionCalls
+	*tableRules
 
 	verb             verb
 	table            *schema.Table
@@ -36,8 +38,9 @@ type modifyPlan struct {
 	removesRows bool
 	// makesRow is set for an INSERT that names a row: the row then exists even if all its
 	// columns are null.
-	makesRow  bool
-	counters  bool // the table's columns are counters
+	makesRow bool
+	// combined has the one operation of a column that stands for all its additions, or all its removals from a list.
+	combined  map[*schema.Column]operation
 	timestamp expr.Expr
 	ttl       expr.Expr
 	// readsColumns are the lists that must be read before they can be changed.
@@ -46,9 +49,48 @@ type modifyPlan struct {
 
 	ifNotExists, ifExists bool
 	conditions            []condition
-	cas                   *casPlan // set for a conditional statement
-	checks                checks
-	masks                 map[*schema.Column]expr.Expr // column masks to apply to a conditional statement's result
+	tested                map[*schema.Column]bool // the columns of the conditions
+	cas                   *casPlan                // set for a conditional statement, unless it is in the text of a batch
+}
+
+// tableRules is what every write to a table needs to know about its columns. The statements of a batch share it.
+type tableRules struct {
+	counters bool // the table's columns are counters
+	checks   checks
+	required []*schema.Column             // the NOT NULL columns outside the primary key, sorted by name
+	masks    map[*schema.Column]expr.Expr // column masks to apply to a conditional statement's result
+}
+
+// rulesOf compiles the rules of a table, once for all statements of a batch.
+func (c *compiler) rulesOf(t *schema.Table) (*tableRules, error) {
+	if r := c.rules[t]; r != nil {
+		return r, nil
+	}
+
+	r := &tableRules{counters: hasCounters(t)}
+	columns := t.AllColumns()
+	for _, col := range columns {
+		if err := r.addChecks(&c.Compiler, col); err != nil {
+			return nil, err
+		}
+		mask, err := c.MaskOf(col)
+		if err != nil {
+			return nil, err
+		}
+		if mask != nil {
+			if r.masks == nil {
+				r.masks = make(map[*schema.Column]expr.Expr)
+			}
+			r.masks[col] = mask
+		}
+	}
+	slices.SortFunc(r.required, func(a, b *schema.Column) int { return strings.Compare(a.Name, b.Name) })
+
+	if c.rules == nil {
+		c.rules = make(map[*schema.Table]*tableRules)
+	}
+	c.rules[t] = r
+	return r, c.Env.Steps(len(columns))
 }
 
 func (p *modifyPlan) current(state *meta.State) bool {
@@ -73,21 +115,9 @@ func (c *compiler) modify(v verb, name parse.QualifiedName, using parse.Using) (
 		return nil, err
 	}
 	p := &modifyPlan{verb: v, table: t}
-	p.checks, err = c.tableChecks(t)
+	p.tableRules, err = c.rulesOf(t)
 	if err != nil {
 		return nil, err
-	}
-	for _, col := range t.AllColumns() {
-		x, err := c.MaskOf(col)
-		if err != nil {
-			return nil, err
-		}
-		if x != nil {
-			if p.masks == nil {
-				p.masks = make(map[*schema.Column]expr.Expr)
-			}
-			p.masks[col] = x
-		}
 	}
 	return p, c.using(p, using)
 }
@@ -117,7 +147,7 @@ func (c *compiler) planInsert(s *parse.Insert) (statement, error) {
 	if err != nil {
 		return nil, err
 	}
-	if hasCounters(p.table) {
+	if p.counters {
 		return nil, helenus.Invalid("INSERT statements are not allowed on counter tables, use UPDATE instead")
 	}
 
@@ -165,7 +195,7 @@ func (c *compiler) planInsert(s *parse.Insert) (statement, error) {
 	if p.table.Compact == schema.Sparse && len(p.rowOperations)+len(p.staticOperations) == 0 {
 		return nil, helenus.Invalid("Some clustering keys are missing: column1")
 	}
-	if err := p.checks.required(p.verb, func(col *schema.Column) bool { return seen[col.Name] }); err != nil {
+	if err := p.checkRequired(seen); err != nil {
 		return nil, err
 	}
 
@@ -211,8 +241,10 @@ func (c *compiler) planUpdate(s *parse.Update) (statement, error) {
 		return nil, err
 	}
 
+	assigned := make(map[string]bool)
 	for i := range s.Assignments {
 		a := &s.Assignments[i]
+		assigned[a.Column] = true
 		col, err := c.Column(p.table, a.Column)
 		if err != nil {
 			return nil, err
@@ -225,10 +257,7 @@ func (c *compiler) planUpdate(s *parse.Update) (statement, error) {
 		}
 	}
 
-	set := func(col *schema.Column) bool {
-		return slices.ContainsFunc(s.Assignments, func(a parse.Assignment) bool { return a.Column == col.Name })
-	}
-	if err := p.checks.required(p.verb, set); err != nil {
+	if err := p.checkRequired(assigned); err != nil {
 		return nil, err
 	}
 
@@ -292,6 +321,9 @@ func withoutContains(v verb, relations []parse.Relation) error {
 func (c *compiler) finishModify(p *modifyPlan, whole bool) (statement, error) {
 	w := p.where
 	w.deletes = p.removesRows
+	slices.SortFunc(p.readsColumns, func(a, b *schema.Column) int { return cmp.Compare(a.ID, b.ID) })
+	p.readsColumns = slices.Compact(p.readsColumns)
+
 	if len(w.filters) > 0 {
 		f := &w.filters[0]
 		if f.column.Kind == schema.PartitionKey && f.element == nil {
@@ -336,7 +368,6 @@ func (c *compiler) finishModify(p *modifyPlan, whole bool) (statement, error) {
 		return nil, helenus.Invalid("Range deletions are not supported for specific columns")
 	}
 
-	p.counters = hasCounters(p.table)
 	switch {
 	case p.counters && len(p.conditions) > 0:
 		return nil, helenus.Invalid("Conditions on counters are not supported")
@@ -371,12 +402,21 @@ func (p *modifyPlan) addOperation(col *schema.Column, op operation) {
 	}
 }
 
-// readList notes that a list must be read before the statement can change it.
-func (p *modifyPlan) readList(col *schema.Column) {
-	if !slices.Contains(p.readsColumns, col) {
-		p.readsColumns = append(p.readsColumns, col)
+// combine returns the operation that collects all assignments of some kind to a column. It adds first if there is none.
+func combine[T operation](p *modifyPlan, col *schema.Column, first T) T {
+	if op, ok := p.combined[col].(T); ok {
+		return op
 	}
+	if p.combined == nil {
+		p.combined = make(map[*schema.Column]operation)
+	}
+	p.combined[col] = first
+	p.addOperation(col, first)
+	return first
 }
+
+// readList notes that a list must be read before the statement can change it. finishModify removes duplicates.
+func (p *modifyPlan) readList(col *schema.Column) { p.readsColumns = append(p.readsColumns, col) }
 
 // operation plans one assignment.
 func (c *compiler) operation(p *modifyPlan, col *schema.Column, a *parse.Assignment) error {
@@ -440,7 +480,8 @@ func (c *compiler) operation(p *modifyPlan, col *schema.Column, a *parse.Assignm
 	case col.Type.Kind == types.List:
 		p.readList(col)
 		p.listReads |= guardrail.NoListRemoval
-		p.addOperation(col, &discardFromList{col: col, value: v})
+		discard := combine(p, col, &discardFromList{col: col})
+		discard.lists = append(discard.lists, v)
 	default:
 		p.addOperation(col, &removeElements{col: col, value: v})
 	}
@@ -507,7 +548,7 @@ func (c *compiler) setField(p *modifyPlan, col *schema.Column, a *parse.Assignme
 		return helenus.Invalid("Invalid operation (%s.%s = %s) for non-UDT column %s", col.Name, a.Field,
 			c.Text(a.Value), col.Name)
 	}
-	i := slices.Index(col.Type.FieldNames, a.Field)
+	i := c.FieldIndex(col.Type, a.Field)
 	if i < 0 {
 		return helenus.Invalid("UDT column %s does not have a field named %s", col.Name, a.Field)
 	}

@@ -30,6 +30,8 @@ type modifyRun struct {
 	batchKind BatchKind // valid if batch is set
 	// batchTimestamp is the batch's own USING TIMESTAMP, or nil.
 	batchTimestamp expr.Expr
+	// sharesValues is set for a batch in one text, all of whose items have the same bound values.
+	sharesValues bool
 	// usesNodeTimestamp is set if this node chose the timestamp of any cell.
 	usesNodeTimestamp bool
 	// conditional is set if any statement has conditions. The mutation is built only after they are found to hold.
@@ -42,7 +44,8 @@ type modifyRun struct {
 	command   row.Command
 	keys      []row.Key   // buffer for the command's keys
 	slices    []row.Slice // buffer for the command's slices
-	lists     []currentList
+	// lists has the lists that were read, by the index of their item. The cells have only their paths and values.
+	lists map[int]map[listID][]row.Cell
 
 	// State of the statement that is being evaluated.
 	plan      *modifyPlan
@@ -61,13 +64,17 @@ type modifyItem struct {
 	values []Value
 }
 
-// currentList is a list column of one row, as it was read.
-type currentList struct {
-	item  int
-	key   []byte
-	order []byte
-	col   *schema.Column
-	cells []row.Cell // with only their paths and values
+// listID identifies a list column of one row.
+type listID struct {
+	col        *schema.Column
+	key, order string
+}
+
+func newListID(col *schema.Column, key row.Key, order []byte) listID {
+	if col.Kind == schema.Static {
+		order = nil
+	}
+	return listID{col: col, key: string(key.Bytes), order: string(order)}
 }
 
 func listBytes(cells []row.Cell) (n int) {
@@ -129,9 +136,10 @@ func (ex *execution) modify(kind helenus.WriteType) *modifyRun {
 	m.items = m.items[:0]
 	m.kind = kind
 	m.batchTimestamp = nil
+	m.sharesValues = false
 	m.itemIndex = 0
 	m.conditional = nil
-	m.lists = m.lists[:0]
+	m.lists = nil
 	m.vanishing = nil
 	m.batch = false
 	m.usesNodeTimestamp = false
@@ -153,6 +161,12 @@ func (m *modifyRun) readLists() {
 		item := &m.items[m.itemIndex]
 		if len(item.plan.readsColumns) == 0 {
 			continue
+		}
+		if m.itemIndex > 0 { // each read has its own timeout, but a batch may need thousands of them
+			if err := x.deadline.Canceled(); err != nil {
+				x.fail(err)
+				return
+			}
 		}
 		m.bind(m.itemIndex)
 		if err := m.listCommand(x, item.plan); err != nil {
@@ -227,7 +241,7 @@ func (m *modifyRun) listCommand(x *execution, p *modifyPlan) error {
 
 // consume keeps the lists that were read for the current item.
 func (m *modifyRun) consume(x *execution, ps row.Partitions) error {
-	m.dropLists()
+	m.resetLists()
 	live := row.Visible(ps, &m.command, true, nil)
 	for {
 		p, err := live.Next()
@@ -252,14 +266,15 @@ func (m *modifyRun) consume(x *execution, ps row.Partitions) error {
 	}
 }
 
-// dropLists discards the lists that an earlier read attempt stored for the current item.
-func (m *modifyRun) dropLists() {
-	n := len(m.lists)
-	for n > 0 && m.lists[n-1].item == m.itemIndex {
-		n--
-		m.exec.Forget(listBytes(m.lists[n].cells))
+// resetLists prepares for the lists of the current item, and discards those of an earlier attempt to read them.
+func (m *modifyRun) resetLists() {
+	for _, cells := range m.lists[m.itemIndex] {
+		m.exec.Forget(listBytes(cells))
 	}
-	m.lists = m.lists[:n]
+	if m.lists == nil {
+		m.lists = make(map[int]map[listID][]row.Cell)
+	}
+	m.lists[m.itemIndex] = make(map[listID][]row.Cell)
 }
 
 // keepLists copies the lists of a row, which may be nil. Each statement of a batch has its own copies, so the request
@@ -269,7 +284,7 @@ func (m *modifyRun) keepLists(key row.Key, r *row.Row, kind schema.ColumnKind) e
 		if col.Kind != kind {
 			continue
 		}
-		cells := expr.Cells(r, col)
+		cells := r.CellsOf(col)
 		if len(cells) == 0 {
 			continue
 		}
@@ -278,14 +293,11 @@ func (m *modifyRun) keepLists(key row.Key, r *row.Row, kind schema.ColumnKind) e
 			m.exec.Forget(size)
 			return err
 		}
-		l := currentList{item: m.itemIndex, key: bytes.Clone(key.Bytes), col: col, cells: make([]row.Cell, len(cells))}
-		if kind == schema.Regular {
-			l.order = bytes.Clone(r.Clustering.Order)
-		}
+		copied := make([]row.Cell, len(cells))
 		for i, c := range cells {
-			l.cells[i] = row.Cell{Path: bytes.Clone(c.Path), Value: bytes.Clone(c.Value)}
+			copied[i] = row.Cell{Path: bytes.Clone(c.Path), Value: bytes.Clone(c.Value)}
 		}
-		m.lists = append(m.lists, l)
+		m.lists[m.itemIndex][newListID(col, key, r.Clustering.Order)] = copied
 	}
 	return nil
 }
@@ -295,21 +307,15 @@ func (m *modifyRun) currentList(col *schema.Column) []row.Cell {
 	if m.conditional != nil {
 		return m.foundCells(col)
 	}
-	for _, l := range m.lists {
-		sameColumn := l.item == m.itemIndex && l.col == col && bytes.Equal(l.key, m.key.Bytes)
-		if sameColumn && (col.Kind == schema.Static || bytes.Equal(l.order, m.order)) {
-			return l.cells
-		}
-	}
-	return nil
+	return m.lists[m.itemIndex][newListID(col, m.key, m.order)]
 }
 
 // foundCells returns the cells of a column in the current row, as a conditional statement has read them.
 func (m *modifyRun) foundCells(col *schema.Column) []row.Cell {
 	if col.Kind == schema.Static {
-		return expr.Cells(m.conditional.found.Static, col)
+		return m.conditional.found.Static.CellsOf(col)
 	}
-	return expr.Cells(m.conditional.foundRow(m.order), col)
+	return m.conditional.foundRow(m.order).CellsOf(col)
 }
 
 // writeOrReadOn continues after a read. It starts the next read or, if all lists have been read, the write.
@@ -368,8 +374,10 @@ func (m *modifyRun) build(x *execution) ([]byte, error) {
 	// A conditional statement builds its mutation in each Paxos round.
 	x.usage.Counts.Nulls, x.usage.Counts.Deletes = 0, 0
 	for m.itemIndex = range m.items {
-		for _, v := range m.items[m.itemIndex].values {
-			m.sentBytes += len(v.Bytes)
+		if m.itemIndex == 0 || !m.sharesValues {
+			for _, v := range m.items[m.itemIndex].values {
+				m.sentBytes += len(v.Bytes)
+			}
 		}
 		if err := m.evaluate(x, m.bind(m.itemIndex)); err != nil {
 			return nil, m.firstError(x, err)
@@ -387,6 +395,10 @@ func (m *modifyRun) encode(x *execution) ([]byte, error) {
 		return nil, m.hiddenErr
 	}
 	m.buf = m.builder.Finish(m.buf[:0])
+	// A mutation that is late is not sent, because its client has probably given up, and may have written again.
+	if err := x.Step(len(m.buf)); err != nil {
+		return nil, err
+	}
 	if max := x.engine.opts.Limits.MaxMutationBytes; len(m.buf) > max {
 		return nil, m.oversized(max)
 	}
@@ -450,7 +462,7 @@ func (m *modifyRun) checkViewKeys(x *execution) error {
 // the partition keys of all statements before anything else. To match it, an invalid key in this or a later statement
 // takes precedence over err.
 func (m *modifyRun) firstError(x *execution, err error) error {
-	for i := m.itemIndex; i < len(m.items); i++ {
+	for i := m.itemIndex; i < len(m.items) && x.Step(0) == nil; i++ {
 		if _, wrong := m.bind(i).where.keys(x); wrong != nil {
 			return wrong
 		}
@@ -682,7 +694,7 @@ func (m *modifyRun) applyAll(x *execution, operations []operation) error {
 			return err
 		}
 	}
-	return nil
+	return x.Steps(len(operations)) // operations with unset values add nothing for checkInput to count
 }
 
 // deleteRows deletes whole partitions, rows or ranges of rows.
@@ -752,12 +764,7 @@ func (m *modifyRun) warnBatch(x *execution) error {
 		return helenus.Invalid("Batch too large")
 	}
 
-	var tables []string
-	for i := range m.items {
-		if name := m.items[i].plan.table.QualifiedName(); !slices.Contains(tables, name) {
-			tables = append(tables, name)
-		}
-	}
+	tables := m.tableNames(func(*schema.Table) bool { return true })
 	names := "[" + strings.Join(tables, ", ") + "]"
 	if size > l.BatchWarnBytes {
 		x.warn(fmt.Sprintf("Batch for %s is of size %d, exceeding specified threshold of %d by %d.", names, size,
@@ -800,17 +807,24 @@ func (m *modifyRun) countKeys() int {
 // warnOfNoGrace warns if a logged batch writes to tables with a gc_grace_seconds of 0. Batchlog replay would skip the
 // writes to those tables.
 func (m *modifyRun) warnOfNoGrace(x *execution) {
-	var tables []string
-	for i := range m.items {
-		if t := m.items[i].plan.table; t.Options.GCGraceSeconds == 0 && !slices.Contains(tables, t.QualifiedName()) {
-			tables = append(tables, t.QualifiedName())
-		}
-	}
+	tables := m.tableNames(func(t *schema.Table) bool { return t.Options.GCGraceSeconds == 0 })
 	if len(tables) > 0 {
 		x.warn("Executing a LOGGED BATCH on " + tableList(tables) + ", configured with a gc_grace_seconds of 0. The " +
 			"gc_grace_seconds is used to TTL batchlog entries, so setting gc_grace_seconds too low on tables " +
 			"involved in an atomic batch might cause batchlog entries to expire before being replayed.")
 	}
+}
+
+// tableNames returns the names of those tables of the statements that match, each once.
+func (m *modifyRun) tableNames(matches func(*schema.Table) bool) (names []string) {
+	seen := make(map[schema.TableID]bool)
+	for i := range m.items {
+		if t := m.items[i].plan.table; matches(t) && !seen[t.ID] {
+			seen[t.ID] = true
+			names = append(names, t.QualifiedName())
+		}
+	}
+	return names
 }
 
 // tableList formats table names for a warning, as "table [a]" or "tables [a, b]".

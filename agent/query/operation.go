@@ -85,7 +85,7 @@ func (m *modifyRun) addElements(x *execution, col *schema.Column, b []byte, prep
 	case types.UDT:
 		for i, f := range expr.FieldsOf(b) {
 			if f != nil {
-				m.cell(col, binary.BigEndian.AppendUint16(nil, uint16(i)), f)
+				m.cell(col, expr.FieldPath(i), f)
 			}
 		}
 	default:
@@ -213,28 +213,36 @@ func (e *setElement) apply(x *execution, m *modifyRun) error {
 	return nil
 }
 
-// discardFromList removes all elements of a list that equal any of the given values.
+// discardFromList removes all elements of a list that are in any of the given lists.
 type discardFromList struct {
 	col   *schema.Column
-	value expr.Expr
+	lists []expr.Expr
 }
 
 func (l *discardFromList) apply(x *execution, m *modifyRun) error {
-	v, err := l.value.Eval(&x.Env, nil)
-	if err != nil || v.Unset || v.Bytes == nil {
-		return err
+	var unwanted [][]byte
+	for _, list := range l.lists {
+		v, err := list.Eval(&x.Env, nil)
+		if err != nil {
+			return err
+		}
+		if v.Unset || v.Bytes == nil {
+			continue
+		}
+		if err := x.Reserve(expr.ElementBytes * (len(unwanted) + types.CollectionLen(v.Bytes))); err != nil {
+			return err
+		}
+		unwanted = append(unwanted, expr.ElementsOf(l.col.Type, v.Bytes)...)
 	}
-	if err := x.Reserve(expr.ElementBytes * types.CollectionLen(v.Bytes)); err != nil {
-		return err
-	}
-	unwanted := expr.ElementsOf(l.col.Type, v.Bytes)
+
 	slices.SortFunc(unwanted, bytes.Compare)
-	for _, e := range m.currentList(l.col) {
+	current := m.currentList(l.col)
+	for _, e := range current {
 		if _, found := slices.BinarySearchFunc(unwanted, e.Value, bytes.Compare); found {
 			m.cell(l.col, e.Path, nil)
 		}
 	}
-	return nil
+	return x.Steps(len(current))
 }
 
 // setField writes one field of a non-frozen user type; null removes it.
@@ -249,7 +257,7 @@ func (f *setField) apply(x *execution, m *modifyRun) error {
 	if err != nil || v.Unset {
 		return err
 	}
-	m.cell(f.col, binary.BigEndian.AppendUint16(nil, uint16(f.field)), v.Bytes)
+	m.cell(f.col, expr.FieldPath(f.field), v.Bytes)
 	return nil
 }
 

@@ -2,7 +2,6 @@ package query
 
 import (
 	"cmp"
-	"slices"
 	"strings"
 
 	"helenus"
@@ -240,8 +239,12 @@ func (ex *execution) checkMaskedColumns(t *schema.Table, tests func(*schema.Colu
 		return nil
 	}
 	ex.Masked = true
+	columns := t.AllColumns()
+	if err := ex.Steps(len(columns)); err != nil { // a batch comes here for each statement
+		return err
+	}
 	var names []string
-	for _, col := range t.AllColumns() {
+	for _, col := range columns {
 		if col.Mask != nil && tests(col) {
 			names = append(names, col.Name)
 		}
@@ -261,7 +264,7 @@ func (p *selectPlan) testsColumn(col *schema.Column) bool {
 // testsColumn reports whether the result of a conditional statement depends on a column. That includes the primary key,
 // since the result shows whether the row exists.
 func (p *modifyPlan) testsColumn(col *schema.Column) bool {
-	return p.where.looksAt(col) || slices.ContainsFunc(p.conditions, func(c condition) bool { return c.column == col })
+	return p.where.looksAt(col) || p.tested[col]
 }
 
 // checkFunctionPermissions returns an error if the session's role may not execute one of

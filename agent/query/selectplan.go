@@ -198,7 +198,7 @@ func (p *selectPlan) checkDistinct(s *parse.Select) error {
 		return nil
 	}
 	for _, col := range p.Table.PartitionKey {
-		if len(p.Columns) > 0 && !slices.Contains(p.Columns, col) {
+		if len(p.Columns) > 0 && !p.Has(col) {
 			return helenus.Invalid("SELECT DISTINCT queries must request all the partition key columns (missing %s)",
 				col.Name)
 		}
@@ -470,10 +470,8 @@ func lastOfEach(all []parse.Ordering) []parse.Ordering {
 // hasOne reports whether the i-th clustering column is restricted to one value, either directly or by a multi-column
 // relation such as (b, c) = ?.
 func (w *where) hasOne(i int) bool {
-	for _, r := range w.tupleEqualities {
-		if r != nil && r.op == parse.Eq && r.covers(w.table.Clustering[i]) {
-			return true
-		}
+	if r := w.inTuple[i]; r != nil && r.op == parse.Eq {
+		return true
 	}
 	return !w.clustering[i].empty() && !w.clustering[i].in
 }

@@ -38,6 +38,9 @@ func (ch *choice) candidates(x *execution, col *schema.Column) ([][]byte, error)
 			return nil, helenus.Invalid("Invalid null value in condition for column %s", col.Name)
 		}
 	}
+	if err := x.Steps(len(out)); err != nil { // they are evaluated again for each partition, and may all be equal
+		return nil, err
+	}
 
 	if ch.in && len(out) > 1 {
 		slices.SortFunc(out, col.Type.Compare)

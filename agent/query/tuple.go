@@ -43,7 +43,7 @@ func (c *compiler) tupleRelation(t *schema.Table, r *parse.Relation) (*tupleRela
 		case col.Kind != schema.Clustering:
 			return nil, helenus.Invalid("Multi-column relations can only be applied to clustering columns but was "+
 				"applied to: %s", name)
-		case slices.Contains(r.Columns[:i], name):
+		case out.covers(col):
 			return nil, helenus.Invalid("Column %q appeared twice in a relation: %s", name, c.tupleText(r))
 		case i == 0:
 			out.first = col.Position
@@ -105,6 +105,12 @@ func (w *where) placeTuple(r *tupleRelation) error {
 		return nil
 	}
 	w.tupleEqualities[r.first] = r
+	if w.inTuple == nil {
+		w.inTuple = make(map[int]*tupleRelation)
+	}
+	for _, col := range columns {
+		w.inTuple[col.Position] = r
+	}
 	return nil
 }
 
@@ -137,6 +143,7 @@ func (w *where) tupleToFilters(r *tupleRelation) error {
 	}
 	for i := range r.types {
 		col := w.table.Clustering[r.first+i]
+		delete(w.inTuple, col.Position)
 		values := &tupleColumn{relation: r, table: w.table, at: i}
 		w.filters = append(w.filters,
 			filter{column: col, op: parse.In, choice: choice{list: values, in: r.op == parse.In}})
@@ -246,6 +253,9 @@ func (r *tupleRelation) evaluate(x *expr.Env, t *schema.Table) ([][][]byte, erro
 		out = append(out, tuple)
 	}
 
+	if err := x.Steps(len(out) * len(r.types)); err != nil {
+		return nil, err
+	}
 	for _, tuple := range out {
 		for i := range r.types {
 			if i >= len(tuple) || tuple[i] == nil {
@@ -273,7 +283,7 @@ func (r *tupleRelation) missing(t *schema.Table, v Value) error {
 }
 
 // spans returns the spans that a multi-column comparison selects. (a, b) > (x, y) is the union of a > x and a = x AND b
-// > y. If the columns sort in different directions, the parts cannot be joined into one span.
+// > y. The parts of adjacent columns are one span if the columns sort in the same direction.
 func (r *tupleRelation) spans(x *execution, w *where) ([]span, error) {
 	rights, err := r.evaluate(&x.Env, w.table)
 	if err != nil {
@@ -290,10 +300,19 @@ func (r *tupleRelation) spans(x *execution, w *where) ([]span, error) {
 	var out []span
 	for _, b := range before {
 		right := slices.Concat(b, rights[0])
+		from := r.first
 		for i := r.first; i < len(right); i++ {
-			s := w.spanOfPrefix(x, right[:i])
-			w.applyComparison(x, &s, right[:i+1], isLower(r.op), inclusive && i == len(right)-1)
+			isLast := i == len(right)-1
+			if !isLast && w.table.Clustering[i+1].Reversed == w.table.Clustering[i].Reversed {
+				continue
+			}
+			s := w.spanOfPrefix(x, right[:from])
+			w.applyComparison(x, &s, right[:i+1], isLower(r.op), inclusive && isLast)
 			out = append(out, s)
+			from = i + 1
+			if err := x.Reserve(len(x.bytes)); err != nil { // each span has a copy of all earlier columns
+				return nil, err
+			}
 		}
 	}
 	return out, nil

@@ -40,7 +40,8 @@ type where struct {
 	clustering      []choice
 	tupleEqualities []*tupleRelation
 	slices          []*slice
-	tupleSlices     []*tupleRelation // slices of several columns, as in (b, c) > ?
+	inTuple         map[int]*tupleRelation // the tupleEqualities by the position of each of their columns
+	tupleSlices     []*tupleRelation       // slices of several columns, as in (b, c) > ?
 	filters         []filter
 	excluded        []filter         // clustering columns with != or NOT IN
 	excludedTuples  []*tupleRelation // (b, c) NOT IN ?
@@ -74,6 +75,9 @@ func (c *compiler) analyse(t *schema.Table, relations []parse.Relation) (*where,
 	}
 
 	n := len(t.Clustering)
+	if err := c.Env.Steps(len(t.PartitionKey) + n); err != nil {
+		return nil, err
+	}
 	w := &where{table: t, key: make([]choice, len(t.PartitionKey)),
 		clustering: make([]choice, n), tupleEqualities: make([]*tupleRelation, n), slices: make([]*slice, n)}
 	for i := range relations {
@@ -287,13 +291,11 @@ func (w *where) restrictionOf(col *schema.Column) restrictionKind {
 }
 
 func (w *where) clusteringRestrictionOf(col *schema.Column) restrictionKind {
-	for i, r := range w.tupleEqualities[:col.Position+1] {
-		if r != nil && col.Position < i+len(r.types) {
-			if r.op == parse.In {
-				return byIn
-			}
-			return byEqual
+	if r := w.inTuple[col.Position]; r != nil {
+		if r.op == parse.In {
+			return byIn
 		}
+		return byEqual
 	}
 	if w.slices[col.Position] != nil ||
 		slices.ContainsFunc(w.tupleSlices, func(r *tupleRelation) bool { return r.covers(col) }) {

@@ -3,7 +3,6 @@ package ddlplan
 import (
 	"cmp"
 	"regexp"
-	"slices"
 	"strings"
 
 	"helenus"
@@ -89,11 +88,8 @@ func (pl *Planner) planCreateFunction(s *parse.CreateFunction) (*Definition, err
 		}
 		f.ArgNames, f.Args = append(f.ArgNames, s.Args[i].Name), append(f.Args, t...)
 	}
-	for i, name := range f.ArgNames {
-		if slices.Contains(f.ArgNames[:i], name) {
-			return nil, helenus.Invalid("Duplicate argument names for given function %s with argument names [%s]",
-				f.Name, strings.Join(f.ArgNames, ", "))
-		}
+	if err := ddl.CheckArgumentNames(&f); err != nil {
+		return nil, err
 	}
 
 	returns, err := pl.argumentTypes(ks, "Return type", s.Returns)

@@ -7,6 +7,7 @@ package ddlplan
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -249,11 +250,8 @@ func properties(in []parse.Property) []ddl.Property {
 // checkClauses repeats some checks of meta.Apply, because Cassandra reports these errors before it looks up the
 // keyspace, and with the table's name as typed.
 func checkClauses(s *parse.CreateTable) error {
-	for i := range s.Columns {
-		if slices.ContainsFunc(s.Columns[:i], func(c parse.ColumnDef) bool { return c.Name == s.Columns[i].Name }) {
-			return helenus.Invalid("Duplicate column '%s' declaration for table '%s'", s.Columns[i].Name,
-				s.Table.String())
-		}
+	if name, found := ddl.Repeated(s.Columns, func(c parse.ColumnDef) string { return c.Name }); found {
+		return helenus.Invalid("Duplicate column '%s' declaration for table '%s'", name, s.Table.String())
 	}
 	switch {
 	case s.KeyClauses == 0:
@@ -266,6 +264,9 @@ func checkClauses(s *parse.CreateTable) error {
 	return nil
 }
 
+// columnsMax is the number of column IDs that a table has.
+const columnsMax = math.MaxUint16
+
 func (pl *Planner) planCreateTable(s *parse.CreateTable) (*Definition, error) {
 	ks, err := pl.KeyspaceOf(s.Table)
 	if err != nil {
@@ -273,6 +274,10 @@ func (pl *Planner) planCreateTable(s *parse.CreateTable) (*Definition, error) {
 	}
 	if s.Like != nil {
 		return pl.planCopyTable(s, ks)
+	}
+	if len(s.Columns) > columnsMax { // before any work is spent on them
+		return nil, helenus.Invalid("Table '%s' would have %d columns, and the limit is %d", s.Table.String(),
+			len(s.Columns), columnsMax)
 	}
 	if err := checkClauses(s); err != nil {
 		return nil, err
@@ -379,6 +384,9 @@ func (pl *Planner) planCopyTable(s *parse.CreateTable, ks string) (*Definition, 
 
 // columnDef plans a column definition, with its mask and constraints.
 func (pl *Planner) columnDef(ks, table string, d *parse.ColumnDef) (def ddl.ColumnDef, rule ddl.ColumnRule, err error) {
+	if err := pl.Env.Steps(1 + len(d.Checks)); err != nil {
+		return def, rule, err
+	}
 	t, err := namedType(d.Type)
 	def = ddl.ColumnDef{Name: d.Name, Type: t, Static: d.Static}
 	if err != nil || (!d.Masked && len(d.Checks) == 0) {
@@ -433,6 +441,7 @@ func (pl *Planner) planAlterTable(s *parse.AlterTable) (*Definition, error) {
 	switch s.Op {
 	case parse.AddColumns:
 		m := ddl.AddColumns{Keyspace: ks, Table: table, IfExists: s.IfExists, IfNotExists: s.IfColumn}
+		named := make(map[string]bool)
 		for i := range s.Columns {
 			def, rule, err := pl.columnDef(ks, table, &s.Columns[i])
 			if err != nil {
@@ -440,10 +449,10 @@ func (pl *Planner) planAlterTable(s *parse.AlterTable) (*Definition, error) {
 			}
 			// IF NOT EXISTS skips a repeated column name, whose rule may not fit the type of the first column with that
 			// name.
-			sameName := func(d ddl.ColumnDef) bool { return d.Name == def.Name }
-			if hasRule(rule) && !slices.ContainsFunc(m.Columns, sameName) {
+			if hasRule(rule) && !named[def.Name] {
 				m.Rules = append(m.Rules, rule)
 			}
+			named[def.Name] = true
 			m.Columns = append(m.Columns, def)
 		}
 		return show(m)

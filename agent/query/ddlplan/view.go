@@ -163,6 +163,10 @@ func (pl *Planner) viewCondition(base *schema.Table, r *parse.Relation, at int) 
 		cond.Values = append(cond.Values, string(constant))
 	}
 
+	if at < len(r.Columns)-1 {
+		cond.Text = schema.TupleGoesOn
+		return cond, nil
+	}
 	alone := parse.Relation{
 		Kind:    parse.ColumnRelation,
 		Columns: []string{"x"},
@@ -171,10 +175,7 @@ func (pl *Planner) viewCondition(base *schema.Table, r *parse.Relation, at int) 
 		Values:  r.Values,
 	}
 	cond.Text = strings.TrimPrefix(parse.RelationsString([]parse.Relation{alone}), "x ")
-	switch {
-	case at < len(r.Columns)-1:
-		cond.Text = schema.TupleGoesOn
-	case r.Kind == parse.TupleRelation:
+	if r.Kind == parse.TupleRelation {
 		cond.Text = schema.TupleEnds + " " + cond.Text
 	}
 	return cond, nil

@@ -107,7 +107,7 @@ func (a *aggregateState) Row(x *Env, view *Row) error {
 	if err != nil || v.Bytes == nil {
 		return err
 	}
-	if err := cmp.Or(x.step(len(v.Bytes)), a.add(v.Bytes)); err != nil {
+	if err := cmp.Or(x.Step(len(v.Bytes)), a.add(v.Bytes)); err != nil {
 		return err
 	}
 	return a.retain(x, len(a.value))

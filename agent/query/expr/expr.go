@@ -216,6 +216,7 @@ type Compiler struct {
 	// CodeBytes estimates the memory of the function bodies and patterns that the plan keeps.
 	CodeBytes int
 	called    map[*schema.Function]*Function // so that all calls of a function share its compiled body
+	fields    map[*string]map[string]int     // see FieldIndex
 }
 
 func (c *Compiler) holdCode(sizeBytes int) error {
@@ -265,7 +266,7 @@ func (e *CallExpr) Eval(x *Env, r *Row) (Value, error) {
 	if e.Fn.bigNumbers { // these can be slow for small arguments
 		work = checkWork
 	}
-	if err := x.step(work); err != nil {
+	if err := x.Step(work); err != nil {
 		return Value{}, err
 	}
 
@@ -293,7 +294,7 @@ var constantKinds = map[parse.ConstantKind]types.ConstantKind{
 // that it is assigned to or compared with, or the function argument that it is passed as. The receiver determines the
 // type of literals and bind markers.
 func (c *Compiler) Term(e parse.Expr, to ColumnSpec) (Expr, error) {
-	if err := c.Env.step(0); err != nil {
+	if err := c.Env.Step(0); err != nil {
 		return nil, err
 	}
 	switch e := e.(type) {
@@ -586,7 +587,7 @@ func (c *Compiler) udtLiteral(e *parse.UDTLit, to ColumnSpec) (Expr, error) {
 	}
 	at := make([]int, len(e.Fields))
 	for n, f := range e.Fields {
-		i, err := fieldIndex(to.Type, f.Name)
+		i, err := c.literalField(to.Type, f.Name)
 		if err != nil {
 			return nil, err
 		}
@@ -608,12 +609,32 @@ func (c *Compiler) udtLiteral(e *parse.UDTLit, to ColumnSpec) (Expr, error) {
 	return c.fold(out, out.fields)
 }
 
-func fieldIndex(t *types.Type, name string) (int, error) {
-	i := slices.Index(t.FieldNames, name)
+// literalField is like FieldIndex for a field that a literal names, which must exist.
+func (c *Compiler) literalField(t *types.Type, name string) (int, error) {
+	i := c.FieldIndex(t, name)
 	if i < 0 {
 		return 0, helenus.Invalid("Unknown field '%s' in value of user defined type %s", name, t.Name)
 	}
 	return i, nil
+}
+
+// FieldIndex returns the position of a field in a user type, or -1.
+func (c *Compiler) FieldIndex(t *types.Type, name string) int {
+	if len(t.FieldNames) == 0 {
+		return -1
+	}
+	// The key is the list of names, which the frozen and unfrozen copies of a type share.
+	names := &t.FieldNames[0]
+	if c.fields[names] == nil {
+		if c.fields == nil {
+			c.fields = make(map[*string]map[string]int)
+		}
+		c.fields[names] = t.FieldPositions()
+	}
+	if i, ok := c.fields[names][name]; ok {
+		return i
+	}
+	return -1
 }
 
 // ResolveType resolves a parsed type. Unqualified user types are looked up in the keyspace of the statement's table, or

@@ -112,7 +112,7 @@ func ofCollection(name string) func(args []*types.Type, _ *types.Type) (*Functio
 			}
 			state := NewAggregates(specs)
 			for _, e := range ElementsOf(args[0], v[0]) {
-				if err := x.step(len(e)); err != nil {
+				if err := x.Step(len(e)); err != nil {
 					return nil, err
 				}
 				if err := state[0].add(e); err != nil {

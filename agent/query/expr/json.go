@@ -36,8 +36,11 @@ type jsonInsert struct {
 // jsonDocument caches the JSON document that an execution decoded most recently.
 type jsonDocument struct {
 	text   []byte
-	fields types.JSONObject
+	fields jsonFields
 }
+
+// jsonFields are the members of a document, by the names of their columns.
+type jsonFields map[string]any
 
 // JSONColumns turns INSERT JSON into columns and values.
 func (c *Compiler) JSONColumns(t *schema.Table, s *parse.Insert) (columns []string, values []parse.Expr, err error) {
@@ -45,7 +48,7 @@ func (c *Compiler) JSONColumns(t *schema.Table, s *parse.Insert) (columns []stri
 	if s.JSONDefaultUnset {
 		in.missing = unsetExpr{}
 	}
-	var fields types.JSONObject
+	var fields jsonFields
 	if m, ok := s.JSON.(*parse.BindMarker); ok {
 		to := ColumnSpec{Keyspace: t.Keyspace, Table: t.Name, Name: "[json]", Type: types.Native(types.Text)}
 		in.marker, _ = c.Marker(m, to).(*MarkerExpr)
@@ -65,7 +68,7 @@ func (c *Compiler) JSONColumns(t *schema.Table, s *parse.Insert) (columns []stri
 }
 
 // decode reads a document and refuses columns that the table does not have.
-func (in *jsonInsert) decode(x *Env, text []byte) (types.JSONObject, error) {
+func (in *jsonInsert) decode(x *Env, text []byte) (jsonFields, error) {
 	if err := x.Reserve(jsonTreeBytes(text)); err != nil {
 		return nil, err
 	}
@@ -80,18 +83,19 @@ func (in *jsonInsert) decode(x *Env, text []byte) (types.JSONObject, error) {
 	if !ok {
 		return nil, helenus.Invalid("Could not decode JSON string as a map: not a JSON object. (String was: %s)", text)
 	}
-	object = object.Names()
-	for _, m := range object {
+	fields := make(jsonFields, len(object))
+	for _, m := range object.Names() {
 		if in.table.Column(m.Name) == nil {
 			return nil, helenus.Invalid("JSON values map contains unrecognized column: %s", m.Name)
 		}
+		fields[m.Name] = m.Value
 	}
-	return object, nil
+	return fields, nil
 }
 
 // field returns the value of one column.
-func (in *jsonInsert) field(fields types.JSONObject, col *schema.Column) (Expr, error) {
-	v, ok := fields.Get(col.Name)
+func (in *jsonInsert) field(fields jsonFields, col *schema.Column) (Expr, error) {
+	v, ok := fields[col.Name]
 	if !ok {
 		return in.missing, nil
 	}
@@ -108,20 +112,30 @@ type jsonField struct {
 	column *schema.Column
 }
 
-func (f *jsonField) Eval(x *Env, _ *Row) (Value, error) {
-	v, err := f.in.marker.Eval(x, nil)
+// load decodes the bound document into x.json, unless it is there. Even validating it would take too long to repeat
+// for each column.
+func (in *jsonInsert) load(x *Env) error {
+	if x.json.fields != nil && bytes.Equal(x.json.text, x.Values[in.marker.Index].Bytes) {
+		return nil
+	}
+	v, err := in.marker.Eval(x, nil)
 	if err != nil {
-		return v, err
+		return err
 	}
 	if v.Bytes == nil && !v.Unset { // an unset value is treated as empty text
-		return v, helenus.Invalid("Got null for INSERT JSON values")
+		return helenus.Invalid("Got null for INSERT JSON values")
 	}
-	if d := &x.json; d.fields == nil || !bytes.Equal(d.text, v.Bytes) {
-		fields, err := f.in.decode(x, v.Bytes)
-		if err != nil {
-			return Value{}, err
-		}
-		*d = jsonDocument{v.Bytes, fields}
+	fields, err := in.decode(x, v.Bytes)
+	if err != nil {
+		return err
+	}
+	x.json = jsonDocument{v.Bytes, fields}
+	return nil
+}
+
+func (f *jsonField) Eval(x *Env, _ *Row) (Value, error) {
+	if err := f.in.load(x); err != nil {
+		return Value{}, err
 	}
 	field, err := f.in.field(x.json.fields, f.column)
 	if err != nil {

@@ -139,7 +139,7 @@ func (c *Compiler) matchFields(e *parse.UDTLit, t *types.Type, s *Scope) match {
 		return unfit
 	}
 	for _, f := range e.Fields {
-		i := slices.Index(t.FieldNames, f.Name)
+		i := c.FieldIndex(t, f.Name)
 		if i >= 0 && c.match(f.Value, t.Elems[i], s) == unfit {
 			return unfit
 		}
@@ -293,7 +293,7 @@ func (c *Compiler) likelyElement(elems []parse.Expr, s *Scope) *types.Type {
 		}
 	}
 	for _, t := range all {
-		if c.Env.step(len(all)) != nil { // the statement then fails at its next step
+		if c.Env.Step(len(all)) != nil { // the statement then fails at its next step
 			return nil
 		}
 		if !slices.ContainsFunc(all, func(other *types.Type) bool { return !assignable(other, t) }) {

@@ -28,7 +28,7 @@ func (c *Compiler) CheckMetadata(columns []ColumnSpec) error {
 	if !c.Env.Memory.Cover(n) {
 		return budget.ErrNoMemory
 	}
-	return c.Env.step(n)
+	return c.Env.Step(n)
 }
 
 // CountType adds the expanded size of t to *sumBytes, which it limits, and counts the work of traversing t.
@@ -38,7 +38,7 @@ func (c *Compiler) CountType(t *types.Type, sumBytes *int) error {
 	if *sumBytes > metadataBytesMax {
 		return errMetadataTooLarge()
 	}
-	return c.Env.step(n)
+	return c.Env.Step(n)
 }
 
 func errMetadataTooLarge() error {

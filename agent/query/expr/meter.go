@@ -47,7 +47,7 @@ func (m *Meter) Reserve(sizeBytes int) error {
 	if n := m.retainedBytes + m.chargedBytes + sizeBytes; n > unmeteredBytes && !m.Memory.Cover(m.ResultBytes+n) {
 		return budget.ErrNoMemory
 	}
-	return m.step(sizeBytes)
+	return m.Step(sizeBytes)
 }
 
 // Hold is like Reserve, for memory that stays in use until Release.
@@ -99,8 +99,8 @@ func (m *Meter) ChargedBytes() int { return m.chargedBytes }
 // Release releases what has been charged since ChargedBytes returned chargedBytes.
 func (m *Meter) Release(chargedBytes int) { m.chargedBytes = chargedBytes }
 
-// step counts work, in bytes processed, and consults Cancel from time to time. Once it has failed, so does every step.
-func (m *Meter) step(work int) error {
+// Step counts work, in bytes processed, and consults Cancel from time to time. Once it has failed, so does every step.
+func (m *Meter) Step(work int) error {
 	m.work += stepWork + work
 	if m.work < checkWork || m.Cancel == nil {
 		return nil
@@ -111,6 +111,9 @@ func (m *Meter) step(work int) error {
 	}
 	return err
 }
+
+// Steps is like Step for a number of small pieces of work, such as looking at a column or a cell.
+func (m *Meter) Steps(count int) error { return m.Step(count * stepWork) }
 
 func (m *Meter) errTooLarge() error {
 	return helenus.Invalid("A single row or value of this statement, with its intermediate values, is larger than the "+

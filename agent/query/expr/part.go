@@ -26,6 +26,9 @@ type subscript struct {
 type subscriptExpr struct {
 	of Expr
 	subscript
+	// column is set if of is a non-frozen column. A statement may select thousands of its parts, so they are looked up
+	// in its cells.
+	column *schema.Column
 }
 
 func (e *subscriptExpr) Eval(x *Env, r *Row) (Value, error) {
@@ -37,7 +40,10 @@ func (e *subscriptExpr) Eval(x *Env, r *Row) (Value, error) {
 	if err != nil || v.Bytes == nil {
 		return Value{}, err
 	}
-	return Value{Bytes: b.of(v.Bytes)}, nil
+	if e.column != nil {
+		return Value{Bytes: b.ofColumn(r, e.column)}, nil
+	}
+	return Value{Bytes: b.of(v.Bytes)}, x.Step(len(v.Bytes))
 }
 
 // boundSubscript is a portion whose key or bounds have been evaluated.
@@ -91,17 +97,34 @@ func (b *boundSubscript) of(v []byte) []byte {
 	}
 }
 
-// holds reports whether the subscript selects the set element, map key or field that path identifies.
-func (b *boundSubscript) holds(path []byte) bool {
-	if b.field >= 0 {
-		return len(path) == 2 && int(binary.BigEndian.Uint16(path)) == b.field
-	}
-	t := b.typ.Elems[0]
+// ofColumn extracts the part from the cells of a non-frozen column.
+func (b *boundSubscript) ofColumn(r *Row, col *schema.Column) []byte {
+	from, to := b.paths()
 	if !b.slice {
-		return t.Compare(path, b.keyBytes) == 0
+		return r.Element(col, from)
 	}
-	return (b.fromBytes == nil || t.Compare(path, b.fromBytes) >= 0) &&
-		(b.toBytes == nil || t.Compare(path, b.toBytes) <= 0)
+	// The slice is not kept in r.Scratch, which would grow with each selector and is not metered.
+	slice := Row{Now: r.Now}
+	return slice.valueOf(col, row.ElementsBetween(col, r.Cells(col), from, to))
+}
+
+// paths returns the first and the last path that the subscript selects. A nil path is an open end.
+func (b *boundSubscript) paths() (from, to []byte) {
+	switch {
+	case b.slice:
+		return b.fromBytes, b.toBytes
+	case b.field >= 0:
+		path := FieldPath(b.field)
+		return path, path
+	}
+	return b.keyBytes, b.keyBytes
+}
+
+// inSlice reports whether a set element or map key is between the bounds.
+func (b *boundSubscript) inSlice(key []byte) bool {
+	t := b.typ.Elems[0]
+	return (b.fromBytes == nil || t.Compare(key, b.fromBytes) >= 0) &&
+		(b.toBytes == nil || t.Compare(key, b.toBytes) <= 0)
 }
 
 // sliceOf returns the elements between the bounds. For a non-frozen collection an empty result is null.
@@ -110,7 +133,7 @@ func (b *boundSubscript) sliceOf(v []byte) []byte {
 	width := len(b.typ.Elems)
 	var kept [][]byte
 	for i := 0; i+width <= len(all); i += width {
-		if b.holds(all[i]) {
+		if b.inSlice(all[i]) {
 			kept = append(kept, all[i:i+width]...)
 		}
 	}
@@ -131,7 +154,7 @@ func (c *Compiler) subscriptOf(e parse.Expr, t *types.Type, s *Scope) (subscript
 		if t.Kind != types.UDT {
 			return p, nil, helenus.Invalid("Invalid field selection: %s of type %s is not a user type", p.whole, t)
 		}
-		p.field = slices.Index(t.FieldNames, e.Name)
+		p.field = c.FieldIndex(t, e.Name)
 		if p.field < 0 {
 			return p, nil, helenus.Invalid("%s of type %s has no field %s", p.whole, t, e.Name)
 		}
@@ -212,7 +235,11 @@ func (c *Compiler) selectedPart(e parse.Expr, s *Scope) (Expr, *types.Type, erro
 	if err == nil {
 		s.Of.narrow(inner, &p)
 	}
-	return &subscriptExpr{of: of, subscript: p}, t, err
+	out := &subscriptExpr{of: of, subscript: p}
+	if whole, isColumn := of.(*ColumnExpr); isColumn && s.Of.Columns[whole.Slot].IsComplex() {
+		out.column = s.Of.Columns[whole.Slot]
+	}
+	return out, t, err
 }
 
 // knownPart does the work of Known for the expressions that occur only in selections. It returns nil if the type is
@@ -231,7 +258,7 @@ func (c *Compiler) knownPart(e parse.Expr, s *Scope) (*types.Type, error) {
 	}
 	switch e := e.(type) {
 	case *parse.Field:
-		if i := slices.Index(t.FieldNames, e.Name); i >= 0 {
+		if i := c.FieldIndex(t, e.Name); i >= 0 {
 			return t.Elems[i], nil
 		}
 		return nil, nil
@@ -329,11 +356,6 @@ func (c *Compiler) cellInfo(e *parse.CellInfo, s *Scope) (Expr, *types.Type, err
 
 func (e *cellInfoExpr) Eval(x *Env, r *Row) (Value, error) {
 	col := r.Of.Columns[e.slot]
-	from := r.Row
-	if col.Kind == schema.Static {
-		from = r.Static
-	}
-
 	if e.part != nil {
 		v, err := e.part.Eval(x, r)
 		if err != nil || v.Bytes == nil {
@@ -344,19 +366,23 @@ func (e *cellInfoExpr) Eval(x *Env, r *Row) (Value, error) {
 		}
 	}
 
-	only := make([]boundSubscript, len(e.cells))
-	for i, p := range e.cells {
-		var err error
-		only[i], err = p.bind(x)
+	cells := r.Cells(col)
+	for _, p := range e.cells {
+		b, err := p.bind(x)
 		if err != nil {
 			return Value{}, err
 		}
+		from, to := b.paths()
+		cells = row.ElementsBetween(col, cells, from, to)
+	}
+	if err := x.Steps(len(cells)); err != nil {
+		return Value{}, err
 	}
 
 	var each [][]byte
 	var newest int64
-	for _, c := range Cells(from, col) {
-		if !c.IsLive(r.Now) || slices.ContainsFunc(only, func(p boundSubscript) bool { return !p.holds(c.Path) }) {
+	for _, c := range cells {
+		if !c.IsLive(r.Now) {
 			continue
 		}
 		if c.Timestamp > newest || each == nil {

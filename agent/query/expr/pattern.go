@@ -59,7 +59,7 @@ type meteredRunes struct {
 
 // ReadRune implements io.RuneReader.
 func (r *meteredRunes) ReadRune() (rune, int, error) {
-	r.err = r.meter.step(r.work)
+	r.err = r.meter.Step(r.work)
 	if r.err != nil {
 		return 0, 0, r.err
 	}

@@ -126,7 +126,7 @@ func Calls(e parse.Expr) (name string, args []parse.Expr) {
 // Resolve chooses the function overload for a call. If the expected type want is not nil, the function's result must be
 // assignable to it. Resolve returns nil if no function has that name.
 func (c *Compiler) Resolve(e parse.Expr, want *types.Type, s *Scope) (*Function, error) {
-	if err := c.Env.step(0); err != nil {
+	if err := c.Env.Step(0); err != nil {
 		return nil, err
 	}
 	key := resolution{e: e, selection: s != nil}

@@ -51,7 +51,7 @@ func (ro *Row) Load() {
 				ro.Values[i] = clustering[col.Position]
 			}
 		case schema.Static:
-			ro.Values[i] = ro.cellValue(ro.Static, col)
+			ro.Values[i] = ro.ColumnValue(col)
 		case schema.Regular:
 			if r := ro.Row; r != nil && next < len(r.Cells) && int(r.Cells[next].Column) == col.Position &&
 				r.Cells[next].Path == nil && r.Cells[next].Flags&row.CounterCell == 0 {
@@ -61,7 +61,7 @@ func (ro *Row) Load() {
 				next++
 				continue
 			}
-			ro.Values[i] = ro.cellValue(ro.Row, col)
+			ro.Values[i] = ro.ColumnValue(col)
 		}
 	}
 }
@@ -80,29 +80,34 @@ func (ro *Row) Clustering(t *schema.Table) [][]byte {
 	return ro.Parts[n:]
 }
 
-// Cells returns the cells of one column. r may be nil.
-func Cells(r *row.Row, col *schema.Column) []row.Cell {
-	if r == nil {
-		return nil
+// Cells returns the cells of a static or regular column.
+func (ro *Row) Cells(col *schema.Column) []row.Cell {
+	if col.Kind == schema.Static {
+		return ro.Static.CellsOf(col)
 	}
-	lo, hi := 0, len(r.Cells)
-	for lo < hi {
-		if mid := (lo + hi) / 2; int(r.Cells[mid].Column) < col.Position {
-			lo = mid + 1
-		} else {
-			hi = mid
-		}
-	}
-	hi = lo
-	for hi < len(r.Cells) && int(r.Cells[hi].Column) == col.Position {
-		hi++
-	}
-	return r.Cells[lo:hi]
+	return ro.Row.CellsOf(col)
 }
 
-// cellValue returns a column's value, assembling a collection from its cells.
-func (ro *Row) cellValue(r *row.Row, col *schema.Column) []byte {
-	cs := Cells(r, col)
+// Element returns the set element, map value or field that a non-frozen column has at a path, or nil if it has none.
+func (ro *Row) Element(col *schema.Column, path []byte) []byte {
+	cells := row.ElementsBetween(col, ro.Cells(col), path, path)
+	switch {
+	case len(cells) == 0 || !cells[0].IsLive(ro.Now):
+		return nil
+	case col.Type.Kind == types.Set:
+		return orEmpty(cells[0].Path)
+	}
+	return orEmpty(cells[0].Value)
+}
+
+// FieldPath returns the path of the cell that holds a field of a non-frozen user type.
+func FieldPath(field int) []byte { return binary.BigEndian.AppendUint16(nil, uint16(field)) }
+
+// ColumnValue returns the value of a static or regular column, which need not have a slot. It may be in Scratch.
+func (ro *Row) ColumnValue(col *schema.Column) []byte { return ro.valueOf(col, ro.Cells(col)) }
+
+// valueOf returns the value that some cells of a column make up.
+func (ro *Row) valueOf(col *schema.Column, cs []row.Cell) []byte {
 	if !col.IsComplex() {
 		if len(cs) == 0 || !cs[0].IsLive(ro.Now) {
 			return nil

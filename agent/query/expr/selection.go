@@ -18,6 +18,7 @@ type Selection struct {
 	Aggregates []aggregateSpec
 	Firsts     []Expr
 
+	slots map[*schema.Column]int
 	uses  []int        // by slot, the number of expressions that read the whole column
 	parts []columnPart // the other expressions
 }
@@ -31,12 +32,22 @@ type columnPart struct {
 // Slot returns the index of a column in Row.Values, adding the column if needed. It is called during planning, once for
 // each use of the column.
 func (s *Selection) Slot(col *schema.Column) int {
-	if i := slices.Index(s.Columns, col); i >= 0 {
+	if i, ok := s.slots[col]; ok {
 		s.uses[i]++
 		return i
 	}
+	if s.slots == nil {
+		s.slots = make(map[*schema.Column]int)
+	}
+	s.slots[col] = len(s.Columns)
 	s.Columns, s.uses = append(s.Columns, col), append(s.uses, 1)
 	return len(s.Columns) - 1
+}
+
+// Has reports whether a column has a slot.
+func (s *Selection) Has(col *schema.Column) bool {
+	_, ok := s.slots[col]
+	return ok
 }
 
 // narrow records that the last use of the expression e, if that is a column, needs only the given part of it.
@@ -53,8 +64,7 @@ func (s *Selection) narrow(e parse.Expr, part *subscript) {
 		}
 	}
 	// A mask is a function of the whole value.
-	if i := slices.Index(s.Columns, s.Table.Column(name.Name)); i >= 0 && s.Columns[i].IsComplex() &&
-		s.Columns[i].Mask == nil {
+	if i, ok := s.slots[s.Table.Column(name.Name)]; ok && s.Columns[i].IsComplex() && s.Columns[i].Mask == nil {
 		s.uses[i]--
 		s.parts = append(s.parts, columnPart{i, part})
 	}
@@ -70,15 +80,13 @@ func (s *Selection) ElementRanges(x *Env) (ranges []row.ElementRange) {
 		if err != nil {
 			return nil // it is reported if there is a row to evaluate
 		}
-		if !b.slice {
-			b.fromBytes, b.toBytes = b.keyBytes, b.keyBytes
-		}
+		from, to := b.paths()
 		e := row.ElementRange{Column: s.Columns[part.slot]}
-		if b.fromBytes != nil {
-			e.From = row.AppendPathOrder(nil, e.Column, b.fromBytes)
+		if from != nil {
+			e.From = row.AppendPathOrder(nil, e.Column, from)
 		}
-		if b.toBytes != nil {
-			e.To = row.AppendPathOrder(nil, e.Column, b.toBytes)
+		if to != nil {
+			e.To = row.AppendPathOrder(nil, e.Column, to)
 		}
 		ranges = append(ranges, e)
 	}

@@ -25,7 +25,7 @@ type Scope struct {
 // Typed compiles an expression whose type is inferred from its parts. want is a hint for literals and markers, and may
 // be nil.
 func (c *Compiler) Typed(e parse.Expr, want *types.Type, s *Scope) (Expr, *types.Type, error) {
-	if err := c.Env.step(0); err != nil {
+	if err := c.Env.Step(0); err != nil {
 		return nil, nil, err
 	}
 
@@ -135,7 +135,7 @@ func (c *Compiler) selected(e parse.Expr, t *types.Type, s *Scope) (Expr, error)
 func (c *Compiler) selectedFields(e *parse.UDTLit, t *types.Type, s *Scope) (Expr, error) {
 	out := &tupleExpr{fields: make([]Expr, len(t.Elems))}
 	for _, f := range e.Fields {
-		i, err := fieldIndex(t, f.Name)
+		i, err := c.literalField(t, f.Name)
 		if err != nil {
 			return nil, err
 		}

@@ -160,7 +160,7 @@ func (f *Function) run(x *Env, result, state *java.Value, args [][]byte) error {
 	if err != nil {
 		return helenus.Invalid("%s", err.Error())
 	}
-	if err := x.step(checkWork); err != nil { // a call can be slow for any arguments
+	if err := x.Step(checkWork); err != nil { // a call can be slow for any arguments
 		return err
 	}
 	env := java.NewEnv(x.Now, x.Zone)

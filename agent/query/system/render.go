@@ -77,6 +77,11 @@ func render(cmd *row.Command, records []Record, p token.Partitioner) (row.Partit
 	byKey := make(map[string]*partition)
 	var parts []*partition
 	sizeBytes := 0
+	var remaining []row.Slice // of the partition in which the previous page ended
+	if cmd.After != nil {
+		remaining = row.SlicesAfter(nil, cmd.Filter.Slices, cmd.After, cmd.Filter.Reversed)
+	}
+
 	for _, rec := range records {
 		key, err := keyOf(t, rec)
 		if err != nil {
@@ -91,8 +96,11 @@ func render(cmd *row.Command, records []Record, p token.Partitioner) (row.Partit
 		if err != nil {
 			return nil, err
 		}
-		filter := cmd.FilterFor(k, nil)
-		if !slices.ContainsFunc(filter.Slices, func(s row.Slice) bool { return s.Contains(r.Clustering.Order) }) {
+		selected := cmd.Filter.Slices
+		if cmd.Continues(k) {
+			selected = remaining
+		}
+		if !row.SlicesContain(selected, r.Clustering.Order) {
 			continue
 		}
 

@@ -20,16 +20,6 @@ type JSONMember struct {
 	Value any
 }
 
-// Get finds a member.
-func (o JSONObject) Get(name string) (value any, ok bool) {
-	for i := range o {
-		if o[i].Name == name {
-			return o[i].Value, true
-		}
-	}
-	return nil, false
-}
-
 // unique merges the members that have the same name, in place. The first keeps its position and takes the last value.
 func (o JSONObject) unique() JSONObject {
 	out := o[:0]
@@ -365,9 +355,10 @@ func (t *Type) fieldsFromJSON(zone *time.Location, v any) ([]byte, error) {
 		return nil, t.unexpectedJSON(v)
 	}
 	values := make([][]byte, len(t.Elems))
+	positions := t.FieldPositions()
 	for _, m := range object.Names() {
-		i := slices.Index(t.FieldNames, m.Name)
-		if i < 0 {
+		i, known := positions[m.Name]
+		if !known {
 			return nil, badValue("Unknown field '%s' in value of user defined type %s", m.Name, t.Name)
 		}
 		b, err := t.Elems[i].FromJSON(zone, m.Value)

@@ -65,6 +65,15 @@ func (t *Type) IsMultiCell() bool {
 	return !t.Frozen && (t.IsCollection() || t.Kind == UDT)
 }
 
+// FieldPositions maps the names of a UDT's fields to their positions.
+func (t *Type) FieldPositions() map[string]int {
+	positions := make(map[string]int, len(t.FieldNames))
+	for i := len(t.FieldNames) - 1; i >= 0; i-- { // the first wins if a class name repeats a field
+		positions[t.FieldNames[i]] = i
+	}
+	return positions
+}
+
 // Native returns the shared Type of a scalar kind.
 func Native(k Kind) *Type { return &natives[k] }
 
