@@ -13,6 +13,7 @@ import (
 
 	"helenus/ctl/cli"
 	"helenus/internal/bucket"
+	"helenus/internal/textfile"
 )
 
 // The prefixes of age's public and private keys.
@@ -82,7 +83,7 @@ func readRecipients(c *cli.Context, values []string) ([]string, error) {
 		}
 
 		before := len(keys)
-		for line := range strings.Lines(text) {
+		for _, line := range textfile.Lines(text) {
 			if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
 				keys = append(keys, line)
 			}

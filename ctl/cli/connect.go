@@ -22,6 +22,7 @@ import (
 	"helenus/ctl/cassandra/jmxadmin"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/escape"
+	"helenus/internal/textfile"
 )
 
 // Access holds the global flags that say who the user is and how to trust the node. They apply alike to the admin API
@@ -106,7 +107,7 @@ func (c *Context) ReadPassword(file, username string) (string, error) {
 
 // passwordIn returns the password in a file that has either just that, or nodetool's lines of a name and a password.
 func passwordIn(text, name string) string {
-	for line := range strings.Lines(text) {
+	for _, line := range textfile.Lines(text) {
 		if words := strings.Fields(line); len(words) == 2 && words[0] == name {
 			return words[1]
 		}

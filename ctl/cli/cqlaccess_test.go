@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"helenus/internal/adminapi/report"
@@ -20,6 +21,16 @@ func TestFirstPasswordStaysInItsDirectory(t *testing.T) {
 	for dir, want := range map[string]string{own: "secret", hostile: "", "": ""} {
 		if got := firstPassword(dir); got != want {
 			t.Errorf("in %q: got %q, want %q", dir, got, want)
+		}
+	}
+}
+
+func TestPasswordFileFromWindows(t *testing.T) {
+	for _, file := range []string{"\ufefflab-secret\r\n", "other x\rops lab-secret\r",
+		"\xff\xfe" + strings.Join(strings.Split("lab-secret\r\n", ""), "\x00") + "\x00"} {
+		c := &Context{In: strings.NewReader(file)}
+		if got, err := c.ReadPassword("-", "ops"); err != nil || got != "lab-secret" {
+			t.Errorf("%q: got %q, %v", file, got, err)
 		}
 	}
 }

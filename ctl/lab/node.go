@@ -197,13 +197,12 @@ func (n labNode) readPlace() (place, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return p, fmt.Errorf("read the datacenter and rack of node %d: %w", n.number, err)
 	}
-	for line := range strings.Lines(string(text)) {
-		key, value, _ := strings.Cut(line, "=")
-		switch strings.TrimSpace(key) {
+	for _, entry := range textfile.Properties(text) {
+		switch entry.Key {
 		case "dc":
-			p.datacenter = strings.TrimSpace(value)
+			p.datacenter = entry.Value
 		case "rack":
-			p.rack = strings.TrimSpace(value)
+			p.rack = entry.Value
 		}
 	}
 	return p, nil

@@ -1,8 +1,6 @@
 package stress
 
 import (
-	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -259,22 +257,21 @@ func findContacts(
 	return c.GivenCQL(ctx, contacts...)
 }
 
-// credentials fills in user names and passwords from a Java properties file. The command line takes precedence.
+// credentials fills in user names and passwords from a properties file. The command line takes precedence.
 func credentials(s *classic.Settings) error {
 	data, err := textfile.Read(s.CredentialsFile)
 	if err != nil {
 		return cli.Errorf("-credentials-file: %v", err)
 	}
-	for lines := bufio.NewScanner(bytes.NewReader(data)); lines.Scan(); {
-		key, value, _ := strings.Cut(lines.Text(), "=")
+	for _, p := range textfile.Properties(data) {
 		into := map[string]*string{
 			"cql.username":                  &s.Mode.User,
 			"cql.password":                  &s.Mode.Password,
 			"transport.truststore.password": &s.TLS.TruststorePassword,
 			"transport.keystore.password":   &s.TLS.KeystorePassword,
-		}[strings.TrimSpace(key)]
+		}[p.Key]
 		if into != nil && *into == "" {
-			*into = strings.TrimSpace(value)
+			*into = p.Value
 		}
 	}
 	return nil

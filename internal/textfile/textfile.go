@@ -1,4 +1,4 @@
-// Package textfile reads the text files and pipes that people supply.
+// Package textfile reads the text files and pipes that people supply: whole, by lines, as CSV or as properties.
 //
 // Editors on Windows start a file with a byte order mark, and PowerShell writes UTF-16. Every function that takes a
 // file or a reader removes the mark and converts UTF-16 to UTF-8, so parsers see only UTF-8. Other bytes pass through
@@ -12,9 +12,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 )
 
 // Limits on the size of a file that is read whole.
@@ -24,11 +21,6 @@ const (
 	// DataBytesMax is for files that grow with a cluster or a run, such as rings, plans and results.
 	DataBytesMax = 256 << 20
 )
-
-// NewReader returns a reader of the text in r.
-func NewReader(r io.Reader) io.Reader {
-	return transform.NewReader(r, unicode.BOMOverride(transform.Nop))
-}
 
 // Read returns the text of a file of at most SettingsBytesMax bytes. An error is an *fs.PathError.
 func Read(name string) ([]byte, error) { return ReadUpTo(name, SettingsBytesMax) }
@@ -50,7 +42,7 @@ func ReadUpTo(name string, bytesMax int64) ([]byte, error) {
 // ReadAll returns the text in r, which must have at most bytesMax bytes. An error is an *fs.PathError for name.
 func ReadAll(r io.Reader, name string, bytesMax int64) ([]byte, error) {
 	limited := &io.LimitedReader{R: r, N: bytesMax + 1}
-	text, err := io.ReadAll(NewReader(limited))
+	text, err := io.ReadAll(Encoding{}.newReader(limited))
 	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
 		err = pathErr.Err
 	}

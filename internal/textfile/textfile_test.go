@@ -1,7 +1,9 @@
 package textfile
 
 import (
+	"cmp"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -43,5 +45,51 @@ func TestLimits(t *testing.T) {
 	}
 	if _, err := Read(name); err == nil || !strings.Contains(err.Error(), "huge.yaml: it is larger than the limit") {
 		t.Errorf("a sparse file of 4 GiB: %v", err)
+	}
+}
+
+func TestLines(t *testing.T) {
+	var got []string
+	for number, line := range Lines("a\r\nb\rc\n\r\n\rd\r") {
+		got = append(got, fmt.Sprint(number, line))
+	}
+	if want := "1a 2b 3c 4 5 6d"; strings.Join(got, " ") != want {
+		t.Errorf("got %q, want %s", got, want)
+	}
+}
+
+func TestProperties(t *testing.T) {
+	got := fmt.Sprint(Properties([]byte("# Z\xfcrich\r; note\ruser: ops\r\n  password = a\\b=#ü \n\n[ssl]")))
+	if want := `[{user ops 3} {password a\b=#ü 4} {[ssl]  6}]`; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestEncodings(t *testing.T) {
+	for _, tt := range []struct{ name, file, want string }{
+		{"utf8", "é", "é"},
+		{"UTF-8", "\xe9", "the text is not valid UTF-8"},
+		{"utf-8-sig", "\ufeffé", "é"},
+		{"latin-1", "\xe9", "é"},
+		{"latin1", "\ufeffé", "é"}, // the mark wins
+		{"cp1252", "\x80", "€"},
+		{"ascii", "\xe9", "the text is not valid ascii"},
+		{"utf-16le", "\xe9\x00", "é"},
+		{"shift_jis", "\x93\xfa", "日"},
+	} {
+		e, err := ParseEncoding(tt.name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := NewLineReader(strings.NewReader(tt.file), e).Next()
+		if err = cmp.Or(err, e.Check(got)); err != nil {
+			got = err.Error()
+		}
+		if got != tt.want {
+			t.Errorf("%s: got %q, want %q", tt.name, got, tt.want)
+		}
+	}
+	if _, err := ParseEncoding("klingon"); err == nil {
+		t.Error("an unknown encoding was accepted")
 	}
 }

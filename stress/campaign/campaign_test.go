@@ -449,6 +449,8 @@ func TestDuringAndTrace(t *testing.T) {
 			return errors.New("signal: killed")
 		}
 		b.bad("write duration=4s --during x", "--during x: the command was still running when the load ended")
+		b.files["trace.csv"] = bytes.NewBufferString("seconds, rate\r4, 50\r\r4, 60\r")
+		b.bad("write n=5 --shape trace(trace.csv)", "trace.csv:4: [4 60]: both fields")
 		b.files["trace.csv"] = bytes.NewBufferString("4,50\n4,60\n")
 		b.bad("write n=5 --shape trace(trace.csv)",
 			"trace.csv:2: [4 60]: both fields must be numbers, and seconds must increase")

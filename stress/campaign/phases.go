@@ -3,14 +3,15 @@ package campaign
 import (
 	"bytes"
 	"context"
-	"encoding/csv"
 	"errors"
 	"fmt"
 	"io"
 	"strconv"
+	"strings"
 	"time"
 
 	"helenus/internal/pause"
+	"helenus/internal/textfile"
 	"helenus/stress"
 	"helenus/stress/report"
 )
@@ -98,7 +99,7 @@ func (d *duringCommand) end(s *report.Series) error {
 }
 
 // readTrace reads the file for --shape trace. Each of its lines has a time in seconds and a rate in operations per
-// second. The --csv output of an earlier run is also accepted.
+// second, and the first may be a header. The --csv output of an earlier run is also accepted.
 func (c *Campaign) readTrace() error {
 	if c.Own.Trace == "" {
 		return nil
@@ -108,26 +109,39 @@ func (c *Campaign) readTrace() error {
 	if err != nil {
 		return fmt.Errorf("--shape trace: %w", err)
 	}
-	rows := csv.NewReader(bytes.NewReader(data))
-	rows.FieldsPerRecord, rows.Comment = -1, '#'
+	lines := textfile.NewLineReader(bytes.NewReader(data), textfile.Encoding{})
+	rows := textfile.NewCSVReader(textfile.Dialect{Delimiter: ',', Quote: '"', Escape: '"'}, lines.Next)
+	rows.Comment = '#'
 
 	at := 0
 	rate := 1
 	kind := -1
 	last := 0.0
-	for line := 1; ; line++ {
-		row, err := rows.Read()
+	isFirst := true
+	for {
+		record, err := rows.Next()
 		if errors.Is(err, io.EOF) {
 			break
 		}
 		if err != nil {
 			return fmt.Errorf("--shape trace: %s: %w", c.Own.Trace, err)
 		}
+		row, line := record.Fields, record.Line
+		for i := range row {
+			row[i] = strings.TrimSpace(row[i])
+		}
+		if strings.Join(row, "") == "" {
+			continue
+		}
 
-		if line == 1 && len(row) > 3 && row[0] == "run" {
-			at = 1
-			kind = 2
-			rate = 3
+		isHeader := isFirst && len(row) > 1 && !strings.ContainsAny(row[0], "0123456789")
+		isFirst = false
+		if isHeader {
+			if len(row) > 3 && row[0] == "run" {
+				at = 1
+				kind = 2
+				rate = 3
+			}
 			continue
 		}
 		if kind >= 0 && kind < len(row) && row[kind] != "total" {
@@ -135,7 +149,8 @@ func (c *Campaign) readTrace() error {
 		}
 
 		if len(row) <= rate {
-			return fmt.Errorf("--shape trace: %s:%d: expected seconds and operations per second", c.Own.Trace, line)
+			return fmt.Errorf("--shape trace: %s:%d: expected seconds and operations per second, separated by a comma",
+				c.Own.Trace, line)
 		}
 		t, err1 := strconv.ParseFloat(row[at], 64)
 		r, err2 := strconv.ParseFloat(row[rate], 64)

@@ -1,8 +1,6 @@
 package classic
 
 import (
-	"bufio"
-	"bytes"
 	"errors"
 	"fmt"
 	"math"
@@ -11,6 +9,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/textfile"
 	"helenus/stress"
 	"helenus/stress/gen"
 	"helenus/stress/ops"
@@ -253,8 +252,8 @@ func (n *Nodes) Contacts(read func(name string) ([]byte, error)) ([]string, erro
 			return nil, fmt.Errorf("-node file=: %w", err)
 		}
 		given = nil
-		for lines := bufio.NewScanner(bytes.NewReader(data)); lines.Scan(); {
-			if line := strings.TrimSpace(lines.Text()); line != "" && !strings.HasPrefix(line, "#") {
+		for _, line := range textfile.Lines(string(data)) {
+			if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
 				given = append(given, line)
 			}
 		}

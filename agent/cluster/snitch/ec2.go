@@ -32,7 +32,7 @@ func (s *Snitch) ec2(ctx context.Context, o *Options) error {
 	}
 	suffix := ""
 	if e := p.get(keySuffix); e != nil {
-		suffix = e.value
+		suffix = e.Value
 	}
 
 	ask := cloud.InstanceOptions{Dial: o.Dial}
@@ -74,12 +74,12 @@ func (s *Snitch) ec2Keys(p *properties, ask *cloud.InstanceOptions) error {
 	oneOf := func(key, first, second string) (isSecond bool, err error) {
 		e := p.get(key)
 		switch {
-		case e == nil || strings.EqualFold(e.value, first):
+		case e == nil || strings.EqualFold(e.Value, first):
 			return false, nil
-		case strings.EqualFold(e.value, second):
+		case strings.EqualFold(e.Value, second):
 			return true, nil
 		}
-		return false, p.errorAt(e.line, "%s is %q, expected %s or %s", key, e.value, first, second)
+		return false, p.errorAt(e.Line, "%s is %q, expected %s or %s", key, e.Value, first, second)
 	}
 	var err error
 	s.legacy, err = oneOf(keyScheme, schemeStandard, schemeLegacy)
@@ -91,13 +91,13 @@ func (s *Snitch) ec2Keys(p *properties, ask *cloud.InstanceOptions) error {
 		return err
 	}
 	if e := p.get(keyTTL); e != nil { // validated but unused: the SDK sets its own TTL
-		if n, err := strconv.Atoi(e.value); err != nil || n < tokenSecondsMin || n > tokenSecondsMax {
-			return p.errorAt(e.line, "%s is %q, expected an integer from %d to %d", e.key, e.value, tokenSecondsMin,
+		if n, err := strconv.Atoi(e.Value); err != nil || n < tokenSecondsMin || n > tokenSecondsMax {
+			return p.errorAt(e.Line, "%s is %q, expected an integer from %d to %d", e.Key, e.Value, tokenSecondsMin,
 				tokenSecondsMax)
 		}
 	}
 	if e := cmp.Or(p.get(keyAnyURL), p.get(keyURL)); e != nil {
-		ask.URL = e.value
+		ask.URL = e.Value
 	}
 	return nil
 }

@@ -17,6 +17,7 @@ import (
 
 	"helenus"
 	"helenus/internal/ring"
+	"helenus/internal/textfile"
 )
 
 // The supported snitches, by the simple names of Cassandra's classes.
@@ -189,15 +190,18 @@ func (s *Snitch) rackDC(o *Options, heeded ...string) (*properties, error) {
 		keyTimeout}
 	s.notes = append(s.notes, p.notes...)
 	// Cassandra reads an empty value as false.
-	p.entries = slices.DeleteFunc(p.entries, func(e property) bool { return e.key == keyPreferLocal && e.value == "" })
+	p.entries = slices.DeleteFunc(
+		p.entries,
+		func(e textfile.Property) bool { return e.Key == keyPreferLocal && e.Value == "" },
+	)
 	for _, e := range p.entries {
 		switch {
-		case !slices.Contains(known, e.key):
-			return nil, p.errorAt(e.line, "unknown key %s; expected one of %s", e.key, strings.Join(known, ", "))
-		case e.value == "" && e.key != keySuffix:
-			return nil, p.errorAt(e.line, "%s has no value; set one or remove the line", e.key)
-		case !slices.Contains(heeded, e.key):
-			s.notes = append(s.notes, fmt.Sprintf("%s:%d: %s has no effect with %s", p.name, e.line, e.key, s.name))
+		case !slices.Contains(known, e.Key):
+			return nil, p.errorAt(e.Line, "unknown key %s; expected one of %s", e.Key, strings.Join(known, ", "))
+		case e.Value == "" && e.Key != keySuffix:
+			return nil, p.errorAt(e.Line, "%s has no value; set one or remove the line", e.Key)
+		case !slices.Contains(heeded, e.Key):
+			s.notes = append(s.notes, fmt.Sprintf("%s:%d: %s has no effect with %s", p.name, e.Line, e.Key, s.name))
 		}
 	}
 	return p, nil
@@ -218,11 +222,11 @@ func (s *Snitch) gossiping(_ context.Context, o *Options) error {
 		}
 	}
 	dc, rack := p.get(keyDC), p.get(keyRack)
-	s.datacenter, s.rack = helenus.Datacenter(dc.value), helenus.Rack(rack.value)
+	s.datacenter, s.rack = helenus.Datacenter(dc.Value), helenus.Rack(rack.Value)
 	if e := p.get(keyPreferLocal); e != nil {
-		s.preferLocal, err = strconv.ParseBool(strings.ToLower(e.value))
+		s.preferLocal, err = strconv.ParseBool(strings.ToLower(e.Value))
 		if err != nil {
-			return p.errorAt(e.line, "%s is %q, expected true or false", e.key, e.value)
+			return p.errorAt(e.Line, "%s is %q, expected true or false", e.Key, e.Value)
 		}
 	}
 	return nil
@@ -259,24 +263,24 @@ func (s *Snitch) propertyFile(_ context.Context, o *Options) error {
 	found := false
 	for _, e := range p.entries { // validate every line, not only ours
 		own := false
-		if e.key != keyDefault {
-			a, err := netip.ParseAddr(strings.ReplaceAll(e.key, "/", ""))
+		if e.Key != keyDefault {
+			a, err := netip.ParseAddr(strings.ReplaceAll(e.Key, "/", ""))
 			if err != nil {
-				return p.errorAt(e.line,
-					`%q is not an IP address; escape IPv6 colons as \: (host names are not supported yet)`, e.key)
+				return p.errorAt(e.Line,
+					`%q is not an IP address; escape IPv6 colons as \: (host names are not supported yet)`, e.Key)
 			}
 			own = a.Unmap() == o.Broadcast.Unmap()
 		}
 
-		dc, rack, _ := strings.Cut(e.value, ":")
+		dc, rack, _ := strings.Cut(e.Value, ":")
 		rack, _, _ = strings.Cut(rack, ":")
 		dc, rack = strings.TrimSpace(dc), strings.TrimSpace(rack)
 		if dc == "" || rack == "" {
-			return p.errorAt(e.line, "%s is %q, expected DATACENTER:RACK", e.key, e.value)
+			return p.errorAt(e.Line, "%s is %q, expected DATACENTER:RACK", e.Key, e.Value)
 		}
 
 		// This node's own entry overrides the default, whichever comes first in the file.
-		if own || (e.key == keyDefault && !found) {
+		if own || (e.Key == keyDefault && !found) {
 			s.datacenter, s.rack = helenus.Datacenter(dc), helenus.Rack(rack)
 		}
 		found = found || own

@@ -19,6 +19,7 @@ import (
 
 	"helenus"
 	"helenus/internal/ring"
+	"helenus/internal/textfile"
 )
 
 // TestSnitch runs testdata/snitch.txt. A command named after a file sets its content, and "place" prints the location
@@ -161,12 +162,16 @@ func TestProperties(t *testing.T) {
 	} {
 		p := properties{name: "f"}
 		got := ""
-		if err := p.parse([]byte(text)); err != nil {
+		decoded, err := textfile.ReadAll(strings.NewReader(text), "f", fileBytesMax)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := p.parse(decoded); err != nil {
 			got = strings.TrimPrefix(err.Error(), "snitch: ")
 		} else {
 			var all []string
 			for _, e := range p.entries {
-				all = append(all, e.key+"="+e.value)
+				all = append(all, e.Key+"="+e.Value)
 			}
 			got = strings.Join(all, "|")
 		}
@@ -200,8 +205,8 @@ func FuzzProperties(f *testing.F) {
 		if err := q.parse([]byte(escape(key) + " = " + escape(value))); err != nil {
 			t.Fatal(err)
 		}
-		if len(q.entries) != 1 || escape(q.entries[0].key) != escape(key) ||
-			escape(q.entries[0].value) != escape(strings.TrimSpace(value)) {
+		if len(q.entries) != 1 || escape(q.entries[0].Key) != escape(key) ||
+			escape(q.entries[0].Value) != escape(strings.TrimSpace(value)) {
 			t.Errorf("%q=%q came back as %+v", key, value, q.entries)
 		}
 	})

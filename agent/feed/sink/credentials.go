@@ -10,6 +10,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"helenus/internal/textfile"
 )
 
 // credentials are the properties in a credentials file. No error may quote their values.
@@ -55,16 +57,12 @@ func (e Env) readProperties(name string, known []string) (credentials, error) {
 	}
 
 	c := credentials{}
-	for i, line := range strings.Split(string(text), "\n") {
-		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
-			continue
-		}
-		key, value, ok := strings.Cut(line, "=")
-		if key = strings.TrimSpace(key); !ok || !slices.Contains(known, key) {
-			return nil, fmt.Errorf("line %d of %s is not PROPERTY=VALUE; with this URL the properties are %s", i+1,
+	for _, p := range textfile.Properties(text) {
+		if !slices.Contains(known, p.Key) {
+			return nil, fmt.Errorf("line %d of %s is not PROPERTY=VALUE; with this URL the properties are %s", p.Line,
 				file, strings.Join(known, ", "))
 		}
-		c[key] = strings.TrimSpace(value)
+		c[p.Key] = p.Value
 	}
 	return c, nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"helenus/agent/config"
 	"helenus/internal/pki"
+	"helenus/internal/textfile"
 )
 
 // The limits of cluster_secret. Each secret takes a fraction of a second to derive, and a change needs only two.
@@ -48,7 +49,8 @@ func (f Files) fromSecret(secret config.Password) (keystore, truststore string, 
 // parseSecrets returns the lines of text that are not blank. Its errors do not repeat them.
 func parseSecrets(text string) (secrets []string, _ error) {
 	const remedy = "; create one with `openssl rand -hex 16`"
-	for line := range strings.Lines(strings.TrimPrefix(text, "\ufeff")) {
+	// A secret from a variable has not been decoded as a file, but may be a copy of one.
+	for _, line := range textfile.Lines(strings.TrimPrefix(text, "\ufeff")) {
 		line = strings.TrimSpace(line)
 		if line == "" {
 			continue
