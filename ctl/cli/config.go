@@ -44,13 +44,8 @@ func (c *Context) ApplyConfig(cmd *cobra.Command) error {
 	}
 
 	// Only the command line and the variables name a node, and they decide whether the cluster's entry applies.
-	given := map[string]bool{}
-	cmd.Flags().Visit(func(flag *pflag.Flag) { given[flag.Name] = true })
-	fromVariable := func(flag *pflag.Flag) (from, value string, ok bool) {
-		from, value = c.variable(words, cmd, flag)
-		return from, value, value != ""
-	}
-	if err := setFlags(cmd.Flags(), given, fromVariable); err != nil {
+	given, err := c.applyVariables(cmd)
+	if err != nil {
 		return err
 	}
 	hasPort, err := c.splitHost(cmd.Flags())
@@ -84,6 +79,39 @@ func (c *Context) ApplyConfig(cmd *cobra.Command) error {
 		return c.checkLocalNode(cmd.Context(), f)
 	}
 	return c.useCluster(cmd.Context(), r)
+}
+
+// ApplySettings is ApplyConfig with the settings of another file in place of ctl.yaml, so no stored login applies.
+// settings receives the flags that the command line and the variables have set, and returns values for the others. An
+// empty value is ignored.
+func (c *Context) ApplySettings(
+	cmd *cobra.Command, file string, settings func(given map[string]bool) (map[string]string, error),
+) error {
+	given, err := c.applyVariables(cmd)
+	if err != nil {
+		return err
+	}
+	values, err := settings(given)
+	if err != nil {
+		return Usagef("%s: %v", file, err)
+	}
+	return setFlags(cmd.Flags(), given, func(flag *pflag.Flag) (from, value string, ok bool) {
+		return file, values[flag.Name], values[flag.Name] != ""
+	})
+}
+
+// NamesCluster reports whether --cluster or its variable selects a cluster of ctl.yaml.
+func (c *Context) NamesCluster() bool { return c.cluster != "" || c.Getenv(clusterVariable) != "" }
+
+// applyVariables sets flags from their variables, and returns the flags that those or the command line have set.
+func (c *Context) applyVariables(cmd *cobra.Command) (map[string]bool, error) {
+	words := strings.Fields(cmd.CommandPath())[1:]
+	given := map[string]bool{}
+	cmd.Flags().Visit(func(flag *pflag.Flag) { given[flag.Name] = true })
+	return given, setFlags(cmd.Flags(), given, func(flag *pflag.Flag) (from, value string, ok bool) {
+		from, value = c.variable(words, cmd, flag)
+		return from, value, value != ""
+	})
 }
 
 // setFlags sets the flags that are not given yet to the values that lookup finds, and adds them to given.

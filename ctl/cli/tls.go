@@ -22,6 +22,8 @@ type TLSOptions struct {
 	VerifyName  bool   // check the host name even with CAFile, which cqlsh does not do
 	ServerName  string // the name to check instead of the host's
 	FlagName    string // the flag to name in errors; defaults to cqlsh's flags
+	// SkipVerify is the default for $SSL_VALIDATE=false.
+	SkipVerify bool
 	// IgnoreVariables keeps $SSL_CERTFILE and $SSL_VALIDATE from changing the trust of a stored login.
 	IgnoreVariables bool
 	// OnlyTo, if set, is the only host:port that CQLDialer connects to, with or without TLS.
@@ -75,8 +77,10 @@ func (o *TLSOptions) Config(getenv func(string) string) (*tls.Config, error) {
 
 	CAFile := o.caFile(getenv)
 	mustVerify := o.VerifyName || o.IgnoreVariables
+	validate := getenv("SSL_VALIDATE")
+	skipsVerify := strings.EqualFold(validate, "false") || (validate == "" && o.SkipVerify)
 	switch {
-	case !mustVerify && strings.EqualFold(getenv("SSL_VALIDATE"), "false"):
+	case !mustVerify && skipsVerify:
 		c.InsecureSkipVerify = true
 	case CAFile != "" || o.CA != nil:
 		text, err := o.CA, error(nil)

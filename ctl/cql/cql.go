@@ -34,7 +34,7 @@ func Module() cli.Module {
 		return cli.InTopic(cli.TopicStart,
 			cli.Define("cql [host [port]]", "Start a cqlsh-compatible CQL shell",
 				"ctl cql\nctl cql 10.0.0.1 --username ops --ssl\nctl cql -e 'SELECT release_version FROM system.local'",
-				cqlCmd(c)),
+				cqlCmd(c, new(cqlOptions))),
 		)
 	}}
 }
@@ -44,23 +44,25 @@ const nativePort = "9042"
 
 // cqlOptions are the flags of `ctl cql`.
 type cqlOptions struct {
-	keyspace      string
-	execute, file string
-	noColor       bool
+	keyspace             string
+	execute, file        string
+	noColor              bool
+	cqlshrc, credentials string
+	rc                   *cqlshrc // nil unless those files have settings
 	// In seconds, as in cqlsh; 0 means no limit.
 	connectTimeout, requestTimeout uint32
 }
 
-func cqlCmd(c *cli.Context) *cobra.Command {
-	var o cqlOptions
+func cqlCmd(c *cli.Context, o *cqlOptions) *cobra.Command {
 	cmd := &cobra.Command{
 		Long: `The shell has cqlsh's commands, output and error messages. Without a host argument, it
 connects to the node whose admin API is at --host and --port, with TLS if that node requires it.
 On a new cluster's first node, sudo ctl cql logs in as the initial superuser. Piped input is
 executed like a file. Through a link named cqlsh, ctl is this shell, and takes -p as the
-password.`,
-		Args: cli.MaxArgs(2),
-		RunE: func(cmd *cobra.Command, args []string) error { return runShell(cmd.Context(), c, args, o) },
+password. It then reads ~/.cassandra/cqlshrc too.`,
+		Args:              cli.MaxArgs(2),
+		PersistentPreRunE: func(cmd *cobra.Command, args []string) error { return configure(c, cmd, args, o) },
+		RunE:              func(cmd *cobra.Command, args []string) error { return runShell(cmd.Context(), c, args, *o) },
 	}
 
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
@@ -78,6 +80,10 @@ password.`,
 	flags.Uint32Var(&o.connectTimeout, "connect-timeout", 0, "Seconds to wait for a connection (default: no limit)")
 	flags.Uint32Var(&o.requestTimeout, "request-timeout", 0,
 		"Seconds to wait for each response, except in COPY (default: no limit)")
+	if IsCqlsh(c.Name) {
+		flags.StringVar(&o.cqlshrc, "cqlshrc", "", "Read the host, login and TLS settings from this `file` of cqlsh")
+		flags.StringVar(&o.credentials, "credentials", "", "Read the login from this credentials `file` of cqlsh")
+	}
 	flags.Bool("debug", false, "Ignored; accepted for cqlsh compatibility")
 	flags.String("cqlversion", "", "Ignored; accepted for cqlsh compatibility")
 	flags.Lookup("debug").Hidden = true
@@ -85,19 +91,29 @@ password.`,
 	return cmd
 }
 
-// cqlAccess returns the access to the address given by the arguments, or else asks the admin API. Under the name cqlsh,
-// it has cqlsh's defaults instead.
-func cqlAccess(ctx context.Context, c *cli.Context, args []string) (cli.CQLAccess, error) {
-	host, port := "", nativePort
+// hostAndPort returns the address of the arguments. Where ctl stands in for cqlsh, it has cqlsh's defaults. Otherwise
+// the host may be empty. rc may be nil.
+func hostAndPort(c *cli.Context, args []string, rc *cqlshrc) (host, port string) {
+	port = nativePort
 	if IsCqlsh(c.Name) {
-		host, port = cmp.Or(c.Getenv("CQLSH_HOST"), "127.0.0.1"), cmp.Or(c.Getenv("CQLSH_PORT"), port)
+		host = cmp.Or(c.Getenv("CQLSH_HOST"), rc.get("connection", "hostname"), "127.0.0.1")
+		port = cmp.Or(c.Getenv("CQLSH_PORT"), rc.get("connection", "port"), port)
 	}
 	if len(args) > 0 {
 		host = args[0]
 	}
+	if h, p, err := net.SplitHostPort(host); err == nil {
+		host, port = h, p
+	}
 	if len(args) > 1 {
 		port = args[1]
 	}
+	return strings.Trim(host, "[]"), port
+}
+
+// cqlAccess returns the access to the address of hostAndPort, or else asks the admin API.
+func cqlAccess(ctx context.Context, c *cli.Context, args []string, rc *cqlshrc) (cli.CQLAccess, error) {
+	host, port := hostAndPort(c, args, rc)
 	if host == "" {
 		return c.FindCQL(ctx)
 	}
@@ -114,7 +130,7 @@ func runShell(ctx context.Context, c *cli.Context, args []string, o cqlOptions) 
 	if c.Output != "text" {
 		return cli.Usagef("ctl cql supports only text output; for machine-readable output, use COPY table TO STDOUT")
 	}
-	access, err := cqlAccess(ctx, c, args)
+	access, err := cqlAccess(ctx, c, args, o.rc)
 	if err != nil {
 		return err
 	}
@@ -122,10 +138,20 @@ func runShell(ctx context.Context, c *cli.Context, args []string, o cqlOptions) 
 	if err != nil {
 		return err
 	}
-	in, terminal, err := cqlLines(c, o)
-	if err != nil {
-		return err
+
+	var script io.Reader
+	switch {
+	case o.execute != "":
+		script = strings.NewReader(o.execute)
+	case o.file != "":
+		f, err := os.Open(o.file)
+		if err != nil {
+			return cli.Usagef("%v", err)
+		}
+		defer f.Close()
+		script = interruptibleReader{ctx, f}
 	}
+	in, terminal := cqlLines(ctx, c, script)
 	if terminal != nil {
 		var end context.CancelFunc
 		ctx, end = context.WithCancel(context.WithoutCancel(ctx)) // Ctrl-C cancels a statement, not the shell
@@ -146,6 +172,7 @@ func runShell(ctx context.Context, c *cli.Context, args []string, o cqlOptions) 
 	options := cqlshell.Options{
 		In:       in,
 		File:     o.file,
+		Home:     c.Getenv("HOME"),
 		Out:      c.Out,
 		Err:      c.Err,
 		Terminal: terminal != nil,
@@ -156,6 +183,9 @@ func runShell(ctx context.Context, c *cli.Context, args []string, o cqlOptions) 
 
 		ConnectTimeout: time.Duration(o.connectTimeout) * time.Second,
 		RequestTimeout: time.Duration(o.requestTimeout) * time.Second,
+	}
+	if o.execute != "" {
+		options.Rows = standardInput(ctx, c)
 	}
 	if options.Color {
 		options.Out, options.Err = escape.Styled(c.Out), escape.Styled(c.Err)
@@ -183,19 +213,11 @@ func runShell(ctx context.Context, c *cli.Context, args []string, o cqlOptions) 
 	return err
 }
 
-// cqlLines returns the source of statements. The Terminal is non-nil only for an interactive session.
-func cqlLines(c *cli.Context, o cqlOptions) (cqlshell.Lines, *cqlshell.Terminal, error) {
-	switch {
-	case o.execute != "":
-		return cqlshell.Text([]byte(o.execute)), nil, nil
-	case o.file != "":
-		text, err := os.ReadFile(o.file)
-		if err != nil {
-			return nil, nil, cli.Usagef("%v", err)
-		}
-		return cqlshell.Text(text), nil, nil
-	case c.In == nil:
-		return cqlshell.Text(nil), nil, nil
+// cqlLines returns the source of statements, which is standard input if script is nil. The Terminal is non-nil only for
+// an interactive session.
+func cqlLines(ctx context.Context, c *cli.Context, script io.Reader) (cqlshell.Lines, *cqlshell.Terminal) {
+	if script != nil {
+		return cqlshell.Stream(script), nil
 	}
 	if f, ok := c.In.(*os.File); ok && c.Terminal {
 		if info, err := f.Stat(); err == nil && info.Mode()&os.ModeCharDevice != 0 {
@@ -204,14 +226,30 @@ func cqlLines(c *cli.Context, o cqlOptions) (cqlshell.Lines, *cqlshell.Terminal,
 				history = filepath.Join(home, ".helenus", "cql_history")
 			}
 			t := cqlshell.NewTerminal(history, c.Terminated)
-			return t, t, nil
+			return t, t
 		}
 	}
-	text, err := io.ReadAll(c.In)
-	if err != nil {
-		return nil, nil, cli.Errorf("%v", err)
+	return standardInput(ctx, c), nil
+}
+
+func standardInput(ctx context.Context, c *cli.Context) cqlshell.Lines {
+	if c.In == nil {
+		return cqlshell.Text(nil)
 	}
-	return cqlshell.Text(text), nil, nil
+	return cqlshell.Stream(interruptibleReader{ctx, c.In})
+}
+
+// interruptibleReader lets a signal stop the shell while it waits for a pipe.
+type interruptibleReader struct {
+	ctx context.Context
+	r   io.Reader
+}
+
+// Read implements io.Reader.
+func (r interruptibleReader) Read(p []byte) (int, error) {
+	own := make([]byte, len(p)) // an abandoned read must not write to p
+	n, err := cli.Interruptible(r.ctx, func() (int, error) { return r.r.Read(own) })
+	return copy(p, own[:n]), err
 }
 
 // connector returns a function that connects to one node, and adds a hint to common errors. dialTLS is nil for

@@ -201,9 +201,6 @@ func (s *Shell) setPaging(_ context.Context, argument string) error {
 // sourcesMax limits the nesting of SOURCE commands.
 const sourcesMax = 16
 
-// fileBytesMax limits the size of a sourced file.
-const fileBytesMax = 1 << 30
-
 func (s *Shell) runFile(ctx context.Context, argument string) error {
 	name := unquote(argument)
 	if name == "" {
@@ -212,22 +209,12 @@ func (s *Shell) runFile(ctx context.Context, argument string) error {
 	if len(s.sources) > sourcesMax {
 		return fmt.Errorf("%s: SOURCE commands are nested more than %d deep", name, sourcesMax)
 	}
-	text, err := readFile(name)
+	f, err := os.Open(ExpandHome(name, s.opts.Home))
 	if err != nil {
 		return fmt.Errorf("Could not open '%s': %w", name, cause(err)) //nolint:staticcheck // cqlsh's text
 	}
-	return s.read(ctx, source{Text(text), name})
-}
-
-func readFile(name string) ([]byte, error) {
-	info, err := os.Stat(name)
-	if err != nil {
-		return nil, err
-	}
-	if info.Size() > fileBytesMax {
-		return nil, fmt.Errorf("file has %d bytes, more than the limit of %d", info.Size(), fileBytesMax)
-	}
-	return os.ReadFile(name)
+	defer f.Close()
+	return s.read(ctx, &source{in: Stream(f), name: name})
 }
 
 // cause strips the operation and path from a file error.

@@ -106,8 +106,8 @@ func describeCluster(out io.Writer, columns []proto.Column, row [][]byte, texts 
 		if !ok || !also {
 			break
 		}
-		fmt.Fprintf(out, " %39s  [%s]\n", formatValue(t.Elems[0], token),
-			strings.ReplaceAll(elements(t.Elems[1], owners), "'", ""))
+		fmt.Fprintf(out, " %39s  %s\n", formatValue(t.Elems[0], token),
+			strings.ReplaceAll(formatNested(t.Elems[1], owners), "'", ""))
 	}
 	fmt.Fprintln(out)
 }

@@ -6,18 +6,22 @@ package cqlshell
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"helenus"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
 	"helenus/internal/escape"
+	"helenus/internal/textfile"
 )
 
 // pageRows is the default page size of an interactive session.
@@ -30,6 +34,8 @@ type Options struct {
 	Connect func(ctx context.Context, login Login) (*client.Conn, error)
 	In      Lines
 	File    string // file name of In, for error messages; may be empty
+	Rows    Lines  // if set, COPY FROM STDIN reads it instead of In
+	Home    string // the directory that ~ stands for in file names
 	Out     io.Writer
 	Err     io.Writer
 	Export  io.Writer // if set, it replaces Out for COPY TO STDOUT, whose data must stay exact
@@ -62,7 +68,8 @@ type Shell struct {
 	failed              bool     // some statement or command has failed
 	exited              bool
 	typed               string // earlier lines of the statement being typed, for completion
-	sources             []source
+	sources             []*source
+	rowsLine            int // the number of the last line of Options.Rows
 }
 
 // source is an input from which statements are read. Shell.sources is a stack of them, which grows with each nested
@@ -70,7 +77,11 @@ type Shell struct {
 type source struct {
 	in   Lines
 	name string // file name, if any
+	text splitter
 }
+
+// source returns the input of the running statement.
+func (s *Shell) source() *source { return s.sources[len(s.sources)-1] }
 
 // New connects to the node.
 func New(ctx context.Context, o Options) (*Shell, error) {
@@ -107,36 +118,39 @@ func (s *Shell) Run(ctx context.Context) (bool, error) {
 		}
 		fmt.Fprintln(s.opts.Out, "Use HELP for help.")
 	}
-	err := s.read(ctx, source{s.opts.In, s.opts.File})
+	err := s.read(ctx, &source{in: s.opts.In, name: s.opts.File})
 	return !s.failed, err
 }
 
 // read executes the statements of one source.
-func (s *Shell) read(ctx context.Context, from source) error {
+func (s *Shell) read(ctx context.Context, from *source) error {
 	s.sources = append(s.sources, from)
 	defer func() { s.sources = s.sources[:len(s.sources)-1] }()
 
-	var text splitter
+	text := &from.text
 	for !s.exited {
-		s.typed = text.text
+		s.typed = text.text.String()
 		line, err := from.in.Line(s.prompt(text.empty()))
 		switch {
 		case errors.Is(err, ErrInterrupted):
-			text = splitter{line: text.line}
+			text.partial = partial{}
 			continue
 		case errors.Is(err, io.EOF):
 			if rest := text.rest(); rest != "" {
-				s.execute(ctx, rest, text.line)
+				s.execute(ctx, rest, text.from)
 			} else if from.name == "" && s.opts.Terminal {
 				fmt.Fprintln(s.opts.Out)
 			}
 			return nil
 		case err != nil:
-			return err
+			return fmt.Errorf("%s:%d: %w", cmp.Or(from.name, "STDIN"), text.line+1, cause(err))
+		case text.text.Len()+len(line) > textfile.RecordBytesMax:
+			return fmt.Errorf("%s:%d: the statement is longer than the limit of %d bytes; is a quote not closed?",
+				cmp.Or(from.name, "STDIN"), text.from, textfile.RecordBytesMax)
 		}
 
 		text.add(line)
-		for !s.exited {
+		for !s.exited && ctx.Err() == nil {
 			statement, at, ok := text.next()
 			if !ok {
 				break
@@ -165,7 +179,10 @@ func (s *Shell) prompt(fresh bool) string {
 func (s *Shell) execute(ctx context.Context, text string, line int) {
 	ctx, done := s.interruptible(ctx)
 	defer done()
-	err := s.run(ctx, text)
+	err := checkEncoding(text, line)
+	if err == nil {
+		err = s.run(ctx, text)
+	}
 	if err == nil {
 		return
 	}
@@ -174,7 +191,7 @@ func (s *Shell) execute(ctx context.Context, text string, line int) {
 		return // the enclosing SOURCE command reports the interruption
 	}
 	where := ""
-	if name := s.sources[len(s.sources)-1].name; name != "" {
+	if name := s.source().name; name != "" {
 		where = fmt.Sprintf("%s:%d:", name, line)
 	}
 	message := errorText(err)
@@ -182,6 +199,16 @@ func (s *Shell) execute(ctx context.Context, text string, line int) {
 		message = colored(red, message)
 	}
 	fmt.Fprintln(s.opts.Err, where+message)
+}
+
+// checkEncoding returns an error if a statement that starts on the given line has invalid bytes.
+func checkEncoding(statement string, first int) error {
+	for number, line := range textfile.Lines(statement) {
+		if !utf8.ValidString(line) {
+			return fmt.Errorf("line %d is not valid UTF-8; save the file as UTF-8", first+number-1)
+		}
+	}
+	return nil
 }
 
 // interruptible returns a context that Ctrl-C cancels. Statements in a sourced file share the context of the SOURCE
@@ -342,8 +369,8 @@ func quoteName(name string) string { return `"` + strings.ReplaceAll(name, `"`, 
 
 // Lines is a source of input lines.
 type Lines interface {
-	// Line returns the next line without its terminator. It returns io.EOF at the end of the input, and ErrInterrupted
-	// if the user discards the statement.
+	// Line returns the next line, with its line end if the input has those. It returns io.EOF at the end of the input,
+	// and ErrInterrupted if the user discards the statement.
 	Line(prompt string) (string, error)
 }
 
@@ -351,16 +378,20 @@ type Lines interface {
 var ErrInterrupted = errors.New("interrupted")
 
 // Text returns a Lines that reads from text.
-func Text(text []byte) Lines { return &plain{text} }
+func Text(text []byte) Lines { return Stream(bytes.NewReader(text)) }
 
-type plain struct{ left []byte }
+// Stream returns a Lines that reads a file or a pipe as its lines are needed.
+func Stream(r io.Reader) Lines { return stream{textfile.NewLineReader(r, textfile.Encoding{})} }
+
+type stream struct{ lines *textfile.LineReader }
 
 // Line implements Lines.
-func (p *plain) Line(string) (string, error) {
-	if len(p.left) == 0 {
-		return "", io.EOF
+func (s stream) Line(string) (string, error) { return s.lines.Next() }
+
+// ExpandHome replaces the ~ at the start of a file name with home, if that is known.
+func ExpandHome(name, home string) string {
+	if rest, ok := strings.CutPrefix(name, "~/"); ok && home != "" {
+		return filepath.Join(home, rest)
 	}
-	line, rest, _ := bytes.Cut(p.left, []byte("\n"))
-	p.left = rest
-	return strings.TrimSuffix(string(line), "\r"), nil
+	return name
 }

@@ -26,6 +26,8 @@ func TestSplitter(t *testing.T) {
 		{"SELECT 1", "", "SELECT 1"},
 		{"SELECT 'a\nb;", "", "SELECT 'a b;"},
 		{"/* for ever ;", "", "/* for ever ;"},
+		{"SELECT k =\u00a0'\u00a0';\u00a0\ufeffEXIT", "1:SELECT k = '\u00a0';|1:EXIT", ""},
+		{"LOGIN o'brien\nSELECT 1;", "1:LOGIN o'brien|2:SELECT 1;", ""},
 		{"describe tables\n", "1:describe tables", ""},
 		{"COPY t TO 'a'\n WITH HEADER = TRUE; EXIT", "1:COPY t TO 'a'  WITH HEADER = TRUE;|2:EXIT", ""},
 	} {
@@ -48,8 +50,10 @@ func TestSplitter(t *testing.T) {
 	}
 }
 
+// FuzzSplitter checks that the splitter ends, and that it reports lines that exist.
 func FuzzSplitter(f *testing.F) {
 	f.Add("SELECT 1; -- x\nBEGIN BATCH a; APPLY BATCH;")
+	f.Add("SELECT k =\u00a0'a';\u0085?\xc2")
 	f.Fuzz(func(t *testing.T, text string) {
 		var s splitter
 		for line := range strings.SplitSeq(text, "\n") {

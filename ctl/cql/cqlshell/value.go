@@ -26,7 +26,7 @@ func formatValue(t *types.Type, v []byte) string {
 	if t.Validate(v) != nil {
 		return "0x" + hex.EncodeToString(v)
 	}
-	if t.Kind == types.Text || t.Kind == types.ASCII {
+	if isText(t) {
 		return escaped(string(v))
 	}
 	return strings.Trim(formatNested(t, v), "'") // Times and addresses are quoted only inside a collection.
@@ -40,12 +40,8 @@ func formatNested(t *types.Type, v []byte) string {
 	switch t.Kind {
 	case types.Text, types.ASCII:
 		return "'" + strings.ReplaceAll(escaped(string(v)), "'", "''") + "'"
-	case types.List, types.Vector:
-		return "[" + elements(t, v) + "]"
-	case types.Set, types.Map, types.UDT:
-		return "{" + elements(t, v) + "}"
-	case types.Tuple:
-		return "(" + elements(t, v) + ")"
+	case types.List, types.Vector, types.Set, types.Map, types.UDT, types.Tuple:
+		return formatComposite(t, v, func(name string) string { return name }, formatNested)
 	}
 
 	if len(v) == 0 {
@@ -72,15 +68,26 @@ func formatNested(t *types.Type, v []byte) string {
 	return t.FormatLiteral(v)
 }
 
-// elements formats the elements of a collection, tuple or UDT, without the brackets.
-func elements(t *types.Type, v []byte) string {
+// formatComposite formats a collection, tuple, UDT or vector, given how to format a field's name and an element.
+func formatComposite(
+	t *types.Type, v []byte, fieldName func(string) string, element func(*types.Type, []byte) string,
+) string {
+	brackets := "{}"
+	switch t.Kind {
+	case types.List, types.Vector:
+		brackets = "[]"
+	case types.Tuple:
+		brackets = "()"
+	}
+
 	var out strings.Builder
+	out.WriteByte(brackets[0])
 	it := t.Elements(v)
 	for i := 0; ; i++ {
 		e, ok := it.Next()
 		pastLastField := (t.Kind == types.UDT || t.Kind == types.Tuple) && i == len(t.Elems)
 		if !ok || pastLastField {
-			return out.String()
+			return out.String() + brackets[1:]
 		}
 		switch {
 		case t.Kind == types.Map && i%2 == 1:
@@ -89,9 +96,9 @@ func elements(t *types.Type, v []byte) string {
 			out.WriteString(", ")
 		}
 		if t.Kind == types.UDT && i < len(t.FieldNames) {
-			out.WriteString(t.FieldNames[i] + ": ")
+			out.WriteString(fieldName(t.FieldNames[i]) + ": ")
 		}
-		out.WriteString(formatNested(t.Elems[i%len(t.Elems)], e))
+		out.WriteString(element(t.Elems[i%len(t.Elems)], e))
 	}
 }
 
@@ -144,7 +151,7 @@ func colorOf(t *types.Type, v []byte) color {
 	switch {
 	case v == nil:
 		return red
-	case t.Kind == types.Text || t.Kind == types.ASCII:
+	case isText(t):
 		return yellow
 	case len(t.Elems) > 0:
 		return plainColor

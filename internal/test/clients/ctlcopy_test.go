@@ -1,0 +1,431 @@
+package clients
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"helenus"
+	"helenus/ctl/cql/cqlshell"
+	"helenus/internal/cql/client"
+	"helenus/internal/cql/proto"
+	"helenus/internal/cql/types"
+)
+
+// copyNode starts a node with the keyspace f, in an empty working directory.
+func copyNode(t *testing.T) (*node, *client.Conn) {
+	t.Helper()
+	n := inProcess(t)
+	t.Chdir(t.TempDir())
+	n.mustRun(t, `CREATE KEYSPACE f WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1};
+CREATE TYPE f.address (street text, zip int);`)
+	conn, err := client.Connect(t.Context(), n.addr, client.Config{Consistency: helenus.One, Dial: new(anyPort).Dial})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = conn.Close() })
+	return n, conn
+}
+
+func (n *node) mustRun(t *testing.T, script string) {
+	t.Helper()
+	if out, ok := n.script(t, script); !ok {
+		t.Fatalf("%s\nfailed:\n%s", script, out)
+	}
+}
+
+func writeExactly(t *testing.T, name, text string) {
+	t.Helper()
+	if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// sortedRows returns the rows of a table, with each value formatted by show.
+func sortedRows(t *testing.T, conn *client.Conn, table string, show func(*types.Type, []byte) string) string {
+	t.Helper()
+	read, err := conn.Prepare(t.Context(), "SELECT * FROM "+table, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var rows []string
+	for row, err := range conn.Rows(t.Context(), conn.ExecuteRequest(read)) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		var values []string
+		for i, v := range row {
+			values = append(values, show(read.Columns()[i].Type, v))
+		}
+		rows = append(rows, strings.Join(values, " "))
+	}
+	slices.Sort(rows)
+	return strings.Join(rows, "|")
+}
+
+// TestShellReadsPeoplesFiles checks that each file gives the rows that it means, or a message that names the cause.
+func TestShellReadsPeoplesFiles(t *testing.T) {
+	const (
+		twoRows = "'p1' 'a' 'b'|'p2' 'c' 'd'"
+		load    = "COPY t FROM 'in'"
+		header  = load + " WITH HEADER = true"
+	)
+	n, conn := copyNode(t)
+	for _, tt := range []struct {
+		name, columns, file, script, rows, says string
+		fails                                   bool
+	}{
+		{name: "inch marks", file: "p1,27\" monitor,x\np2,cable,y\np3,24\" monitor,z\np4,mouse,w\n", script: load,
+			rows: `'p1' '27" monitor' 'x'|'p2' 'cable' 'y'|'p3' '24" monitor' 'z'|'p4' 'mouse' 'w'`},
+		{name: "inner quotes", file: "p1,Ada \"Addy\" North,x\np2,{\"size\":1},y\n", script: load,
+			rows: `'p1' 'Ada "Addy" North' 'x'|'p2' '{"size":1}' 'y'`},
+		{name: "the escape is the quote", file: "p1,\"north,east\",c\np2,\"say \"\"hi\"\"\",d\np3,C:\\logs\\new,e\n",
+			script: load + ` WITH ESCAPE = '"'`, rows: `'p1' 'north,east' 'c'|'p2' 'say "hi"' 'd'|'p3' 'C:\logs\new' 'e'`},
+		{name: "compact date", columns: "k int PRIMARY KEY, a date, b time", file: "1,20240301,\n2,,100000\n",
+			script: load, says: `in:1:column a: "20240301" is not a date`, fails: true},
+		{name: "export of cqlsh", columns: "k int PRIMARY KEY, a list<date>, b frozen<address>, c tuple<text, int>",
+			file:   "1,\"[2024-03-01, 2024-03-02]\",,\n2,,\"{street: 'Main', zip: }\",\n3,,,\"('a', None)\"\n",
+			script: load, rows: "1 ['2024-03-01', '2024-03-02'] null null|2 null {street: 'Main', zip: null} null|" +
+				"3 null null ('a', null)"},
+		{name: "counters", columns: "k int PRIMARY KEY, m counter, n counter", file: "1,5,\n2,7,1\n2,-1,1\n",
+			script: "COPY t (k, m, n) FROM 'in, ./in'", rows: "1 5 null|2 6 2"},
+		{name: "reserved names", columns: `"from" int PRIMARY KEY, "To" int`, file: "from,To\n1,2\n", script: header,
+			rows: "1 2"},
+		{name: "byte order mark", file: "\ufeffp1,a,b\r\np2,c,d\r\n", script: load, rows: twoRows},
+		{name: "UTF-16", file: "\xff\xfe" + strings.Join(strings.Split("k,a,b\r\np1,a,b\r\np2,c,d\r\n", ""), "\x00") + "\x00",
+			script: header, rows: twoRows},
+		{name: "CR", file: "k,a,b\rp1,a,b\rp2,c,d\r", script: header, rows: twoRows},
+		{name: "empty rows", file: "\n K , A , B\n\np1,a,b\n,,\n  \np2,c,d\n\n", script: header, rows: twoRows},
+		{name: "other names", file: "id,x,y\np1,a,b\np2,c,d\n", script: header, rows: twoRows},
+		{name: "Latin-1", file: "p1,a,b\np2,\xe9,d\n", script: load, rows: "'p1' 'a' 'b'",
+			says: "in:2:the text is not valid UTF-8", fails: true},
+		{name: "ENCODING", file: "p2,\xe9,d\n", script: load + " WITH ENCODING = 'latin1'", rows: "'p2' 'é' 'd'"},
+		{name: "no zone", columns: "k int PRIMARY KEY, a timestamp", file: "1,02.03.2024\n",
+			script: load + " WITH DATETIMEFORMAT = '%d.%m.%Y'", rows: "1 '2024-03-02T00:00:00.000Z'",
+			says: "Timestamps without a time zone were read as UTC.\n"},
+
+		{name: "another order", file: "k,b,a\np1,b,a\n", script: header, says: "use COPY t (k, b, a) FROM", fails: true},
+		{name: "partly another order", file: "id,b,a\np1,b,a\n", script: header, says: "in another place", fails: true},
+		{name: "semicolons", file: "k;a;b\np1;1,5;2,5\np2;c;d\n", script: header, says: "DELIMITER = ';'", fails: true},
+		{name: "tabs", file: "p1\ta\tb\n", script: load, says: `DELIMITER = '\t'`, fails: true},
+		{name: "title", file: "Stock,,\n\nk,a,b\np1,a,b\n", script: header,
+			says: "in:3: the header is on this line, below a title; use WITH HEADER = true AND SKIPROWS = 2", fails: true},
+		{name: "title above other names", file: "Stock\nid,x,y\np1,a,b\n", script: header, says: "is a title", fails: true},
+		{name: "skipped title", file: "Stock,,\n\nk,a,b\np1,a,b\np2,c,d\n", script: header + " AND SKIPROWS = 2",
+			rows: twoRows, says: "(2 skipped)"},
+		{name: "skipped title and another order", file: "Stock\nk,b,a\np1,b,a\n", script: header + " AND SKIPROWS = 1",
+			says: "another order", fails: true},
+		{name: "skipped row", file: "k,a,b\np0,x,y\np1,a,b\np2,c,d\n", script: header + " AND SKIPROWS = 1", rows: twoRows},
+		{name: "unannounced header", file: "k,a,b\np1,a,b\n", script: load, says: "use WITH HEADER = true", fails: true},
+		{name: "row like a header", file: "k,a,b\n", script: load + " WITH HEADER = false", rows: "'k' 'a' 'b'"},
+		{name: "missing file", file: "p1,a,b\n", script: "COPY t FROM 'in, other'", says: "can't open other", fails: true},
+
+		{name: "STDIN", file: "COPY t FROM STDIN;\np1,a,b\np2,c,d\n\\.\nSELECT nothing FROM t;\n", script: "SOURCE 'in'",
+			rows: twoRows, says: "in:5:InvalidRequest", fails: true},
+		{name: "rows of a failed COPY are no statements", script: "SOURCE 'in'", fails: true,
+			file: "COPY missing FROM STDIN;\nINSERT INTO t (k) VALUES ('x');\n\\.\nINSERT INTO t (k) VALUES ('y');",
+			rows: "'y' null null"},
+		{name: "script with a byte order mark", file: "\ufeffUSE f;\r\nINSERT INTO t (k, a) VALUES ('p1', 'é\r\n');\r\n",
+			script: "SOURCE 'in'", rows: "'p1' 'é\r\n' null"},
+		{name: "script with CR", file: "-- Z\xfcrich\rINSERT INTO t (k) -- key\rVALUES ('p1');\r", script: "SOURCE 'in'",
+			rows: "'p1' null null"},
+		{name: "script in Latin-1", file: "\nINSERT INTO t (k)\nVALUES ('\xe9');", script: "SOURCE 'in'",
+			says: "in:2:line 3 is not valid UTF-8", fails: true},
+		{name: "no-break space", file: "INSERT\u00a0INTO t (k) VALUES (\u00a0'p\u00a01');", script: "SOURCE 'in'",
+			rows: "'p\u00a01' null null"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			n.mustRun(
+				t,
+				"DROP TABLE IF EXISTS f.t;\nCREATE TABLE f.t ("+cmp.Or(
+					tt.columns,
+					"k text PRIMARY KEY, a text, b text",
+				)+");",
+			)
+			writeExactly(t, "in", tt.file)
+			out, ok := n.script(t, "USE f;\n"+tt.script+";")
+			rows := sortedRows(t, conn, "f.t", (*types.Type).FormatLiteral)
+			if rows != tt.rows || ok == tt.fails || !strings.Contains(out, tt.says) {
+				t.Errorf(
+					"got the rows %q, want %q and the message %q; success: %v\n%s",
+					rows,
+					tt.rows,
+					tt.says,
+					ok,
+					out,
+				)
+			}
+		})
+	}
+}
+
+func TestShellCopiesSeveralFiles(t *testing.T) {
+	n, conn := copyNode(t)
+	n.mustRun(t, "CREATE TABLE f.t (k int PRIMARY KEY, a int);")
+	writeExactly(t, "part1.csv", "k,a\n1,1\n\"x\ny\",2\n")
+	writeExactly(t, "part2.csv", "a,k\n3,3\n")
+	const load = "COPY f.t FROM 'part*.csv' WITH HEADER = true;"
+	out, _ := n.script(t, load)
+	if rows := sortedRows(t, conn, "f.t", (*types.Type).FormatLiteral); rows != "" {
+		t.Errorf("%s was stored although the second file is refused:\n%s", rows, out)
+	}
+
+	writeExactly(t, "part2.csv", "k,a\n3,3\n4,four")
+	writeExactly(t, "import_f_t.err", "earlier")
+	out, ok := n.script(t, load)
+	if ok || !strings.Contains(out, "are in import_f_t.err.1.\n2 rows imported from 2 files") {
+		t.Errorf("success: %v\n%s", ok, out)
+	}
+	for name, want := range map[string]string{"import_f_t.err": "earlier", "import_f_t.err.1": "k,a\n\"x\ny\",2\n4,four\n"} {
+		if got, err := os.ReadFile(name); err != nil || string(got) != want {
+			t.Errorf("%s has %q, %v; want %q", name, got, err, want)
+		}
+	}
+	if info, err := os.Stat("import_f_t.err.1"); err != nil || info.Mode().Perm() != 0o600 {
+		t.Errorf("the rejected rows are not private: %v, %v", info, err)
+	}
+}
+
+// cutConn loses the response to the first request that has a marker in it.
+type cutConn struct {
+	net.Conn
+	marker string
+	isCut  atomic.Bool
+}
+
+// Write implements net.Conn.
+func (c *cutConn) Write(b []byte) (int, error) {
+	if strings.Contains(string(b), c.marker) {
+		c.isCut.Store(true)
+	}
+	return c.Conn.Write(b)
+}
+
+// Read implements net.Conn.
+func (c *cutConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if c.isCut.Load() {
+		return 0, errors.New("connection lost")
+	}
+	return n, err
+}
+
+func TestShellReportsUnknownCounterRowsApart(t *testing.T) {
+	n, conn := copyNode(t)
+	n.mustRun(t, "CREATE TABLE f.t (k text PRIMARY KEY, n counter);")
+	writeExactly(t, "in", "bad,x\nlost-response,5\n")
+
+	var out strings.Builder
+	dial := func(ctx context.Context, address string) (net.Conn, error) {
+		c, err := new(anyPort).Dial(ctx, address)
+		return &cutConn{Conn: c, marker: "lost-response"}, err
+	}
+	sh, err := cqlshell.New(t.Context(), cqlshell.Options{Out: &out, Err: &out,
+		In: cqlshell.Text([]byte("COPY f.t FROM 'in' WITH ERRFILE = 'failed';")),
+		Connect: func(ctx context.Context, _ cqlshell.Login) (*client.Conn, error) {
+			return client.Connect(ctx, n.addr, client.Config{Consistency: helenus.One, Dial: dial})
+		}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer sh.Close()
+	if ok, _ := sh.Run(t.Context()); ok || !strings.Contains(out.String(), "1 counter rows may or may not have been") {
+		t.Errorf("success: %v\n%s", ok, &out)
+	}
+
+	got := fmt.Sprint(
+		lines(t, "failed"),
+		lines(t, "failed.unknown"),
+		sortedRows(t, conn, "f.t", (*types.Type).FormatLiteral),
+	)
+	if want := "[bad,x] [lost-response,5]'lost-response' 5"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+// randomSchema generates types, and the statements that create the UDTs among them.
+type randomSchema struct {
+	*rand.Rand
+	statements []string
+	udts       int
+}
+
+func (s *randomSchema) pick(choices ...string) string { return choices[s.IntN(len(choices))] }
+
+// typeName returns a type that is nested at most depth deep. A duration has no order, so it cannot be part of a key.
+func (s *randomSchema) typeName(depth int, isKey bool) string {
+	inner := func(isKey bool) string { return s.typeName(s.IntN(depth), isKey) }
+	if depth == 0 {
+		names := strings.Fields("duration ascii bigint blob boolean date decimal double float inet int smallint text " +
+			"time timestamp timeuuid tinyint uuid varint")
+		if isKey {
+			names = names[1:]
+		}
+		return s.pick(names...)
+	}
+
+	switch s.IntN(6) {
+	case 0:
+		return "frozen<list<" + inner(isKey) + ">>"
+	case 1:
+		return "frozen<set<" + inner(true) + ">>"
+	case 2:
+		return "frozen<map<" + inner(true) + ", " + inner(isKey) + ">>"
+	case 3:
+		return "tuple<" + inner(isKey) + ", " + inner(isKey) + ">"
+	case 4:
+		return "vector<" + s.pick("float", "text", "date") + ", 2>"
+	}
+	fields := fmt.Sprintf(`(a %s, "B: ""c""" %s, "order" int)`, inner(isKey), inner(isKey))
+	s.udts++
+	s.statements = append(s.statements, fmt.Sprintf("CREATE TYPE f.u%d %s;", s.udts, fields))
+	return fmt.Sprintf("frozen<u%d>", s.udts)
+}
+
+// value returns a valid value, which is sometimes null if that is allowed, or empty.
+func (s *randomSchema) value(t *types.Type, isNullable bool) []byte {
+	if isNullable && s.IntN(6) == 0 {
+		return nil
+	}
+	if isNullable && s.IntN(12) == 0 && len(t.Elems) == 0 && t.Validate([]byte{}) == nil {
+		return []byte{}
+	}
+
+	var parts [][]byte
+	switch t.Kind {
+	case types.Tuple, types.UDT:
+		for _, of := range t.Elems {
+			parts = append(parts, s.value(of, true))
+		}
+		return types.EncodeFields(parts)
+	case types.Vector:
+		return types.EncodeVector(t, [][]byte{s.value(t.Elems[0], false), s.value(t.Elems[0], false)})
+	case types.List, types.Set, types.Map:
+		for i := range s.IntN(3) * len(t.Elems) {
+			parts = append(parts, s.value(t.Elems[i%len(t.Elems)], false))
+		}
+		return t.Sorted(types.EncodeCollection(t, parts))
+	}
+	return t.Canonical(s.scalar(t))
+}
+
+func (s *randomSchema) scalar(t *types.Type) []byte {
+	random := func(n int) []byte {
+		b := make([]byte, n)
+		for i := range b {
+			b[i] = byte(s.Uint32())
+		}
+		return b
+	}
+
+	switch t.Kind {
+	case types.ASCII, types.Text:
+		pieces := []string{
+			"a",
+			" ",
+			",",
+			";",
+			`"`,
+			"'",
+			`\`,
+			"\n",
+			"\r",
+			"\t",
+			"\x00",
+			"[",
+			"}",
+			": ",
+			"null",
+			"None",
+			"0x",
+		}
+		if t.Kind == types.Text {
+			pieces = append(pieces, "日", "\ufeff", "\u00a0", "\ufffd")
+		}
+		text := []byte{}
+		for range s.IntN(5) {
+			text = append(text, s.pick(pieces...)...)
+		}
+		return text
+	case types.Blob, types.VarInt:
+		return random(1 + s.IntN(20))
+	case types.Decimal:
+		return append(types.AppendInt(nil, s.Int32N(60)-30), random(1+s.IntN(12))...)
+	case types.Duration:
+		sign := 1 - 2*s.Int32N(2)
+		return types.AppendDuration(nil, types.DurationValue{Months: sign * s.Int32N(30), Days: sign * s.Int32N(2),
+			Nanos: int64(sign) * s.Int64N(math.MaxInt64>>s.IntN(63))})
+	case types.Inet:
+		return random(4 + 12*s.IntN(2))
+	case types.Time:
+		return types.AppendBigInt(nil, s.Int64N(int64(24*time.Hour)))
+	case types.Timestamp:
+		return types.AppendBigInt(nil, int64(s.Uint64())>>s.IntN(30))
+	case types.TimeUUID:
+		id := types.TimeUUIDFromMicros(s.Int64N(1<<52), [8]byte(random(8)))
+		return id[:]
+	}
+	sizes := map[types.Kind]int{types.TinyInt: 1, types.SmallInt: 2, types.Date: 4}
+	return random(cmp.Or(sizes[t.Kind], t.FixedLength()))
+}
+
+// TestShellCopiesRandomTables checks that an export comes back byte for byte, for every type, nesting and dialect.
+func TestShellCopiesRandomTables(t *testing.T) {
+	const (
+		tables  = 25
+		columns = 8
+		rows    = 20
+	)
+	n, conn := copyNode(t)
+	s := &randomSchema{Rand: rand.New(rand.NewPCG(1, 2))}
+	exact := func(of *types.Type, v []byte) string { return fmt.Sprintf("%s=%x", of.FormatLiteral(v), v) }
+
+	for range tables {
+		definitions := []string{"k int PRIMARY KEY"}
+		names := []string{"k"}
+		for i := range columns {
+			of := s.typeName(s.IntN(4), false)
+			if inner, isFrozen := strings.CutPrefix(of, "frozen<"); isFrozen && s.IntN(2) == 0 {
+				of = strings.TrimSuffix(inner, ">")
+			}
+			names = append(names, fmt.Sprint("c", i))
+			definitions = append(definitions, names[i+1]+" "+of)
+		}
+		schema := strings.Join(s.statements, "\n") + "\nCREATE TABLE f.t (" + strings.Join(definitions, ", ") + ");"
+		s.statements = nil
+		n.mustRun(t, "DROP TABLE IF EXISTS f.t;\n"+schema)
+
+		insert, err := conn.Prepare(t.Context(),
+			"INSERT INTO f.t ("+strings.Join(names, ", ")+") VALUES (?"+strings.Repeat(", ?", columns)+")", "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		for range rows {
+			var values []proto.Value
+			for i, p := range insert.Params {
+				values = append(values, client.Bytes(s.value(p.Type, i > 0)))
+			}
+			if _, err := conn.Execute(t.Context(), insert, values...); err != nil {
+				t.Fatalf("%s\n%v", schema, err)
+			}
+		}
+
+		want := sortedRows(t, conn, "f.t", exact)
+		options := " WITH NULL = '<none>'" + s.pick("", " AND HEADER = true") + s.pick("", ` AND ESCAPE = '"'`) +
+			s.pick("", " AND DELIMITER = ';'", ` AND DELIMITER = '\t'`) + s.pick("", " AND QUOTE = ''''") + ";\n"
+		n.mustRun(t, "COPY f.t TO 'out'"+options+"TRUNCATE f.t;\nCOPY f.t FROM 'out'"+options)
+		if got := sortedRows(t, conn, "f.t", exact); got != want {
+			t.Fatalf("%s\n%sgot  %q\nwant %q", schema, options, got, want)
+		}
+	}
+}
