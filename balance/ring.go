@@ -38,6 +38,8 @@ type Ring struct {
 	CleansBeforeReceiving bool
 	// MovesWhileDown says that a node which is down stops only the moves that need it, as in Helenus.
 	MovesWhileDown bool
+	// OtherReplication, if set, fits the input as well as the only keyspace does, whose replication was inferred.
+	OtherReplication *Keyspace
 	// Notes are caveats about the input. They become warnings in the plan.
 	Notes []string
 	// long holds the full text of ByteOrdered tokens that do not fit in a Position, such as the 16-byte tokens that

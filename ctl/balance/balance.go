@@ -159,8 +159,7 @@ impossible.`,
 			return b.do(cmd, nil, []string{"table", "json", "yaml", "svg", "commands"},
 				func(ctx context.Context, r *balance.Ring) error {
 					b.defaultTolerance(r)
-					p, err := cli.Interruptible(ctx,
-						func() (*balance.Plan, error) { return planner.MakePlan(r, b.goal) })
+					p, err := planUnambiguously(ctx, r, b.goal, planner.MakePlan, haveSameSteps)
 					if err != nil {
 						return err
 					}
@@ -243,8 +242,10 @@ func (b *balancing) simulate() *cobra.Command {
 					return cli.Usagef("simulate chooses the new nodes itself; use plan for --join and --leave")
 				}
 				b.defaultTolerance(r)
-				stages, err := cli.Interruptible(ctx,
-					func() ([]planner.Growth, error) { return planner.Simulate(r, b.goal, sizes) })
+				simulate := func(r *balance.Ring, g balance.Goal) ([]planner.Growth, error) {
+					return planner.Simulate(r, g, sizes)
+				}
+				stages, err := planUnambiguously(ctx, r, b.goal, simulate, haveSameStages)
 				if err != nil {
 					return err
 				}

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -12,6 +14,7 @@ import (
 
 	"helenus/balance"
 	"helenus/balance/live"
+	"helenus/balance/planner"
 	"helenus/ctl/balance/paste"
 	"helenus/ctl/cassandra/cqlring"
 	"helenus/ctl/cli"
@@ -191,4 +194,53 @@ func firstWithoutLoad(r *balance.Ring) string {
 		}
 	}
 	return "a node"
+}
+
+// planUnambiguously returns the result of plan. If another replication fits the input too, plan must give the same
+// result with that one, because a plan for the wrong strategy can make the balance worse.
+func planUnambiguously[T any](
+	ctx context.Context, r *balance.Ring, g balance.Goal, plan func(*balance.Ring, balance.Goal) (T, error),
+	areSame func(a, b T) bool,
+) (T, error) {
+	return cli.Interruptible(ctx, func() (T, error) {
+		result, err := plan(r, g)
+		if err != nil || r.OtherReplication == nil || hasOneRack(r, g) {
+			return result, err
+		}
+
+		other := r.Clone()
+		other.Keyspaces = []balance.Keyspace{*r.OtherReplication}
+		other.Keyspaces[0].PerToken = r.Keyspaces[0].PerToken
+		if otherResult, err := plan(other, g); err == nil && areSame(result, otherResult) {
+			return result, nil
+		}
+
+		var factors []string
+		for _, dc := range slices.Sorted(maps.Keys(r.Keyspaces[0].DCs)) {
+			factors = append(factors, fmt.Sprintf("%s=%d", dc, r.Keyspaces[0].DCs[dc]))
+		}
+		return result, cli.Usagef("the pasted ownership fits both NetworkTopologyStrategy and SimpleStrategy, and "+
+			"their plans differ; specify --rf %s or --rf SimpleStrategy=%d, as DESCRIBE KEYSPACE shows",
+			strings.Join(factors, ","), r.OtherReplication.RF)
+	})
+}
+
+// hasOneRack reports whether all nodes, old and new, are in one rack, in which both strategies choose the same replicas.
+func hasOneRack(r *balance.Ring, g balance.Goal) bool {
+	dc, rack := r.Nodes[0].DC, r.Nodes[0].Rack
+	return !slices.ContainsFunc(r.Nodes, func(n balance.Node) bool { return n.DC != dc || n.Rack != rack }) &&
+		!slices.ContainsFunc(g.Join, func(j balance.Join) bool { return j.DC != dc || j.Rack != rack })
+}
+
+func haveSameSteps(a, b *balance.Plan) bool {
+	return slices.EqualFunc(a.Steps, b.Steps, func(x, y balance.Step) bool {
+		isSameChange := x.Op == y.Op && x.Node == y.Node
+		return isSameChange && x.To == y.To && slices.Equal(x.Tokens, y.Tokens)
+	})
+}
+
+func haveSameStages(a, b []planner.Growth) bool {
+	return slices.EqualFunc(a, b, func(x, y planner.Growth) bool {
+		return x.Moves == y.Moves && balance.NearlyEqual(x.MaxOverMean, y.MaxOverMean)
+	})
 }

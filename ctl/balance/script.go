@@ -251,10 +251,12 @@ func (b *balancing) script(r *balance.Ring, p *balance.Plan) (string, error) {
 	}
 
 	var out strings.Builder
-	fmt.Fprintf(&out, "#!/bin/sh\n# %s\n# Made for the ring %s.\n"+
-		"# Set NODETOOL to the nodetool command, with credentials and port; "+
-		"it must be able to reach every node.\n%s",
-		escape.Line(b.headline(r, p)), r.Hash(), scriptHead)
+	fmt.Fprintf(&out, "#!/bin/sh\n# %s\n# Made for the ring %s.\n", escape.Line(b.headline(r, p)), r.Hash())
+	for _, note := range r.Notes {
+		fmt.Fprintf(&out, "# Note: %s.\n", escape.Line(note))
+	}
+	out.WriteString("# Set NODETOOL to the nodetool command, with credentials and port; " +
+		"it must be able to reach every node.\n" + scriptHead)
 	if joins {
 		out.WriteString(scriptJoin)
 	}

@@ -16,6 +16,7 @@ import (
 	"strings"
 
 	"helenus/balance"
+	"helenus/internal/textfile"
 )
 
 // bytesMax limits the size of the input. It is large enough for the nodetool ring output of 3,000 nodes with 256 tokens
@@ -83,7 +84,11 @@ func Parse(text string, opt Options) (*balance.Ring, error) {
 	if len(text) > bytesMax {
 		return nil, fmt.Errorf("paste: input is larger than %d MiB", bytesMax>>20)
 	}
-	r := &reader{lines: strings.Split(strings.ReplaceAll(text, "\r", ""), "\n"), byName: map[string]*member{}}
+	r := &reader{byName: map[string]*member{}}
+	// A terminal behind ssh -t can end its lines with CR CR LF, and a web page turns spaces into no-break spaces.
+	for _, line := range textfile.Lines(strings.NewReplacer("\r\r\n", "\n", "\u00a0", " ").Replace(text)) {
+		r.lines = append(r.lines, line)
+	}
 	for r.at < len(r.lines) {
 		if err := r.line(); err != nil {
 			return nil, err
@@ -238,8 +243,7 @@ func (r *reader) checkOwns() error {
 		return nil
 	}
 	copies := float64(int(sum + 0.5))
-	// Allow for each percentage having been rounded to one decimal place.
-	off := 0.0006 * float64(len(r.members)+1)
+	off := ownsErrorMax * float64(len(r.members)+1)
 	notWhole := copies < 1 || sum < copies-off || sum > copies+off
 	if sum > 0 && notWhole {
 		return fmt.Errorf("paste: the ownership of the %d nodes adds up to %.1f%%, "+
@@ -279,7 +283,7 @@ func (r *reader) ring(opt Options) (*balance.Ring, error) {
 		out.Nodes = append(out.Nodes, n)
 	}
 
-	if err := r.keyspaces(out, opt); err != nil {
+	if err := r.setReplication(out, opt); err != nil {
 		return nil, err
 	}
 	out.Notes = append(out.Notes, r.notes...)
@@ -339,6 +343,8 @@ func (r *reader) ids() []string {
 	return out
 }
 
+const byteOrdered = "ByteOrderedPartitioner"
+
 // partitioner infers the partitioner from the tokens. Only Murmur3Partitioner has negative tokens, only
 // RandomPartitioner has tokens of 2^63 or more, and only ByteOrderedPartitioner has tokens that are not decimal
 // numbers. If none of these occur, it assumes Murmur3Partitioner.
@@ -350,7 +356,7 @@ func (r *reader) partitioner() string {
 			n, ok := new(big.Int).SetString(t, 10)
 			switch {
 			case !ok || len(t) > 45:
-				return "ByteOrderedPartitioner"
+				return byteOrdered
 			case n.Sign() < 0:
 				return "Murmur3Partitioner"
 			case n.Cmp(large) >= 0:

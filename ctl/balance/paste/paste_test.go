@@ -118,7 +118,21 @@ Note: Non-system keyspaces don't have the same replication settings, effective o
 	}
 }
 
-// FuzzParse checks that Parse never panics or returns an invalid ring.
+func TestLineEndsAndSpaces(t *testing.T) {
+	text := read(t, "ring-ks-5.0.txt")
+	want, err := Parse(text, Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, change := range [][]string{{"\n", "\r\n"}, {"\n", "\r"}, {"\n", "\r\r\n"}, {" ", "\u00a0"}} {
+		got, err := Parse(strings.NewReplacer(change...).Replace(text), Options{})
+		if err != nil || describe(got) != describe(want) {
+			t.Errorf("with %q the ring differs: %v", change[1], err)
+		}
+	}
+}
+
+// FuzzParse checks that Parse ends, and never panics or returns an invalid ring.
 func FuzzParse(f *testing.F) {
 	files, err := filepath.Glob("*/*.txt")
 	if err != nil {
