@@ -7,7 +7,9 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"helenus"
 	"helenus/internal/meta"
@@ -111,5 +113,57 @@ func TestPreferLocal(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// crossed is a network in which every local address of a member leads to this node's own storage port.
+type crossed struct {
+	asked
+	own func() string
+}
+
+func (c *crossed) DialFrom(ctx context.Context, _ netip.Addr, address string) (net.Conn, error) {
+	if strings.HasPrefix(address, "10.") {
+		return new(net.Dialer).DialContext(ctx, "tcp", c.own())
+	}
+	return c.asked.Dial(ctx, address)
+}
+
+// Containers on different machines may have the same local address, so another node can respond there.
+func TestPreferLocalFallsBackFromWrongNode(t *testing.T) {
+	n := &crossed{dials: make(chan string, 100), reaches: func(string) bool { return true }}
+	n.own = sync.OnceValue(func() string { return (<-n.storage).String() })
+	a := onNet(t, n, &n.located, "dc=dc1\nrack=r1\nprefer_local=true\n",
+		map[string]string{"endpoint_snitch": "GossipingPropertyFileSnitch"})
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ended := make(chan error, 1)
+	go func() { ended <- a.Run(ctx) }()
+	defer func() {
+		cancel()
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+	}()
+
+	broadcast := netip.MustParseAddrPort("203.0.113.9:7000")
+	peer := meta.Node{HostID: helenus.HostID{9}, Broadcast: broadcast, Listen: netip.MustParseAddrPort("10.0.0.9:7000"),
+		Native: broadcast, Datacenter: "dc1", Rack: "r1", Tokens: []token.Token{token.FromInt64(1)},
+		Level: meta.CurrentLevel}
+	if _, err := a.cluster.Log.Commit(ctx, meta.Register{Node: peer}); err != nil {
+		t.Fatal(err)
+	}
+	select {
+	case <-n.dials:
+	case <-ctx.Done():
+		t.Fatal("the broadcast address was never dialed")
+	}
+
+	sent := make(chan string, 1)
+	packets := a.cluster.Network.Dialer.Packets(&askedPackets{nil, sent})
+	if _, err := packets.WriteTo(nil, net.UDPAddrFromAddrPort(broadcast)); err != nil {
+		t.Fatal(err)
+	}
+	if to := <-sent; to != broadcast.String() {
+		t.Errorf("a packet goes to %s", to)
 	}
 }

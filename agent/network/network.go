@@ -134,6 +134,9 @@ func (n *Network) Removed() {
 // PlaintextDenied makes later connections to an address use TLS.
 func (n *Network) PlaintextDenied(at helenus.Endpoint) { n.Dialer.RequireTLS(at) }
 
+// WrongNode makes later connections to a member use its broadcast address.
+func (n *Network) WrongNode(at helenus.Endpoint) { n.Dialer.AvoidLocal(at) }
+
 // OtherCluster lets the metadata log find out whether this node has lost its data; see metalog.Log.Claimed.
 func (n *Network) OtherCluster(peer wire.ForeignPeer) { n.opts.Log.Claimed(peer) }
 

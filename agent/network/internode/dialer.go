@@ -65,6 +65,7 @@ type Dialer struct {
 	opts   Options
 	far    recentFailures // peers whose local address is unreachable
 	plain  recentFailures // peers without TLS, while TLS is optional
+	misled sync.Map       // by broadcast address, the local address at which another node has responded
 	strict sync.Map       // the addresses that were passed to RequireTLS
 }
 
@@ -92,6 +93,15 @@ func (d *Dialer) RequireTLS(at helenus.Endpoint) {
 	d.plain.remove(at)
 }
 
+// AvoidLocal is called when the wrong node has responded for a broadcast address. Containers on different machines
+// often have the same local address. The member is then dialed at its broadcast address, until that fails or its local
+// address changes. A timer would not do, because packets to the wrong node cause no error that could restart it.
+func (d *Dialer) AvoidLocal(at helenus.Endpoint) {
+	if local := d.local(at); local != at {
+		d.misled.Store(at, local)
+	}
+}
+
 // Packets wraps conn so that its packets take the same routes as connections.
 func (d *Dialer) Packets(conn net.PacketConn) net.PacketConn { return &localPackets{conn, d} }
 
@@ -113,7 +123,12 @@ func (d *Dialer) reach(ctx context.Context, at netip.AddrPort) (net.Conn, error)
 		}
 		d.far.add(at)
 	}
-	return d.opts.Dial(ctx, at.String())
+
+	c, err := d.opts.Dial(ctx, at.String())
+	if err != nil {
+		d.misled.Delete(at) // the local address may be the only one that works from here
+	}
+	return c, err
 }
 
 func (d *Dialer) dialLocal(ctx context.Context, local netip.AddrPort) (net.Conn, error) {
@@ -131,7 +146,11 @@ func (d *Dialer) local(address netip.AddrPort) netip.AddrPort {
 	if !d.opts.PreferLocal() || d.far.has(address) {
 		return address
 	}
+	wrong, _ := d.misled.Load(address)
 	for _, m := range d.opts.States.State().Nodes {
+		if m.Listen == wrong || m.Listen == d.opts.Self.Listen {
+			continue
+		}
 		// Skip this node's own entry: another machine may have taken over its old address.
 		if m.Broadcast == address && m.Datacenter == d.opts.Self.Datacenter && m.HostID != d.opts.Self.HostID &&
 			d.isAt(m) {

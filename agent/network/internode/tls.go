@@ -41,6 +41,11 @@ func (d *Dialer) dialSecured(ctx context.Context, at netip.AddrPort) (net.Conn, 
 	}
 
 	_ = c.Close() // the handshake error is the one to report
+	mayUsePlaintext := withoutTLS(err) && d.opts.Encryption.Optional
+	if ctx.Err() == nil && !mayUsePlaintext {
+		d.AvoidLocal(at)
+	}
+
 	switch {
 	case ctx.Err() != nil: // a timeout, as with a paused node, is not a refusal
 		return nil, err

@@ -137,6 +137,12 @@ func (l *link) accepts(nc net.Conn, a *welcome) error {
 	refused := func(reason string) error { return &Error{Kind: Refused, To: l.peer.to, By: a.from, Reason: reason} }
 	shown := peerOf(nc)
 	shown.Host = a.from
+	wrongNode := func(reason string) error {
+		if o := &l.wire.opts; o.Refusals != nil {
+			o.Refusals.WrongNode(o.Locate(l.peer.to))
+		}
+		return refused(reason)
+	}
 
 	if a.status == statusWelcome || a.status == statusVersion {
 		if err := l.wire.opts.CheckFeature("the node", a.feature); err != nil {
@@ -152,16 +158,18 @@ func (l *link) accepts(nc net.Conn, a *welcome) error {
 	case a.status == statusDenied && !shown.Encrypted && l.wire.opts.Refusals != nil:
 		l.wire.opts.Refusals.PlaintextDenied(l.wire.opts.Locate(l.peer.to))
 		return refused(a.reason)
+	case slices.Contains([]status{statusOwnID, statusOtherHost, statusCluster, statusKey}, a.status):
+		return wrongNode(a.reason)
 	case a.status != statusWelcome && a.status != statusClaimRefused:
 		return refused(a.reason)
 	case a.status == statusWelcome && (a.version < versionMin || a.version > versionMax):
 		return garbagef("the peer chose version %d of %d to %d", a.version, versionMin, versionMax)
 	case want != (helenus.HostID{}) && a.from != want:
-		return refused(fmt.Sprintf("this is host %s", a.from))
+		return wrongNode(fmt.Sprintf("this is host %s", a.from))
 	}
 
 	if err := l.wire.opts.Gate.Verify(shown); err != nil {
-		return refused(err.Error())
+		return wrongNode(err.Error())
 	}
 	peer, err := l.wire.checkClaim(a.from, a.claim, l.lane)
 	switch {

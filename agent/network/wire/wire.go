@@ -67,6 +67,8 @@ type Refusals interface {
 	PeerRefused(from netip.AddrPort, reason string)
 	// PlaintextDenied is called when the node at an address has refused a connection because it did not use TLS.
 	PlaintextDenied(at helenus.Endpoint)
+	// WrongNode is called when the node that was reached for an address may not be the member that has it.
+	WrongNode(at helenus.Endpoint)
 	// Removed is called when an authenticated peer refuses this node's connection with ErrRemoved.
 	Removed()
 	// OtherCluster is called when a ForeignPeer has connected, and the Gate has admitted it.
