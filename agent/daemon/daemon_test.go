@@ -217,6 +217,20 @@ func TestInit(t *testing.T) {
 	}
 }
 
+func TestInitEscapesLocation(t *testing.T) {
+	dir := t.TempDir()
+	args := []string{"init", "--cluster", "shop", "--address", "127.0.0.1", "--data", dir, "--dc", "Zürich Ost",
+		filepath.Join(dir, "helenus.yaml")}
+	for range 2 { // the second run must recognize its own file
+		if out, err := setUp(t, args...); err != nil {
+			t.Fatalf("%v\n%s", err, out)
+		}
+	}
+	if err := testProgram.Run(t.Context(), []string{"--config", args[len(args)-1], "--check"}); err != nil {
+		t.Errorf("--check: %v", err)
+	}
+}
+
 func TestInitFlags(t *testing.T) {
 	all, err := net.Interfaces()
 	if err != nil {

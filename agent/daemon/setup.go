@@ -259,10 +259,14 @@ func (s *setup) inspect() (*config.Config, error) {
 		return nil, err
 	}
 
-	location, _ := textfile.Read(s.locationFile()) // a missing file differs from any flag
-	lacks := func(line string) bool { return !slices.Contains(strings.Fields(string(location)), line) }
-	otherDatacenter := s.given["dc"] && lacks("dc="+s.datacenter)
-	otherRack := s.given["rack"] && lacks("rack="+s.rack)
+	location, _ := textfile.Read(s.locationFile())  // a missing file differs from any flag
+	entries, _ := textfile.JavaProperties(location) // and so does an invalid one
+	values := map[string]string{}
+	for _, e := range entries {
+		values[e.Key] = e.Value
+	}
+	otherDatacenter := s.given["dc"] && values["dc"] != s.datacenter
+	otherRack := s.given["rack"] && values["rack"] != s.rack
 	for _, c := range []struct {
 		differs bool
 		what    string
@@ -418,7 +422,8 @@ func (s *setup) writeLocation(c *config.Config) error {
 	}
 	datacenter, rack := cmp.Or(s.datacenter, "datacenter1"), cmp.Or(s.rack, "rack1")
 	fmt.Fprintf(s.out, "This node is in datacenter %s, rack %s.\n", datacenter, rack)
-	return writePublic(s.locationFile(), fmt.Sprintf("dc=%s\nrack=%s\n", datacenter, rack))
+	return writePublic(s.locationFile(), fmt.Sprintf("dc=%s\nrack=%s\n", textfile.EscapeJavaValue(datacenter),
+		textfile.EscapeJavaValue(rack)))
 }
 
 // writePublic atomically and durably writes a file that all users can read, whatever the umask is.

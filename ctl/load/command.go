@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"helenus/ctl/cli"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
 	"helenus/internal/escape"
 	"helenus/internal/pause"
@@ -90,7 +91,7 @@ func run(ctx context.Context, c *cli.Context, l *Loader, dirs []string) error {
 	p := l.Progress()
 	if err != nil {
 		if l.Incomplete() {
-			fmt.Fprintln(c.Err, "The load is incomplete. Run the same command again to resume it. Until then the "+
+			fmt.Fprintln(c.Err, "The load is incomplete.", howToResume(err), "Until then the "+
 				"table may purge no tombstones; to abandon the load, run ctl endload KEYSPACE TABLE.")
 		}
 		return err
@@ -121,4 +122,13 @@ func watch(ctx context.Context, c *cli.Context, l *Loader, began time.Time) {
 		}
 		fmt.Fprint(escape.Raw(c.Err), line, end)
 	}
+}
+
+// howToResume returns the remedy for the error that has stopped a load.
+func howToResume(err error) string {
+	if report.KindOf(err) != report.Invalid {
+		return "Run the same command again to resume it."
+	}
+	return "A node has refused an SSTable, so correct the cause before you run the command again. If the table lacks " +
+		"a column of the files, create it from the snapshot's schema.cql, or ADD that column and then DROP it."
 }

@@ -3,6 +3,7 @@ package load
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -175,5 +176,16 @@ func TestLoadsOfOnePathHaveOwnNames(t *testing.T) {
 	first := nameOf(snapshots[0])
 	if again, other := nameOf(snapshots[0]), nameOf(snapshots[1]); again != first || other == first {
 		t.Errorf("the load %s is called %s when repeated, and that of another node %s", first, again, other)
+	}
+}
+
+// Running the same command again cannot help if a node has refused a file.
+func TestRefusedFileGetsOtherAdvice(t *testing.T) {
+	refused := fmt.Errorf("upload: %w", report.Errorf(report.Invalid, "column v is not in ks.t"))
+	if got := howToResume(refused); !strings.Contains(got, "schema.cql") {
+		t.Errorf("for a refused file: %s", got)
+	}
+	if got := howToResume(io.ErrUnexpectedEOF); !strings.Contains(got, "Run the same command again") {
+		t.Errorf("for a lost connection: %s", got)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"iter"
 	"strconv"
 	"strings"
+	"unicode/utf16"
 )
 
 // Property is one entry of a properties file.
@@ -113,15 +114,16 @@ func cut(line string) (key, value string) {
 	return line[:end], value
 }
 
+// unescape decodes a key or a value, which must be ASCII.
 func unescape(s string) (string, error) {
 	if !strings.Contains(s, `\`) {
 		return s, nil
 	}
 
-	var out strings.Builder
+	var units []uint16 // a character may be escaped as a surrogate pair
 	for i := 0; i < len(s); i++ {
 		if s[i] != '\\' {
-			out.WriteByte(s[i])
+			units = append(units, uint16(s[i]))
 			continue
 		}
 		i++
@@ -130,23 +132,36 @@ func unescape(s string) (string, error) {
 		}
 		switch s[i] {
 		case 't':
-			out.WriteByte('\t')
+			units = append(units, '\t')
 		case 'n':
-			out.WriteByte('\n')
+			units = append(units, '\n')
 		case 'r':
-			out.WriteByte('\r')
+			units = append(units, '\r')
 		case 'f':
-			out.WriteByte('\f')
+			units = append(units, '\f')
 		case 'u':
 			n, err := strconv.ParseUint(s[i+1:min(i+5, len(s))], 16 /* base */, 16 /* bitSize */)
 			if err != nil || i+5 > len(s) {
 				return "", fmt.Errorf(`%q: \u must be followed by four hexadecimal digits`, s)
 			}
-			out.WriteRune(rune(n))
+			units = append(units, uint16(n))
 			i += 4
 		default:
-			out.WriteByte(s[i])
+			units = append(units, uint16(s[i]))
 		}
 	}
-	return out.String(), nil
+	return string(utf16.Decode(units)), nil
+}
+
+// EscapeJavaValue returns a value as JavaProperties needs it to be written.
+func EscapeJavaValue(value string) string {
+	var out strings.Builder
+	for _, unit := range utf16.Encode([]rune(value)) {
+		if r := rune(unit); needsEscape(r) || r == '\\' {
+			fmt.Fprintf(&out, `\u%04x`, unit)
+		} else {
+			out.WriteRune(r)
+		}
+	}
+	return out.String()
 }

@@ -93,3 +93,11 @@ func TestEncodings(t *testing.T) {
 		t.Error("an unknown encoding was accepted")
 	}
 }
+
+func TestEscapeJavaValue(t *testing.T) {
+	const value = `Zürich \ 東京 🌍`
+	entries, err := JavaProperties([]byte("dc=" + EscapeJavaValue(value)))
+	if err != nil || len(entries) != 1 || entries[0].Value != value {
+		t.Errorf("got %v, %v", entries, err)
+	}
+}
