@@ -1,5 +1,5 @@
-// Package helenus defines the types shared by all packages: node identity (HostID, Endpoint, Datacenter, Rack), write
-// timestamps (Timestamp), consistency levels (Consistency), and the errors returned to clients (Error).
+// Package helenus defines the types shared by all packages: node identity (HostID, Endpoint, NodeName, Datacenter,
+// Rack), write timestamps (Timestamp), consistency levels (Consistency), and the errors returned to clients (Error).
 //
 // Any package may import it. It imports only the standard library.
 package helenus
@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/netip"
 	"strings"
+	"uuid"
 )
 
 // Version is the Helenus release number, which the archives and packages also use. Between releases it ends in "-dev".
@@ -31,6 +32,57 @@ func (h HostID) String() string {
 
 // Endpoint is an address and port of one node.
 type Endpoint = netip.AddrPort
+
+// NodeName is how an operator names a member: by its host ID, or by its address with or without a port. The zero
+// NodeName matches no member.
+type NodeName struct {
+	Host    HostID
+	Address Endpoint // port 0 matches any port
+}
+
+// ParseNodeName accepts a host ID, and every spelling of an address: with a port or without, an IPv6 address in
+// brackets or with all its zeros, and Java's form "name/address". It returns the zero NodeName for any other text, such
+// as a host name.
+func ParseNodeName(text string) NodeName {
+	text = strings.TrimSpace(text)
+	if id, err := uuid.Parse(text); err == nil {
+		return NodeName{Host: HostID(id)}
+	}
+
+	text = text[strings.LastIndexByte(text, '/')+1:]
+	at, err := netip.ParseAddrPort(text)
+	if err != nil {
+		address, _ := netip.ParseAddr(strings.Trim(text, "[]")) // an error gives the zero address
+		at = netip.AddrPortFrom(address, 0)
+	}
+	return NodeName{Address: netip.AddrPortFrom(at.Addr().Unmap(), at.Port())}
+}
+
+// Matches reports whether n names the member with a host ID and a broadcast address. If the member's port is 0, it is
+// unknown, and any port matches.
+func (n NodeName) Matches(host HostID, at Endpoint) bool {
+	if !n.Address.IsValid() {
+		return n.Host != HostID{} && n.Host == host
+	}
+	portMatches := n.Address.Port() == 0 || at.Port() == 0 || n.Address.Port() == at.Port()
+	return n.Address.Addr() == at.Addr().Unmap() && portMatches
+}
+
+// MatchesText is like Matches, for a host ID and an address that are text. Either may be empty.
+func (n NodeName) MatchesText(hostID, address string) bool {
+	return n.Matches(ParseNodeName(hostID).Host, ParseNodeName(address).Address)
+}
+
+// String returns the name in its shortest spelling.
+func (n NodeName) String() string {
+	switch {
+	case !n.Address.IsValid():
+		return n.Host.String()
+	case n.Address.Port() == 0:
+		return n.Address.Addr().String()
+	}
+	return n.Address.String()
+}
 
 // Datacenter and Rack describe a node's location in the topology.
 type (

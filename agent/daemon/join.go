@@ -75,6 +75,14 @@ func (s *setup) join(ctx context.Context, args []string) error {
 		return fmt.Errorf("--address: %w", err)
 	}
 
+	if *replace != "" {
+		dead, err := internode.Resolver(nil).NodeName(ctx, *replace)
+		if err != nil {
+			return fmt.Errorf("--replace: %w; give an address or a host ID of `ctl status`", err)
+		}
+		*replace = dead.String()
+	}
+
 	belonged := false
 	if err := s.prepare(c, func(n node) error {
 		belonged = n.store.Belongs(n.host)

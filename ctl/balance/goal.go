@@ -3,11 +3,11 @@ package balance
 import (
 	"maps"
 	"math/big"
-	"net/netip"
 	"slices"
 	"strings"
 	"unicode"
 
+	"helenus"
 	"helenus/balance"
 	"helenus/ctl/cli"
 	"helenus/internal/adminapi/report"
@@ -132,16 +132,27 @@ func (b *balancing) normalizeNodeNames(r *balance.Ring) {
 		if slices.ContainsFunc(r.Nodes, func(n balance.Node) bool { return n.ID == id }) {
 			return id
 		}
-		if a, err := netip.ParseAddr(id); err == nil {
-			return a.Unmap().String()
+		wanted := helenus.ParseNodeName(id)
+		found := slices.DeleteFunc(slices.Clone(r.Nodes), func(n balance.Node) bool {
+			return !wanted.MatchesText(n.HostID, n.ID)
+		})
+		isNew := slices.ContainsFunc(b.goal.Join, func(j balance.Join) bool { return j.ID == wanted.String() })
+		if len(found) == 1 && !isNew {
+			return found[0].ID
+		}
+		if wanted.Address.IsValid() {
+			return wanted.String()
 		}
 		return id
 	}
+	for i := range b.goal.Join {
+		// A new node is no member, even if it shares a member's address.
+		if wanted := helenus.ParseNodeName(b.goal.Join[i].ID); wanted.Address.IsValid() {
+			b.goal.Join[i].ID = wanted.String()
+		}
+	}
 	for i := range b.goal.Leave {
 		b.goal.Leave[i] = name(b.goal.Leave[i])
-	}
-	for i := range b.goal.Join {
-		b.goal.Join[i].ID = name(b.goal.Join[i].ID)
 	}
 	for id, weight := range maps.Clone(b.goal.Weights) {
 		delete(b.goal.Weights, id)

@@ -50,7 +50,7 @@ unless it has a weight.`,
 
 			for _, w := range weights {
 				node, weight, _ := cutLast(w, "=")
-				change.Weights[node] = weight
+				change.Weights[b.cli.ResolveNodeName(cmd.Context(), node)] = weight
 				if weight == "" {
 					return cli.Usagef("--weight %q is not node=number or node=auto", w)
 				}

@@ -34,9 +34,12 @@ func (c *Context) selectCluster(
 		return nil, Usagef("invalid address for cluster %s: %v", chosen.Name, err)
 	}
 
-	if m, ok := r.labNode(f, c.Host); ok {
-		c.setAddress(m.Admin)
-		given["port"] = true
+	stored, loginErr := f.Login(chosen) // the error matters only if the login is needed
+	if stored != nil {
+		if m, ok := r.labNode(stored.Roster, c.Host); ok {
+			c.setAddress(m.Admin)
+			given["port"] = true
+		}
 	}
 
 	hostAddress, _ := adminclient.OwnAddress(ctx, c.Host)
@@ -48,9 +51,8 @@ func (c *Context) selectCluster(
 		return nil, nil
 	}
 
-	stored, err := f.Login(chosen)
-	if err != nil {
-		return nil, Error(err)
+	if loginErr != nil {
+		return nil, Error(loginErr)
 	}
 	if stored != nil {
 		r.login = newLogin(*stored, r.entry)
@@ -75,21 +77,6 @@ func (c *Context) selectCluster(
 		r.named = &target{name: memberName(ctx, c.Host), address: net.JoinHostPort(c.Host, port)}
 	}
 	return r, nil
-}
-
-// labNode returns the node of a lab with a name such as node2. The lab must have been selected, because a real host can
-// have that name too.
-func (r *route) labNode(f *ctlconfig.File, name string) (ctlconfig.Member, bool) {
-	stored, _ := f.Login(r.cluster) // selectCluster reports the error if the login is needed
-	if stored == nil || !r.isSelected {
-		return ctlconfig.Member{}, false
-	}
-	for _, m := range stored.Roster.Members {
-		if m.Name != "" && m.Name == name {
-			return m, true
-		}
-	}
-	return ctlconfig.Member{}, false
 }
 
 // aimAtThisMachine makes the node at a loopback address the target, and reports whether the cluster's entry applies to

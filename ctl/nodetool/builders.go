@@ -137,3 +137,15 @@ func withContext[Response any](c *cli.Context, text func(*cli.Context, io.Writer
 func reportsBytes(s *operation.Spec) bool {
 	return s == operation.Cleanup.Spec || s == operation.Move.Spec || s == operation.Decommission.Spec
 }
+
+// resolvingNames makes a command accept the names of hosts and of a lab's nodes in the list that members returns.
+func resolvingNames(c *cli.Context, cmd *cobra.Command, members func(args []string) []string) *cobra.Command {
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		c.ResolveNodeNames(cmd.Context(), members(args))
+		return run(cmd, args)
+	}
+	return cmd
+}
+
+func allArgs(args []string) []string { return args }

@@ -67,9 +67,10 @@ func missing(parameter string) error {
 }
 
 func truncateHintsCmd(c *cli.Context) *cobra.Command {
-	return call(c, operation.TruncateHints, func(args []string) (report.HintsRequest, error) {
+	cmd := call(c, operation.TruncateHints, func(args []string) (report.HintsRequest, error) {
 		return report.HintsRequest{Addresses: args}, nil
 	}, printNothing)
+	return resolvingNames(c, cmd, allArgs)
 }
 
 // hintTime is nodetool's layout for hint timestamps, which are in UTC.

@@ -47,6 +47,7 @@ func metadataRecoverCmd(c *cli.Context) *cobra.Command {
 
 		fmt.Fprintln(c.Err, "After a restore of all nodes, this waits up to a minute for each member that --lost does "+
 			"not name.")
+		c.ResolveNodeNames(cmd.Context(), request.Lost)
 		return ask.RunE(cmd, args)
 	}}
 	cmd.Long = `Schema and topology changes that this node has not received are lost. Run the command on

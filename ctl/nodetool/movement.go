@@ -43,6 +43,7 @@ Afterwards the node serves only the admin API: stop it and delete its data.`
 
 func removeNodeCmd(c *cli.Context) *cobra.Command {
 	var force, lose bool
+	var cmd *cobra.Command
 	parse := func(args []string) (report.RemoveRequest, error) {
 		if len(args) != 1 || args[0] == "" {
 			return report.RemoveRequest{},
@@ -54,9 +55,10 @@ func removeNodeCmd(c *cli.Context) *cobra.Command {
 					"and ctl movement abort rolls it back. If more nodes are lost, " +
 					"remove them together with ctl assassinate")
 		}
-		return report.RemoveRequest{HostID: args[0], Force: force, LoseWrites: lose}, nil
+		dead := c.ResolveNodeName(cmd.Context(), args[0])
+		return report.RemoveRequest{HostID: dead, Force: force, LoseWrites: lose}, nil
 	}
-	cmd := topologyChange[report.RemoveRequest]{
+	cmd = topologyChange[report.RemoveRequest]{
 		operation: operation.RemoveNode,
 		parse:     parse,
 		preview: func(r report.RemoveRequest) report.PreviewRequest {
@@ -147,7 +149,7 @@ the data, and rebuild only waits for that to finish.`
 		"Rebuild only these token ranges of the keyspace: (start,end],(start,end],... (-ts)")
 	f.StringSliceVarP(&r.Sources, "sources", "s", nil, "Stream only from the nodes at these addresses")
 	f.BoolVar(&r.ExcludeLocal, "exclude-local-dc", false, "Do not stream from nodes in this node's datacenter")
-	return cmd
+	return resolvingNames(c, cmd, func([]string) []string { return r.Sources })
 }
 
 func recoverCmd(c *cli.Context) *cobra.Command {
@@ -211,6 +213,7 @@ existing node to estimate how much data, and therefore disk space, new nodes wou
 	cmd.Flags().StringVar(&r.Replaces, "replace", "",
 		"Address or host ID of the node that a single new node would replace")
 	addDryRun(c, cmd, func([]string) (report.Preview, error) {
+		r.Replaces = c.ResolveNodeName(cmd.Context(), r.Replaces)
 		return operation.JoinPlan.Ask(cmd.Context(), c.Node(), r)
 	})
 	return cmd
@@ -368,7 +371,7 @@ its new owners.
 A topology change in progress is finished first, or aborted if it cannot finish. The command
 lists the token ranges in which writes may be lost; --dry-run lists them beforehand.`
 	cmd.Flags().StringVar(&confirmed, "confirm", "", "Repeat the addresses to skip the confirmation prompt")
-	return cmd
+	return resolvingNames(c, cmd, allArgs)
 }
 
 // confirmLoss makes the user repeat the addresses of the nodes to assassinate, unless --confirm has. Because data can

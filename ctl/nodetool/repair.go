@@ -5,9 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net"
-	"net/netip"
-	"slices"
 	"strings"
 	"time"
 
@@ -30,7 +27,8 @@ func repairCmd(c *cli.Context) *cobra.Command {
 			}
 			of := tables(args)
 			r.Keyspace, r.Tables = of.Keyspace, of.Tables
-			r.Hosts, r.Datacenters = withAddresses(cmd.Context(), splitCommas(r.Hosts)), splitCommas(r.Datacenters)
+			r.Hosts, r.Datacenters = splitCommas(r.Hosts), splitCommas(r.Datacenters)
+			c.ResolveNodeNames(cmd.Context(), r.Hosts)
 			r.Primary = takesPrimaryRanges(r, &c.Selection)
 			repair := repairOnNode
 			if orchestrated {
@@ -149,30 +147,6 @@ func takesPrimaryRanges(r report.RepairRequest, s *cli.Selection) bool {
 	implied := whole && len(r.Hosts)+len(r.Datacenters) == 0
 	requested := r.Primary && r.StartToken+r.EndToken == ""
 	return implied || requested
-}
-
-// withAddresses replaces the host names in hosts with their IP addresses, preferring IPv4. It leaves host IDs alone. It
-// also keeps names that do not resolve, which the node then reports as unknown.
-func withAddresses(ctx context.Context, hosts []string) []string {
-	for i, given := range hosts {
-		name, port, err := net.SplitHostPort(given)
-		if err != nil {
-			name = given
-		}
-		if isHostID := len(name) == 36 && strings.Count(name, "-") == 4 && !strings.Contains(name, "."); isHostID {
-			continue
-		}
-		all, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", name)
-		if len(all) == 0 {
-			continue
-		}
-		first := max(0, slices.IndexFunc(all, func(a netip.Addr) bool { return a.Unmap().Is4() }))
-		hosts[i] = all[first].Unmap().String()
-		if port != "" {
-			hosts[i] = net.JoinHostPort(hosts[i], port)
-		}
-	}
-	return hosts
 }
 
 // sharesRanges reports whether two of the selected nodes could repair the same token range. If so, the command must run

@@ -5,11 +5,14 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"helenus"
 	"helenus/ctl/cli"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
@@ -73,11 +76,18 @@ func (m *maintenance) selected(ctx context.Context, names []string) (out []repor
 		names = []string{info.HostID}
 	}
 	for _, name := range names {
-		i := slices.IndexFunc(members, func(m report.Member) bool { return m.Name() == name || m.HostID == name })
-		if i < 0 {
+		wanted := helenus.ParseNodeName(m.cli.ResolveNodeName(ctx, name))
+		found := slices.DeleteFunc(slices.Clone(members), func(one report.Member) bool {
+			address := net.JoinHostPort(one.Address, strconv.Itoa(one.Port))
+			return one.HostID != name && !wanted.MatchesText(one.HostID, address)
+		})
+		if len(found) == 0 {
 			return nil, cli.Usagef("no member has the address or host ID %q; ctl status lists them", name)
 		}
-		out = append(out, members[i])
+		if len(found) > 1 {
+			return nil, cli.Usagef("several members have the address %s; add the port, or use a host ID", name)
+		}
+		out = append(out, found[0])
 	}
 	return out, nil
 }

@@ -329,6 +329,8 @@ func TestRolling(t *testing.T) {
 			{line: "maintenance end --owner x --all", before: func(r *racks) { r.down = "b" }, code: cli.ExitNotYet,
 				leased: "b", prints: "b is not responding"},
 			{line: "maintenance end --force fd00::b", prints: "fd00::b (, r2): lease ended"},
+			{line: "maintenance begin --owner x [fd00:0:0:0:0:0:0:b]:7000", did: "lease b", leased: "b"},
+			{line: "maintenance end --force FD00::B", prints: "lease ended"},
 			{line: "maintenance begin --owner y", did: "lease a", leased: "a"},
 			{line: "maintenance end --owner y"},
 		},

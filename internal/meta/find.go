@@ -1,11 +1,24 @@
 package meta
 
-// FindNode returns the member with the given address (with or without port) or host ID, or nil.
-func FindNode(state *State, address string) *Node {
+import (
+	"helenus"
+)
+
+// FindNodes returns the members that a text names; see helenus.ParseNodeName. Several members can share an address.
+func FindNodes(state *State, text string) (found []*Node) {
+	name := helenus.ParseNodeName(text)
 	for _, n := range state.Nodes {
-		if n.Broadcast.String() == address || n.Broadcast.Addr().String() == address || n.HostID.String() == address {
-			return n
+		if name.Matches(n.HostID, n.Broadcast) {
+			found = append(found, n)
 		}
+	}
+	return found
+}
+
+// FindNode returns the first result of FindNodes, or nil.
+func FindNode(state *State, text string) *Node {
+	if found := FindNodes(state, text); len(found) > 0 {
+		return found[0]
 	}
 	return nil
 }

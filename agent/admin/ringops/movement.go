@@ -8,8 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/google/uuid"
-
 	"helenus"
 	"helenus/agent/cluster/members"
 	"helenus/agent/job"
@@ -81,21 +79,15 @@ const (
 )
 
 // memberToRemove returns the member with a host ID, or the only one with an address.
-func (a *Admin) memberToRemove(name string) (found *meta.Node, _ error) {
-	id, _ := uuid.Parse(name) // no member has the result for an address
-	for _, n := range a.opts.Members.State().Nodes {
-		if n.HostID != helenus.HostID(id) && n.Broadcast.String() != name && n.Broadcast.Addr().String() != name {
-			continue
-		}
-		if found != nil {
-			return nil, report.Errorf(report.Invalid, "several members have the address %s; use a host ID", name)
-		}
-		found = n
-	}
-	if found == nil {
+func (a *Admin) memberToRemove(name string) (*meta.Node, error) {
+	found := meta.FindNodes(a.opts.Members.State(), name)
+	if len(found) == 0 {
 		return nil, report.Errorf(report.NotFound, "Host ID not found: %s; ctl status lists the members", name)
 	}
-	return found, nil
+	if len(found) > 1 {
+		return nil, report.Errorf(report.Invalid, "several members have the address %s; use a host ID", name)
+	}
+	return found[0], nil
 }
 
 // removeNode removes a dead node, and restores the replication of its ranges from the other replicas. It also

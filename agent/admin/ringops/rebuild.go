@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
 	"strings"
 
@@ -12,6 +11,7 @@ import (
 	"helenus/agent/job"
 	"helenus/agent/movement"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/meta"
 	"helenus/internal/ring"
 	"helenus/internal/token"
 )
@@ -73,14 +73,15 @@ func (a *Admin) rebuildOf(r report.RebuildRequest) (what movement.Rebuild, err e
 		return what, report.Errorf(report.NotFound, "Keyspace [%s] does not exist.", r.Keyspace)
 	}
 
-	sources := map[netip.Addr]bool{}
+	sources := map[helenus.HostID]bool{}
 	for _, text := range r.Sources {
-		at, err := netip.ParseAddr(strings.TrimSpace(text))
-		if err != nil || !slices.ContainsFunc(state.Topology.Nodes(),
-			func(n *ring.Node) bool { return n.Endpoint.Addr() == at }) {
+		found := meta.FindNodes(state, text)
+		if len(found) == 0 {
 			return what, report.Errorf(report.Invalid, "%q is not the address of a member; ctl status lists them", text)
 		}
-		sources[at] = true
+		for _, n := range found {
+			sources[n.HostID] = true
+		}
 	}
 
 	what = movement.Rebuild{Keyspace: r.Keyspace, From: func(n *ring.Node) bool {
@@ -90,7 +91,7 @@ func (a *Admin) rebuildOf(r report.RebuildRequest) (what movement.Rebuild, err e
 		if r.ExcludeLocal && n.Datacenter == me.Datacenter {
 			return false
 		}
-		return len(sources) == 0 || sources[n.Endpoint.Addr()]
+		return len(sources) == 0 || sources[n.HostID]
 	}}
 	if r.Tokens != "" {
 		what.Ranges, err = parseRanges(state.Partitioner, r.Tokens)

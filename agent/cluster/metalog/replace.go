@@ -14,31 +14,11 @@ import (
 
 // Replacement identifies the dead member that a new node replaces, by host id or by broadcast address.
 type Replacement struct {
-	Host    helenus.HostID
-	Address helenus.Endpoint // port 0 matches any port
-	Problem error            // set if the setting could not be parsed or resolved
+	helenus.NodeName
+	Problem error // set if the setting could not be parsed or resolved
 }
 
 func (r Replacement) given() bool { return r != Replacement{} }
-
-// String returns the member as the operator specified it.
-func (r Replacement) String() string {
-	switch {
-	case !r.Address.IsValid():
-		return r.Host.String()
-	case r.Address.Port() == 0:
-		return r.Address.Addr().String()
-	}
-	return r.Address.String()
-}
-
-func (r Replacement) is(n *meta.Node) bool {
-	if !r.Address.IsValid() {
-		return n.HostID == r.Host
-	}
-	portMatches := r.Address.Port() == 0 || n.Broadcast.Port() == r.Address.Port()
-	return n.Broadcast.Addr() == r.Address.Addr() && portMatches
-}
 
 // find returns the member to replace. If that member already has a replacement, it returns the replacement, which must
 // then be dead too. If there is no such member, the error lists all members.
@@ -50,7 +30,7 @@ func (r Replacement) find(s *meta.State) (*meta.Node, error) {
 	var all []string
 	for _, n := range s.Nodes {
 		all = append(all, fmt.Sprintf("%s (%s)", n.Broadcast, n.HostID))
-		if last := lastReplacement(s, n); r.is(n) && !slices.Contains(found, last) {
+		if last := lastReplacement(s, n); r.Matches(n.HostID, n.Broadcast) && !slices.Contains(found, last) {
 			found = append(found, last)
 		}
 	}

@@ -7,8 +7,6 @@ import (
 	"net"
 	"net/netip"
 
-	"github.com/google/uuid"
-
 	"helenus"
 	"helenus/agent/cluster/metalog"
 	"helenus/agent/config"
@@ -54,16 +52,19 @@ func (re Resolver) Replaced(cfg *config.Config) (r metalog.Replacement) {
 			"data would serve the ranges of the replaced one")
 		return r
 	}
-	if id, err := uuid.Parse(text); err == nil {
-		r.Host = helenus.HostID(id)
-		return r
+	r.NodeName, r.Problem = re.NodeName(context.Background(), text)
+	return r
+}
+
+// NodeName is like helenus.ParseNodeName, but also resolves a host name.
+func (re Resolver) NodeName(ctx context.Context, text string) (helenus.NodeName, error) {
+	if name := helenus.ParseNodeName(text); name != (helenus.NodeName{}) {
+		return name, nil
 	}
 	names, err := parseSeeds([]string{text}, 0)
-	if err == nil {
-		var at netip.Addr
-		at, err = re.Resolve(context.Background(), names[0].host)
-		r.Address = netip.AddrPortFrom(at, names[0].port)
+	if err != nil {
+		return helenus.NodeName{}, err
 	}
-	r.Problem = err
-	return r
+	at, err := re.Resolve(ctx, names[0].host)
+	return helenus.NodeName{Address: netip.AddrPortFrom(at, names[0].port)}, err
 }

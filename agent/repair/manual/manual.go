@@ -473,7 +473,7 @@ func takesPart(n *ring.Node, me *meta.Node, alive func(helenus.HostID) bool, r r
 
 // hasName reports whether name is the address or host ID of n.
 func hasName(n *ring.Node, name string) bool {
-	return name == n.Endpoint.Addr().String() || name == n.Endpoint.String() || name == n.HostID.String()
+	return helenus.ParseNodeName(name).Matches(n.HostID, n.Endpoint)
 }
 
 func checkRepair(state *meta.State, me *meta.Node, r report.RepairRequest) error {

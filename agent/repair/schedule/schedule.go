@@ -536,11 +536,11 @@ func workOf(state *meta.State, r report.RepairTask) (w Work, err error) {
 	}
 
 	for _, text := range r.Replicas {
-		i := slices.IndexFunc(state.Nodes, func(n *meta.Node) bool { return n.HostID.String() == text })
-		if i < 0 {
+		n := meta.FindNode(state, text)
+		if n == nil {
 			return w, report.Errorf(report.NotFound, "%s is not a member", text)
 		}
-		w.Replicas = append(w.Replicas, state.Nodes[i].HostID)
+		w.Replicas = append(w.Replicas, n.HostID)
 	}
 	return w, nil
 }

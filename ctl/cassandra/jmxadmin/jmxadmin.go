@@ -20,6 +20,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"helenus"
 	"helenus/ctl/cassandra/jmx"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
@@ -193,7 +194,7 @@ func (n *Node) locate(ctx context.Context) error {
 
 	for text, id := range hostIDs {
 		at := parseEndpoint(text)
-		if n.member != id && n.member != at.address && n.member != at.String() {
+		if n.member != id && !helenus.ParseNodeName(n.member).MatchesText(id, at.String()) {
 			continue
 		}
 
