@@ -177,6 +177,10 @@ func (im *importer) eachInput(files []string, use func(*copyInput) error) error 
 func (im *importer) importInput(ctx context.Context, in *copyInput) error {
 	im.files++
 	im.skipped += in.skipped
+	if in.isPadded && slices.ContainsFunc(im.types[1:], isText) {
+		fmt.Fprintf(im.shell.opts.Err, "Warning: the header of %s has blanks after its delimiters. If the rows have "+
+			"them too, they become part of the text values.\n", in.name)
+	}
 
 	var writes errgroup.Group
 	writes.SetLimit(importsMax)

@@ -22,8 +22,9 @@ type copyInput struct {
 	*copyCommand
 	name      string
 	records   *textfile.CSVReader
-	skipped   int // because of SKIPROWS
-	firstLine int // 1, except for rows within a script
+	skipped   int  // because of SKIPROWS
+	isPadded  bool // the header has a blank after a delimiter
+	firstLine int  // 1, except for rows within a script
 
 	sample    []textfile.Record // rows that were read ahead
 	sampleErr error             // what ended the reading ahead early
@@ -37,6 +38,7 @@ func (c *copyCommand) openInput(name string, records *textfile.CSVReader, skipRo
 		return nil, in.located(err)
 	}
 
+	in.isPadded = strings.Contains(header.Text, string(in.Delimiter)+" ")
 	in.sampleErr = err
 	for in.sampleErr == nil && len(in.sample) < sampleRecords {
 		var r textfile.Record

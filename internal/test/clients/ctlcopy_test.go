@@ -106,6 +106,8 @@ func TestShellReadsPeoplesFiles(t *testing.T) {
 			script: header, rows: twoRows},
 		{name: "CR", file: "k,a,b\rp1,a,b\rp2,c,d\r", script: header, rows: twoRows},
 		{name: "empty rows", file: "\n K , A , B\n\np1,a,b\n,,\n  \np2,c,d\n\n", script: header, rows: twoRows},
+		{name: "blanks after delimiters", file: "k, a, b\np1, a, b\n", script: header, rows: "'p1' ' a' ' b'",
+			says: "Warning: the header of in has blanks"},
 		{name: "other names", file: "id,x,y\np1,a,b\np2,c,d\n", script: header, rows: twoRows},
 		{name: "Latin-1", file: "p1,a,b\np2,\xe9,d\n", script: load, rows: "'p1' 'a' 'b'",
 			says: "in:2:the text is not valid UTF-8", fails: true},
