@@ -3,6 +3,7 @@ package lab
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -334,8 +335,26 @@ func (n *upNode) checkAlive() error {
 	return errors.Join(n.exitError(how), n.removePID())
 }
 
-// probeCQL checks the CQL port by sending OPTIONS and expecting SUPPORTED (native protocol v4, sections 2 and 4).
+// probeCQL checks that the CQL port responds. A port that requires TLS closes other connections, and may also require a
+// client certificate, so a handshake is enough there.
 func probeCQL(ctx context.Context, address string) error {
+	err := probeOptions(ctx, address)
+	if err == nil {
+		return nil
+	}
+
+	// Nothing is sent after the handshake, so the certificate need not be trusted.
+	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: time.Second}, Config: &tls.Config{InsecureSkipVerify: true}}
+	conn, handshakeErr := dialer.DialContext(ctx, "tcp", address)
+	if handshakeErr != nil {
+		return err
+	}
+	_ = conn.Close() // the node may have closed it first
+	return nil
+}
+
+// probeOptions sends OPTIONS and expects SUPPORTED (native protocol v4, sections 2 and 4).
+func probeOptions(ctx context.Context, address string) error {
 	dialer := net.Dialer{Timeout: time.Second}
 	conn, err := dialer.DialContext(ctx, "tcp", address)
 	if err != nil {

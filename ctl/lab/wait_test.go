@@ -1,6 +1,8 @@
 package lab
 
 import (
+	"net/http"
+	"net/http/httptest"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -26,4 +28,17 @@ func TestStallTimer(t *testing.T) {
 			t.Error("waits for ever")
 		}
 	})
+}
+
+func TestProbeAcceptsPortThatRequiresTLS(t *testing.T) {
+	secure, plain := httptest.NewTLSServer(http.NotFoundHandler()), httptest.NewServer(http.NotFoundHandler())
+	defer secure.Close()
+	defer plain.Close()
+
+	if err := probeCQL(t.Context(), secure.Listener.Addr().String()); err != nil {
+		t.Errorf("a port with TLS: %v", err)
+	}
+	if err := probeCQL(t.Context(), plain.Listener.Addr().String()); err == nil {
+		t.Error("a port with neither CQL nor TLS was accepted")
+	}
 }
