@@ -105,6 +105,7 @@ func TestCqlshrc(t *testing.T) {
 		{rc: secure, args: "--ssl=false", want: "127.0.0.1:9042   plain"},
 		{rc: "[ssl]\ncertfile = ca.pem\n", want: "127.0.0.1:9042   plain"},
 		{rc: "[ssl]\ncertfile = ca.pem\n", args: "--ssl", want: "127.0.0.1:9042   TLS ca.pem  false"},
+		{rc: "[DEFAULT]\nssl = true\nport = 1\n[connection]\nport = 2\n[ssl]\ncertfile = ca.pem\n", want: ":2   TLS ca.pem"},
 		{rc: secure + "version = TLSv1\n", want: "[ssl] version = TLSv1 is not supported"},
 		{rc: secure + "ciphers = RC4\n", want: "[ssl] ciphers is not supported"},
 		{rc: "[connection]\nssl = maybe\n", want: `[connection] ssl is "maybe"`},

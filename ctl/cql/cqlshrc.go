@@ -28,6 +28,9 @@ type cqlshrc struct {
 // iniFile has the values of a file by section and key. Keys are in lower case.
 type iniFile map[string]map[string]string
 
+// defaultSection has values that every other section of a file inherits, as in Python's configparser.
+const defaultSection = "DEFAULT"
+
 func readINI(path string) (iniFile, error) {
 	text, err := textfile.Read(path)
 	if err != nil {
@@ -48,6 +51,14 @@ func readINI(path string) (iniFile, error) {
 			return nil, fmt.Errorf("%s:%d: expected a section, such as [connection]", path, p.Line)
 		default:
 			section[strings.ToLower(p.Key)] = p.Value
+		}
+	}
+
+	for _, section := range file {
+		for key, value := range file[defaultSection] {
+			if _, ok := section[key]; !ok {
+				section[key] = value
+			}
 		}
 	}
 	return file, nil
@@ -181,7 +192,8 @@ func (rc *cqlshrc) usesTLS(flags cli.TLSOptions, isGiven bool) (bool, error) {
 // checkTLS returns an error for a TLS setting that would have no effect.
 func (rc *cqlshrc) checkTLS() error {
 	for _, key := range slices.Sorted(maps.Keys(rc.sections["ssl"])) {
-		if !slices.Contains([]string{"certfile", "usercert", "userkey", "validate", "version"}, key) {
+		_, isInherited := rc.sections[defaultSection][key]
+		if !isInherited && !slices.Contains([]string{"certfile", "usercert", "userkey", "validate", "version"}, key) {
 			return fmt.Errorf("[ssl] %s is not supported; remove it", key)
 		}
 	}
