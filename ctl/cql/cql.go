@@ -78,8 +78,7 @@ password. It then reads ~/.cassandra/cqlshrc too.`,
 	flags.StringVarP(&o.file, "file", "f", "", "Execute the statements in this file and exit")
 	flags.BoolVar(&o.noColor, "no-color", false, "Disable colors (same as setting NO_COLOR)")
 	flags.Uint32Var(&o.connectTimeout, "connect-timeout", 0, "Seconds to wait for a connection (default: no limit)")
-	flags.Uint32Var(&o.requestTimeout, "request-timeout", 0,
-		"Seconds to wait for each response, except in COPY (default: no limit)")
+	flags.Uint32Var(&o.requestTimeout, "request-timeout", 0, "Seconds to wait for each response (default: no limit)")
 	if IsCqlsh(c.Name) {
 		flags.StringVar(&o.cqlshrc, "cqlshrc", "", "Read the host, login and TLS settings from this `file` of cqlsh")
 		flags.StringVar(&o.credentials, "credentials", "", "Read the login from this credentials `file` of cqlsh")

@@ -53,6 +53,10 @@ type Record struct {
 	Fields []string // nil for an empty line
 	Line   int      // on which the record starts
 	Text   string   // as written, with its line ends
+
+	// HasRunawayQuote is set if a quoted field spans lines, and text follows its closing quote. That quote was most
+	// likely meant to open a field of a later row.
+	HasRunawayQuote bool
 }
 
 // CSVReader streams the records of a CSV file.
@@ -100,7 +104,7 @@ func (r *CSVReader) Next() (Record, error) {
 			return Record{Line: first, Text: line}, nil
 		}
 		if p.addLine(line) {
-			return Record{p.fields, first, text.String()}, nil
+			return Record{p.fields, first, text.String(), p.hasRunawayQuote}, nil
 		}
 	}
 }
@@ -120,6 +124,9 @@ type recordParser struct {
 	state  fieldState
 	field  []byte
 	fields []string
+
+	spansLines      bool // the current field does
+	hasRunawayQuote bool
 }
 
 type fieldState uint8
@@ -147,6 +154,8 @@ func (p *recordParser) addLine(line string) bool {
 				i++
 			} else {
 				p.state = inField
+				isFieldEnd := i+1 == len(content) || content[i+1] == p.Delimiter
+				p.hasRunawayQuote = p.hasRunawayQuote || (p.spansLines && !isFieldEnd)
 			}
 		case c == p.Delimiter && p.state != inQuotes:
 			p.endField()
@@ -163,6 +172,7 @@ func (p *recordParser) addLine(line string) bool {
 
 	if isEscaped || p.state == inQuotes {
 		p.field = append(p.field, line[len(content):]...)
+		p.spansLines = true
 		return false
 	}
 	p.endField()
@@ -173,4 +183,5 @@ func (p *recordParser) endField() {
 	p.fields = append(p.fields, string(p.field))
 	p.field = p.field[:0]
 	p.state = atFieldStart
+	p.spansLines = false
 }

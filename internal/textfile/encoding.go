@@ -1,8 +1,8 @@
 package textfile
 
 import (
+	"bytes"
 	"cmp"
-	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -47,16 +47,21 @@ func ParseEncoding(name string) (Encoding, error) {
 // IsUTF8 reports whether e is UTF-8.
 func (e Encoding) IsUTF8() bool { return e.other == nil }
 
-// Check returns an error if text was decoded from bytes that are invalid in e.
+// Check returns an *InvalidError if text, which a LineReader has read, had bytes that are invalid in its encoding.
 func (e Encoding) Check(text string) error {
-	if e.IsUTF8() && !utf8.ValidString(text) {
-		return errors.New("the text is not valid UTF-8")
+	switch {
+	case utf8.ValidString(text):
+		return nil
+	case strings.Contains(text, undecodable):
+		return &InvalidError{cmp.Or(e.name, "UTF-16")}
 	}
-	if !e.IsUTF8() && strings.ContainsRune(text, utf8.RuneError) {
-		return fmt.Errorf("the text is not valid %s", e.name)
-	}
-	return nil
+	return &InvalidError{"UTF-8"}
 }
+
+// InvalidError reports a text with bytes that its encoding does not allow.
+type InvalidError struct{ Encoding string }
+
+func (e *InvalidError) Error() string { return "the text is not valid " + e.Encoding }
 
 // NewWriter returns a writer that converts UTF-8 to e, and fails on a character that e lacks. Close flushes it, and does
 // not close w.
@@ -64,6 +69,24 @@ func (e Encoding) NewWriter(w io.Writer) io.WriteCloser {
 	return transform.NewWriter(w, cmp.Or(e.other, encoding.Nop).NewEncoder())
 }
 
-func (e Encoding) newReader(r io.Reader) io.Reader {
-	return transform.NewReader(r, unicode.BOMOverride(cmp.Or(e.other, encoding.Nop).NewDecoder()))
+func (e Encoding) newDecoder() transform.Transformer {
+	return unicode.BOMOverride(cmp.Or(e.other, encoding.Nop).NewDecoder())
+}
+
+// undecodable stands for bytes that a decoder could not convert. It is invalid UTF-8, and as long as U+FFFD.
+const undecodable = "\xff\xfd\xff"
+
+// strictDecoder keeps invalid input invalid. The decoders of x/text report no errors, but write U+FFFD, which would be
+// stored as data. A U+FFFD that was in the input looks the same, unless the input is UTF-8, which is only copied.
+type strictDecoder struct{ transform.Transformer }
+
+// Transform implements transform.Transformer.
+func (d strictDecoder) Transform(dst, src []byte, atEOF bool) (written, read int, err error) {
+	written, read, err = d.Transformer.Transform(dst, src, atEOF)
+	out, replacement := dst[:written], []byte(string(utf8.RuneError))
+	isCopy := bytes.HasSuffix(src[:read], out)
+	if !isCopy && bytes.Contains(out, replacement) {
+		copy(out, bytes.ReplaceAll(out, replacement, []byte(undecodable)))
+	}
+	return written, read, err
 }

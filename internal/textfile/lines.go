@@ -8,6 +8,8 @@ import (
 	"io"
 	"iter"
 	"strings"
+
+	"golang.org/x/text/transform"
 )
 
 // RecordBytesMax limits a line, a CSV record or a statement in input that is streamed, so that an unclosed quote cannot
@@ -21,8 +23,10 @@ type LineReader struct {
 }
 
 // NewLineReader returns a reader of the lines in r, which has the given encoding unless it has a byte order mark.
+// A line with invalid bytes is not valid UTF-8; see Encoding.Check.
 func NewLineReader(r io.Reader, e Encoding) *LineReader {
-	return &LineReader{in: bufio.NewReader(e.newReader(r)), bytesMax: RecordBytesMax}
+	text := transform.NewReader(r, strictDecoder{e.newDecoder()})
+	return &LineReader{in: bufio.NewReader(text), bytesMax: RecordBytesMax}
 }
 
 // Next returns the next line with its line end, which the last line may lack. After the last line it returns io.EOF.

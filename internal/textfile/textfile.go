@@ -12,6 +12,8 @@ import (
 	"io"
 	"io/fs"
 	"os"
+
+	"golang.org/x/text/transform"
 )
 
 // Limits on the size of a file that is read whole.
@@ -42,7 +44,7 @@ func ReadUpTo(name string, bytesMax int64) ([]byte, error) {
 // ReadAll returns the text in r, which must have at most bytesMax bytes. An error is an *fs.PathError for name.
 func ReadAll(r io.Reader, name string, bytesMax int64) ([]byte, error) {
 	limited := &io.LimitedReader{R: r, N: bytesMax + 1}
-	text, err := io.ReadAll(Encoding{}.newReader(limited))
+	text, err := io.ReadAll(transform.NewReader(limited, Encoding{}.newDecoder()))
 	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
 		err = pathErr.Err
 	}

@@ -75,6 +75,13 @@ func TestEncodings(t *testing.T) {
 		{"cp1252", "\x80", "€"},
 		{"ascii", "\xe9", "the text is not valid ascii"},
 		{"utf-16le", "\xe9\x00", "é"},
+		{"utf-16le", "\x00\xd8a\x00", "the text is not valid utf-16le"},
+		{"utf8", "\xff\xfe\x00\xd8a\x00", "the text is not valid UTF-16"},
+		{"utf8", "\xfe\xff\x00a\x00", "the text is not valid UTF-16"},
+		{"utf8", "\xff\xfe\x3d\xd8\x00\xde", "😀"},
+		{"utf8", "\ufffd", "\ufffd"},
+		{"latin1", "\ufeff\ufffd", "\ufffd"},
+		{"latin1", "\ufeff\xe9", "the text is not valid UTF-8"},
 		{"shift_jis", "\x93\xfa", "日"},
 	} {
 		e, err := ParseEncoding(tt.name)

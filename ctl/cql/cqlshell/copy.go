@@ -98,6 +98,9 @@ func (c *copyCommand) set(name, value string) (err error) {
 	case name == "HEADER":
 		c.header = strings.EqualFold(value, "true")
 		c.hasHeaderOption = true
+		if !c.header && !strings.EqualFold(value, "false") {
+			return fmt.Errorf("HEADER must be true or false, got %q", value)
+		}
 	case name == "ENCODING":
 		c.encoding, err = textfile.ParseEncoding(value)
 	case name == "DATETIMEFORMAT":
@@ -134,7 +137,7 @@ func (s *Shell) copyData(ctx context.Context, argument string) error {
 	if err := s.reconnectIfClosed(ctx); err != nil {
 		return err
 	}
-	read, err := s.conn.Prepare(ctx, "SELECT "+cmp.Or(strings.Join(o.columns, ", "), "*")+" FROM "+o.table, "")
+	read, err := s.prepare(ctx, "SELECT "+cmp.Or(strings.Join(o.columns, ", "), "*")+" FROM "+o.table)
 	if err != nil {
 		return err
 	}
@@ -192,21 +195,31 @@ func (s *Shell) exportRows(ctx context.Context, o *copyCommand, read *client.Pre
 	var line []byte
 	r := s.conn.ExecuteRequest(read)
 	r.Params.Consistency, r.Params.PageSize = s.consistency, fetchRows
-	for row, err := range s.conn.Rows(ctx, r) {
+	row := make([][]byte, len(columns))
+	for {
+		page, err := s.send(ctx, r)
 		if err != nil {
 			return n, err
 		}
+		if page.Rows.Width != len(columns) {
+			return n, errors.New("the columns of the table changed during the export")
+		}
 
-		for i, v := range row {
-			fields[i] = o.format(columns[i].Type, v)
+		for page.Rows.NextRow(row) {
+			for i, v := range row {
+				fields[i] = o.format(columns[i].Type, v)
+			}
+			line = o.AppendRecord(line[:0], fields)
+			if _, err := out.Write(line); err != nil {
+				return n, fmt.Errorf("write row %d: %w", n+1, err)
+			}
+			n++
 		}
-		line = o.AppendRecord(line[:0], fields)
-		if _, err := out.Write(line); err != nil {
-			return n, fmt.Errorf("write row %d: %w", n+1, err)
+		if err := page.Rows.Err(); err != nil || page.Rows.PagingState == nil {
+			return n, err
 		}
-		n++
+		r.Params.PagingState = page.Rows.PagingState
 	}
-	return n, nil
 }
 
 func cannotOpen(name string, err error) error {

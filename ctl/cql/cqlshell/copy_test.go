@@ -16,6 +16,7 @@ func TestParseCopy(t *testing.T) {
 		`t TO 'a' WITH DELIMITER = 'ab'`:   `DELIMITER must be a single character, got "ab"`,
 		`t FROM 'a' WITH SKIPROWS = 5`:     `t [] true "a" false , ""`,
 		`t FROM 'a' WITH SKIPROWS = -1`:    `SKIPROWS must be a number of rows, got "-1"`,
+		`t FROM 'a' WITH HEADER = yes`:     `HEADER must be true or false, got "yes"`,
 		`t FROM stdin`:                     `t [] true "" false , ""`,
 		`t TO STDIN`:                       "Improper COPY command.",
 		`t FROM ''`:                        "Improper COPY command.",

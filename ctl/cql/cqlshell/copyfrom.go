@@ -44,6 +44,7 @@ type importer struct {
 	imported int
 	rejected rowFile
 	unknown  rowFile // counter rows that may or may not have been applied
+	timeout  error   // set once the node has not responded to a row in time
 }
 
 // importRows executes COPY FROM. inline is nil unless the rows come from STDIN.
@@ -114,7 +115,7 @@ func (s *Shell) newImporter(ctx context.Context, o *copyCommand, columns []proto
 	im.unknown = rowFile{name: im.rejected.name + ".unknown", header: im.rejected.header}
 
 	var err error
-	im.statement, err = s.conn.Prepare(ctx, text, "")
+	im.statement, err = s.prepare(ctx, text)
 	return im, err
 }
 
@@ -193,7 +194,7 @@ func (im *importer) importInput(ctx context.Context, in *copyInput) error {
 		if err != nil {
 			return err
 		}
-		if err := cmp.Or(ctx.Err(), im.shell.conn.Err()); err != nil {
+		if err := im.reasonToStop(ctx); err != nil {
 			_ = writes.Wait() // they also print
 			fmt.Fprintf(im.shell.opts.Err, "%s:%d:The import stopped before this row.\n", in.name, r.Line)
 			return err
@@ -211,12 +212,26 @@ func (im *importer) importInput(ctx context.Context, in *copyInput) error {
 	}
 }
 
+// reasonToStop returns an error if no further row should be sent. At a node that has stopped responding, every
+// remaining row would wait for the request timeout in turn.
+func (im *importer) reasonToStop(ctx context.Context) error {
+	im.mu.Lock()
+	defer im.mu.Unlock()
+	return cmp.Or(ctx.Err(), im.shell.conn.Err(), im.timeout)
+}
+
 // bind returns the values of the statement for a row.
 func (im *importer) bind(r textfile.Record) ([]proto.Value, error) {
-	if err := im.encoding.Check(r.Text); err != nil {
-		return nil, fmt.Errorf("%w; name the file's encoding, as in WITH ENCODING = 'cp1252'", err)
-	}
-	if len(r.Fields) != len(im.columns) {
+	switch err := im.encoding.Check(r.Text); {
+	case err != nil:
+		return nil, fmt.Errorf("%w; correct it, or name the file's encoding, as in WITH ENCODING = 'cp1252'", err)
+	case strings.HasPrefix(r.Text, "\ufeff"): // it would be an invisible part of the key; an export quotes it
+		return nil, errors.New("the row starts with a byte order mark; import files as a list instead of " +
+			"concatenating them")
+	case r.HasRunawayQuote: // the rows in between would be stored as one value
+		return nil, errors.New(`a quoted field runs into a later line; close its quote, or use WITH ESCAPE = '"' ` +
+			"if it ends with a backslash")
+	case len(r.Fields) != len(im.columns):
 		return nil, fmt.Errorf("row has %d values, expected %d", len(r.Fields), len(im.columns))
 	}
 
@@ -237,6 +252,8 @@ func (im *importer) bind(r textfile.Record) ([]proto.Value, error) {
 func (im *importer) write(ctx context.Context, file string, r textfile.Record, values []proto.Value) {
 	request := im.shell.conn.ExecuteRequest(im.statement, values...)
 	request.Params.Consistency = im.shell.consistency
+	ctx, cancel := withLimit(ctx, im.shell.opts.RequestTimeout)
+	defer cancel()
 	_, err := im.shell.conn.DoPrepared(ctx, im.statement, request)
 
 	failed := &im.rejected
@@ -261,6 +278,10 @@ func (im *importer) note(failed *rowFile, file string, r textfile.Record, err er
 		im.imported++
 		return
 	}
+	if errors.Is(err, context.DeadlineExceeded) {
+		im.timeout = err
+	}
+
 	failed.add(r.Text)
 	if failed.rows <= importErrorsMax {
 		fmt.Fprintf(im.shell.opts.Err, "%s:%d:%s\n", file, r.Line, errorText(err))

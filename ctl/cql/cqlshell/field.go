@@ -3,6 +3,7 @@ package cqlshell
 import (
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -100,6 +101,8 @@ func (f *fieldFormat) parseScalar(t *types.Type, text string) ([]byte, error) {
 	return t.ParseBare(text)
 }
 
+var leadingDate = regexp.MustCompile(`^\d{4}-\d\d-\d\d`)
+
 func (f *fieldFormat) parseTimestamp(t *types.Type, text string) ([]byte, error) {
 	if f.timeFormat != nil {
 		if at, matches, err := f.timeFormat.parse(text); matches {
@@ -112,6 +115,13 @@ func (f *fieldFormat) parseTimestamp(t *types.Type, text string) ([]byte, error)
 	if err != nil {
 		return nil, fmt.Errorf("%w; see DATETIMEFORMAT", err)
 	}
+	// CQL would take February 30 for the last day of that month.
+	if date := leadingDate.FindString(text); date != "" {
+		if _, err := time.Parse(time.DateOnly, date); err != nil {
+			return nil, fmt.Errorf("%q is not a timestamp; the month has no such day", text)
+		}
+	}
+
 	if !f.assumedUTC {
 		// The text has no zone if its meaning follows the default zone.
 		shifted, _ := t.ParseConstantIn(time.FixedZone("", -1), types.StringConst, text)

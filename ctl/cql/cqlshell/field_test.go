@@ -29,6 +29,9 @@ func TestParseField(t *testing.T) {
 		{"time", "100000", "is not a time"},
 		{"list<date>", "[20240301]", "is not a date"},
 		{"timestamp", "1000", "'1970-01-01T00:00:01.000Z'"},
+		{"timestamp", "2024-02-30 10:00", "has no such day"},
+		{"list<timestamp>", "['2023-04-31']", "has no such day"},
+		{"timestamp", "2024-02-29 10:00", "'2024-02-29T10:00:00.000Z'"},
 		{"timestamp", "01/02/2024", "see DATETIMEFORMAT"},
 
 		// As cqlsh exports them.

@@ -15,7 +15,6 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"helenus"
 	"helenus/internal/cql/client"
@@ -46,7 +45,7 @@ type Options struct {
 	Keyspace string // initial keyspace
 	// Interrupts cancels the running statement. If it is nil, only the context does.
 	Interrupts <-chan os.Signal
-	// ConnectTimeout limits each call of Connect, and RequestTimeout each request outside of COPY. 0 means no limit.
+	// ConnectTimeout limits each call of Connect, and RequestTimeout each request. 0 means no limit.
 	ConnectTimeout, RequestTimeout time.Duration
 }
 
@@ -204,8 +203,8 @@ func (s *Shell) execute(ctx context.Context, text string, line int) {
 // checkEncoding returns an error if a statement that starts on the given line has invalid bytes.
 func checkEncoding(statement string, first int) error {
 	for number, line := range textfile.Lines(statement) {
-		if !utf8.ValidString(line) {
-			return fmt.Errorf("line %d is not valid UTF-8; save the file as UTF-8", first+number-1)
+		if bad, ok := errors.AsType[*textfile.InvalidError](textfile.Encoding{}.Check(line)); ok {
+			return fmt.Errorf("line %d is not valid %s; save the file as UTF-8", first+number-1, bad.Encoding)
 		}
 	}
 	return nil
@@ -271,6 +270,12 @@ func (s *Shell) send(ctx context.Context, r *proto.Request) (*client.Result, err
 	ctx, cancel := withLimit(ctx, s.opts.RequestTimeout)
 	defer cancel()
 	return s.conn.Do(ctx, r)
+}
+
+func (s *Shell) prepare(ctx context.Context, text string) (*client.Prepared, error) {
+	ctx, cancel := withLimit(ctx, s.opts.RequestTimeout)
+	defer cancel()
+	return s.conn.Prepare(ctx, text, "")
 }
 
 // withLimit is context.WithTimeout, except that 0 means no limit.

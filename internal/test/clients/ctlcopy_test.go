@@ -51,6 +51,11 @@ func writeExactly(t *testing.T, name, text string) {
 	}
 }
 
+// utf16LE returns an ASCII text in UTF-16, with a byte order mark.
+func utf16LE(text string) string {
+	return "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00"
+}
+
 // sortedRows returns the rows of a table, with each value formatted by show.
 func sortedRows(t *testing.T, conn *client.Conn, table string, show func(*types.Type, []byte) string) string {
 	t.Helper()
@@ -111,6 +116,18 @@ func TestShellReadsPeoplesFiles(t *testing.T) {
 		{name: "other names", file: "id,x,y\np1,a,b\np2,c,d\n", script: header, rows: twoRows},
 		{name: "Latin-1", file: "p1,a,b\np2,\xe9,d\n", script: load, rows: "'p1' 'a' 'b'",
 			says: "in:2:the text is not valid UTF-8", fails: true},
+		{name: "half a surrogate pair", file: utf16LE("p1,a,b\np2,") + "\x00\xd8,\x00d\x00", script: load,
+			rows: "'p1' 'a' 'b'", says: "in:2:the text is not valid UTF-16", fails: true},
+		{name: "truncated UTF-16", file: utf16LE("p1,a,b\np2,c,") + "d", script: load, rows: "'p1' 'a' 'b'",
+			says: "in:2:the text is not valid UTF-16", fails: true},
+		{name: "replacement character", file: "\ufeffp1,\ufffd,b\n", script: load, rows: "'p1' '\ufffd' 'b'"},
+		{name: "concatenated files", file: "\ufeffp1,a,b\n\ufeffp2,c,d\n", script: load, rows: "'p1' 'a' 'b'",
+			says: "in:2:the row starts with a byte order mark", fails: true},
+		{name: "unclosed quote", file: "p0,\"x,y\np9,\"x\",y\np1,a,b\n", script: load, rows: "'p1' 'a' 'b'",
+			says: "in:1:a quoted field runs into a later line", fails: true},
+		{name: "escaped closing quote", file: "p0,x,\"C:\\\"\np9,x,\"y\"\np1,a,b\n", script: load, rows: "'p1' 'a' 'b'",
+			says: "in:1:a quoted field runs into a later line", fails: true},
+		{name: "quoted line end", file: "p1,\"a\n\"\"\",\"b\"c\n", script: load, rows: "'p1' 'a\n\"' 'bc'"},
 		{name: "ENCODING", file: "p2,\xe9,d\n", script: load + " WITH ENCODING = 'latin1'", rows: "'p2' 'é' 'd'"},
 		{name: "no zone", columns: "k int PRIMARY KEY, a timestamp", file: "1,02.03.2024\n",
 			script: load + " WITH DATETIMEFORMAT = '%d.%m.%Y'", rows: "1 '2024-03-02T00:00:00.000Z'",
@@ -143,6 +160,8 @@ func TestShellReadsPeoplesFiles(t *testing.T) {
 			rows: "'p1' null null"},
 		{name: "script in Latin-1", file: "\nINSERT INTO t (k)\nVALUES ('\xe9');", script: "SOURCE 'in'",
 			says: "in:2:line 3 is not valid UTF-8", fails: true},
+		{name: "script with half a surrogate pair", script: "SOURCE 'in'", says: "in:1:line 2 is not valid UTF-16",
+			file: utf16LE("INSERT INTO t (k)\nVALUES ('") + "\x00\xd8'\x00)\x00;\x00", fails: true},
 		{name: "no-break space", file: "INSERT\u00a0INTO t (k) VALUES (\u00a0'p\u00a01');", script: "SOURCE 'in'",
 			rows: "'p\u00a01' null null"},
 	} {
@@ -252,6 +271,55 @@ func TestShellReportsUnknownCounterRowsApart(t *testing.T) {
 	)
 	if want := "[bad,x] [lost-response,5]'lost-response' 5"; got != want {
 		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+// mutedConn drops all responses after a request that has a marker in it.
+type mutedConn struct{ cutConn }
+
+// Read implements net.Conn.
+func (c *mutedConn) Read(b []byte) (int, error) {
+	for {
+		n, err := c.Conn.Read(b)
+		if err != nil || !c.isCut.Load() {
+			return n, err
+		}
+	}
+}
+
+func TestShellCopyStopsAtSilentNode(t *testing.T) {
+	n, _ := copyNode(t)
+	n.mustRun(t, "CREATE TABLE f.t (k text PRIMARY KEY, n counter);")
+	writeExactly(t, "in", strings.Repeat("lost-response,1\n", 10_000))
+	read := "SELECT * FROM f.t"
+
+	for _, tt := range []struct{ script, marker, says string }{
+		{"COPY f.t FROM 'in';", "lost-response", "The import stopped before this row."},
+		{"COPY f.t TO 'out';", read, "OperationTimedOut"},
+	} {
+		dial := func(ctx context.Context, address string) (net.Conn, error) {
+			c, err := new(anyPort).Dial(ctx, address)
+			return &mutedConn{cutConn{Conn: c, marker: tt.marker}}, err
+		}
+		var out strings.Builder
+		sh, err := cqlshell.New(t.Context(), cqlshell.Options{Out: &out, Err: &out, RequestTimeout: 2 * time.Second,
+			In: cqlshell.Text([]byte(tt.script)),
+			Connect: func(ctx context.Context, _ cqlshell.Login) (*client.Conn, error) {
+				return client.Connect(ctx, n.addr, client.Config{Consistency: helenus.One, Dial: dial})
+			}})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		ctx, cancel := context.WithCancel(t.Context())
+		watchdog := time.AfterFunc(30*time.Second, cancel)
+		ok, _ := sh.Run(ctx)
+		if ok || ctx.Err() != nil || !strings.Contains(out.String(), tt.says) {
+			t.Errorf("%s success: %v, %v\n%s", tt.script, ok, ctx.Err(), &out)
+		}
+		watchdog.Stop()
+		cancel()
+		sh.Close()
 	}
 }
 
