@@ -135,6 +135,7 @@ func (c *Clock) Now() time.Time {
 // Micros returns the next timestamp. It waits for the disk only if no timestamp has been requested for a while (see
 // keepAhead). It waits for other members only if the machine's clock has just jumped back.
 func (c *Clock) Micros() int64 {
+	askedAt := int64(math.MaxInt64) // the time at which this call has last begun to wait for the disk
 	for {
 		last := c.stamps.last.Load()
 		bound := c.stamps.bound.Load()
@@ -142,8 +143,15 @@ func (c *Clock) Micros() int64 {
 		if (last-now > JumpMin.Microseconds() || c.setBack.Load()) && c.awaitSurvey() {
 			continue
 		}
+
+		// If writing the bound takes longer than reserve, the clock has always passed it by then, and this call would never
+		// return. Any time during the call is a valid timestamp.
+		if askedAt <= bound && bound < now {
+			now = askedAt
+		}
 		next := max(now, last+1)
 		if next > bound {
+			askedAt = now
 			c.writeBounds()
 			continue
 		}

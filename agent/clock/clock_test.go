@@ -323,3 +323,26 @@ func TestClusterOfOneMovesBackAtStart(t *testing.T) {
 		}
 	})
 }
+
+// The clock has passed each new bound by the time that the disk has stored it.
+func TestSlowDiskStillGivesTimestamps(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var writes atomic.Int64
+		disk := vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+			if op.Kind == vfstest.OpWrite && writes.Add(1) < 100 {
+				time.Sleep(2 * reserve)
+			}
+			return vfstest.Fault{}
+		})
+		c, err := Open(disk, "/clock", time.Now, slog.New(slog.DiscardHandler))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for want := range int64(3) {
+			asked := time.Now().UnixMicro()
+			if got := c.Micros(); got < asked || got > c.stamps.bound.Load() || writes.Load() != want+1 {
+				t.Fatalf("got a timestamp %d µs after the call, and after %d writes", got-asked, writes.Load())
+			}
+		}
+	})
+}
