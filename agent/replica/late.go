@@ -88,7 +88,14 @@ func checkNewBatch(s *meta.State, w *LocalWrite) error {
 // Window limits how many late writes a sender has in flight. A limit in bytes is not enough, because the writes to one
 // partition of a table with views take one commit log sync each. Too many of those would time out at every attempt, and
 // make the partition's other writes time out too. The zero value is the smallest window.
-type Window struct{ doublings uint8 }
+type Window struct {
+	doublings uint8
+	fastest   time.Duration // of any writes that were sent at once
+}
+
+// windowDelayMax is how much longer a full Window may take than the round trip alone. Clients' requests wait behind its
+// writes at the replicas, and a longer delay would make them slow before anything notices that.
+const windowDelayMax = 200 * time.Millisecond
 
 // WindowMin is the size of the smallest Window.
 const WindowMin = 4
@@ -97,8 +104,13 @@ const WindowMin = 4
 func (w *Window) Size() int { return WindowMin << w.doublings }
 
 // Adjust is called when count writes that were sent at once have ended. It halves the window if they took longer than
-// target. Otherwise it doubles the window if they had filled it, up to sizeMax.
+// target, or delayed other requests for too long. Otherwise it doubles the window if they had filled it, up to sizeMax.
 func (w *Window) Adjust(count int, took, target time.Duration, sizeMax int) {
+	if count > 0 && (w.fastest == 0 || took < w.fastest) {
+		w.fastest = max(took, 1)
+	}
+	target = min(target, 2*w.fastest+windowDelayMax)
+
 	switch {
 	case took > target:
 		w.doublings = max(w.doublings, 1) - 1
