@@ -23,6 +23,17 @@ const (
 
 func (k Kind) String() string { return [kinds]string{"write", "lwt", "read", "scan"}[k] }
 
+// Kinds is a set of kinds.
+type Kinds uint8
+
+// KindsOf returns the set of the given kinds.
+func KindsOf(all ...Kind) (set Kinds) {
+	for _, k := range all {
+		set |= 1 << k
+	}
+	return set
+}
+
 // Timeouts are the times within which requests must end.
 type Timeouts struct {
 	// Request is the shorter of the timeouts of reads and writes. They share their queues at the replicas, so reads that
@@ -128,19 +139,16 @@ func (c *Client) SetRole(r *Role) {
 // IsWaiting reports whether any request of the client is waiting for a place.
 func (c *Client) IsWaiting() bool { return c != nil && c.waiting.Load() > 0 }
 
-// IsBacklogged reports whether the caller must reject a further request instead of letting it wait. That holds while
-// requests of the role keep being rejected, and the client has its part of a queue that is long enough to keep the
-// role's places filled.
-func (c *Client) IsBacklogged(k Kind, now time.Time) bool {
-	w, s := &c.windows.of[k], &c.role.Load().shares[k]
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	isRejecting := now.Sub(s.rejectedAt) < w.timeout/2
-	if !isRejecting || 2*len(c.queues[k].waiters)*len(s.queues) <= w.shareLocked(s) {
-		return false
+// IsBacklogged reports whether the caller must reject a further request, which has one of the given kinds, instead of
+// letting it wait. That holds while requests of the role keep being rejected, and the client has its part of a queue
+// that is long enough to keep the role's places filled.
+func (c *Client) IsBacklogged(set Kinds, now time.Time) bool {
+	for k := range kinds {
+		if set&KindsOf(k) != 0 && c.windows.of[k].isBacklogged(c, now) {
+			return true
+		}
 	}
-	s.rejectedAt = now
-	return true
+	return false
 }
 
 // Ticket marks a request as a client's. A request with the zero Ticket needs no place.

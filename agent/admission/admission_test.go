@@ -148,6 +148,23 @@ func TestFloodKeepsGoodputAndSparesOtherRole(t *testing.T) {
 	}
 }
 
+// Other coordinators keep the replicas slow, so the window is at its minimum.
+func TestLightRoleSurvivesSmallWindow(t *testing.T) {
+	const lasts = time.Minute
+	synctest.Test(t, func(t *testing.T) {
+		ws, cluster := newWindows(), &replicas{distance: timeout * 3 / 4}
+		flood, light := &application{interval: 5 * time.Millisecond}, &application{interval: 50 * time.Millisecond}
+		var clients sync.WaitGroup
+		clients.Go(func() { flood.run(ws.NewClient(impatient(timeout/4), new(Role)), cluster, lasts) })
+		light.run(ws.NewClient(impatient(timeout), new(Role)), cluster, lasts)
+		clients.Wait()
+		wantEmpty(t, ws)
+		if light.rejected.Load() > 0 || flood.rejected.Load() == 0 {
+			t.Errorf("of the light role, %v; of the flood, %v", light, flood)
+		}
+	})
+}
+
 // Requests that are slow without an overload must not be rejected, however many of them are in flight.
 func TestSlowRequestsAreNoOverload(t *testing.T) {
 	everyTenth := func(n int) time.Duration { return map[bool]time.Duration{true: timeout * 9 / 10}[n%10 == 0] }

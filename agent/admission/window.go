@@ -66,6 +66,8 @@ const (
 	checkEvery = 25 * time.Millisecond
 	// startsMax is how many requests serve takes out at once. They hold their places before they have started.
 	startsMax = 64
+	// spareMax limits the spare places of all roles together; see isOwedLocked.
+	spareMax = 64
 	// noLatency stands for a request that has no meaningful latency.
 	noLatency = time.Duration(-1)
 )
@@ -81,7 +83,7 @@ func (w *window) enter(c *Client, r waiter) bool {
 	w.size.arrive(r.arrived, w.needsShareLocked(s))
 
 	isFree := w.used < w.size.places() && w.waiting == 0
-	isOwed := s.used < w.shareLocked(s) && len(s.queues) == 0
+	isOwed := len(s.queues) == 0 && w.isOwedLocked(s)
 	if isFree || isOwed {
 		w.takeLocked(s, r.place)
 		return true
@@ -109,6 +111,20 @@ func (w *window) shareLocked(s *share) int {
 		roles++
 	}
 	return max(w.size.places()/roles, 1)
+}
+
+// isOwedLocked reports whether a role may start a request although the window is full.
+//
+// Replicas can stay slow however small the window is, for example while coordinators of an earlier release flood them.
+// A share of the window is then too small even for a light load, so roles that have had no rejections lately get some
+// spare places.
+func (w *window) isOwedLocked(s *share) bool {
+	if s.used < w.shareLocked(s) {
+		return true
+	}
+	spare := min(int(w.size.rest)/2, spareMax)
+	hasSpare := w.roles > 1 && s.used < spare && w.used < w.size.places()+spare
+	return hasSpare && w.size.sampled.Sub(s.rejectedAt) > restAfter
 }
 
 func (w *window) needsShareLocked(s *share) bool {
@@ -154,6 +170,18 @@ func (w *window) leave(s *share, p *Place, latency time.Duration) {
 	w.wakeLocked()
 }
 
+func (w *window) isBacklogged(c *Client, now time.Time) bool {
+	s := &c.role.Load().shares[w.kind]
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	isRejecting := now.Sub(s.rejectedAt) < w.timeout/2
+	if !isRejecting || 2*len(c.queues[w.kind].waiters)*len(s.queues) <= w.shareLocked(s) {
+		return false
+	}
+	s.rejectedAt = now
+	return true
+}
+
 func (w *window) isSlow() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -188,7 +216,7 @@ func (w *window) nextLocked() *share {
 		return nil
 	}
 	s := slices.MinFunc(w.blocked, func(a, b *share) int { return a.used - b.used })
-	if w.used < w.size.places() || s.used < w.shareLocked(s) {
+	if w.used < w.size.places() || w.isOwedLocked(s) {
 		return s
 	}
 	return nil

@@ -1,6 +1,9 @@
 package query
 
 import (
+	"slices"
+	"strings"
+
 	"helenus"
 	"helenus/agent/admission"
 	"helenus/internal/cql/schema"
@@ -37,39 +40,60 @@ func (ex *execution) ticket(keyspace string) admission.Ticket {
 	return ex.req.Ticket
 }
 
-// KindOf returns the kind of place that a request will probably need, without running it. ok is false if it needs none,
-// or if only parsing it would tell.
-func (e *Engine) KindOf(req *Request) (kind admission.Kind, ok bool) {
-	id := req.ID
-	if req.Verb == VerbBatch && len(req.Batch) > 0 {
-		id = req.Batch[0].ID
-	} else if req.Verb != VerbExecute {
-		return 0, false
+// KindsOf returns the kinds of place that a request may need, without parsing or running it. The result is empty if it
+// needs none, or if that is unknown.
+func (e *Engine) KindsOf(req *Request) admission.Kinds {
+	text, id := req.Text, req.ID
+	switch {
+	case req.Verb == VerbBatch && len(req.Batch) > 0:
+		text, id = req.Batch[0].Text, req.Batch[0].ID
+	case req.Verb == VerbQuery:
+		id = nil
+	case req.Verb != VerbExecute:
+		return 0
+	}
+	if id == nil {
+		return kindsOfText(text)
 	}
 	p := e.prepared.get(id)
 	if p == nil {
-		return 0, false
+		return 0
 	}
 
 	switch s := p.statement.(type) {
 	case *modifyPlan:
-		kind = admission.Write
-		if s.conditional() {
-			kind = admission.Conditional
+		switch {
+		case meta.IsSystemKeyspace(s.table.Keyspace):
+			return 0
+		case s.conditional():
+			return admission.KindsOf(admission.Conditional)
 		}
-		return kind, !meta.IsSystemKeyspace(s.table.Keyspace)
+		return admission.KindsOf(admission.Write)
 	case *selectPlan:
 		switch {
+		case meta.IsSystemKeyspace(s.Table.Keyspace):
+			return 0
 		case !s.where.wholeKey():
-			kind = admission.Scan
+			return admission.KindsOf(admission.Scan)
 		case req.Params.Consistency.IsSerial():
-			kind = admission.Conditional
-		default:
-			kind = admission.Read
+			return admission.KindsOf(admission.Conditional)
 		}
-		return kind, !meta.IsSystemKeyspace(s.Table.Keyspace)
+		return admission.KindsOf(admission.Read)
 	}
-	return 0, false
+	return kindsOfText(p.text)
+}
+
+// kindsOfText is KindsOf for a statement, and looks only at its first word.
+func kindsOfText(text string) admission.Kinds {
+	text = strings.TrimSpace(text)
+	beginsWith := func(word string) bool { return len(text) > len(word) && strings.EqualFold(text[:len(word)], word) }
+	switch {
+	case beginsWith("SELECT"):
+		return admission.KindsOf(admission.Read, admission.Scan)
+	case slices.ContainsFunc([]string{"INSERT", "UPDATE", "DELETE", "BEGIN"}, beginsWith):
+		return admission.KindsOf(admission.Write, admission.Conditional)
+	}
+	return 0
 }
 
 // admitCommand admits a request to the partitions that it is about to read. kind says what it then does with them.

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"helenus"
+	"helenus/agent/admission"
 	"helenus/internal/cql/schema"
 )
 
@@ -40,5 +41,18 @@ func TestPartitionGate(t *testing.T) {
 	}
 	if rows := mustRun(t, to, "SELECT k FROM t").rows; len(rows) > 0 {
 		t.Errorf("rejected writes have left %v", rows)
+	}
+}
+
+func TestKindsOfText(t *testing.T) {
+	reads := admission.KindsOf(admission.Read, admission.Scan)
+	writes := admission.KindsOf(admission.Write, admission.Conditional)
+	for text, want := range map[string]admission.Kinds{
+		"select * from t": reads, "\n INSERT INTO t (k) VALUES (1)": writes, "Begin batch apply batch": writes,
+		"DELETE FROM t WHERE k = 1": writes, "DROP TABLE t": 0, "USE ks": 0, "": 0,
+	} {
+		if got := new(Engine).KindsOf(&Request{Verb: VerbQuery, Text: text, ID: []byte("left over")}); got != want {
+			t.Errorf("%q may need the kinds %b, want %b", text, got, want)
+		}
 	}
 }

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"crypto/tls"
 	"errors"
 	"io"
 	"net"
@@ -130,4 +131,40 @@ func connected(t *testing.T) (client, accepted net.Conn) {
 	}
 	t.Cleanup(func() { _ = accepted.Close() })
 	return client, accepted
+}
+
+// One read returns all TLS records that have arrived, without waiting for further ones.
+func TestReadCollectsRecords(t *testing.T) {
+	const records = 200
+	dialed, accepted := connected(t)
+	pair, pool := certificate(t)
+	nc, timer := timeArrivals(accepted)
+	c := newConn(New(Options{Budget: unlimited()}), tls.Server(nc, &tls.Config{Certificates: []tls.Certificate{pair}}))
+	c.socket = timer
+
+	client := tls.Client(dialed, &tls.Config{ServerName: "mem", RootCAs: pool})
+	handshake := make(chan error, 1)
+	go func() { handshake <- client.Handshake() }()
+	if err := errors.Join(c.nc.(*tls.Conn).Handshake(), <-handshake); err != nil {
+		t.Fatal(err)
+	}
+
+	for range 2 { // TLS must survive the end of the first read
+		for range records {
+			if _, err := client.Write([]byte("x")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		reads := 0
+		for left := records; left > 0; reads++ {
+			n, err := c.read(make([]byte, 4<<10))
+			if err != nil {
+				t.Fatal(err)
+			}
+			left -= n
+		}
+		if reads > records/2 {
+			t.Errorf("%d records took %d reads", records, reads)
+		}
+	}
 }

@@ -448,8 +448,8 @@ func (fakeStatements) Detach(r *query.Request) (detached, writes bool) {
 	return r.Verb == query.VerbExecute, string(r.ID) == "void"
 }
 
-func (fakeStatements) KindOf(r *query.Request) (admission.Kind, bool) {
-	return admission.Write, r.Verb == query.VerbExecute
+func (fakeStatements) KindsOf(*query.Request) admission.Kinds {
+	return admission.KindsOf(admission.Write)
 }
 
 func (fakeStatements) PreparedText(id []byte) string {

@@ -122,7 +122,7 @@ func (c *conn) rejectEarly(k *call) bool {
 	if s.opts.Statements == nil || k.traced != nil || !c.client.IsWaiting() || !c.slice.shedding.isActive(c.begins) {
 		return false
 	}
-	if kind, ok := s.opts.Statements.KindOf(&k.request); !ok || !c.client.IsBacklogged(kind, c.begins) {
+	if !c.client.IsBacklogged(s.opts.Statements.KindsOf(&k.request), c.begins) {
 		return false
 	}
 

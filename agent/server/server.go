@@ -37,7 +37,7 @@ type Engine interface {
 type Statements interface {
 	PreparedText(id []byte) string
 	Detach(*query.Request) (detached, writes bool)
-	KindOf(*query.Request) (kind admission.Kind, ok bool)
+	KindsOf(*query.Request) admission.Kinds
 }
 
 // Tracer records traced requests.

@@ -32,6 +32,8 @@ func stormKinds() []stormKind {
 
 	return []stormKind{
 		{name: "plain", schema: create("plain"), statement: insert("plain"), timeout: write, depth: 256},
+		{name: "unprepared", schema: create("unprepared"), statement: insert("unprepared"), isUnprepared: true,
+			timeout: write, depth: 256},
 		{name: "indexed", schema: create("indexed", "CREATE INDEX ON storm.indexed (v) USING 'sai'"),
 			statement: insert("indexed"), timeout: write, depth: 256},
 		{name: "viewed", schema: create("viewed", "CREATE MATERIALIZED VIEW storm.by_v AS SELECT * FROM storm.viewed "+

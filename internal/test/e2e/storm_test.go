@@ -8,6 +8,8 @@ import (
 	"errors"
 	"net"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -38,9 +40,10 @@ type storm struct {
 
 // stormKind is a kind of request.
 type stormKind struct {
-	name      string
-	schema    []string // creates its tables in the keyspace storm
-	statement string
+	name         string
+	schema       []string // creates its tables in the keyspace storm
+	statement    string
+	isUnprepared bool
 	// key returns the statement's only bound value, from the number of the request. If it is nil, that is the number.
 	key func(number int64) int64
 	// batch is the number of statements in a logged batch, or 0 if the request is no batch. Their keys follow each other.
@@ -210,6 +213,11 @@ func (s *storm) request(number int64) *proto.Request {
 		return []proto.Value{{Bytes: binary.BigEndian.AppendUint64(nil, uint64(key))}}
 	}
 	c := s.nodes[0][0] // a statement has the same ID on all nodes
+	if s.kind.isUnprepared {
+		r := c.QueryRequest(strings.Replace(s.kind.statement, "?", strconv.FormatInt(number, 10), 1))
+		r.Params.Consistency = s.level
+		return r
+	}
 	if s.kind.batch == 0 {
 		r := c.ExecuteRequest(c.statement, values(number)...)
 		r.Params.Consistency = s.level

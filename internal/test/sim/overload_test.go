@@ -11,6 +11,7 @@ import (
 
 	"helenus"
 	"helenus/internal/cql/client"
+	"helenus/internal/cql/proto"
 	"helenus/internal/pause"
 	"helenus/internal/test/testenv"
 )
@@ -31,6 +32,7 @@ type traffic struct {
 	next                        int
 	succeeded, rejected, failed []int // the numbers
 	failure                     error
+	slowest                     time.Duration
 }
 
 // trafficCounts are the outcomes of some statements.
@@ -51,10 +53,14 @@ func (t *traffic) send(conns []*client.Conn) {
 	c := conns[number%len(conns)]
 	req := c.QueryRequest(fmt.Sprintf(t.statement, number))
 	req.Params.Consistency = t.level
+	req.Params.Flags |= proto.ParamTimestamp // as drivers do; the node's own timestamps wait for a slow disk
+	req.Params.Timestamp = helenus.Timestamp(time.Now().UnixMicro())
+	began := time.Now()
 	_, err := c.Do(context.Background(), req)
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.slowest = max(t.slowest, time.Since(began))
 	switch {
 	case err == nil:
 		t.succeeded = append(t.succeeded, number)
@@ -329,6 +335,72 @@ func TestSilentReplicaStopsOnlyItsOwnWrites(t *testing.T) {
 		}
 		if got := doomed.counts(); got.rejected == 0 || !strings.Contains(fmt.Sprint(doomed.failure), "time") {
 			r.Errorf("the writes to the paused node: %+v: %v", got, doomed.failure)
+		}
+	})
+}
+
+// TestHintsGiveWayToClients delivers hints over links that they would fill for many seconds, beside a load of half their
+// capacity.
+func TestHintsGiveWayToClients(t *testing.T) {
+	testenv.Slow(t)
+	inCluster(t, 1, Layout{Nodes: 3, Settings: overloadSettings}, func(r *testCluster) {
+		r.define(createBase)
+		keeper, returning := r.nodes[0], r.nodes[2]
+		r.operate(keeper, "/hints/settings", `{"paused": true}`)
+		r.die(returning)
+		load := &traffic{statement: overloadInsert, level: helenus.Quorum, through: r.nodes[:1]}
+		r.offer(load, 1000, 5*time.Second)
+		r.restart(returning)
+		r.RunFor(10 * time.Second)
+
+		r.setAllLinks(&Link{Delay: time.Millisecond, BytesPerSecond: 24 << 10})
+		r.operate(keeper, "/hints/settings", `{"paused": false}`)
+		load.level = helenus.All
+		if _, total := r.offer(load, 120, 15*time.Second); total.failed > 0 || load.slowest > time.Second {
+			r.Errorf("beside the hints: %+v, and one write took %v: %v", total, load.slowest, load.failure)
+		}
+		if delivered := r.total("hints_delivered"); delivered < 500 {
+			r.Errorf("%d of %d hints were delivered beside the load", delivered, r.total("hints_stored"))
+		}
+		r.awaitEmptyQueues(2 * time.Minute)
+	})
+}
+
+// TestSlowDiskHoldsBackNoCachedRead fills the window for writes, on the connection that also sends reads.
+func TestSlowDiskHoldsBackNoCachedRead(t *testing.T) {
+	// A commit log that is full blocks the connection's reader, whatever the windows do.
+	settings := withSettings(overloadSettings, "commitlog_segment_size", "2MiB", "commitlog_total_space", "16MiB")
+	inCluster(t, 1, Layout{Nodes: 2, Replicas: 2, Settings: settings}, func(r *testCluster) {
+		r.define(createBase)
+		for _, n := range r.nodes {
+			n.SetDiskDelay(time.Second)
+		}
+		writes := &traffic{statement: overloadInsert, level: helenus.All}
+		reads := &traffic{statement: "SELECT v FROM ks.r WHERE k = '%d'", level: helenus.All}
+
+		r.do("client", func(*Actor) error {
+			c, err := client.Connect(context.Background(), r.nodes[0].Address(), client.Config{Dial: r.nodes[0].Dial})
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			var all sync.WaitGroup
+			defer all.Wait()
+			for end := time.Now().Add(6 * time.Second); time.Now().Before(end); {
+				for range 6 {
+					all.Go(func() { writes.send([]*client.Conn{c}) })
+				}
+				reads.send([]*client.Conn{c})
+				pause.For(context.Background(), 20*time.Millisecond)
+			}
+			return nil
+		})
+
+		if got := reads.counts(); got.rejected+got.failed > 0 || reads.slowest > 100*time.Millisecond {
+			r.Errorf("the reads: %+v, and one took %v", got, reads.slowest)
+		}
+		if got := writes.counts(); got.rejected == 0 {
+			r.Errorf("the writes were not overloaded: %+v", got)
 		}
 	})
 }
