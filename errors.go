@@ -3,6 +3,7 @@ package helenus
 import (
 	"errors"
 	"fmt"
+	"slices"
 )
 
 // ErrorCode is a native protocol error code.
@@ -70,6 +71,19 @@ const (
 )
 
 func (e *Error) Error() string { return e.Message }
+
+// IsTimeout reports whether the request has run out of time.
+func (e *Error) IsTimeout() bool {
+	return e.Code == CodeReadTimeout || e.Code == CodeWriteTimeout || e.Code == CodeCASUnknown
+}
+
+// reasonTombstones is the protocol's failure reason for a read that exceeds tombstone_failure_threshold.
+const reasonTombstones = 1
+
+// ExceedsTombstoneLimit reports whether a read has failed on a replica because of tombstone_failure_threshold.
+func (e *Error) ExceedsTombstoneLimit() bool {
+	return slices.ContainsFunc(e.Failures, func(f Failure) bool { return f.Reason == reasonTombstones })
+}
 
 // Errorf returns an Error with the given code and a formatted message.
 func Errorf(code ErrorCode, format string, args ...any) *Error {

@@ -150,6 +150,11 @@ func (d *diagnosed) Blocked(ctx context.Context) ([]helenus.HostID, error) {
 	return d.cluster.Members.Blocked(ctx)
 }
 
+// RequestTroubles implements diagnose.Subsystems.
+func (d *diagnosed) RequestTroubles() []report.RequestTrouble {
+	return d.subsystems.Statements.Troubles()
+}
+
 // AWS implements diagnose.Subsystems.
 func (d *diagnosed) AWS() *report.AWS {
 	if d.subsystems.Fleet == nil {

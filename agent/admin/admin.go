@@ -207,7 +207,7 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 	if err := r.Metrics.Register(slices.Concat(status.Metrics(), tables.Metrics(), s.Health.Metrics(),
 		s.Health.Slowness().Metrics(),
 		c.Credentials.TLS.Metrics(), s.Backup.Metrics(), s.Feeds.Metrics(), scheduler.Metrics(),
-		s.Server.Metrics(), periodicDoctor.Metrics(), a.diagnose.Metrics())...); err != nil {
+		s.Server.Metrics(), s.Statements.Metrics(), periodicDoctor.Metrics(), a.diagnose.Metrics())...); err != nil {
 		return nil, err
 	}
 

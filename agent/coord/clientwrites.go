@@ -22,7 +22,9 @@ func (c *Coordinator) recordWrite(w *Write) {
 	took := c.deadlines.now() - w.began
 	w.place.Leave(took)
 	w.Took = w.waited + took
-	c.stats.Latencies.Writes.Record(int64(w.Took))
+	if !failedEarly(w.Err) {
+		c.stats.Latencies.Writes.Record(int64(w.Took))
+	}
 	if w.isClientWrite() {
 		for i := range w.Targets {
 			c.clientWrites.add(w.Targets[i].Table, w.State)

@@ -49,7 +49,9 @@ func (c *Coordinator) startCAS(op *CAS, waited time.Duration) {
 		took := c.deadlines.now() - began
 		op.place.Leave(took)
 		c.noteLaterDefinition(op.Err, op.State)
-		c.stats.Latencies.CASWrites.Record(int64(waited + took))
+		if !failedEarly(op.Err) {
+			c.stats.Latencies.CASWrites.Record(int64(waited + took))
+		}
 		c.clientWrites.add(op.Command.Table.ID, op.State)
 		op.Done.CASDone(op)
 	})

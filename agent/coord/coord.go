@@ -389,6 +389,7 @@ func (c *Coordinator) readDone(r *Read, err error) {
 	took := int64(r.Took)
 	l := &c.stats.Latencies
 	switch {
+	case failedEarly(r.Err):
 	case r.Command.Keys == nil:
 		l.Ranges.Record(took)
 	case r.Consistency.IsSerial():
@@ -400,6 +401,16 @@ func (c *Coordinator) readDone(r *Read, err error) {
 		c.stats.ReadErrors.Add(1)
 	}
 	r.Done.ReadDone(r)
+}
+
+// failedEarly reports whether a request has failed other than by a timeout. The latencies leave it out, because a node
+// that rejects everything would otherwise look fast.
+func failedEarly(err error) bool {
+	if err == nil {
+		return false
+	}
+	codedErr, ok := errors.AsType[*helenus.Error](err)
+	return !ok || !codedErr.IsTimeout()
 }
 
 // readComputed reads a virtual table of this node.

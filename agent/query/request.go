@@ -132,6 +132,17 @@ type Request struct {
 	plan execution
 }
 
+// PreparedID returns the ID of the request's prepared statement, or of the first one of a batch. It may return nil.
+func (r *Request) PreparedID() []byte {
+	switch {
+	case r.Verb == VerbExecute:
+		return r.ID
+	case r.Verb == VerbBatch && len(r.Batch) > 0:
+		return r.Batch[0].ID
+	}
+	return nil
+}
+
 // ResultKind is the kind of a Result.
 type ResultKind uint8
 

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"helenus"
+	"helenus/agent/query/stats"
 	"helenus/internal/assert"
 	"helenus/internal/cql/parse"
 )
@@ -32,8 +33,15 @@ func (e *Engine) abandon(x *execution, generation uint64, caught *assert.Panic) 
 	r := x.req
 	e.opts.Panics.Report(caught, "statement", e.textOf(r))
 	x.endAudit(internalError(caught))
+	e.countPanic(r, caught)
 	r.Owner.RequestDone(&Request{Session: r.Session, Verb: r.Verb, Owner: r.Owner,
 		Result: Result{Kind: ResultError, Err: internalError(caught), Abandoned: true}})
+}
+
+// countPanic must not panic itself, because the client is still waiting for its response.
+func (e *Engine) countPanic(r *Request, caught *assert.Panic) {
+	defer e.opts.Panics.Contain("statement statistics")
+	e.CountFailure(r.Session, r.PreparedID(), stats.OutcomeOf(internalError(caught), 0))
 }
 
 func internalError(caught *assert.Panic) *helenus.Error {

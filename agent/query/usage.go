@@ -5,12 +5,14 @@ import (
 	"errors"
 	"math/bits"
 	"slices"
+	"time"
 
 	"helenus"
 	"helenus/agent/query/stats"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/parse"
 	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
 	"helenus/internal/token"
 	"helenus/store/row"
 )
@@ -190,13 +192,9 @@ func (ex *execution) countRead(read *Read, scan *row.Scan) {
 	c.AtOne = count(isOneReplica(read.Consistency))
 }
 
-// reasonTombstones is the protocol's failure reason for a read that exceeds tombstone_failure_threshold.
-const reasonTombstones = 1
-
 func exceedsTombstoneLimit(err error) bool {
 	codedErr, ok := errors.AsType[*helenus.Error](err)
-	return ok &&
-		slices.ContainsFunc(codedErr.Failures, func(f helenus.Failure) bool { return f.Reason == reasonTombstones })
+	return ok && codedErr.ExceedsTombstoneLimit()
 }
 
 // countWrite counts a finished write, also if it has failed.
@@ -247,15 +245,7 @@ func (ex *execution) recordUsage() {
 	}
 	defer ex.engine.opts.Panics.Contain("statement statistics")
 
-	role := new(stats.Role)
-	if ex.engine.opts.Auth != nil {
-		role = &ex.access().role
-	}
-	entry := registry.Find(u.id, role)
-	if entry == nil {
-		entry = registry.Add(u.statement(), role)
-	}
-
+	entry := ex.engine.entryOf(u, ex.req.Session, ex.state)
 	if result.Kind == ResultPrepared {
 		entry.Count(&u.Counts)
 		return
@@ -268,7 +258,44 @@ func (ex *execution) recordUsage() {
 	}
 	u.Client = ex.req.Session.Client
 	u.Counts.Errors = count(result.Kind == ResultError)
+	u.Outcome = stats.OutcomeOf(result.Err, ex.timeOnNode())
 	entry.Record(&u.Call)
+}
+
+// timeOnNode returns the time since the request has reached the node, which includes its wait in the socket.
+func (ex *execution) timeOnNode() time.Duration {
+	if arrived := ex.req.Ticket.Arrived; !arrived.IsZero() {
+		return max(ex.took, time.Since(arrived))
+	}
+	return ex.took
+}
+
+// entryOf returns the statistics of a statement for the role of a session.
+func (e *Engine) entryOf(u *usage, s *Session, state *meta.State) *stats.Entry {
+	role := new(stats.Role)
+	if e.opts.Auth != nil {
+		role = &e.access(s, state).role
+	}
+	if entry := e.opts.Statements.Find(u.id, role); entry != nil {
+		return entry
+	}
+	return e.opts.Statements.Add(u.statement(), role)
+}
+
+// unparsedID is the statement ID of the requests that CountFailure cannot tell apart.
+const unparsedID = 0
+
+// CountFailure counts a request that has failed outside of its execution, as when load shedding rejects it. id is that
+// of its prepared statement, and may be nil or unknown. It takes no lock and allocates nothing, except the first time.
+func (e *Engine) CountFailure(s *Session, id []byte, outcome stats.Outcome) {
+	if e.opts.Statements == nil {
+		return
+	}
+	u := usage{identity: identity{id: unparsedID, kind: report.OtherStatement}}
+	if p := e.prepared.get(id); p != nil {
+		u.setPrepared(p)
+	}
+	e.entryOf(&u, s, e.opts.Metadata.State()).CountOutcome(outcome)
 }
 
 func (u *usage) statement() stats.Statement {

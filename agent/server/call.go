@@ -56,6 +56,7 @@ func (c *conn) start(e proto.Envelope) {
 	}
 	warning, refused := c.enter(len(e.Body), cost)
 	if refused != nil {
+		c.countRefusal(peekPreparedID(e), refused)
 		c.respondError(e.Version, e.Stream, refused)
 		return
 	}

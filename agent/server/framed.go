@@ -245,6 +245,7 @@ func (l *Link) run(request []byte) (response []byte, failed bool) {
 	_, codedErr := c.enter(len(request), l.cost)
 	c.endOverdraft()
 	if codedErr != nil {
+		c.countRefusal(nil, codedErr)
 		return l.handler.Refuse(request, codedErr), true
 	}
 	c.mu.Lock()

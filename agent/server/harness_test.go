@@ -18,6 +18,7 @@ import (
 	"helenus"
 	"helenus/agent/admission"
 	"helenus/agent/query"
+	"helenus/agent/query/stats"
 	"helenus/agent/tracing"
 	"helenus/internal/budget"
 	"helenus/internal/cql/client"
@@ -451,6 +452,8 @@ func (fakeStatements) Detach(r *query.Request) (detached, writes bool) {
 func (fakeStatements) KindsOf(*query.Request) admission.Kinds {
 	return admission.KindsOf(admission.Write)
 }
+
+func (fakeStatements) CountFailure(*query.Session, []byte, stats.Outcome) {}
 
 func (fakeStatements) PreparedText(id []byte) string {
 	return map[string]string{"void": "its text"}[string(id)]

@@ -11,6 +11,7 @@ import (
 
 	"helenus"
 	"helenus/agent/admission"
+	"helenus/agent/query/stats"
 	"helenus/internal/cql/proto"
 	"helenus/internal/pause"
 )
@@ -77,6 +78,24 @@ func (c *conn) enter(sizeBytes, cost int) (warning string, refused *helenus.Erro
 		"backpressure.", limit, memory.Limit()), nil
 }
 
+// countRefusal counts a request that enter has refused. id is that of its prepared statement, or nil.
+func (c *conn) countRefusal(id []byte, refused *helenus.Error) {
+	// Drivers send the requests that a stopping node refuses to the next one, so a restart must not raise an alert.
+	if s := c.server; s.opts.Statements != nil && !s.refusing.Load() {
+		s.opts.Statements.CountFailure(&c.session, id, stats.OutcomeOf(refused, 0))
+	}
+}
+
+// peekPreparedID returns the statement ID of an EXECUTE without decoding the frame, or nil. Behind a custom payload it
+// returns other bytes, which match no statement.
+func peekPreparedID(e proto.Envelope) []byte {
+	const lengthBytes, idBytes = 2, 16
+	if e.Op != proto.OpExecute || len(e.Body) < lengthBytes+idBytes {
+		return nil
+	}
+	return e.Body[lengthBytes:][:idBytes]
+}
+
 // awaitSlice applies load shedding to the next request. It returns once that may start, or an error if it is rejected.
 func (c *conn) awaitSlice(sizeBytes int) *helenus.Error {
 	c.arrivals.take(proto.HeaderSize + sizeBytes)
@@ -131,6 +150,7 @@ func (c *conn) rejectEarly(k *call) bool {
 	s.queue.noteRefusal(c.begins, &c.slice)
 	s.stats.Overloaded.Add(1)
 	s.stats.Errors.Add(1)
+	s.opts.Statements.CountFailure(&c.session, k.request.PreparedID(), stats.Overloaded)
 	c.noteShed(c.begins)
 
 	if c.rejection == nil {

@@ -18,6 +18,7 @@ import (
 	"helenus"
 	"helenus/agent/admission"
 	"helenus/agent/query"
+	"helenus/agent/query/stats"
 	"helenus/agent/security/audit"
 	"helenus/agent/tracing"
 	"helenus/internal/acceptor"
@@ -38,6 +39,7 @@ type Statements interface {
 	PreparedText(id []byte) string
 	Detach(*query.Request) (detached, writes bool)
 	KindsOf(*query.Request) admission.Kinds
+	CountFailure(s *query.Session, id []byte, outcome stats.Outcome)
 }
 
 // Tracer records traced requests.

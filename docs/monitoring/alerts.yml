@@ -36,6 +36,64 @@ groups:
       - record: helenus:cluster
         expr: group by (job, cluster_name, cluster_id) (helenus:node and on (job, instance) helenus_peers_down)
 
+      # The requests of the last two minutes. increase() misses the first value of a new series, so that counts in full,
+      # unless the whole node is new to Prometheus and its counts may be old.
+      - record: helenus:requests:increase2m
+        expr: >-
+          sum by (job, instance, keyspace, table, operation) (
+            (helenus_table_requests_total unless helenus_table_requests_total offset 2m)
+            and on (job, instance) helenus_requests_total offset 2m
+            or increase(helenus_table_requests_total[2m])
+          )
+      - record: helenus:failed_requests:increase2m
+        expr: >-
+          sum by (job, instance, keyspace, table, operation) (
+            (helenus_table_failed_requests_total{kind!="client"} unless helenus_table_failed_requests_total offset 2m)
+            and on (job, instance) helenus_requests_total offset 2m
+            or increase(helenus_table_failed_requests_total{kind!="client"}[2m])
+          )
+      - record: helenus:slow_requests:increase2m
+        expr: >-
+          sum by (job, instance, keyspace, table, operation) (
+            (helenus_table_slow_requests_total unless helenus_table_slow_requests_total offset 2m)
+            and on (job, instance) helenus_requests_total offset 2m
+            or increase(helenus_table_slow_requests_total[2m])
+          )
+      # The failed and the slow requests that are over 0.5% of their kind. Those without a table are compared with all.
+      - record: helenus:failed_requests:excess
+        expr: >-
+          helenus:failed_requests:increase2m{table!=""} > 0.005 * helenus:requests:increase2m
+          or helenus:failed_requests:increase2m{table=""}
+          > on (job, instance) group_left () 0.005 * sum by (job, instance) (helenus:requests:increase2m)
+      - record: helenus:slow_requests:excess
+        expr: helenus:slow_requests:increase2m > 0.005 * helenus:requests:increase2m
+
+      - alert: HelenusRequestsFailing
+        expr: >-
+          sum by (job, cluster_name, cluster_id, keyspace, table, operation) (
+            helenus:node * on (job, instance) group_right (cluster_name, cluster_id) helenus:failed_requests:excess
+          ) and on (cluster_id) sum by (cluster_id) (
+            helenus:node * on (job, instance) group_right (cluster_id) helenus:failed_requests:excess
+          ) >= 10
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $value | printf "%.0f" }} requests ({{ $labels.operation }}{{ if $labels.table }} on
+            {{ $labels.keyspace }}.{{ $labels.table }}{{ end }}) failed in two minutes
+          do: ctl doctor names the errors, the roles, and the node that causes them.
+      - alert: HelenusRequestsSlow
+        expr: >-
+          sum by (job, cluster_name, cluster_id, keyspace, table, operation) (
+            helenus:node * on (job, instance) group_right (cluster_name, cluster_id) helenus:slow_requests:excess
+          ) and on (cluster_id) sum by (cluster_id) (
+            helenus:node * on (job, instance) group_right (cluster_id) helenus:slow_requests:excess
+          ) >= 10
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $value | printf "%.0f" }} requests ({{ $labels.operation }}{{ if $labels.table }} on
+            {{ $labels.keyspace }}.{{ $labels.table }}{{ end }}) took over a second in two minutes
+          do: ctl doctor names the roles and any slow node. Find the statement with ctl statements --sort p99.
       - alert: HelenusNodeDown
         expr: >-
           helenus:node * on (job, instance) group_right (cluster_name, cluster_id, datacenter, rack)
@@ -113,7 +171,7 @@ groups:
       - alert: HelenusUnavailable
         expr: >-
           helenus:node * on (job, instance) group_right (cluster_name, cluster_id, datacenter, rack)
-          rate(helenus_unavailable_total[5m]) > 0
+          increase(helenus_unavailable_total[5m]) >= 5
         for: 1m
         labels: {severity: critical}
         annotations:

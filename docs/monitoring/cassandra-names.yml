@@ -211,8 +211,16 @@ groups:
         expr: helenus_cache_hits_total
       - record: cassandra_cache_requests_total
         expr: helenus_cache_requests_total
+      - record: cassandra_client_request_timeouts_total
+        expr: >-
+          label_replace(sum without (kind) (helenus_failed_requests_total{kind="timeout", operation!="other"}),
+          "operation", "rangeslice", "operation", "scan")
+      # Nodes of release 0.6 do not count these by operation.
       - record: cassandra_client_request_unavailable_exceptions_total
-        expr: helenus_unavailable_total
+        expr: >-
+          label_replace(sum without (kind) (helenus_failed_requests_total{kind="unavailable", operation!="other"}),
+          "operation", "rangeslice", "operation", "scan")
+          or on (job, instance) helenus_unavailable_total
       # Unlike Cassandra's failures, these include timeouts and unavailable errors.
       - record: cassandra_client_request_failures_total
         expr: helenus_read_errors_total

@@ -101,6 +101,8 @@ func rules() []rule {
 		{name: "node-trouble", check: eachNode(nodeTrouble)},
 		{name: "failing-disk", check: eachNode(failingDisk)},
 		{name: "slow-node", check: eachNode(slowNode)},
+		{name: "failing-requests", check: failingRequests},
+		{name: "slow-requests", check: slowRequests},
 		{name: "stale-ranges", check: staleRanges},
 		{name: "accepted-loss", check: eachNode(acceptedLoss)},
 		{name: "node-drained", check: eachNode(nodeDrained)},

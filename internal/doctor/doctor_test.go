@@ -98,6 +98,18 @@ func TestDiskLimitIsDocumented(t *testing.T) {
 	}
 }
 
+func TestAlertsHaveTheThresholdsOfRequestRules(t *testing.T) {
+	text, err := os.ReadFile("../../docs/monitoring/alerts.yml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{fmt.Sprint(sufferingShareMin, " * "), fmt.Sprint(") >= ", sufferingMin, "\n")} {
+		if strings.Count(string(text), want) < 2 {
+			t.Errorf("the alerts on failing and slow requests do not both have %q", want)
+		}
+	}
+}
+
 func simple(c *Cluster) {
 	c.Keyspaces[0].Class, c.Keyspaces[0].Options = "SimpleStrategy", map[string]string{"replication_factor": "3"}
 }
@@ -130,6 +142,11 @@ func TestRules(t *testing.T) {
 		return func(c *Cluster, _ *Node) { c.Statements.Statements = statements }
 	}
 	deletes := write(counts{Calls: 1, Deletes: 1})
+	suffers := func(n *Node, requests, slow int64, kind report.FailureKind, failed int64) {
+		n.Host.Requests = append(n.Host.Requests, report.RequestTrouble{Keyspace: "shop", Table: "orders", Role: "app",
+			Operation: report.WriteOperation, Requests: requests, Slow: slow,
+			Failed: map[report.FailureKind]int64{kind: failed}})
+	}
 	triggered := map[string]bool{}
 	for i, tt := range []struct {
 		change func(c *Cluster, n *Node)
@@ -486,6 +503,21 @@ func TestRules(t *testing.T) {
 		{runs(read(counts{Calls: 2999, Parsed: 2999})), "", ""},
 		{runs(read(counts{Calls: 3000, Parsed: 3000}), read(counts{Calls: 60_000})), "", ""},
 		{runs(write(counts{Calls: 5000, Nulls: 10_000})), "warning bound-nulls []", "modeling.md#bound-nulls"},
+		{func(_ *Cluster, n *Node) { suffers(n, 1974, 500, report.TimeoutFailure, 280) },
+			"critical failing-requests []", "(timeout: 280): 280 of 1974 writes on shop.orders by role app"},
+		{func(_ *Cluster, n *Node) { suffers(n, 1, 0, report.TimeoutFailure, 1) }, "", ""},
+		{func(_ *Cluster, n *Node) { suffers(n, 1e6, 100, report.TimeoutFailure, 100) }, "", ""},
+		{func(c *Cluster, _ *Node) {
+			for i := range c.Nodes {
+				suffers(&c.Nodes[i], 300, 0, report.OverloadedFailure, 4)
+			}
+		}, "critical failing-requests []", "overload.md"},
+		{func(c *Cluster, n *Node) {
+			suffers(n, 100, 0, report.UnavailableFailure, 20)
+			c.Nodes[2] = Node{Member: c.Nodes[2].Member, Error: Down}
+		}, "critical node-unavailable [10.0.0.3]; critical failing-requests [10.0.0.3]", "10.0.0.3 does not respond"},
+		{func(_ *Cluster, n *Node) { suffers(n, 1000, 20, report.TimeoutFailure, 1) },
+			"warning slow-requests []", "20 of 1000 writes on shop.orders by role app. They were sent to 10.0.0.2."},
 		{runs(write(counts{Calls: 50_000, Nulls: 10_000})), "", ""},
 		{runs(read(counts{Calls: 100, Rows: 100, Tombstones: 100_000}), deletes), "warning queue []", "1000 tombstones"},
 		{runs(read(counts{Calls: 100, Rows: 100, Tombstones: 100_000})), "", ""},

@@ -41,6 +41,7 @@ type Subsystems interface {
 	FilterBytes() int64         // the size of the Bloom filters of all SSTables
 	LargestSSTable() (table string, bytes int64)
 	Certificates() []report.HostCertificate
+	RequestTroubles() []report.RequestTrouble          // see stats.Registry.Troubles
 	AWS() *report.AWS                                  // nil unless the node runs the automation for EC2
 	Blocked(context.Context) ([]helenus.HostID, error) // see members.Directory.Blocked
 }
@@ -136,6 +137,13 @@ func (a *Admin) host(ctx context.Context, _ report.Empty) (report.Host, error) {
 	out.BlockCacheBytes = a.opts.Config.FileCacheBytes
 	out.FilterBytes = a.opts.Subsystems.FilterBytes()
 	out.DiskFaults = a.opts.Subsystems.DiskFaults()
+
+	out.Requests = a.opts.Subsystems.RequestTroubles()
+	if operation.CallerOf(ctx).Level < operation.Administer { // as in the statement statistics
+		for i := range out.Requests {
+			out.Requests[i].Role = ""
+		}
+	}
 
 	for _, err := range a.opts.Subsystems.UnflushableTables() {
 		out.UnflushableTables = append(out.UnflushableTables, err.Error())

@@ -115,6 +115,7 @@ func (failingFlushes) FlushErrors() []error                              { retur
 func (failingFlushes) Certificates() []report.HostCertificate            { return nil }
 func (failingFlushes) FilterBytes() int64                                { return 0 }
 func (failingFlushes) AWS() *report.AWS                                  { return nil }
+func (failingFlushes) RequestTroubles() []report.RequestTrouble          { return nil }
 func (failingFlushes) Blocked(context.Context) ([]helenus.HostID, error) { return nil, nil }
 
 func (failingFlushes) LargestSSTable() (table string, bytes int64) { return "ks.t", 7 }

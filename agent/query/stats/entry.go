@@ -17,12 +17,15 @@ type Entry struct {
 	registry  *Registry
 	statement Statement
 	role      Role
+	group     *group
 
-	// latency has the number and the total time of the calls. counts has the other fields of report.StatementCounts.
-	latency  metrics.Histogram
-	counts   [report.StatementFields]atomic.Int64
-	lastSlow atomic.Pointer[slowCall]
-	growth   atomic.Pointer[growthSampler] // nil until the statement adds a row
+	// latency has the number and the total time of the calls, except those that have failed early and would make the
+	// statement look fast. counts has their number, and the other fields of report.StatementCounts.
+	latency     metrics.Histogram
+	counts      [report.StatementFields]atomic.Int64
+	failedNanos atomic.Int64 // the time of the calls that are not in latency
+	lastSlow    atomic.Pointer[slowCall]
+	growth      atomic.Pointer[growthSampler] // nil until the statement adds a row
 
 	// Registry.mu guards the fields below.
 
@@ -48,15 +51,23 @@ type sample struct {
 // Call is one execution of a statement.
 type Call struct {
 	// Counts is what the call adds to its entry. Record computes Calls, Nanos, Slow and SlowNanos.
-	Counts report.StatementCounts
-	Took   time.Duration
-	Client netip.AddrPort
-	Added  AddedRow // zero unless the call has inserted a row that does not expire
+	Counts  report.StatementCounts
+	Took    time.Duration
+	Outcome Outcome
+	Client  netip.AddrPort
+	Added   AddedRow // zero unless the call has inserted a row that does not expire
 }
 
 // Record adds a call, and may modify it. It allocates nothing, unless the call is slow or is the first to add a row.
 func (e *Entry) Record(c *Call) {
-	e.latency.Record(int64(c.Took))
+	e.CountOutcome(c.Outcome)
+	if c.Outcome.failedEarly() {
+		c.Counts.Calls = 1
+		e.failedNanos.Add(int64(c.Took))
+	} else {
+		e.latency.Record(int64(c.Took))
+	}
+
 	if limit := e.registry.opts.SlowLimit(); limit > 0 && c.Took > limit && e.statement.Table != "" {
 		now := e.registry.opts.Now()
 		c.Counts.Slow = 1
@@ -69,6 +80,9 @@ func (e *Entry) Record(c *Call) {
 		e.sampler().add(&c.Added)
 	}
 }
+
+// CountOutcome counts only how a request has ended. It is for a request that was not executed; see Record.
+func (e *Entry) CountOutcome(o Outcome) { e.group.add(o) }
 
 // Count adds counts that do not belong to a call, such as the counts of a PREPARE.
 func (e *Entry) Count(counts *report.StatementCounts) {
@@ -93,13 +107,13 @@ func (e *Entry) sample() (s sample) {
 		*n = e.counts[i].Load()
 	}
 	s.latency = e.latency.Snapshot()
-	s.counts.Calls = s.latency.Count
-	s.counts.Nanos = s.latency.Sum
+	s.counts.Calls += s.latency.Count
+	s.counts.Nanos = s.latency.Sum + e.failedNanos.Load()
 	return s
 }
 
 func (e *Entry) nanosSinceTick() int64 {
-	nanos := e.latency.Sum()
+	nanos := e.latency.Sum() + e.failedNanos.Load()
 	if last := e.history[historyMinutes-1]; last != nil {
 		nanos -= last.counts.Nanos
 	}
@@ -131,6 +145,9 @@ func (e *Entry) report(total bool, now time.Time) report.Statement {
 		Table: s.Table, StatementCounts: value.counts, MaxMicros: report.Micros(value.latency.Max)}
 	for end, count := range value.latency.NonEmpty() {
 		out.Latencies = append(out.Latencies, report.LatencyBucket{EndNanos: end, Count: count})
+	}
+	if value.latency.Count == 0 && out.Calls > 0 { // all calls have failed early, so only their mean is known
+		out.MaxMicros = report.Micros(out.Nanos / out.Calls)
 	}
 	out.SetP99()
 	if slow := e.lastSlow.Load(); slow != nil && out.Slow > 0 {

@@ -3,7 +3,7 @@
 //
 // The query engine finds a statement's Entry in the Registry, and records each call there without taking a lock. Admin
 // reports the entries of this node and of the whole cluster. No value of a client is kept; see
-// docs/operations/statements.md.
+// docs/operations/statements.md. The Registry also counts failed and slow requests for the alerts and the doctor.
 package stats
 
 import (
@@ -62,6 +62,11 @@ type Registry struct {
 	evictedRecent [historyMinutes]report.StatementCounts
 	// evictedLatencies keep the histograms of TableLatencies from going back.
 	evictedLatencies map[tableName]*TableLatency
+
+	groups map[groupKey]*group
+	// retired has the outcomes of dropped roles, and ofDroppedTables those of dropped tables.
+	retired         map[series]outcomeCounts
+	ofDroppedTables map[report.RequestOperation]outcomeCounts
 }
 
 type entryKey struct{ statement, role uint64 }
@@ -70,7 +75,14 @@ type tableName struct{ keyspace, table string }
 
 // New returns an empty Registry. Its owner must call Tick once a minute.
 func New(opts Options) *Registry {
-	return &Registry{opts: opts, seed: maphash.MakeSeed(), evictedLatencies: map[tableName]*TableLatency{}}
+	return &Registry{
+		opts:             opts,
+		seed:             maphash.MakeSeed(),
+		evictedLatencies: map[tableName]*TableLatency{},
+		groups:           map[groupKey]*group{},
+		retired:          map[series]outcomeCounts{},
+		ofDroppedTables:  map[report.RequestOperation]outcomeCounts{},
+	}
 }
 
 // Role is the role that runs a statement. The zero value stands for a client that has not authenticated.
@@ -118,7 +130,7 @@ func (r *Registry) Add(s Statement, role *Role) *Entry {
 	if len(r.entries) >= EntriesMax {
 		r.evictCheapestLocked()
 	}
-	e := &Entry{registry: r, statement: s, role: *role}
+	e := &Entry{registry: r, statement: s, role: *role, group: r.groupLocked(&s, *role)}
 	r.entries = append(r.entries, e)
 	r.byKey.Store(e.key(), e)
 	return e
@@ -155,9 +167,7 @@ func (r *Registry) evictLocked(e *Entry) {
 // forgetDroppedLocked evicts the entries of tables and roles that no longer exist.
 func (r *Registry) forgetDroppedLocked() {
 	r.entries = slices.DeleteFunc(r.entries, func(e *Entry) bool {
-		hasTable := e.statement.Table == "" || r.opts.TableExists(e.statement.Keyspace, e.statement.Table)
-		hasRole := e.role.Name == "" || r.opts.RoleExists(e.role)
-		if hasTable && hasRole {
+		if r.exists(tableName{e.statement.Keyspace, e.statement.Table}, e.role) {
 			return false
 		}
 		r.evictLocked(e)
@@ -168,6 +178,14 @@ func (r *Registry) forgetDroppedLocked() {
 			delete(r.evictedLatencies, name)
 		}
 	}
+	r.retireGroupsLocked()
+}
+
+// exists reports whether neither a table nor a role has been dropped. Either may be empty.
+func (r *Registry) exists(name tableName, role Role) bool {
+	hasTable := name.table == "" || r.opts.TableExists(name.keyspace, name.table)
+	hasRole := role.Name == "" || r.opts.RoleExists(role)
+	return hasTable && hasRole
 }
 
 // Tick advances the window of the recent calls by one minute.
@@ -178,6 +196,9 @@ func (r *Registry) Tick() {
 	now := r.opts.Now()
 	for _, e := range r.entries {
 		e.tick(now)
+	}
+	for _, g := range r.groups {
+		g.tick()
 	}
 	copy(r.evictedRecent[:], r.evictedRecent[1:])
 	r.evictedRecent[historyMinutes-1] = report.StatementCounts{}

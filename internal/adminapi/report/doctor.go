@@ -55,6 +55,8 @@ type Host struct {
 	// DiskFaults has for each data directory the number of its SSTables that were found corrupt in the last day.
 	DiskFaults map[string]int `json:"disk_faults,omitempty"`
 	AWS        *AWS           `json:"aws,omitempty"` // only if ec2_bucket is set
+	// Requests has the client requests of which some have recently failed or been slow, at most 200 groups.
+	Requests []RequestTrouble `json:"requests,omitempty"`
 }
 
 // DataSpace describes the volumes of a node's data directories together. Its sizes are 0 if they are unknown.

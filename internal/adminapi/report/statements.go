@@ -87,7 +87,12 @@ func (s *Statement) QualifiedTable() string {
 
 // SetP99 computes P99Micros from Latencies and MaxMicros.
 func (s *Statement) SetP99() {
-	rank := int64(math.Ceil(0.99 * float64(s.Calls)))
+	var timed int64 // Calls also has those that failed early
+	for _, b := range s.Latencies {
+		timed += b.Count
+	}
+
+	rank := int64(math.Ceil(0.99 * float64(timed)))
 	s.P99Micros = s.MaxMicros
 	for _, b := range s.Latencies {
 		rank -= b.Count

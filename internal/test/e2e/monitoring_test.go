@@ -31,7 +31,8 @@ func program(t *testing.T, name string) string {
 func TestAlerts(t *testing.T) {
 	promtool := program(t, "promtool")
 	for _, args := range [][]string{{"check", "config", monitoring + "prometheus.yml"},
-		{"test", "rules", "testdata/alerts.yml", "testdata/clusters.yml", "testdata/cassandra-names.yml"}} {
+		{"test", "rules", "testdata/alerts.yml", "testdata/clusters.yml", "testdata/cassandra-names.yml",
+			"testdata/requests.yml"}} {
 		if out, err := exec.Command(promtool, args...).CombinedOutput(); err != nil {
 			t.Errorf("%v: %v\n%s", args, err, out)
 		}

@@ -14,7 +14,22 @@ tests:
       - {series: 'helenus_errors_logged_total{job="db", instance="a"}', values: '3x2'}
       - {series: 'helenus_read_errors_total{job="db", instance="a"}', values: '0x2'}
       - {series: 'helenus_write_errors_total{job="db", instance="a"}', values: '9x2'}
+      - {series: 'helenus_failed_requests_total{job="db", instance="a", operation="scan", kind="timeout"}', values: '7x2'}
+      - {series: 'helenus_failed_requests_total{job="db", instance="a", operation="read", kind="unavailable"}', values: '0x2'}
+      - {series: 'helenus_failed_requests_total{job="db", instance="a", operation="write", kind="unavailable"}', values: '0 0 2'}
+      - {series: 'helenus_unavailable_total{job="db", instance="a"}', values: '0 0 2'}
+      - {series: 'helenus_unavailable_total{job="db", instance="old"}', values: '4x2'}
     promql_expr_test:
+      - expr: sum by (operation) (cassandra_client_request_timeouts_total)
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{operation="rangeslice"}', value: 7}
+      - expr: sum by (instance, operation) (cassandra_client_request_unavailable_exceptions_total)
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{instance="a", operation="read"}', value: 0}
+          - {labels: '{instance="a", operation="write"}', value: 2}
+          - {labels: '{instance="old"}', value: 4}
       - expr: sum by (exported_endpoint) (cassandra_endpoint_active)
         eval_time: 2m
         exp_samples:

@@ -1,0 +1,174 @@
+package doctor
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"helenus/internal/adminapi/report"
+)
+
+// This file judges the cluster by what its clients get. A client must be noticed once 1% of its requests, and 20 in a
+// minute, fail or are slow. The thresholds are half of that, because those requests may be spread unevenly over nodes
+// and tables, and some may fail while the others are slow. docs/monitoring/alerts.yml has the same thresholds.
+const (
+	sufferingShareMin = 0.005 // of the requests of one role, operation and table on one node
+	sufferingMin      = 10    // in the whole cluster
+)
+
+// suffering is the requests that are affected by one symptom.
+type suffering struct {
+	total    int64
+	affected map[string]int64 // by the description of the requests
+	requests map[string]int64 // the same, including those that were not affected
+	byNode   map[string]int64 // by the address of their coordinator
+	byKind   map[report.FailureKind]int64
+}
+
+// findSuffering adds up the groups of requests in which the share of the affected ones is too high.
+func findSuffering(c *Cluster, affected func(*report.RequestTrouble) int64) *suffering {
+	s := &suffering{affected: map[string]int64{}, requests: map[string]int64{}, byNode: map[string]int64{},
+		byKind: map[report.FailureKind]int64{}}
+	for _, n := range c.responding() {
+		for i := range n.Host.Requests {
+			t := &n.Host.Requests[i]
+			number := affected(t)
+			if float64(number) <= sufferingShareMin*float64(t.Requests) {
+				continue
+			}
+
+			what := describeRequests(t)
+			s.total += number
+			s.affected[what] += number
+			s.requests[what] += t.Requests
+			s.byNode[n.Address] += number
+			for kind, failed := range t.Failed {
+				s.byKind[kind] += failed
+			}
+		}
+	}
+	return s
+}
+
+func describeRequests(t *report.RequestTrouble) string {
+	text := "requests"
+	if t.Operation != report.OtherOperation {
+		text = string(t.Operation) + "s"
+	}
+	if t.Table != "" {
+		text += " on " + t.Keyspace + "." + t.Table
+	}
+	if t.Role != "" {
+		text += " by role " + t.Role
+	}
+	return text
+}
+
+// largestFirst returns the keys of counts, in the descending order of their values.
+func largestFirst[K cmp.Ordered](counts map[K]int64) []K {
+	return slices.SortedFunc(maps.Keys(counts), func(a, b K) int {
+		return cmp.Or(cmp.Compare(counts[b], counts[a]), cmp.Compare(a, b))
+	})
+}
+
+// describe lists the requests, and the coordinators that have had them.
+func (s *suffering) describe() string {
+	var groups []string
+	for _, what := range largestFirst(s.affected) {
+		groups = append(groups, fmt.Sprintf("%d of %d %s", s.affected[what], s.requests[what], what))
+	}
+	return list(groups) + ". They were sent to " + list(largestFirst(s.byNode)) + "."
+}
+
+// suspects returns the nodes whose own findings would explain failing or slow requests, and a sentence that names them.
+func (c *Cluster) suspects() (addresses []string, sentence string) {
+	var causes []string
+	for i := range c.Nodes {
+		if cause := c.impairment(&c.Nodes[i]); cause != "" {
+			addresses = append(addresses, c.Nodes[i].Address)
+			causes = append(causes, c.Nodes[i].Address+" "+cause)
+		}
+	}
+	if len(causes) == 0 {
+		return nil, ""
+	}
+	return addresses, "The likely cause: " + list(causes) + ". Follow the finding about that first."
+}
+
+// impairment says why a node serves its ranges badly or not at all. It returns "" for a healthy node.
+func (c *Cluster) impairment(n *Node) string {
+	switch {
+	case n.Error != "":
+		return "does not respond"
+	case n.halted():
+		return "is " + strings.ToLower(string(n.Host.Mode))
+	case n.diskHung():
+		return "has a hung disk"
+	case n.Host.Shortage != nil:
+		return "has a full disk"
+	case n.Trouble != "":
+		return "reports trouble"
+	case len(n.Slow) > 0:
+		return "is slow"
+	case slices.ContainsFunc(c.Nodes, func(other Node) bool { return slices.Contains(other.SeesDown, n.HostID) }):
+		return "is considered down by other nodes"
+	}
+	return ""
+}
+
+const slowRequestsFix = "Find the costly statements with ctl statements --sort p99, hot partitions with " +
+	"ctl profileload, and busy nodes with ctl top. If the load is even, add nodes."
+
+var failureFixes = map[report.FailureKind]string{
+	report.TimeoutFailure: slowRequestsFix,
+	report.UnavailableFailure: "Start the nodes that ctl status shows as down. If there are none, check that the " +
+		"keyspace has enough replicas for the consistency level.",
+	report.OverloadedFailure: "Reduce the load of the clients that are rejected most, raise their rate limit if " +
+		"they have one, or add nodes; see docs/operations/overload.md.",
+	report.TombstonesFailure: "Read fewer deleted rows, or purge the tombstones; see docs/operations/sick-tables.md.",
+	report.ReplicaFailure:    "The clients' errors name the replicas that failed. Read the logs of those nodes.",
+	report.ServerFailure:     "Search the coordinators' logs for \"request failed\" and for panics.",
+}
+
+func failingRequests(c *Cluster) []report.Finding {
+	s := findSuffering(c, (*report.RequestTrouble).FailedTotal)
+	if s.total < sufferingMin {
+		return nil
+	}
+
+	kinds := largestFirst(s.byKind)
+	var errs []string
+	for _, kind := range kinds {
+		errs = append(errs, fmt.Sprintf("%s: %d", kind, s.byKind[kind]))
+	}
+
+	f := report.Finding{
+		Severity: report.Critical,
+		Problem:  fmt.Sprintf("Requests failed in the last two minutes (%s): %s", list(errs), s.describe()),
+		Why:      "Applications get these errors, unless a retry succeeds.",
+		Fix:      cmp.Or(failureFixes[kinds[0]], slowRequestsFix), // a newer node may know more kinds
+	}
+	if nodes, cause := c.suspects(); nodes != nil && kinds[0] != report.TombstonesFailure {
+		f.Nodes, f.Fix = nodes, cause
+	}
+	return []report.Finding{f}
+}
+
+func slowRequests(c *Cluster) []report.Finding {
+	s := findSuffering(c, func(t *report.RequestTrouble) int64 { return t.Slow })
+	// Whatever makes requests fail also makes others slow, and one cause should give one finding.
+	if s.total < sufferingMin || failingRequests(c) != nil {
+		return nil
+	}
+
+	nodes, cause := c.suspects()
+	return []report.Finding{{
+		Severity: report.Warning,
+		Nodes:    nodes,
+		Problem:  "Requests took over a second in the last two minutes: " + s.describe(),
+		Why:      "Applications wait for them, and their drivers may time out first.",
+		Fix:      cmp.Or(cause, slowRequestsFix),
+	}}
+}
