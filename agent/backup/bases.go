@@ -568,6 +568,24 @@ func (u *uploader) prune(ctx context.Context, horizon int64) (chain.Pruned, erro
 	return w.Prune(ctx, horizon, pending)
 }
 
+// Backlog describes the base backups that wait for their upload.
+func (b *Backup) Backlog() report.Backlog {
+	out := report.Backlog{Queue: report.BaseBackupsQueue, SizeBytes: new(int64)}
+	u := b.current()
+	if u == nil {
+		return out
+	}
+
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for _, p := range u.pending {
+		out.Items++
+		*out.SizeBytes += p.left
+		out.AgeSeconds = max(out.AgeSeconds, int64(time.Since(p.captured)/time.Second))
+	}
+	return out
+}
+
 // status describes this node's uploads.
 func (u *uploader) status(out *report.BackupNode) {
 	s := u.state()

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"slices"
+	"time"
 
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
@@ -33,7 +34,8 @@ type batchSet struct {
 	scopeCount int // in byID
 	// merged has the earliest start of the other batches. Its size depends on the tables and the ring, and not on the
 	// number of batches.
-	merged map[batchScope]meta.WriteStart
+	merged      map[batchScope]meta.WriteStart
+	mergedCount int // the batches that were added to merged
 }
 
 type batchSummary struct {
@@ -82,6 +84,28 @@ func (b *StoredBatches) LowerRepairs(repairs []meta.Repair) []meta.LowerRepair {
 	}
 	return changes
 }
+
+// Backlog returns the number of stored batches, and when the oldest began, which is zero if there is none. Beyond
+// batchScopesMax, a batch that has been removed still counts until a scan has completed.
+func (b *StoredBatches) Backlog() (count int, oldest time.Time) {
+	starts, _ := b.earliest()
+	for _, began := range starts {
+		if t := time.UnixMilli(began.Millis); oldest.IsZero() || t.Before(oldest) {
+			oldest = t
+		}
+	}
+
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	count = b.current.count()
+	if b.previous == nil {
+		return count, oldest
+	}
+	// A scan adds merged batches to the current set, but cannot remove them from the previous one.
+	return len(b.previous.byID) + max(count, len(b.current.byID)+b.previous.mergedCount), oldest
+}
+
+func (s *batchSet) count() int { return len(s.byID) + s.mergedCount }
 
 func (s batchScope) isIn(r *meta.Repair) bool {
 	return slices.Contains(r.Tables, s.table) && slices.ContainsFunc(r.Ranges, s.tokens.Intersects)
@@ -193,6 +217,7 @@ func (s *batchSet) add(id [16]byte, batch batchSummary, scopesMax int) {
 	s.remove(id)
 	if s.scopeCount+len(batch.scopes) > scopesMax {
 		batch.mergeInto(s.merged)
+		s.mergedCount++
 		return
 	}
 	s.byID[id] = batch

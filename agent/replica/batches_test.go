@@ -163,3 +163,27 @@ func TestRandomStoredBatches(t *testing.T) {
 		}
 	}
 }
+
+func TestBacklogOfStoredBatches(t *testing.T) {
+	const listed, all = 2, 5
+	m := newBatchTable(1, listed)
+	scan := func(batches byte) {
+		complete := m.stored.BeginScan()
+		for i := range batches {
+			b := modelBatch{key: []byte{i}}
+			m.stored.Found(m.state, [16]byte{i}, meta.WriteStart{Millis: 1000 + int64(i)}, [][]byte{b.mutation()})
+		}
+		complete()
+	}
+
+	for range 2 {
+		scan(all)
+		if count, oldest := m.stored.Backlog(); count != all || oldest.UnixMilli() != 1000 {
+			t.Errorf("%d batches since %v", count, oldest)
+		}
+	}
+	scan(0)
+	if count, oldest := m.stored.Backlog(); count != 0 || !oldest.IsZero() {
+		t.Errorf("after the replay, %d batches since %v", count, oldest)
+	}
+}

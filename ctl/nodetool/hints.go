@@ -76,21 +76,37 @@ func truncateHintsCmd(c *cli.Context) *cobra.Command {
 // hintTime is nodetool's layout for hint timestamps, which are in UTC.
 const hintTime = "2006-01-02 15:04:05,000"
 
-func printHints(w io.Writer, list report.HintList) {
+func listPendingHintsCmd(c *cli.Context) *cobra.Command {
+	var withSize bool
+	cmd := call(c, operation.ListPendingHints, noArgs,
+		func(w io.Writer, list report.HintList) { printHints(w, list, withSize) })
+	cmd.Flags().BoolVar(&withSize, "size", false, "Also print the bytes that each node has yet to receive")
+	return cmd
+}
+
+func printHints(w io.Writer, list report.HintList, withSize bool) {
 	if len(list.Hints) == 0 {
 		fmt.Fprintln(w, "This node does not have any pending hints")
 		return
 	}
 
 	t := &cli.Columns{}
-	t.Add("Host ID", "Address", "Rack", "DC", "Status", "Total files", "Newest", "Oldest")
+	heading := []string{"Host ID", "Address", "Rack", "DC", "Status", "Total files", "Newest", "Oldest"}
+	if withSize {
+		heading = append(heading, "Bytes")
+	}
+	t.Add(heading...)
 	for _, h := range list.Hints {
 		address, liveness := "Unknown", "Unknown"
 		if h.Address != "" {
 			address, liveness = net.JoinHostPort(h.Address, strconv.Itoa(h.Port)), strings.ToUpper(string(h.Liveness))
 		}
-		t.Add(h.HostID, address, cmp.Or(h.Rack, "Unknown"), cmp.Or(h.Datacenter, "Unknown"), liveness,
-			strconv.Itoa(h.Files), hintTimeOf(h.Newest), hintTimeOf(h.Oldest))
+		cells := []string{h.HostID, address, cmp.Or(h.Rack, "Unknown"), cmp.Or(h.Datacenter, "Unknown"), liveness,
+			strconv.Itoa(h.Files), hintTimeOf(h.Newest), hintTimeOf(h.Oldest)}
+		if withSize {
+			cells = append(cells, strconv.FormatInt(h.SizeBytes, 10))
+		}
+		t.Add(cells...)
 	}
 	t.Write(w, " ")
 

@@ -298,7 +298,7 @@ func hintCommands(c *cli.Context) []*cobra.Command {
 			hintsNumberCmd(c, "max_hint_window",
 				func(n int64) report.HintChange { return report.HintChange{WindowMillis: &n} })),
 		cli.Define("listpendinghints", "List pending hints by target node", "ctl listpendinghints",
-			call(c, operation.ListPendingHints, noArgs, printHints)),
+			listPendingHintsCmd(c)),
 		cli.Define("truncatehints [address...]", "Delete all pending hints, or those for the given nodes",
 			"ctl truncatehints 10.0.0.7", truncateHintsCmd(c)),
 		cli.Define("replaybatchlog", "Replay the node's batchlog now", "ctl replaybatchlog",

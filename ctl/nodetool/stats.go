@@ -37,11 +37,33 @@ func orNotCounted(n *int64) string {
 }
 
 func tpStatsCmd(c *cli.Context) *cobra.Command {
-	var verbose bool
-	cmd := callWithFormat(c, operation.TPStats,
-		func(w io.Writer, p report.Pools) { printPools(w, p, verbose) }, poolsShape)
+	var verbose, backlog bool
+	cmd := callWithFormat(c, operation.TPStats, func(w io.Writer, p report.Pools) {
+		if backlog {
+			printBacklogs(w, p.Backlogs)
+		} else {
+			printPools(w, p, verbose)
+		}
+	}, poolsShape)
+	cmd.Flags().BoolVar(&backlog, "backlog", false, "Print the size and age of each queue of deferred work instead")
 	cmd.Flags().BoolVarP(&verbose, "verbose", "v", false, "Also print each pool's concurrency limit")
+	cmd.MarkFlagsMutuallyExclusive("backlog", "format")
 	return cmd
+}
+
+func printBacklogs(w io.Writer, backlogs []report.Backlog) {
+	if len(backlogs) == 0 {
+		fmt.Fprintln(w, "This node does not report its queues of deferred work")
+		return
+	}
+
+	t := &cli.Columns{}
+	t.Add("Queue", "Items", "Bytes", "Oldest")
+	for _, b := range backlogs {
+		age := time.Duration(b.AgeSeconds) * time.Second
+		t.Add(b.Queue, strconv.FormatInt(b.Items, 10), orNotCounted(b.SizeBytes), age.String())
+	}
+	t.Write(w, " ")
 }
 
 func printPools(w io.Writer, p report.Pools, verbose bool) {

@@ -239,6 +239,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has stopped storing hints for a node that is down"
           do: Restart that node. The next repair restores the writes that it missed.
+      - alert: HelenusBacklogOld
+        expr: >-
+          helenus:node * on (job, instance) group_right (cluster_name, cluster_id, datacenter, rack)
+          helenus_backlog_age_seconds{queue=~"hints|batchlog"} > 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The queue {{ $labels.queue }} of {{ $labels.instance }} is {{ $value | humanizeDuration }} old
+          do: Start the nodes that are down. ctl listpendinghints --size and ctl tpstats --backlog show whether it shrinks.
       - alert: HelenusOverloaded
         expr: >-
           helenus:node * on (job, instance) group_right (cluster_name, cluster_id, datacenter, rack)

@@ -51,6 +51,10 @@ func (a *Admin) pools() []pool {
 		{name: "CompactionExecutor", active: int64(len(a.opts.Store.Compactor.Running())),
 			limit: int64(config.ConcurrentCompactors), pending: int64(a.pendingCompactions()),
 			completed: int64(stored.Compactions.Load())},
+		{name: "HintsDispatcher", active: unknown, limit: unknown, pending: a.hintBacklog().Items,
+			completed: int64(a.opts.Hints.Stats().Delivered.Load())},
+		{name: "BatchlogTasks", active: unknown, limit: unknown, pending: a.batchBacklog().Items,
+			completed: int64(a.opts.Coord.Stats().Replayed.Load())},
 	}
 }
 
@@ -126,7 +130,8 @@ func (a *Admin) Metrics() []metrics.Metric {
 	}
 
 	return slices.Concat(all, a.antiEntropyMetrics(), a.cacheMetrics(), a.poolMetrics(), a.messageMetrics(),
-		a.latencyMetrics(), a.repairMetrics(), a.elasticMetrics(), a.clusterMetrics(), a.streamMetrics())
+		a.latencyMetrics(), a.repairMetrics(), a.elasticMetrics(), a.clusterMetrics(), a.streamMetrics(),
+		a.backlogMetrics())
 }
 
 // elasticMetrics show who is using the node besides short requests.

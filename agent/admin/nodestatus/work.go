@@ -41,7 +41,7 @@ func counted(n int64) *int64 {
 }
 
 func (a *Admin) poolStats(context.Context, report.Empty) (report.Pools, error) {
-	out := report.Pools{Pools: []report.Pool{}, Dropped: []report.Dropped{}}
+	out := report.Pools{Pools: []report.Pool{}, Dropped: []report.Dropped{}, Backlogs: a.backlogs()}
 	for _, p := range a.pools() {
 		out.Pools = append(out.Pools,
 			report.Pool{

@@ -45,7 +45,7 @@ func ListIndexBuild(jobs *job.Runner, t *schema.Table, total int64) (done func(b
 	var progress atomic.Pointer[job.Progress]
 	var built atomic.Int64
 	ended := make(chan error, 1)
-	_, _ = jobs.Start("index", t.QualifiedName(), func(ctx context.Context, p *job.Progress) error {
+	_, _ = jobs.Start(report.IndexBuildJob, t.QualifiedName(), func(ctx context.Context, p *job.Progress) error {
 		p.Begin(total, "bytes")
 		progress.Store(p)
 		p.Set(built.Load())

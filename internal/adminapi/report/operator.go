@@ -34,6 +34,8 @@ type Dropped struct {
 type Pools struct {
 	Pools   []Pool    `json:"pools"`
 	Dropped []Dropped `json:"dropped"`
+	// Backlogs is missing for Cassandra, and for nodes of release 0.6.
+	Backlogs []Backlog `json:"backlogs,omitempty"`
 }
 
 // Client is a client connection.

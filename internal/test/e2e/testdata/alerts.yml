@@ -30,6 +30,7 @@ tests:
       - {series: 'helenus_slow_node{job="helenus", instance="a", resource="network"}', values: '_x61 1x90'}
       - {series: 'helenus_lost_data{job="helenus", instance="a", keyspace="k", table="t"}', values: '_x61 1x90'}
       - {series: 'helenus_repair_time_left_seconds{job="helenus", instance="a", keyspace="k", table="t"}', values: '200000x60 80000x90'}
+      - {series: 'helenus_backlog_age_seconds{job="helenus", instance="a", queue="hints"}', values: '0+60x150'}
       - {series: 'helenus_hints_refused_total{job="helenus", instance="a"}', values: '0x60 0+1x90'}
       - {series: 'helenus_requests_overloaded_total{job="helenus", instance="a"}', values: '0x60 0+9x90'}
       - {series: 'helenus_read_latency_seconds_bucket{job="helenus", instance="a", le="0.01"}', values: '0+100x60 6000x90'}
@@ -73,6 +74,7 @@ tests:
           - {labels: '{alertname="HelenusSlowNode"}', value: 1}
           - {labels: '{alertname="HelenusSlowReads"}', value: 1}
           - {labels: '{alertname="HelenusPanic"}', value: 1}
+          - {labels: '{alertname="HelenusBacklogOld"}', value: 1}
           - {labels: '{alertname="HelenusClockSkew"}', value: 1}
           - {labels: '{alertname="HelenusTimestampsAhead"}', value: 1}
           - {labels: '{alertname="HelenusMisroutedRequests"}', value: 1}
