@@ -115,6 +115,7 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, clie
 		Mover:    m.mover,
 		SetAside: m.setAside,
 		Contact:  clients.contact,
+		Events:   r.Events,
 		Slowness: slowness.New(slowness.Options{
 			Self:   c.ID(),
 			States: d.catalog,

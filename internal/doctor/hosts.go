@@ -97,6 +97,8 @@ var slowNodeFixes = map[report.Resource]string{
 		"that uses it, and a volume that has reached its IOPS, throughput or burst credits.",
 	report.SlowNetwork: "On the node: ping another node, ip -s link, and ethtool -S. Look for a faulty link, and an " +
 		"instance that has reached its bandwidth or packet allowance.",
+	report.SlowProcess: "On the node: vmstat 1, and dmesg. Look for swapping, a program that takes all CPUs or " +
+		"stops the process, and a virtual machine that is paused for snapshots or migrations.",
 	report.SlowCPU: "On the node: systemctl show helenus -p CPUQuotaPerSecUSec, the container's CPU limit, and the " +
 		"column st of top. Raise the limit, or use a host without CPU steal or burst credits.",
 }

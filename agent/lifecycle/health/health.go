@@ -25,6 +25,7 @@ import (
 	"helenus/agent/movement"
 	"helenus/agent/movement/stream"
 	"helenus/agent/network/wire"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
 	"helenus/internal/lock"
 	"helenus/internal/meta"
@@ -83,6 +84,7 @@ type Options struct {
 	Mover    *movement.Mover
 	SetAside SetAside
 	Slowness *slowness.Watcher
+	Events   interface{ Record(report.Event) }
 	Contact  *Contact // nil if the node always trusts its roles
 	Log      *slog.Logger
 }
@@ -159,11 +161,29 @@ func (m *Monitor) Advertise() {
 // WatchSpeed measures the node and advertises the result, until ctx is done. It is not part of the Advertiser, which
 // waits for the disks.
 func (m *Monitor) WatchSpeed(ctx context.Context) error {
+	wasSlow := false
 	for pause.For(ctx, slowness.Window) {
 		m.opts.Slowness.Sample()
 		m.Advertise()
+		wasSlow = m.noteSlowness(wasSlow)
 	}
 	return nil
+}
+
+// noteSlowness reports whether this node is slow, and records an event if that has changed. The doctor's finding clears
+// with the episode, so nothing else would explain it afterwards.
+func (m *Monitor) noteSlowness(wasSlow bool) bool {
+	slow := m.opts.Slowness.Judge()[m.opts.Cluster.Self()].Slow
+	address := m.opts.Node.Broadcast.Addr().String()
+
+	switch {
+	case len(slow) > 0 && !wasSlow:
+		m.opts.Events.Record(report.Event{Kind: report.NodeEvent, Warning: true,
+			Text: fmt.Sprintf("The %s of %s is slow: %s", slow[0].Resource, address, slow[0].Evidence)})
+	case len(slow) == 0 && wasSlow:
+		m.opts.Events.Record(report.Event{Kind: report.NodeEvent, Text: address + " is no longer slow"})
+	}
+	return len(slow) > 0
 }
 
 // Slowness returns the Watcher of the node.

@@ -20,7 +20,8 @@ const (
 	// Below these values, a difference does not matter to clients.
 	syncFloorMicros      = 20_000
 	readFloorMicros      = 20_000
-	roundTripFloorMicros = 5_000 // above the distance between the zones of a region
+	roundTripFloorMicros = 5_000   // above the distance between the zones of a region
+	stallFloorMicros     = 100_000 // above the queues of a busy node, which admission control bounds
 	cpuLostFloor         = 0.2
 	retransmittedFloor   = 0.01
 
@@ -92,6 +93,26 @@ func (d *datacenter) isOutlier(own *vitals, q quantity, floor float64, loads ...
 	return d.standsOut(own.of[q].sustained, q, own, floor) && !slices.ContainsFunc(loads, explains)
 }
 
+// witnessedMicros returns the network time to a member that witnessesMin of its peers have sustained, or unused.
+func (d *datacenter) witnessedMicros(id helenus.HostID) float64 {
+	reports := d.reports[id]
+	if len(reports) < witnessesMin {
+		return unused
+	}
+	return reports[len(reports)-witnessesMin]
+}
+
+// stalls reports whether messages wait long for a member, although it is not busy and its network works.
+func (d *datacenter) stalls(v *vitals, witnessedMicros float64) bool {
+	isBusy := v.of[cpuUsed].mean > max(loadRatioMax*d.usual(cpuUsed, v), 0)
+	losesPackets := v.of[retransmitted].sustained >= retransmittedFloor
+	isDelayed := d.standsOut(v.of[fastestMicros].sustained, fastestMicros, v, roundTripFloorMicros)
+	if isBusy || losesPackets || isDelayed {
+		return false
+	}
+	return d.standsOut(witnessedMicros, roundTripMicros, v, stallFloorMicros)
+}
+
 // judge returns the resources in which a member is slow.
 func (d *datacenter) judge(id helenus.HostID) (found []report.Slowness) {
 	v := d.members[id]
@@ -109,6 +130,14 @@ func (d *datacenter) judge(id helenus.HostID) (found []report.Slowness) {
 		return nil
 	}
 
+	// The same holds for a node that stalls. Its own measurements include the stalls, so only its peers are believed.
+	witnessed := d.witnessedMicros(id)
+	if d.stalls(v, witnessed) {
+		add(report.SlowProcess, "it stalls again and again, so that its peers wait %v for it on average, and %v for "+
+			"each other", duration(witnessed), duration(d.usual(roundTripMicros, v)))
+		return found
+	}
+
 	if d.isOutlier(v, syncMicros, syncFloorMicros, writtenBytes) {
 		add(report.SlowCommitLog, "a sync takes %v, and %v on its peers", duration(v.of[syncMicros].sustained),
 			duration(d.usual(syncMicros, v)))
@@ -118,10 +147,7 @@ func (d *datacenter) judge(id helenus.HostID) (found []report.Slowness) {
 			duration(d.usual(deviceReadMicros, v)))
 	}
 
-	roundTrip := v.of[roundTripMicros].sustained
-	if reports := d.reports[id]; len(reports) >= witnessesMin {
-		roundTrip = max(roundTrip, reports[len(reports)-witnessesMin])
-	}
+	roundTrip := max(v.of[roundTripMicros].sustained, witnessed)
 	if !d.standsOut(roundTrip, roundTripMicros, v, roundTripFloorMicros) {
 		return found
 	}

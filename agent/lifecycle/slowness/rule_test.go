@@ -111,7 +111,15 @@ func TestRule(t *testing.T) {
 			setLinks(n, len(n)-1, 40*ms, 39*ms)
 			n[0].network = healthyNodes(len(n))[0].network
 		}, "[0 network]"},
+		"stalls": {func(n []node) {
+			n[0].values[syncMicros] = 90_000
+			setLinks(n, len(n)-1, 400*ms, ms/5)
+		}, "[0 process]"},
 
+		"a node that is far too busy": {func(n []node) {
+			n[0].values[cpuUsed] = 4
+			setLinks(n, len(n)-1, 400*ms, ms/5)
+		}, ""},
 		"below the floor":    {func(n []node) { n[0].values[syncMicros] = 15_000 }, ""},
 		"all disks are slow": {everywhere(syncMicros, 100_000), ""},
 		"below the ratio": {func(n []node) {

@@ -9,6 +9,8 @@ const (
 	SlowDataDisk  Resource = "data disk"
 	SlowNetwork   Resource = "network"
 	SlowCPU       Resource = "CPU"
+	// SlowProcess means that the node stalls again and again, for a reason that it cannot measure.
+	SlowProcess Resource = "process"
 )
 
 // Slowness says that a node has been much slower than the others of its datacenter, for about a minute or more.

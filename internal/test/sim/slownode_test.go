@@ -105,3 +105,29 @@ func TestDistantDatacenterIsNotSlow(t *testing.T) {
 		}
 	})
 }
+
+func TestStallingNodeIsNamed(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Racks: 3, Settings: roomyLog}, func(r *testCluster) {
+		stalling := r.nodes[2]
+		for i := range 80 {
+			stalling.Pause(true)
+			for j := range 4 {
+				r.must(r.nodes[j%2], helenus.Quorum, fmt.Sprintf("INSERT INTO ks.r (k, v) VALUES ('%d', 1)", i))
+				r.RunFor(225 * time.Millisecond)
+			}
+			stalling.Pause(false)
+			r.RunFor(100 * time.Millisecond)
+		}
+
+		found := r.slowNodes()
+		if !strings.HasPrefix(found, "[10.0.0.3] Its process is slow: it stalls") || strings.Count(found, "\n") > 1 {
+			r.Errorf("the doctor reports: %s\n%s", found, jsonOf(admin[report.Ring](r, r.nodes[0], "/status", "")))
+		}
+
+		r.loadFor(50 * time.Second)
+		if found := r.slowNodes(); found != "" {
+			r.Errorf("after the stalls, the doctor reports: %s", found)
+		}
+		r.adminContains(stalling, "/events", "", "The process of 10.0.0.3 is slow", "10.0.0.3 is no longer slow")
+	})
+}
