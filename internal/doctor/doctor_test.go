@@ -163,6 +163,13 @@ func TestRules(t *testing.T) {
 		}, "critical disk-full [10.0.0.2]", "-t NAME (frees about 300 bytes). (2) Run ctl cleanup on the node (frees " +
 			"about 200 bytes). (3) Enlarge the volume by more than 100 bytes. (4) Remove the files of other programs " +
 			"from the volume (frees about 50 bytes). (5) DELETE"},
+		{func(c *Cluster, n *Node) {
+			fill(n, 990, 0)
+			n.Trouble = "rejects writes: no space left on device"
+			n.Host.Data = dataSpace(50, 1)
+			n.Host.Shortage = &report.Shortage{MissingBytes: 100, UnownedBytes: 200}
+			c.Relief.Nodes = []report.NodeRelief{{HostID: n.HostID, BalancedBytes: 300, GrownBytes: 400}}
+		}, "critical disk-full [10.0.0.2]", "(1) Run ctl cleanup on the node (frees about 200 bytes). (2) Move data"},
 		{func(_ *Cluster, n *Node) { n.Trouble = "rejects writes" },
 			"critical node-trouble [10.0.0.2]", "rejects writes"},
 		{func(c *Cluster, n *Node) {

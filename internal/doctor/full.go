@@ -30,20 +30,49 @@ func diskFull(c *Cluster) (out []report.Finding) {
 	return out
 }
 
+// unlessFull skips a check of free space on the nodes that diskFull reports, which has the better advice.
+func unlessFull(check func(*Node) []report.Finding) func(*Node) []report.Finding {
+	return func(n *Node) []report.Finding {
+		if n.Host.Shortage != nil {
+			return nil
+		}
+		return check(n)
+	}
+}
+
+// isOnlyFull reports whether the only trouble of a node is that it rejects writes while its disk is full.
+func (n *Node) isOnlyFull() bool {
+	hasSeveral := strings.Contains(n.Trouble, "; ")
+	return n.Host.Shortage != nil && strings.HasPrefix(n.Trouble, "rejects writes: ") && !hasSeveral
+}
+
+// remedyCost orders the remedies by what they take.
+type remedyCost int
+
+const (
+	onNode remedyCost = iota
+	movesData
+	addsNodes
+)
+
 // spaceRemedy is a way to free space without losing rows.
 type spaceRemedy struct {
 	action string
 	bytes  int64
+	cost   remedyCost
 }
 
 func (r spaceRemedy) String() string {
 	return fmt.Sprintf("%s (frees about %s)", r.action, bytesize.Format(r.bytes))
 }
 
-// rankRemedies lists the remedies by the bytes that they free. A larger volume comes before the remedies that do not
-// free enough, so the first remedy should end the shortage. Deleting data comes last, however much it frees.
+// rankRemedies lists the remedies by their cost, and then by the bytes that they free. A larger volume comes before the
+// remedies that do not free enough, so the first remedy should end the shortage. Deleting data comes last, however much
+// it frees.
 func rankRemedies(remedies []spaceRemedy, s *report.Shortage) string {
-	slices.SortStableFunc(remedies, func(a, b spaceRemedy) int { return cmp.Compare(b.bytes, a.bytes) })
+	slices.SortStableFunc(remedies, func(a, b spaceRemedy) int {
+		return cmp.Or(cmp.Compare(a.cost, b.cost), cmp.Compare(b.bytes, a.bytes))
+	})
 
 	var enough, partial []string
 	for _, r := range remedies {
@@ -80,8 +109,8 @@ func (c *Cluster) spaceRemedies(n *Node) []spaceRemedy {
 
 	// These remedies end with rewriting SSTables, which frees nothing while a snapshot has them.
 	remedies := []spaceRemedy{
-		{"Run ctl cleanup on the node", s.UnownedBytes},
-		{"Run ctl enableautocompaction on the node", s.DisabledGarbageBytes},
+		{"Run ctl cleanup on the node", s.UnownedBytes, onNode},
+		{"Run ctl enableautocompaction on the node", s.DisabledGarbageBytes, onNode},
 	}
 	remedies = append(remedies, c.byMovingData(n)...)
 
@@ -92,9 +121,10 @@ func (c *Cluster) spaceRemedies(n *Node) []spaceRemedy {
 		}
 	}
 
+	const clearSnapshots = "Clear the node's snapshots: ctl listsnapshots, ctl clearsnapshot -t NAME"
 	return append(remedies,
-		spaceRemedy{"Clear the node's snapshots: ctl listsnapshots, ctl clearsnapshot -t NAME", s.SnapshotBytes},
-		spaceRemedy{"Remove the files of other programs from the volume", s.ForeignBytes})
+		spaceRemedy{clearSnapshots, s.SnapshotBytes, onNode},
+		spaceRemedy{"Remove the files of other programs from the volume", s.ForeignBytes, onNode})
 }
 
 func (c *Cluster) byMovingData(n *Node) []spaceRemedy {
@@ -105,12 +135,12 @@ func (c *Cluster) byMovingData(n *Node) []spaceRemedy {
 
 	const run = "ctl balance run --by bytes"
 	relief := c.Relief.Nodes[i]
-	remedies := []spaceRemedy{{"Move data to other nodes: " + run, relief.BalancedBytes}}
+	remedies := []spaceRemedy{{"Move data to other nodes: " + run, relief.BalancedBytes, movesData}}
 
 	// With fewer nodes than replicas, a new node only gets another copy.
 	if len(replicationFactor(c)) > 0 {
 		return remedies
 	}
 	action := fmt.Sprintf("Add %s to each rack, and run %s", count(relief.AddedPerRack, "node"), run)
-	return append(remedies, spaceRemedy{action, relief.GrownBytes})
+	return append(remedies, spaceRemedy{action, relief.GrownBytes, addsNodes})
 }

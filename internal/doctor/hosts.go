@@ -59,7 +59,8 @@ func diskHung(n *Node) []report.Finding {
 }
 
 func nodeTrouble(n *Node) []report.Finding {
-	if n.diskHung() || (n.Trouble == "" && n.Host.Mode != report.Stopped) {
+	isExplained := n.Trouble == "" || n.isOnlyFull()
+	if n.diskHung() || (isExplained && n.Host.Mode != report.Stopped) {
 		return nil
 	}
 	return []report.Finding{{

@@ -39,7 +39,7 @@ func diskSpace(n *Node) (out []report.Finding) {
 				Fix:      fmt.Sprintf("On the node: df %s; dmesg", escape.Shell(v.Directory)),
 			})
 		}
-		if v.TotalBytes == 0 {
+		if v.TotalBytes == 0 || n.Host.Shortage != nil { // see unlessFull
 			continue
 		}
 
