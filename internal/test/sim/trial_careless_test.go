@@ -347,7 +347,7 @@ func (o *carelessOperator) readRegisters(n *Node) {
 		}
 		defer c.Close()
 		for _, key := range o.regs.Keys() {
-			err = o.load.read(ctx, a, c, o.regs.Read(key, Level{helenus.LocalQuorum, "dc1"}))
+			err = o.load.read(ctx, a, c, n, o.regs.Read(key, Level{helenus.LocalQuorum, "dc1"}))
 			if err != nil || ctx.Err() != nil {
 				return err
 			}

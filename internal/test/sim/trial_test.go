@@ -60,6 +60,7 @@ type trial struct {
 	disaster *disaster // nil unless one has struck
 	consumer *consumer // nil without a changefeed
 	ddl      *ddlLoad  // nil without schema changes
+	witness  *witness
 	// application is nil, and outage has no fault, except in TestLiveness.
 	application *application
 	outage      atomic.Pointer[lastingOutage]
@@ -258,6 +259,7 @@ func (x *trial) finish() {
 	x.RunFor(max(archiveSeconds*time.Second, history.ShortTTL+2*skewMax+time.Second))
 	x.checkFeed()
 	x.checkCluster()
+	x.witness.checkCleared()
 	x.t.Logf("%.0f seconds, %d events, %d crashes; %s; registers %+v", x.Elapsed().Seconds(), x.Events, x.crashes,
 		x.timeline, x.regs.Counts())
 }
@@ -268,6 +270,9 @@ func (x *trial) startLoad() {
 	x.quorums()
 	x.regs.Unrepaired = true // while data moves, a read may miss an unacknowledged write that another has seen
 	x.load.Timeout = clientTimeout
+	x.witness = &witness{trial: x}
+	x.load.OnResult = x.witness.note
+	x.witness.watch()
 	x.load.Key = func(a *Actor, write bool) string {
 		if !write && x.writeOnly.Load() {
 			return "never written"

@@ -31,6 +31,9 @@ type Workload struct {
 	// much as drivers use their local clock. It also gives some writes a TTL.
 	Clocks bool
 
+	// OnResult, if set, is called with the coordinator and the error of each request.
+	OnResult func(n *Node, err error)
+
 	// actualWriteLevel, if set, is the consistency level that writes are really sent with, regardless of the level that
 	// is recorded. Tests use it to show that the checker detects violations.
 	actualWriteLevel helenus.Consistency
@@ -131,19 +134,19 @@ func (w *Workload) request(a *Actor, c *client.Conn, n *Node) error {
 	}
 	x := a.Rand.IntN(10)
 	if x < 5 {
-		return w.read(ctx, a, c, w.Registers.Read(key(false), level(w.Reads)))
+		return w.read(ctx, a, c, n, w.Registers.Read(key(false), level(w.Reads)))
 	}
 	if !w.Clocks {
-		return w.write(ctx, a, c, w.Registers.Write(key(true), x == 9, level(w.Writes)))
+		return w.write(ctx, a, c, n, w.Registers.Write(key(true), x == 9, level(w.Writes)))
 	}
 	var ttl time.Duration
 	if x == 5 {
 		ttl = []time.Duration{5 * time.Second, time.Hour, 7 * 24 * time.Hour}[a.Rand.IntN(3)]
 	}
-	return w.write(ctx, a, c, w.Registers.WriteAt(key(true), x >= 8, level(w.Writes), n.Now().UnixMicro(), ttl))
+	return w.write(ctx, a, c, n, w.Registers.WriteAt(key(true), x >= 8, level(w.Writes), n.Now().UnixMicro(), ttl))
 }
 
-func (w *Workload) write(ctx context.Context, a *Actor, c *client.Conn, x *Write) error {
+func (w *Workload) write(ctx context.Context, a *Actor, c *client.Conn, n *Node, x *Write) error {
 	text := fmt.Sprintf("INSERT INTO %s (k, v) VALUES ('%s', %d) USING TIMESTAMP %d", w.Table, x.Key, x.Number,
 		x.Number)
 	if x.TTL > 0 {
@@ -158,7 +161,7 @@ func (w *Workload) write(ctx context.Context, a *Actor, c *client.Conn, x *Write
 		req.Params.Consistency = w.actualWriteLevel
 	}
 	_, err := c.Do(ctx, req)
-	outcome, unexpected := w.outcome(a, err)
+	outcome, unexpected := w.outcome(a, n, err)
 	if err == nil {
 		a.sim.Note("%s: %s", a.Name, x)
 	} else {
@@ -168,9 +171,9 @@ func (w *Workload) write(ctx context.Context, a *Actor, c *client.Conn, x *Write
 	return unexpected
 }
 
-func (w *Workload) read(ctx context.Context, a *Actor, c *client.Conn, x *Read) error {
+func (w *Workload) read(ctx context.Context, a *Actor, c *client.Conn, n *Node, x *Read) error {
 	number, err := w.readRegister(ctx, c, x.Key, x.Level.Consistency)
-	outcome, unexpected := w.outcome(a, err)
+	outcome, unexpected := w.outcome(a, n, err)
 	if err != nil {
 		a.sim.Note("%s: read %s at %s: %s: %v", a.Name, x.Key, x.Level, outcome, err)
 		x.Failed()
@@ -226,7 +229,11 @@ func bigint(b []byte) int64 { return int64(binary.BigEndian.Uint64(b)) }
 
 // outcome classifies the result of a request. It also returns an error if err is of a kind that no injected fault can
 // cause, which indicates a bug.
-func (w *Workload) outcome(a *Actor, err error) (Outcome, error) {
+func (w *Workload) outcome(a *Actor, n *Node, err error) (Outcome, error) {
+	if w.OnResult != nil {
+		w.OnResult(n, err)
+	}
+
 	var e *helenus.Error
 	isError := errors.As(err, &e)
 	if err == nil {
