@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"helenus"
@@ -123,15 +124,24 @@ func TestFloodIsShedBesideOtherRole(t *testing.T) {
 		both.Go(func() { flood.offer(e.cost/4, lasts) })
 		light.offer(50*time.Millisecond, lasts)
 		both.Wait()
+		synctest.Wait()
 
 		if light.rejected > 0 || light.slowest > deadlineDefault/2 {
-			h.Errorf("%d requests of the light role failed, and one took %v: %v", light.rejected, light.slowest, light.err)
+			h.Errorf(
+				"%d requests of the light role failed, and one took %v: %v",
+				light.rejected,
+				light.slowest,
+				light.err,
+			)
 		}
 		if capacity := int(lasts / e.cost); flood.succeeded+light.succeeded < capacity*9/10 {
 			h.Errorf("%d requests of the flood succeeded, with a capacity of %d", flood.succeeded, capacity)
 		}
 		if wasted := int(e.planned.Load()) - flood.succeeded - light.succeeded; wasted > flood.rejected/4 {
 			h.Errorf("%d of %d rejected requests were planned first", wasted, flood.rejected)
+		}
+		if shed := h.server.stats.Overloaded.Load(); int(shed) != flood.rejected {
+			h.Errorf("%d of %d rejections were counted", shed, flood.rejected)
 		}
 		if !strings.Contains(flood.err.Error(), "Role ann has used its share") {
 			h.Errorf("the error does not name the role: %v", flood.err)

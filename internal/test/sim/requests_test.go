@@ -81,7 +81,9 @@ func TestRejectedRequestsAreCounted(t *testing.T) {
 		if got := r.total("table_failed_requests"); got != total.rejected {
 			r.Errorf("%d of %d rejections were counted", got, total.rejected)
 		}
-		r.wantsRequestFinding(fmt.Sprintf("failing-requests [] Requests failed in the last two minutes (overloaded: %d)",
-			total.rejected))
+		r.wantsRequestFinding(
+			fmt.Sprintf("failing-requests [] Requests failed in the last two minutes (overloaded: %d)",
+				total.rejected),
+		)
 	})
 }
