@@ -43,7 +43,7 @@ const (
 // Reads begin with a large window. Those that wait for a slow disk keep their places, and would
 // otherwise hold back the cached ones. A flood of reads that time out at first leaves no hints behind.
 func newSize(k Kind) size {
-	rest := [kinds]float64{Write: 128, Conditional: 64, Read: 1024, Scan: 32}[k]
+	rest := [kinds]float64{Write: 64, Conditional: 64, Read: 1024, Scan: 32}[k]
 	return size{now: rest, least: 8, rest: rest}
 }
 

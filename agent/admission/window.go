@@ -122,7 +122,7 @@ func (w *window) isOwedLocked(s *share) bool {
 	if s.used < w.shareLocked(s) {
 		return true
 	}
-	spare := min(int(w.size.rest)/2, spareMax)
+	spare := min(int(w.size.rest), spareMax)
 	hasSpare := w.roles > 1 && s.used < spare && w.used < w.size.places()+spare
 	return hasSpare && w.size.sampled.Sub(s.rejectedAt) > restAfter
 }

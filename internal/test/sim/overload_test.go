@@ -3,6 +3,7 @@ package sim
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -168,19 +169,31 @@ const overloadInsert = "INSERT INTO ks.b (k, c, v) VALUES (%d, 0, 1)"
 
 // TestOverloadDoesNotCollapse offers three times the capacity, and then less than the capacity.
 func TestOverloadDoesNotCollapse(t *testing.T) {
-	const lasts = 20 * time.Second
+	const (
+		lasts = 20 * time.Second
+		// A flood begins with the three idle windows of 64 places. These nodes are so small that those writes alone
+		// can take longer than the timeout.
+		onset          = 5 * time.Second
+		onsetErrorsMax = 3 * 64
+	)
+	// The rows do not compress, and are large enough for links on which the nodes' periodic messages of about 20 KB
+	// do not cause timeouts by themselves.
+	pad := make([]byte, 300)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(pad) // never fails
+	insert := fmt.Sprintf("INSERT INTO ks.b (k, c, v, pad) VALUES (%%d, 0, 1, %#x)", pad)
+
 	for _, kind := range []struct {
 		name, statement string
 		level           helenus.Consistency
 		hasView, kills  bool
 	}{
-		{name: "plain", statement: overloadInsert, level: helenus.Quorum},
-		{name: "one", statement: overloadInsert, level: helenus.One},
-		{name: "view", statement: overloadInsert, level: helenus.Quorum, hasView: true},
-		{name: "view and kill", statement: overloadInsert, level: helenus.Quorum, hasView: true, kills: true},
+		{name: "plain", statement: insert, level: helenus.Quorum},
+		{name: "one", statement: insert, level: helenus.One},
+		{name: "view", statement: insert, level: helenus.Quorum, hasView: true},
+		{name: "view and kill", statement: insert, level: helenus.Quorum, hasView: true, kills: true},
 		{name: "batch", level: helenus.Quorum,
-			statement: "BEGIN BATCH " + overloadInsert + "; UPDATE ks.r SET v = 1 WHERE k = '%[1]d'; APPLY BATCH"},
-		{name: "lwt", statement: overloadInsert + " IF NOT EXISTS", level: helenus.Quorum},
+			statement: "BEGIN BATCH " + insert + "; UPDATE ks.r SET v = 1 WHERE k = '%[1]d'; APPLY BATCH"},
+		{name: "lwt", statement: insert + " IF NOT EXISTS", level: helenus.Quorum},
 	} {
 		t.Run(kind.name, func(t *testing.T) {
 			if kind.name != "batch" {
@@ -191,12 +204,12 @@ func TestOverloadDoesNotCollapse(t *testing.T) {
 				layout.Nodes++
 			}
 			inCluster(t, 1, layout, func(r *testCluster) {
-				r.define(createBase)
+				r.define(createBase, "ALTER TABLE ks.b ADD pad blob")
 				if kind.hasView {
 					r.define(createView)
 					r.awaitSameView()
 				}
-				r.setAllLinks(&Link{Delay: time.Millisecond, BytesPerSecond: 6 << 10})
+				r.setAllLinks(&Link{Delay: time.Millisecond, BytesPerSecond: 40 << 10})
 				load := &traffic{statement: kind.statement, level: kind.level, through: r.nodes[:3]}
 
 				const measures = 5 * time.Second
@@ -208,26 +221,18 @@ func TestOverloadDoesNotCollapse(t *testing.T) {
 				if kind.kills {
 					r.At(lasts/2, "kill", func() { r.kill(victim) })
 				}
-				hints := r.total("hints_stored")
+				var atOnset, hints int
+				r.At(onset, "onset", func() { atOnset, hints = load.counts().failed, r.total("hints_stored") })
 				inTime, total := r.offer(load, 3*capacity, lasts)
 				hints = r.total("hints_stored") - hints
-				t.Logf("capacity %d per second: %+v, %d hints", capacity, total, hints)
+				t.Logf("capacity %d per second: %+v, %d errors at the onset, %d hints later", capacity, total, atOnset,
+					hints)
 
-				// A write has two copies for other nodes. With a view, so has the update of each of its three replicas.
-				copies := 2 * total.succeeded
-				if kind.hasView {
-					copies *= 4
-				}
 				if kind.kills {
 					r.restart(victim)
-				} else if total.failed > total.succeeded/100 || hints > copies/20 {
-					r.Errorf(
-						"the overload has caused %d errors and %d hints, for %d successes: %v",
-						total.failed,
-						hints,
-						total.succeeded,
-						load.failure,
-					)
+				} else if atOnset > onsetErrorsMax || total.failed > atOnset || hints > total.succeeded/50 {
+					r.Errorf("the overload has caused %d errors at its onset, and then %d errors and %d hints: %v",
+						atOnset, total.failed-atOnset, hints, load.failure)
 				}
 				if want := capacity * int(lasts/time.Second) * 7 / 10; inTime.succeeded < want || total.rejected == 0 {
 					r.Errorf("%d writes have succeeded and %d were rejected; want at least %d successes",

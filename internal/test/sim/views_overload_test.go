@@ -14,6 +14,7 @@ import (
 	"helenus/agent/replica"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
+	"helenus/internal/pause"
 	"helenus/internal/test/testenv"
 )
 
@@ -41,6 +42,7 @@ func (r *testCluster) flood(n *Node, statement string, count int) int64 {
 			all.Go(func() error {
 				_, err := c.Query(context.Background(), fmt.Sprintf(statement, i))
 				for hasCode(err, helenus.CodeOverloaded) {
+					pause.For(context.Background(), time.Second)
 					_, err = c.Query(context.Background(), fmt.Sprintf(statement, i))
 				}
 				if hasCode(err, helenus.CodeWriteTimeout) {
