@@ -209,6 +209,10 @@ func (p *literalParser) quoted(quote string) (string, error) {
 }
 
 func (p *literalParser) composite(t *types.Type) ([]byte, error) {
+	// As in CQL, a tuple gives the fields of a UDT in their order. The two have the same encoding.
+	if t.Kind == types.UDT && p.rest[0] == '(' {
+		t = &types.Type{Kind: types.Tuple, Elems: t.Elems}
+	}
 	closer := string(closers[strings.IndexByte(openers, p.rest[0])])
 	p.rest = p.rest[1:]
 

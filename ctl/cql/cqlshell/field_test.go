@@ -37,6 +37,7 @@ func TestParseField(t *testing.T) {
 		// As cqlsh exports them.
 		{"list<date>", "[2024-03-01, 2024-03-02]", "['2024-03-01', '2024-03-02']"},
 		{"frozen<address>", "{street: 'Main', Zip: }", `{street: 'Main', "Zip": null}`},
+		{"frozen<address>", "('Main', 1)", `{street: 'Main', "Zip": 1}`},
 		{"frozen<address>", "{street: NA, Zip: 1}", `{street: null, "Zip": 1}`},
 		{"tuple<text, int>", "('a', None)", "('a', null)"},
 		{"map<time, boolean>", "{10:00:00.000000000: True}", "{'10:00:00.000000000': true}"},
