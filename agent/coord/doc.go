@@ -18,6 +18,9 @@
 // notifies the owner once every tally is satisfied (replicatedwrite.go). The write lives on until all replicas have
 // responded or timed out, so that it can store hints for the replicas that missed it.
 //
+// A client's request first waits for its place (places.go), and a slow replica is sent only a bounded number of writes
+// (backlog.go); see docs/design/overload.md.
+//
 // Read asks one replica for rows and the others for digests (partread.go), and a further one if they are slow
 // (speculation.go). If the responses differ, it merges the rows (mergedpart.go) and repairs the replicas
 // (readrepair.go). A read can start again: to wait for the disk or for memory, or with newer metadata (replan.go).
@@ -26,9 +29,9 @@
 //
 //   - The owner is notified exactly once. A write does not use the owner's buffers afterwards.
 //   - A request carries the epoch with which it was planned. Responses to an earlier plan do not count.
-//   - Unavailable means that nothing was written.
+//   - Unavailable and Overloaded mean that nothing was written.
 //
 // # Locks
 //
-// Each request has its own mutex. The order is replicatedWrite.mu, then deadlines.mu.
+// Each request has its own mutex. The order is replicatedWrite.mu, then deadlines.mu, a backlog or a window.
 package coord

@@ -93,6 +93,9 @@ func New(cluster Cluster, opts Options) *Log {
 // batchlogNodesMax is how many nodes store a logged batch.
 const batchlogNodesMax = 2
 
+// standInAfterMin is the least time for which a batch that one node has stored waits for the other.
+const standInAfterMin = 50 * time.Millisecond
+
 // ErrNotStored is the outcome of an Entry that too few nodes have stored in time.
 var ErrNotStored = errors.New("batchlog: too few nodes have stored the batch")
 
@@ -112,14 +115,16 @@ type Entry struct {
 	nodes    []batchlogNode
 	required int // how many nodes must store it
 	epoch    meta.Epoch
+	began    time.Time
+	timeout  time.Duration
 
 	mu          checked.Mutex     // guards the fields below
 	mutation    []byte            // of system.batches; nil once the owner has been notified
 	open        int               // nodes that have not responded
 	stored      int               // nodes that have stored the batch
 	askedOwn    bool              // this node stands in for a second one; final once the owner has been notified
-	late        bool              // half the write timeout has passed
-	expired     bool              // all of it has passed
+	late        bool              // the second node has taken too long
+	expired     bool              // the write timeout has passed
 	outdatedErr error             // from a node that refused because the replicas have changed
 	full        []helenus.Failure // the nodes that refused because their disks are full
 	timer       *time.Timer
@@ -139,8 +144,8 @@ type batchlogNode struct {
 //
 // The batch counts as stored only once two nodes have it. With one copy, the loss of that node could leave the batch
 // partly applied, although its coordinator is alive. If only one of the given nodes has stored the batch when all have
-// responded, or after half the write timeout, this node therefore stores the second copy. One copy is enough only if
-// this node is the only one given.
+// responded, or the other takes twice as long or half the write timeout, this node therefore stores the second copy.
+// One copy is enough only if this node is the only one given.
 func (l *Log) Store(b *Entry, s *meta.State, nodes []*ring.Node, id [16]byte, mutation []byte, owner EntryOwner) {
 	assert.That(len(nodes) > 0 && b.log == nil, "batchlog: Store needs nodes and an unused Entry")
 	entry := replica.AppendBatch(nil, s.Schema.Find("system", "batches"), id, replica.BatchStart(s, id).Epoch, mutation)
@@ -158,10 +163,11 @@ func (l *Log) Store(b *Entry, s *meta.State, nodes []*ring.Node, id [16]byte, mu
 		b.required = 1
 	}
 	timeout := l.cluster.WriteTimeout()
+	b.began, b.timeout = time.Now(), timeout
 	b.mu.Lock()
 	b.timer = time.AfterFunc(timeout/2, func() {
 		defer l.opts.Panics.Contain("coord")
-		b.halfTimeoutPassed(timeout / 2)
+		b.timerFired()
 	})
 	b.mu.Unlock()
 	for i := range b.nodes {
@@ -202,7 +208,8 @@ func (l *Log) ChooseNodes(s *meta.State, id [16]byte) (chosen []*ring.Node) {
 		return []*ring.Node{joining}
 	}
 
-	// Each batch would wait half of the write timeout for a slow node. If only one other is left, this node stands in.
+	// Entries are never dropped, so they would add to the backlog of a slow node without a bound. If only one other node
+	// is left, this node stands in.
 	if fast := slices.DeleteFunc(slices.Clone(live), l.cluster.IsSlow); len(fast) > 0 {
 		live = fast
 	}
@@ -284,6 +291,13 @@ func (e *Entry) responded(from *ring.Node, err error) {
 	if err == nil {
 		e.stored++
 	}
+
+	// A batch holds its place in the coordinator's window meanwhile, so a slow node would set the pace of all batches.
+	if isFirst := err == nil && e.stored == 1; isFirst && !e.late && e.mutation != nil {
+		took := time.Since(e.began)
+		e.timer.Reset(min(max(took, standInAfterMin), e.timeout/2-took))
+	}
+
 	if replica.ReasonOf(err) == replica.ReasonOutdated {
 		e.outdatedErr = err
 	}
@@ -300,15 +314,15 @@ func (e *Entry) FullDisks() []helenus.Failure {
 	return slices.Clone(e.full)
 }
 
-// halfTimeoutPassed runs after each half of the write timeout. The second half ends the wait for this node's own
-// batchlog: unlike a call, a local write has no timeout.
-func (e *Entry) halfTimeoutPassed(half time.Duration) {
+// timerFired runs when the second node has taken too long, and again after the write timeout. That ends the wait for
+// this node's own batchlog: unlike a call, a local write has no timeout.
+func (e *Entry) timerFired() {
 	e.mu.Lock()
 	if e.late {
 		e.expired = true
 	} else if e.mutation != nil {
 		e.late = true
-		e.timer.Reset(half)
+		e.timer.Reset(e.timeout - time.Since(e.began))
 	}
 	e.advanceLocked()
 }

@@ -264,7 +264,8 @@ func TestLaggingReplicaHoldsNobodyBack(t *testing.T) {
 	)
 	local := Link{Delay: 50 * time.Millisecond} // limits the rate, and with it the cost of the test
 	for name, fault := range map[string]func(r *testCluster, near, far []*Node){
-		"paused": func(_ *testCluster, near, _ []*Node) { near[2].Pause(true) },
+		"paused, batches": func(_ *testCluster, near, _ []*Node) { near[2].Pause(true) },
+		"paused":          func(_ *testCluster, near, _ []*Node) { near[2].Pause(true) },
 		"slow": func(r *testCluster, near, _ []*Node) {
 			r.setLinks(near[2], near[:2], &Link{Delay: local.Delay, BytesPerSecond: 16 << 10})
 		},
@@ -289,11 +290,16 @@ func TestLaggingReplicaHoldsNobodyBack(t *testing.T) {
 				far := slices.DeleteFunc(slices.Clone(r.nodes), func(n *Node) bool { return !isFar(n) })
 				r.setAllLinks(&local)
 				load := &traffic{statement: overloadInsert, level: helenus.LocalQuorum, through: near[:2]}
+				keeps := 90 // percent
+				if name == "paused, batches" {
+					load.statement = "BEGIN BATCH " + overloadInsert + "; UPDATE ks.r SET v = 1 WHERE k = '%[1]d'; APPLY BATCH"
+					keeps = 60 // each waits for the second batchlog node for as long as for the first
+				}
 
 				healthy, _ := r.saturate(load, inFlight, lasts)
 				fault(r, near, far)
 				faulty, total := r.saturate(load, inFlight, lasts)
-				if faulty.succeeded < healthy.succeeded*9/10 || total.rejected+total.failed > 0 {
+				if faulty.succeeded < healthy.succeeded*keeps/100 || total.rejected+total.failed > 0 {
 					r.Errorf("%d writes have succeeded on healthy nodes, and then %+v", healthy.succeeded, total)
 				}
 				if leftOut := r.total("slow_replica_hints"); (leftOut > 0) != (name != "distant") {
