@@ -8,9 +8,9 @@
 //
 // Memory is bounded by backpressure. The server stops reading from a connection that has InFlightBytes or inFlightMax
 // requests outstanding, or when the limit for its address or for all clients is reached (overload.go). It sheds load
-// when requests miss their deadline in its queues (queue.go). It first rejects requests for hot partitions (hot.go) and
-// from the roles that send the most (shares.go). A watchdog closes connections whose client stops reading responses, or
-// leaves a request incomplete, for writeTimeout.
+// when requests miss their deadline in its queues (queue.go), or while they wait to be started by the coordinator
+// (places.go). It first rejects requests for hot partitions (hot.go) and from the roles that send the most (shares.go).
+// A watchdog closes connections whose client stops reading responses, or leaves a request incomplete, for writeTimeout.
 //
 // A second Server can carry another protocol, Thrift, under the same limits, logins and draining (framed.go).
 //

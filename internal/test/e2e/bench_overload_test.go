@@ -44,10 +44,10 @@ const (
 // overloadBench is one server of TestBenchOverload.
 type overloadBench struct {
 	*bench
-	s       *server
-	level   helenus.Consistency
-	quotas  []limits // of each node; empty for a single node
-	figures map[string]*figure
+	s            *server
+	level        helenus.Consistency
+	quotas       []limits // of each node; empty for a single node
+	floods, jobs *figure
 }
 
 // TestBenchOverload offers a server three times its capacity for each kind of request, and then 60% of it, while
@@ -61,11 +61,13 @@ func TestBenchOverload(t *testing.T) {
 	defer func() { *passwordsFlag, *tlsFlag = false, false }()
 	defer setPriority(t, 0)
 
-	figures := overloadFigures(t)
+	where := map[int]string{1: "one node", 3: "three nodes"}[*nodesFlag]
+	floods := newFigure(t, fmt.Sprint("overload-", *nodesFlag), "Overload of "+where)
+	jobs := newFigure(t, fmt.Sprint("overload-jobs-", *nodesFlag), "512 requests in flight on "+where)
 	var all []*overloadBench
 	for _, name := range []string{"Helenus", rival()} {
 		if *serverFlag == "" || *serverFlag == name {
-			all = append(all, newOverloadBench(t, name, figures))
+			all = append(all, newOverloadBench(t, name, floods, jobs))
 		}
 	}
 	if len(all) == 0 {
@@ -95,30 +97,14 @@ func TestBenchOverload(t *testing.T) {
 	}
 }
 
-func overloadFigures(t *testing.T) map[string]*figure {
-	where := map[int]string{1: "one node", 3: "three nodes"}[*nodesFlag]
-	figures := map[string]*figure{}
-	for name, title := range map[string]string{
-		"capacity": "capacity in requests per second",
-		"goodput":  "goodput in percent of each server's capacity",
-		"latency":  "p99 of the successful requests, in ms",
-		"light":    "successes of another role, in percent",
-		"errors":   "errors from 10 s after the overload",
-		"recovery": "p99 at 60% of the capacity, in ms",
-		"jobs":     "a job with 512 requests in flight",
-	} {
-		figures[name] = newFigure(t, fmt.Sprintf("overload-%s-%d", name, *nodesFlag), "Overload of "+where+": "+title)
-	}
-	return figures
-}
-
 // newOverloadBench starts a server, creates its roles and tables, and suspends it.
-func newOverloadBench(t *testing.T, name string, figures map[string]*figure) *overloadBench {
+func newOverloadBench(t *testing.T, name string, floods, jobs *figure) *overloadBench {
 	const (
 		views    = "materialized_views_enabled: true\n"
 		settings = "memory_limit: 512MiB\n"
 	)
-	b := &overloadBench{bench: newBench(t), level: must(helenus.ParseConsistency(*levelFlag)), figures: figures}
+	b := &overloadBench{bench: newBench(t), level: must(helenus.ParseConsistency(*levelFlag)), floods: floods,
+		jobs: jobs}
 	if b.nodes > 1 {
 		for range b.nodes {
 			b.quotas = append(b.quotas, newLimits(t)) // before the processes, so that they are removed after them
@@ -220,23 +206,23 @@ func (b *overloadBench) flood(kind stormKind, connections int) {
 	others.Wait()
 
 	all := s.collect()
-	row, name := fmt.Sprintf("%s, %d per node", kind.name, connections), b.s.name
+	row := fmt.Sprintf("%s, %d per node: %s", kind.name, connections, b.s.name)
 	b.logSeconds(row, all, period{before.from, after.to})
 	late := all.dueIn(after.after(errorsEnd))
-	b.figures["capacity"].add(row, name, capacity)
-	b.figures["goodput"].add(row, name, 100*all.goodput(during.after(stormOnset), 2*kind.timeout)/capacity)
-	b.figures["latency"].add(row, name, all.dueIn(during).p99Millis())
-	b.figures["light"].add(row, name, min(light[0].collect().percentInTime(javaPatience),
+	b.floods.add(row, "capacity per second", capacity)
+	b.floods.add(row, "goodput, %", 100*all.goodput(during.after(stormOnset), 2*kind.timeout)/capacity)
+	b.floods.add(row, "p99, ms", all.dueIn(during).p99Millis())
+	b.floods.add(row, "other role, %", min(light[0].collect().percentInTime(javaPatience),
 		light[1].collect().percentInTime(javaPatience)))
-	b.figures["errors"].add(row, name, float64(len(late)-len(late.with(stormSucceeded))))
-	b.figures["recovery"].add(row, name+", before", all.dueIn(before).p99Millis())
-	b.figures["recovery"].add(row, name+", 30 s after", all.dueIn(after.after(latencyEnd)).p99Millis())
+	b.floods.add(row, "errors after 10 s", float64(len(late)-len(late.with(stormSucceeded))))
+	b.floods.add(row, "p99 before, ms", all.dueIn(before).p99Millis())
+	b.floods.add(row, "p99 after 30 s, ms", all.dueIn(after.after(latencyEnd)).p99Millis())
 }
 
 // logSeconds logs the course of a storm.
 func (b *overloadBench) logSeconds(title string, all stormResults, whole period) {
 	const step = 5 * time.Second
-	text := fmt.Sprintf("%s, %s:", b.s.name, title)
+	text := title
 	for from := whole.from; from+step/2 < whole.to; from += step {
 		part := all.dueIn(period{from, from + step})
 		failed := part.with(stormFailed)
@@ -277,8 +263,8 @@ func (b *overloadBench) runJobs() {
 		b.agree(b.s)
 
 		all, row := s.collect(), kind+", "+condition
-		b.figures["jobs"].add(row, b.s.name+", per second", all.goodput(p, 2*s.kind.timeout))
-		b.figures["jobs"].add(row, b.s.name+", errors", float64(len(all)-len(all.with(stormSucceeded))))
+		b.jobs.add(row, b.s.name+", per second", all.goodput(p, 2*s.kind.timeout))
+		b.jobs.add(row, b.s.name+", errors", float64(len(all)-len(all.with(stormSucceeded))))
 	}
 
 	for _, kind := range []string{"plain", "reads"} {
