@@ -164,6 +164,8 @@ func (c *Coordinator) writeToAll(w *Write) {
 		again = timeout / 2
 	case op.waitsForOwnCopy:
 		again = min(ownCopyWaitMax, timeout/2)
+	case op.place.IsHeld():
+		again = timeout / 2
 	}
 	// The deadline is set before any copy is settled. Otherwise the write could end first, and would stay queued.
 	c.deadlines.watch(op, timeout, again)

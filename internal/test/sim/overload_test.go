@@ -197,7 +197,7 @@ func TestOverloadDoesNotCollapse(t *testing.T) {
 	} {
 		t.Run(kind.name, func(t *testing.T) {
 			if kind.name != "batch" {
-				testenv.Slow(t)
+				testenv.NeedLong(t)
 			}
 			layout := Layout{Nodes: 3, Settings: overloadSettings}
 			if kind.kills {
@@ -277,7 +277,7 @@ func TestLaggingReplicaHoldsNobodyBack(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if name != "slow" {
-				testenv.Slow(t)
+				testenv.NeedLong(t)
 			}
 			layout := Layout{Nodes: 3, Settings: overloadSettings}
 			if name == "distant" {
@@ -353,7 +353,7 @@ func TestSilentReplicaStopsOnlyItsOwnWrites(t *testing.T) {
 // TestHintsGiveWayToClients delivers hints over links that they would fill for many seconds, beside a load of half their
 // capacity.
 func TestHintsGiveWayToClients(t *testing.T) {
-	testenv.Slow(t)
+	testenv.NeedLong(t)
 	inCluster(t, 1, Layout{Nodes: 3, Settings: overloadSettings}, func(r *testCluster) {
 		r.define(createBase)
 		keeper, returning := r.nodes[0], r.nodes[2]
