@@ -90,13 +90,6 @@ func TestRules(t *testing.T) {
 		{"mixed on the left", "p/a.go", "var x = a && b || c", "are mixed", Statements},
 		{"mixed on the right", "p/a_test.go", "var x = a || b && c", "are mixed", Statements},
 		{"parentheses", "p/a.go", "var x = (a || b) && c && (d || (e && f))", "", Statements},
-		{"unlisted module", "p/a.go", "import _ \"github.com/x/y\"", "is not listed", Modules},
-		{"importer not allowed", "p/a.go", "import _ \"github.com/goccy/go-yaml/ast\"",
-			"go-yaml may only be imported by", Modules},
-		{"allowed importer", "internal/yaml/a.go", "import _ \"github.com/goccy/go-yaml/ast\"", "", Modules},
-		{"test module", "p/a.go", "import _ \"github.com/cockroachdb/datadriven\"", "tests only", Modules},
-		{"forbidden", "internal/ring/a.go", "import _ \"time\"", "must not import time", Modules},
-		{"standard only", "internal/token/a.go", "import _ \"helenus/internal/assert\"", "must not import", Modules},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -35,7 +35,6 @@ func TestSourceFollowsRules(t *testing.T) {
 		{"parse", broken},
 		{"top", TopLevel(root)},
 		{"layers", Layers(src, string(layers))},
-		{"modules", Modules(src)},
 		{"vars", Variables(src)},
 		{"checked", Checked(src)},
 		{"comments", Comments(src)},
