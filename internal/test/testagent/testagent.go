@@ -52,19 +52,23 @@ cas_contention_timeout: 60s
 request_timeout: 60s
 `
 
-const (
-	pollPeriod = 20 * time.Millisecond
-	// deadlineMargin is how long before the test deadline Eventually gives up, so that it can report why.
-	deadlineMargin = 10 * time.Second
-)
+const pollPeriod = 20 * time.Millisecond
 
 // Eventually calls lacking repeatedly until it returns "". Any other result describes what the test is still waiting
-// for. There is no timeout besides that of go test, because the time needed depends on the machine.
+// for.
+//
+// The time needed depends on the machine and on the size of the test, so the limit follows the -timeout of go test: a
+// wait may take a quarter of the time that is left. All tests of a package share that timeout, so a wait that used it
+// up would fail the later tests too.
 func Eventually(t *testing.T, what string, lacking func() string) {
 	t.Helper()
+	began := time.Now()
+	end, hasTimeout := t.Deadline()
+	limit := end.Sub(began) / 4
+
 	for why := lacking(); why != ""; why = lacking() {
-		if end, ok := t.Deadline(); ok && time.Until(end) < deadlineMargin {
-			t.Fatalf("timed out waiting for %s: %s", what, why)
+		if waited := time.Since(began); hasTimeout && waited > limit {
+			t.Fatalf("timed out after %v waiting for %s: %s", waited.Round(time.Second), what, why)
 		}
 		<-time.After(pollPeriod)
 	}
