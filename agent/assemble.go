@@ -85,11 +85,7 @@ func (a *Agent) assemble() error {
 }
 
 // configure validates the configuration, and loads the files and other data that it refers to. It writes nothing.
-// It refuses the data of an unsupported build first, so that ctl rolling finds that out before the node stops.
 func configure(r *platform.Resources) (cluster.Setup, error) {
-	if err := metalog.CheckSupported(r.FS, r.MetadataDir()); err != nil {
-		return cluster.Setup{}, err
-	}
 	setup, err := cluster.Configure(r)
 	invalid := errors.Join(liveconfig.CheckMemory(r.Config, r.MemoryBytes), checkFleet(&r.Config), admin.CheckConfig(r))
 	return setup, errors.Join(err, helenus.Misconfigured(invalid))

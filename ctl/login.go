@@ -135,7 +135,7 @@ func login(ctx context.Context, c *cli.Context, name, fingerprint string, forget
 		return cli.Errorf("%s has no authenticator, so there is nothing to log in to", l.Address)
 	}
 	id, err := operation.Identity.Ask(ctx, c.Node(), report.Empty{})
-	if err != nil && report.KindOf(err) != report.Unsupported {
+	if err != nil {
 		return err
 	}
 	if id.HasLeft {

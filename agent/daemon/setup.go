@@ -340,9 +340,6 @@ func (s *setup) prepare(c *config.Config, work func(node) error) error {
 		if err := checkDirectories(c); err != nil {
 			return fmt.Errorf("%w; run this command with sudo, and give --data an empty or new directory", err)
 		}
-		if err := metalog.CheckSupported(disk, metadata); err != nil {
-			return err
-		}
 		n.used = metalog.IsUsed(disk, metadata)
 		n.host, err = metalog.HostID(disk, metadata, crand.Reader)
 		if err != nil {

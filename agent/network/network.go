@@ -80,7 +80,6 @@ func (n *Network) WireOptions(check wire.LineageCheck) wire.Options {
 	return wire.Options{
 		Self:             wire.Target{ID: n.opts.Self.HostID, Addr: n.opts.Self.Broadcast},
 		Identity:         identity,
-		CheckFeature:     func(subject string, level uint32) error { return meta.Level(level).CheckSupported(subject) },
 		Net:              n.Dialer,
 		Rand:             n.resources.Rand,
 		Log:              n.resources.Loggers.For(liveconfig.LogRing),

@@ -31,7 +31,7 @@ const (
 type link struct {
 	address string // host:port of its admin API
 	node    operation.Node
-	// identity is empty if the node was not asked, or is too old to have the operation.
+	// identity is empty if the node was not asked.
 	identity report.Identity
 }
 
@@ -42,7 +42,7 @@ func (r *route) probe(ctx context.Context, l link) (*link, error) {
 	if errors.Is(err, adminclient.ErrOtherCluster) {
 		return nil, r.errOtherCluster(l.address)
 	}
-	if err != nil && report.KindOf(err) != report.Unsupported {
+	if err != nil {
 		return nil, err
 	}
 
@@ -108,7 +108,7 @@ func (r *route) search(ctx context.Context, addresses []string) (*link, error) {
 
 		switch l := result.link; {
 		case l == nil:
-		case l.identity.InTouch, l.identity.Self.HostID == "", r.named.isAt(l):
+		case l.identity.InTouch, r.named.isAt(l):
 			return l, nil
 		case len(l.identity.Members) == 0:
 			result.err = report.Errorf(report.Conflict, "the node at %s is not a member of the cluster", l.address)

@@ -223,7 +223,7 @@ func (r *route) localTarget(ctx context.Context, l *link) (*target, error) {
 	}
 	remote, err := operation.Identity.Ask(ctx, l.node, report.Empty{})
 	switch {
-	case report.KindOf(err) == report.Unsupported:
+	case report.KindOf(err) == report.Unsupported: // as on Cassandra
 		return nil, nil
 	case err != nil:
 		return nil, err

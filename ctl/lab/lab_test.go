@@ -22,8 +22,6 @@ import (
 	"helenus/ctl/cli"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
-	"helenus/internal/escape"
-	"helenus/internal/meta"
 	"helenus/internal/test/testagent"
 )
 
@@ -46,10 +44,6 @@ func playAgent(mode string) int {
 	if mode == "die" || (mode == "die3" && me.number == 3) {
 		fmt.Println("FATAL: the disk is made of cheese")
 		return 3
-	}
-	if exists(filepath.Join(me.dir, "old")) {
-		fmt.Println(meta.Level(0).CheckSupported("its data"))
-		return helenus.ExitMisconfigured
 	}
 	if exists(filepath.Join(me.dir, "data", "removed")) {
 		return helenus.ExitRemoved
@@ -573,21 +567,6 @@ func TestUpReportsWhyTheAgentExited(t *testing.T) {
 	b := newBench(t, "die")
 	b.wants(b.ctl("up", 2), "the disk is made of cheese")
 	b.wants(b.ctl("down", 0), "is not running")
-}
-
-func TestUpOnLabOfOldBuild(t *testing.T) {
-	b := newBench(t, "serve")
-	b.ctl("up", 0)
-	b.ctl("down", 0)
-	if err := os.WriteFile(filepath.Join(b.dir, "node1", "old"), nil, 0o644); err != nil {
-		t.Fatal(err)
-	}
-	b.wants(b.ctl("up", 2), "start afresh", "rm -r "+escape.Shell(b.dir))
-	b.ctl("down", 0)
-	if err := os.RemoveAll(b.dir); err != nil {
-		t.Fatal(err)
-	}
-	b.ctl("up", 0)
 }
 
 // TestAgentExitsImmediately checks that a process which exits before its PID file is written counts as not running,

@@ -10,7 +10,6 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -21,8 +20,6 @@ import (
 	"helenus/ctl/cli"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
-	"helenus/internal/escape"
-	"helenus/internal/meta"
 	"helenus/internal/pause"
 )
 
@@ -325,12 +322,6 @@ func (n *upNode) checkAlive() error {
 				error(leftError{cli.Errorf("node %[1]d is no longer a member of the cluster; run ctl up --node %[1]d "+
 					"to add it as a new node", n.number)}))
 		}
-	}
-	if strings.Contains(n.logTail(1), meta.ErrTooOld.Error()) {
-		dir := escape.Shell(filepath.Dir(n.dir))
-		remedy := fmt.Errorf("to delete this lab's data and start afresh, run `ctl down --dir %[1]s; rm -r %[1]s`, "+
-			"and then this command again", dir)
-		return errors.Join(n.exitError(how), remedy, n.removePID())
 	}
 	return errors.Join(n.exitError(how), n.removePID())
 }

@@ -13,7 +13,6 @@ import (
 	"helenus/ctl/cli"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
-	"helenus/internal/meta"
 	"helenus/internal/pause"
 )
 
@@ -48,11 +47,6 @@ func (r *rolling) run(ctx context.Context) error {
 	cluster, err := operation.Metadata.Ask(ctx, r.node, report.Empty{})
 	if err != nil {
 		return err
-	}
-	// Check the level before --install runs, which could otherwise leave a node with a build that refuses to open its
-	// data.
-	if err := meta.Level(cluster.Level).CheckSupported("the cluster"); err != nil {
-		return cli.Errorf("no node was stopped, because %v", err)
 	}
 
 	r.journal, err = r.openJournal(cluster.ClusterID)

@@ -25,11 +25,10 @@ type racks struct {
 	stays     string // the node that comes back with its old build
 	upgraded  string // the node that already has the new build
 	down      string
-	crashes   string     // the node that does not start again
-	broken    string     // the node whose configuration is invalid
-	edited    string     // the node whose configuration awaits a restart
-	installed string     // the build that is installed on all nodes; if set, systemd runs them
-	level     meta.Level // that of the cluster; 0 means the current one
+	crashes   string // the node that does not start again
+	broken    string // the node whose configuration is invalid
+	edited    string // the node whose configuration awaits a restart
+	installed string // the build that is installed on all nodes; if set, systemd runs them
 	noLeader  bool
 	slow      string // the node on which all quorums depend
 
@@ -104,7 +103,7 @@ func (r *racks) serveCluster(s *operation.Spec, request any) (any, error) {
 		}
 		return out, nil
 	case operation.Metadata.Spec:
-		return report.Metadata{Level: uint64(cmp.Or(r.level, meta.CurrentLevel))}, nil
+		return report.Metadata{Level: uint64(meta.CurrentLevel)}, nil
 	case operation.Leases.Spec:
 		var out report.Leases
 		for id, owner := range r.leases {
@@ -296,8 +295,6 @@ func TestRolling(t *testing.T) {
 		"upgrade": {{line: "rolling upgrade --all", did: all, restarted: "abcd"}},
 		"upgrade of the rest": {{line: "rolling upgrade --all --to v2", before: func(r *racks) { r.upgraded = "b" },
 			did: "lease c, lease d, lease a", restarted: "acd"}},
-		"upgrade of an old cluster": {{line: "rolling upgrade --all --install false --skip-check", code: 1,
-			before: func(r *racks) { r.level = meta.MinLevel - 1 }, prints: meta.ErrTooOld.Error()}},
 		"upgrade without effect": {
 			{line: "rolling upgrade --rack r2", before: func(r *racks) { r.stays = "b" }, code: 1, did: "lease b",
 				restarted: "b", leased: "b", prints: "it still runs v1; replace its binary and restart it"},

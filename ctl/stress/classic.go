@@ -81,7 +81,7 @@ func classicCmd(c *cli.Context) *cobra.Command {
 
 			s, err := classic.Parse(args)
 			if err != nil {
-				return classicUsageError(withBuiltinHint(c, args, err))
+				return classicUsageError(err)
 			}
 
 			switch s.Command {
@@ -108,22 +108,6 @@ func classicCmd(c *cli.Context) *cobra.Command {
 			return withExitCode(campaign.Run(cmd.Context(), s, env))
 		},
 	}
-}
-
-// withBuiltinHint adds the remedy to the usage error of a command line that has a flag of the built-in load.
-func withBuiltinHint(c *cli.Context, args []string, err error) error {
-	for _, cmd := range builtinCmd(c).Commands() {
-		isOwnFlag := func(arg string) bool {
-			name, _, _ := strings.Cut(strings.TrimPrefix(arg, "--"), "=")
-			isLongFlag := strings.HasPrefix(arg, "--") && cmd.Flags().Lookup(name) != nil
-			return arg == "-n" || arg == "-d" || isLongFlag
-		}
-		if cmd.Name() == args[0] && !classic.Is(args[1:]) && slices.ContainsFunc(args, isOwnFlag) {
-			return fmt.Errorf("%w\n%s takes the options of cassandra-stress; for the built-in load, run: "+
-				"ctl stress %s %s", err, args[0], builtinCommand, classic.Shown(args))
-		}
-	}
-	return err
 }
 
 // withExitCode gives an error from stress/campaign the right exit code.

@@ -23,7 +23,6 @@ func run(line string) (code int, out, errs string) {
 
 func TestStressUsageErrors(t *testing.T) {
 	for line, want := range map[string]string{
-		"stress write -n 1k":                                                       `run: ctl stress builtin write -n 1k`,
 		"stress nothing":                                                           `Found unexpected parameters`,
 		"stress builtin write --rate fast":                                         `--rate: "fast" is not a number such as 5000, 20k, 3m or 1b`,
 		"stress builtin write -n 99999999999b":                                     `--operations: "99999999999b" is not a number`,

@@ -169,29 +169,18 @@ func DecodeState(b []byte, local []*schema.Keyspace) (*State, error) {
 	if err == nil {
 		return s, nil
 	}
-	err = cmp.Or((&State{Level: LevelOfState(b)}).CheckLevel(CurrentLevel), err)
+	err = cmp.Or((&State{Level: levelOfState(b)}).CheckLevel(CurrentLevel), err)
 	return nil, fmt.Errorf("meta: decode state: %w", err)
 }
 
-// LevelOfState returns the feature level of a State that any build has encoded, or 0 if it has none. It works even if
+// levelOfState returns the feature level of a State that any build has encoded, or 0 if it has none. It works even if
 // DecodeState would reject the other fields.
-func LevelOfState(b []byte) Level {
+func levelOfState(b []byte) Level {
 	var head struct{ Level Level }
 	if codec.Decode(b, &head) != nil {
 		return 0
 	}
 	return head.Level
-}
-
-// LevelOfChange is like LevelOfState for an encoded change. It returns the level of the node that the change registers.
-func LevelOfChange(b []byte) Level {
-	var head struct {
-		Body struct{ Node struct{ Level Level } }
-	}
-	if codec.Decode(b, &head) != nil {
-		return 0
-	}
-	return head.Body.Node.Level
 }
 
 func decodeState(b []byte, local []*schema.Keyspace) (_ *State, err error) {

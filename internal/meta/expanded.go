@@ -17,8 +17,7 @@ const expandedBytesMax = 2 << 20
 // commentBytesMax limits the comment of a table or view.
 const commentBytesMax = 4 << 10
 
-// checkExpandedSizes returns an error if an object has grown beyond expandedBytesMax. One that an earlier release has
-// accepted may still be changed in other ways.
+// checkExpandedSizes returns an error if an object has grown beyond expandedBytesMax.
 func checkExpandedSizes(old, next *schema.Schema) error {
 	for _, ks := range next.Sorted() {
 		was := cmp.Or(old.Keyspaces[ks.Name], &schema.Keyspace{})
@@ -29,7 +28,7 @@ func checkExpandedSizes(old, next *schema.Schema) error {
 			checkGrowth("type", was.Types, ks.Types, (*types.Type).ExpandedBytes),
 			checkGrowth("table", was.Tables, ks.Tables, tableBytes),
 			checkGrowth("function", was.Functions, ks.Functions, functionBytes),
-			checkComments(was, ks),
+			checkComments(ks),
 		); err != nil {
 			return err
 		}
@@ -51,9 +50,8 @@ func checkGrowth[T any](kind string, old, next map[string]*T, size func(object *
 		if was := old[name]; was != nil {
 			before = size(was, math.MaxInt)
 		}
-		limit := max(expandedBytesMax, before)
-		after := size(next[name], limit)
-		if after > limit {
+		after := size(next[name], expandedBytesMax)
+		if after > expandedBytesMax {
 			return helenus.Invalid("The definition of %s %s would exceed %d MiB with its user-defined types expanded. "+
 				"Use shorter names, or fewer columns, fields or levels of nesting.", kind, name, expandedBytesMax>>20)
 		}
@@ -65,13 +63,9 @@ func checkGrowth[T any](kind string, old, next map[string]*T, size func(object *
 	return nil
 }
 
-func checkComments(old, next *schema.Keyspace) error {
-	for name, t := range next.Tables {
-		limit := commentBytesMax
-		if was := old.Tables[name]; was != nil {
-			limit = max(limit, len(was.Options.Comment))
-		}
-		if n := len(t.Options.Comment); n > limit {
+func checkComments(ks *schema.Keyspace) error {
+	for _, t := range ks.Tables {
+		if n := len(t.Options.Comment); n > commentBytesMax {
 			return helenus.Invalid("The comment of %s has %d bytes, but may have at most %d", t.QualifiedName(), n,
 				commentBytesMax)
 		}

@@ -14,7 +14,7 @@ import (
 type Level uint32
 
 const (
-	// MinLevel is the lowest level that this build supports: the level of release 0.6.0.
+	// MinLevel is the level of the first release, 0.6.0.
 	MinLevel Level = 4
 	// Level5 is the level of release 0.7.0. A form that 0.6.0 cannot read, or must not ignore, is written or sent only
 	// once State.Level has reached it.
@@ -22,20 +22,6 @@ const (
 	// CurrentLevel is the level of this build. docs/format/README.md says when to raise it.
 	CurrentLevel = Level5
 )
-
-// ErrTooOld means that a data directory, backup or peer has a feature level below MinLevel.
-var ErrTooOld = errors.New("is from a build before release 0.6.0")
-
-// CheckSupported returns an error that wraps ErrTooOld if l is below MinLevel. subject names what has that level, for
-// example "this backup".
-func (l Level) CheckSupported(subject string) error {
-	if l < MinLevel {
-		return fmt.Errorf("%s %w (feature level below %d), which this build does not support. To move the data, take "+
-			"a snapshot with the old build, create its schema in a new cluster, and load it with ctl load; see "+
-			"docs/operations/old-builds.md", subject, ErrTooOld, MinLevel)
-	}
-	return nil
-}
 
 // ErrLevel means that the cluster uses a feature level that this node's build does not support.
 var ErrLevel = errors.New("upgrade this node")

@@ -74,17 +74,10 @@ func TestAttackerFillsSchema(t *testing.T) {
 
 func TestCommentsAreLimited(t *testing.T) {
 	s := tenants(t)
-	old := must(t, s, commented("ks", 2*commentBytesMax))
-	for _, c := range []struct {
-		s         *State
-		sizeBytes int
-		accepted  bool
-	}{
-		{s, commentBytesMax, true}, {s, commentBytesMax + 1, false},
-		{old, 2*commentBytesMax - 1, true}, {old, 2*commentBytesMax + 1, false},
-	} {
-		if err := CheckProposal(c.s, commented("ks", c.sizeBytes)); (err == nil) != c.accepted {
-			t.Errorf("a comment of %d bytes: %v", c.sizeBytes, err)
-		}
+	if err := CheckProposal(s, commented("ks", commentBytesMax)); err != nil {
+		t.Errorf("a comment at the limit: %v", err)
+	}
+	if CheckProposal(s, commented("ks", commentBytesMax+1)) == nil {
+		t.Error("a comment above the limit was accepted")
 	}
 }

@@ -20,29 +20,27 @@ const (
 	factorDigitsMax = 10
 )
 
-// checkStorable returns an error if a change adds something that nodes could not write to disk and read again. What an
-// earlier release has accepted may still be changed, so that it can be fixed.
+// checkStorable returns an error if a change adds something that nodes could not write to disk and read again.
 func checkStorable(old, next *schema.Schema) error {
 	for _, ks := range next.Sorted() {
 		was := cmp.Or(old.Keyspaces[ks.Name], &schema.Keyspace{})
 		if was == ks {
 			continue
 		}
-		if err := checkKeyspace(was, ks); err != nil {
+		if err := checkKeyspace(ks); err != nil {
 			return err
 		}
 		for key := range ks.Notes {
 			// Zero bytes separate the parts of a schema.NoteKey.
-			if _, had := was.Notes[key]; !had && strings.Count(key, "\x00") > 2 {
+			if strings.Count(key, "\x00") > 2 {
 				return helenus.Invalid("A name with a zero byte cannot have a comment or a security label")
 			}
 		}
 		for _, t := range ks.SortedTables() {
-			before := was.Tables[t.Name]
-			if before == t {
+			if was.Tables[t.Name] == t {
 				continue
 			}
-			if err := checkFlushable(ks, t); err != nil && (before == nil || checkFlushable(was, before) == nil) {
+			if err := checkFlushable(ks, t); err != nil {
 				return err
 			}
 		}
@@ -51,17 +49,17 @@ func checkStorable(old, next *schema.Schema) error {
 }
 
 // checkKeyspace returns an error if a change makes a keyspace undecodable, or gives it a padded replication factor. Each
-// of State.Drops has a copy of the factors, which counts towards no share. was has no name if the keyspace is new.
-func checkKeyspace(was, ks *schema.Keyspace) error {
+// of State.Drops has a copy of the factors, which counts towards no share.
+func checkKeyspace(ks *schema.Keyspace) error {
 	for _, name := range slices.Sorted(maps.Keys(ks.Replication.Options)) {
 		factor := ks.Replication.Options[name]
 		isPlain := len(factor) <= factorDigitsMax && strings.Trim(factor, "0123456789") == ""
-		if !isPlain && factor != was.Replication.Options[name] {
+		if !isPlain {
 			return helenus.Errorf(helenus.CodeConfig, "Invalid replication factor %.20q of keyspace %s: it must have "+
 				"at most %d digits and no sign", factor, ks.Name, factorDigitsMax)
 		}
 	}
-	if err := validateKeyspace(ks); err != nil && (was.Name == "" || validateKeyspace(was) == nil) {
+	if err := validateKeyspace(ks); err != nil {
 		return helenus.Invalid("cannot change the schema of keyspace %s: %v", ks.Name, err)
 	}
 	return nil

@@ -83,10 +83,7 @@ func TestExpandedSizes(t *testing.T) {
 		if err := CheckProposal(s, c); err == nil || !strings.Contains(err.Error(), "would exceed 2 MiB") {
 			t.Errorf("%T: %v", c, err)
 		}
-		drop := ddl.DropColumns{Keyspace: "ks", Table: "wide30", Names: []string{"c1"}, Micros: 5}
-		if err := CheckProposal(must(t, s, c), drop); err != nil {
-			t.Errorf("dropping a column after %T: %v", c, err)
-		}
+		must(t, s, c)
 	}
 }
 

@@ -58,9 +58,6 @@ func Create(ctx context.Context, b bucket.Bucket, s *meta.State) error {
 		return err
 	}
 	_, err = OpenOwn(ctx, b, s.ClusterID)
-	if errors.Is(err, meta.ErrTooOld) {
-		return fmt.Errorf("choose another prefix, because %w", err)
-	}
 	return err
 }
 
@@ -84,9 +81,6 @@ func Open(ctx context.Context, b bucket.Bucket) (*Catalog, error) {
 	case c.Cluster.Version != formatVersion:
 		return nil, fmt.Errorf("the backup has format version %d, and this build reads only version %d; upgrade",
 			c.Cluster.Version, formatVersion)
-	}
-	if err := c.Cluster.Level.CheckSupported("the backup at this URL"); err != nil {
-		return nil, err
 	}
 	return c.In(FirstHistory), nil
 }

@@ -2,7 +2,6 @@ package chain
 
 import (
 	"bytes"
-	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -11,7 +10,6 @@ import (
 	"helenus/internal/bucket"
 	"helenus/internal/codec"
 	"helenus/internal/cql/schema"
-	"helenus/internal/meta"
 	"helenus/internal/token"
 	"helenus/internal/vfs/vfstest"
 )
@@ -91,21 +89,5 @@ func TestForgedSizeIsRefused(t *testing.T) {
 	head := []byte{0x20, 0, 0, 0, 0, 0x40, 0, 0} // 512 MiB, compressed to 4 MiB
 	if err := decodeAll(bytes.NewReader(head), new(manifest)); err == nil || !strings.Contains(err.Error(), "claims") {
 		t.Errorf("got %v", err)
-	}
-}
-
-// The marker of a build before release 0.6.0 has no level.
-func TestUnsupportedBackupIsRefused(t *testing.T) {
-	b := bucket.NewDir(vfstest.NewMem(), "/")
-	marker := pack(nil, codec.Append(nil, struct{ Version int }{formatVersion}))
-	if err := bucket.Checked(b).Put(t.Context(), markerName, bytes.NewReader(marker)); err != nil {
-		t.Fatal(err)
-	}
-	s := &meta.State{Level: meta.CurrentLevel, Partitioner: token.Murmur3Partitioner{}}
-	_, restore := Open(t.Context(), b)
-	for what, err := range map[string]error{"restore": restore, "upload": Create(t.Context(), b, s)} {
-		if !errors.Is(err, meta.ErrTooOld) {
-			t.Errorf("%s: got %v, want ErrTooOld", what, err)
-		}
 	}
 }

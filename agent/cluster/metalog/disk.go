@@ -55,41 +55,6 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func crc(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 
-// CheckSupported returns an error if the metadata in dir has a feature level below meta.MinLevel. It writes nothing.
-// Call it before any of the node's files is opened: they would look corrupt, and the node would try to repair them.
-func CheckSupported(fsys vfs.FS, dir string) error {
-	for _, one := range []string{dir, dir + copySuffix} {
-		level := storedLevel(fsys, one)
-		if level == 0 {
-			continue // the node is new, or Open reports what is wrong
-		}
-		if err := level.CheckSupported("the metadata in " + one); err != nil {
-			return helenus.Misconfigured(fmt.Errorf("no file was changed, because %w", err))
-		}
-	}
-	return nil
-}
-
-// storedLevel returns the feature level at which a replay of one copy would begin: the snapshot's level, or else the
-// founder's level. It returns 0 if neither can be read.
-func storedLevel(fsys vfs.FS, dir string) (level meta.Level) {
-	if b, err := snapshotEnvelope.Read(fsys, vfs.Join(dir, snapshotName)); err == nil && len(b) > hashSize {
-		return meta.LevelOfState(b[hashSize:])
-	}
-	b, _ := vfs.ReadFile(fsys, vfs.Join(dir, logName(1)), logSizeMax) // empty after an error
-	for at := logHeaderSize; at < len(b) && level == 0; {
-		f, size, err := parseFrame(b[at:])
-		if err != nil {
-			return 0
-		}
-		if e, err := f.entry(); err == nil {
-			level = meta.LevelOfChange(e.change())
-		}
-		at += size
-	}
-	return level
-}
-
 // logName returns the name of the log file whose entries begin with the given epoch.
 func logName(first meta.Epoch) string { return fmt.Sprintf("%s%020d", logPrefix, first) }
 

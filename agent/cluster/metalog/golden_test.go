@@ -2,7 +2,6 @@ package metalog
 
 import (
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -47,18 +46,6 @@ func TestGolden(t *testing.T) {
 		writeGolden(t, path)
 	}
 	readGolden(t, path, 7, 7)
-}
-
-// The fixture has a snapshot with fields that this build cannot decode.
-func TestUnsupportedSnapshotIsRefused(t *testing.T) {
-	cfg := testConfig(5)
-	old := goldenFiles(t, "testdata/unsupported.txt", cfg)
-	if err := CheckSupported(old, cfg.Dir); !errors.Is(err, meta.ErrTooOld) {
-		t.Errorf("got %v, want ErrTooOld", err)
-	}
-	if err := CheckSupported(goldenFiles(t, "testdata/v1.txt", cfg), cfg.Dir); err != nil {
-		t.Error(err)
-	}
 }
 
 func readGolden(t *testing.T, path string, epoch, schemaEpoch meta.Epoch) {

@@ -144,11 +144,6 @@ func (l *link) accepts(nc net.Conn, a *welcome) error {
 		return refused(reason)
 	}
 
-	if a.status == statusWelcome || a.status == statusVersion {
-		if err := l.wire.opts.CheckFeature("the node", a.feature); err != nil {
-			return refused(err.Error())
-		}
-	}
 	switch want := l.peer.to.ID; {
 	case a.status == statusRemoved:
 		if o := &l.wire.opts; o.Refusals != nil && shown.Certificate != nil && o.Gate.Verify(shown) == nil {

@@ -2,7 +2,6 @@ package wire
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"strings"
@@ -358,37 +357,6 @@ func TestCallWhileClosingIdle(t *testing.T) {
 		w.want(t, 0)
 		if n := len(a.net.Dials()); n != 2 {
 			t.Errorf("%d connections", n)
-		}
-	})
-}
-
-// TestUnsupportedLevelIsRefused checks both directions of a handshake with a build that is too old.
-func TestUnsupportedLevelIsRefused(t *testing.T) {
-	const advice = "is too old"
-	needsLevel1 := func(o *Options) {
-		o.CheckFeature = func(subject string, level uint32) error {
-			if level < 1 {
-				return fmt.Errorf("%s %s", subject, advice)
-			}
-			return nil
-		}
-	}
-	synctest.Test(t, func(t *testing.T) {
-		fn := fakenet.New(0)
-		b := start(t, fn, 2, needsLevel1)
-		defer b.end(t)
-		synctest.Wait()
-		nc := raw(t, fn, b)
-		defer nc.Close()
-		_, _ = nc.Write(appendHello(nil, &hello{min: 1, max: 1, lane: Small, cluster: testCluster, from: target(9).ID}))
-		if w, err := readWelcome(nc); err != nil || w.status != statusVersion || !strings.Contains(w.reason, advice) {
-			t.Errorf("the node's welcome is %+v, error %v", w, err)
-		}
-		l := &link{wire: b.Wire, peer: &peer{to: target(9)}}
-		for _, old := range []welcome{{version: 1, from: target(9).ID}, refusal(statusVersion, "its own advice")} {
-			if err := l.accepts(nc, &old); KindOf(err) != Refused || !strings.Contains(err.Error(), advice) {
-				t.Errorf("the welcome %+v: %v", old, err)
-			}
 		}
 	})
 }

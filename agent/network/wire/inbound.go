@@ -206,9 +206,6 @@ func (inb *inbound) greet(h *hello) welcome {
 	}
 
 	me := w.hello(h.lane, h.from)
-	if err := w.opts.CheckFeature("the connecting node", h.feature); err != nil {
-		return versionRefusal(&me, err.Error())
-	}
 	answer := answerHello(&me, h, inb.peer.Encrypted)
 	isOfOtherCluster := !inb.peer.IsNew && h.cluster != me.cluster && h.to != me.from
 	if isOfOtherCluster && answer.status != statusKey && w.opts.Refusals != nil {

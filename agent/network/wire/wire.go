@@ -79,10 +79,8 @@ type Refusals interface {
 type Options struct {
 	Self     Target
 	Identity func() Identity
-	// CheckFeature returns an error about the subject if a peer's feature level is not supported. It may be nil.
-	CheckFeature func(subject string, level uint32) error
-	Verbs        []Verb
-	Net          Net
+	Verbs    []Verb
+	Net      Net
 	// Locate returns the current address of a node, which may differ from that in its
 	// Target. If it is nil, the Target's address is used.
 	Locate func(to Target) helenus.Endpoint
@@ -148,9 +146,6 @@ func (o *Options) setDefaults() {
 
 	if o.Locate == nil {
 		o.Locate = func(to Target) helenus.Endpoint { return to.Addr }
-	}
-	if o.CheckFeature == nil {
-		o.CheckFeature = func(string, uint32) error { return nil }
 	}
 	if o.Gate == nil {
 		o.Gate = openGate{}

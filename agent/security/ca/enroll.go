@@ -63,9 +63,6 @@ func (keeper *Keeper) enroll(
 	if !ok || from.Certificate == nil || keeper.id == nil {
 		return errors.New("joining with a token needs TLS, and a cluster with `certificates: managed`")
 	}
-	if err := r.Level.CheckSupported("the joining node"); err != nil {
-		return err
-	}
 	signed, err := challenge(secured.ConnectionState())
 	if err != nil {
 		return err

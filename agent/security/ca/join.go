@@ -229,9 +229,6 @@ func (a *Applicant) ask(
 	if err != nil {
 		return response, fmt.Errorf("%w at %s: no response: %w; %w", ErrUnreachable, address, err, ErrUncertain)
 	}
-	if err := response.Level.CheckSupported("the node at " + address); err != nil {
-		return response, err
-	}
 	if response.Refusal == "" && !isMember(known, state) &&
 		!hmac.Equal(response.Proof, memberProof(token.publicKey(), signed)) {
 		return response, fmt.Errorf("%s has accepted this node without knowing the token, so it may be an "+

@@ -7,7 +7,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
-	"errors"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -142,13 +141,6 @@ func TestOrganizationCA(t *testing.T) {
 
 // A removed node has the CA's key, but does not know a token that was created after its removal.
 func TestAttackerPosesAsMember(t *testing.T) {
-	if err := joinImpostor(t, meta.CurrentLevel); err == nil || !strings.Contains(err.Error(), "impostor") {
-		t.Errorf("join: %v", err)
-	}
-}
-
-// joinImpostor joins a node with the given feature level that has the CA's key, but no token.
-func joinImpostor(t *testing.T, level meta.Level) error {
 	now := time.Now()
 	removed := founder(t, nil, &now)
 	cert, err := removed.Certificate()
@@ -167,7 +159,7 @@ func joinImpostor(t *testing.T, level meta.Level) error {
 		signed, _ := challenge(state)
 		stolen.Nodes = append(stolen.Nodes,
 			meta.NodeKey{Host: r.Host, TLS: pki.KeyFingerprint(state.PeerCertificates[0].PublicKey)})
-		_ = writeMessage(conn, nil, joinResponse{Level: level, Security: stolen, Epoch: 1,
+		_ = writeMessage(conn, nil, joinResponse{Level: meta.CurrentLevel, Security: stolen, Epoch: 1,
 			Proof: memberProof(r.Token[:], signed)})
 	}()
 	_, err = Join(
@@ -177,11 +169,7 @@ func joinImpostor(t *testing.T, level meta.Level) error {
 		"member",
 		Token{ca: pki.Fingerprint(stolen.Chain[0])},
 	)
-	return err
-}
-
-func TestJoinRefusesOldMember(t *testing.T) {
-	if err := joinImpostor(t, 0); !errors.Is(err, meta.ErrTooOld) {
+	if err == nil || !strings.Contains(err.Error(), "impostor") {
 		t.Errorf("join: %v", err)
 	}
 }

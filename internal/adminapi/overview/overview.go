@@ -144,7 +144,7 @@ func Collect(
 
 	c := &Cluster{At: time.Now().UTC(), Backup: ring.Backup, Feeds: ring.Feeds, Members: ring.Members}
 	note := func(what string, err error) {
-		if err != nil && report.KindOf(err) != report.Unsupported { // tolerate an older release
+		if err != nil && report.KindOf(err) != report.Unsupported { // as on Cassandra
 			c.Problems = append(c.Problems, what+": "+err.Error())
 		}
 	}
@@ -266,7 +266,7 @@ func (c *Cluster) Moves() bool { return c.Movement.Phase != "" && c.Movement.Pha
 
 func (n *Node) ask(ctx context.Context, at operation.Node, q Request, moving bool) error {
 	h, err := operation.History.Ask(ctx, at, q.History)
-	if err != nil && report.KindOf(err) != report.Unsupported { // tolerate an older release
+	if err != nil && report.KindOf(err) != report.Unsupported { // as on Cassandra
 		return err
 	}
 	n.Series = h.Series

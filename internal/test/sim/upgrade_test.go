@@ -3,15 +3,11 @@ package sim
 import (
 	"errors"
 	"fmt"
-	"maps"
-	"strings"
 	"testing"
 	"time"
 
-	"helenus"
 	"helenus/internal/meta"
 	"helenus/internal/test/testenv"
-	"helenus/internal/vfs"
 )
 
 // TestRollingUpgradeAndRollback restarts nodes one at a time, under load, with a build of the next feature
@@ -55,44 +51,5 @@ func TestRollingUpgradeAndRollback(t *testing.T) {
 		n.options.FeatureLevel = next
 		r.restart(n)
 		r.settle(false)
-	})
-}
-
-// A build that is too old has written the node's files, and was killed with unflushed rows.
-func TestUnsupportedDataIsLeftAlone(t *testing.T) {
-	inCluster(t, 1, Layout{Nodes: 1, Replicas: 1, FeatureLevel: meta.MinLevel - 1}, func(r *testCluster) {
-		n := r.nodes[0]
-		r.must(n, helenus.One, "INSERT INTO ks.r (k, v) VALUES ('a', 1)")
-		r.die(n)
-		files := func() map[string]string {
-			content := map[string]string{}
-			for _, name := range everyFile(t, n.Disk(), "/") {
-				b, _ := vfs.ReadFile(n.Disk(), name, 1<<30) // a file that becomes unreadable differs too
-				content[name] = string(b)
-			}
-			return content
-		}
-		before := files()
-		n.options.FeatureLevel = meta.CurrentLevel
-		if err := r.startFails(n); !errors.Is(err, meta.ErrTooOld) || !strings.Contains(err.Error(), "ctl load") {
-			r.Errorf("start: got %v, want ErrTooOld and its remedy", err)
-		}
-		if len(before) == 0 || !maps.Equal(before, files()) {
-			r.Errorf("some of the %d files have changed", len(before))
-		}
-	})
-}
-
-func TestUnsupportedSeedIsRefused(t *testing.T) {
-	inCluster(t, 1, Layout{Nodes: 1, Replicas: 1, FeatureLevel: meta.MinLevel - 1}, func(r *testCluster) {
-		joins := r.newNodeIn("dc1")
-		joins.options.FeatureLevel = meta.CurrentLevel
-		r.Restart(joins)
-		r.RunFor(10 * time.Second)
-		r.wantsAdvice(joins.Log(), meta.ErrTooOld.Error())
-		if joins.State().Founded() || len(r.nodes[0].State().Nodes) != 1 {
-			r.Errorf("the node has joined a cluster")
-		}
-		r.die(joins)
 	})
 }
