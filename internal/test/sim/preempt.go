@@ -7,7 +7,8 @@ import (
 
 // Go runs the goroutines that one event wakes in a fixed order, unless it preempts one of them. It does so during a
 // garbage collection, and when goroutines that wake each other have run for 10 ms of real time. The scheduler avoids
-// both, by collecting and yielding between events, where all goroutines are blocked.
+// both, by collecting and yielding between events, where all goroutines are blocked. Yielding is not enough on a busy
+// machine, which may suspend the process for 10 ms within any event; see extendTimeSlices.
 
 const (
 	// preemptionCheckEvents is after how many events the scheduler calls avoidPreemption.

@@ -143,6 +143,7 @@ func New(t testing.TB, seed uint64) *Sim {
 	s.delaySource = rand.NewPCG(0, 0)
 	s.delayRand = rand.New(s.delaySource)
 	s.net, s.Objects = newNetwork(s), &ObjectStore{}
+	extendTimeSlices(t)
 	t.Cleanup(s.end)
 	return s
 }
