@@ -431,6 +431,7 @@ func (u *uploader) uploadFiles(ctx context.Context, w *chain.Writer, p *pendingB
 		err := u.uploadFile(ctx, w, p, i, progress)
 		lacking = stop()
 		if err != nil {
+			progress(0) // what was read of the SSTable is not in the bucket
 			return err
 		}
 
