@@ -92,6 +92,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	a.resources.Events.SetMembers(a.data.catalog.State())
 	a.resources.Events.Started(a.cluster.Node.Broadcast, a.resources.Build)
 	// The background tasks outlive ctx, because draining clients depend on them.
 	back, stop := context.WithCancel(context.WithoutCancel(ctx))

@@ -1,6 +1,8 @@
 package meta
 
 import (
+	"slices"
+
 	"helenus"
 )
 
@@ -21,4 +23,14 @@ func FindNode(state *State, text string) *Node {
 		return found[0]
 	}
 	return nil
+}
+
+// NameOf returns how an operator knows the node at an endpoint: by its address, and also by its port if a member has
+// the same address and another port.
+func (s *State) NameOf(at helenus.Endpoint) string {
+	sharesAddress := func(n *Node) bool { return n.Broadcast.Addr() == at.Addr() && n.Broadcast != at }
+	if slices.ContainsFunc(s.Nodes, sharesAddress) {
+		return at.String()
+	}
+	return at.Addr().String()
 }

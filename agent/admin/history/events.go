@@ -4,11 +4,14 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
+	"helenus"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/checked"
+	"helenus/internal/meta"
 )
 
 const (
@@ -21,7 +24,8 @@ const (
 
 // Events is a node's list of recent cluster events. It is safe for concurrent use.
 type Events struct {
-	now func() time.Time
+	now     func() time.Time
+	members atomic.Pointer[meta.State] // see SetMembers
 
 	mu      checked.Mutex                       // guards the fields below
 	byKind  map[report.EventKind][]report.Event // oldest first
@@ -31,6 +35,16 @@ type Events struct {
 // NewEvents returns an empty list.
 func NewEvents(now func() time.Time) *Events {
 	return &Events{now: now, byKind: map[report.EventKind][]report.Event{}}
+}
+
+// SetMembers sets the state by which events tell apart the nodes that share an address. MetadataChanged calls it.
+func (e *Events) SetMembers(s *meta.State) { e.members.Store(s) }
+
+func (e *Events) nameOf(node helenus.Endpoint) string {
+	if s := e.members.Load(); s != nil {
+		return s.NameOf(node)
+	}
+	return node.Addr().String()
 }
 
 // Record adds an event. It never blocks. A zero Time means now. An event is ignored if the list already has one of its

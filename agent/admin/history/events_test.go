@@ -109,3 +109,25 @@ func TestDepartures(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestEventsNameThePortOfASharedAddress(t *testing.T) {
+	first := meta.Node{HostID: helenus.HostID{1}, Broadcast: netip.MustParseAddrPort("127.0.0.1:7000")}
+	second := meta.Node{HostID: helenus.HostID{2}, Broadcast: netip.MustParseAddrPort("127.0.0.1:7001")}
+	alone := &meta.State{Nodes: []*meta.Node{&first}}
+	both := &meta.State{Epoch: 1, Nodes: []*meta.Node{&first, &second}}
+
+	e := NewEvents(time.Now)
+	e.MetadataChanged(alone, both)
+	e.LivenessChanged(first.Broadcast, false, true)
+	e.JobFailed(second.Broadcast, report.Job{Kind: "repair"})
+	e.MetadataChanged(both, &meta.State{Epoch: 2, Nodes: alone.Nodes})
+	e.LivenessChanged(first.Broadcast, true, false)
+
+	got := fmt.Sprint(e.list(0))
+	for _, want := range []string{"127.0.0.1:7000 was shut down", "repair failed on 127.0.0.1:7001",
+		"127.0.0.1:7001 left the cluster", "127.0.0.1 is up again"} {
+		if !strings.Contains(got, want) {
+			t.Errorf("no event says %q: %s", want, got)
+		}
+	}
+}

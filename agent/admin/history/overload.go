@@ -12,7 +12,7 @@ import (
 // are the hottest partition; table is nil if there is none. Only administrators get the role and the key.
 func (e *Events) Overloaded(self helenus.Endpoint, role string, table *schema.Table, key []byte) {
 	event := report.Event{Kind: report.OverloadEvent, Warning: true, User: role,
-		Text: self.Addr().String() + " is overloaded and rejects requests"}
+		Text: e.nameOf(self) + " is overloaded and rejects requests"}
 	if table != nil {
 		event.Text += " for a hot partition of " + table.QualifiedName()
 		event.Detail = fmt.Sprintf("partition key %#x", key)

@@ -24,7 +24,7 @@ import (
 func (e *Events) Started(self helenus.Endpoint, build string) {
 	e.Record(report.Event{
 		Kind: report.NodeEvent,
-		Text: fmt.Sprintf("%s started (version %s, build %s)", self.Addr(), helenus.Version, build),
+		Text: fmt.Sprintf("%s started (version %s, build %s)", e.nameOf(self), helenus.Version, build),
 	})
 }
 
@@ -34,13 +34,13 @@ func (e *Events) Stopped(self helenus.Endpoint, err error) {
 		e.LivenessChanged(self, false, true) // the same text as on other nodes, so that it is listed once
 		return
 	}
-	e.Record(report.Event{Kind: report.NodeEvent, Text: self.Addr().String() + " stopped because of an error",
+	e.Record(report.Event{Kind: report.NodeEvent, Text: e.nameOf(self) + " stopped because of an error",
 		Warning: true, Detail: err.Error()})
 }
 
 // LivenessChanged records that gossip has marked a member up or down. announced reports that it shut down by itself.
 func (e *Events) LivenessChanged(member helenus.Endpoint, up, announced bool) {
-	event := report.Event{Kind: report.NodeEvent, Text: member.Addr().String()}
+	event := report.Event{Kind: report.NodeEvent, Text: e.nameOf(member)}
 	switch {
 	case up:
 		event.Text += " is up again"
@@ -54,9 +54,9 @@ func (e *Events) LivenessChanged(member helenus.Endpoint, up, announced bool) {
 
 // Healed records that this node has replaced corrupt or missing data of a table, from other replicas or by itself.
 func (e *Events) Healed(self helenus.Endpoint, table string, isRefetched bool) {
-	text := fmt.Sprintf("%s rebuilt a corrupt SSTable of %s without a loss", self.Addr(), table)
+	text := fmt.Sprintf("%s rebuilt a corrupt SSTable of %s without a loss", e.nameOf(self), table)
 	if isRefetched {
-		text = fmt.Sprintf("%s fetched lost data of %s again from other replicas", self.Addr(), table)
+		text = fmt.Sprintf("%s fetched lost data of %s again from other replicas", e.nameOf(self), table)
 	}
 	e.Record(report.Event{Kind: report.NodeEvent, Text: text, Warning: true})
 }
@@ -83,13 +83,13 @@ func (e *Events) Audited(self helenus.Endpoint, r audit.Record, operations opera
 	case name == operation.ProfileLoad.Spec.Name:
 		return // an open page of hot partitions runs this every few seconds
 	case r.Error != "":
-		event.Text = operationText(name, "failed", self)
+		event.Text = operationText(name, "failed", e.nameOf(self))
 	case spec.Step:
 		return
 	case spec.Job: // JobFailed may follow
-		event.Text = operationText(name, "was requested", self)
+		event.Text = operationText(name, "was requested", e.nameOf(self))
 	default:
-		event.Text = operationText(name, "was run", self)
+		event.Text = operationText(name, "was run", e.nameOf(self))
 	}
 
 	if r.Type == audit.AdminOperation {
@@ -107,8 +107,8 @@ func (e *Events) Audited(self helenus.Endpoint, r audit.Record, operations opera
 
 // JobFailed records that a job of this node has failed or was rejected.
 func (e *Events) JobFailed(self helenus.Endpoint, j report.Job) {
-	e.Record(report.Event{Kind: report.OperatorEvent, Text: operationText(j.Kind, "failed", self), Warning: true,
-		Detail: strings.TrimSpace(j.Target + " error: " + j.Error)})
+	e.Record(report.Event{Kind: report.OperatorEvent, Text: operationText(j.Kind, "failed", e.nameOf(self)),
+		Warning: true, Detail: strings.TrimSpace(j.Target + " error: " + j.Error)})
 }
 
 // commandNames has the words of ctl for the operations whose names in the API are much different.
@@ -132,9 +132,9 @@ func switchName(name, arguments string) string {
 	return "disable" + port
 }
 
-func operationText(name, outcome string, node helenus.Endpoint) string {
+func operationText(name, outcome, node string) string {
 	words := cmp.Or(commandNames[name], strings.ReplaceAll(name, "_", " "))
-	return fmt.Sprintf("Operation %s %s on %s", words, outcome, node.Addr())
+	return fmt.Sprintf("Operation %s %s on %s", words, outcome, node)
 }
 
 // argumentsText formats the JSON object of an audit record as name=value pairs.
@@ -159,6 +159,7 @@ func argumentsText(object string) string {
 // MetadataChanged records the effects of one metadata change on the members and the schema. Every node derives the same
 // events with the same IDs from it.
 func (e *Events) MetadataChanged(before, after *meta.State) {
+	e.SetMembers(after)
 	count := 0
 	record := func(kind report.EventKind, format string, args ...any) {
 		count++
@@ -169,7 +170,7 @@ func (e *Events) MetadataChanged(before, after *meta.State) {
 	if !slices.Equal(before.Nodes, after.Nodes) {
 		for _, n := range after.Nodes {
 			if what := memberChange(before, n); what != "" {
-				record(report.TopologyEvent, "%s %s", n.Broadcast.Addr(), what)
+				record(report.TopologyEvent, "%s %s", after.NameOf(n.Broadcast), what)
 			}
 		}
 		for _, n := range before.Nodes {
@@ -177,11 +178,11 @@ func (e *Events) MetadataChanged(before, after *meta.State) {
 			case after.Node(n.HostID) != nil:
 			case wasReplaced(before, after, n):
 				record(report.TopologyEvent, "%s"+report.ReplacedText+"%s",
-					before.ReplacementOf(n.HostID).Broadcast.Addr(), n.Broadcast.Addr())
+					before.NameOf(before.ReplacementOf(n.HostID).Broadcast), before.NameOf(n.Broadcast))
 			case n.State == ring.Joining:
-				record(report.TopologyEvent, "%s was removed before it had joined", n.Broadcast.Addr())
+				record(report.TopologyEvent, "%s was removed before it had joined", before.NameOf(n.Broadcast))
 			default:
-				record(report.TopologyEvent, "%s"+report.LeftText, n.Broadcast.Addr())
+				record(report.TopologyEvent, "%s"+report.LeftText, before.NameOf(n.Broadcast))
 			}
 		}
 	}
@@ -228,7 +229,7 @@ func memberChange(before *meta.State, n *meta.Node) string {
 	case old == nil && len(before.Nodes) == 0:
 		return "founded the cluster"
 	case old == nil && before.Node(n.Replaces) != nil:
-		return "began to replace " + before.Node(n.Replaces).Broadcast.Addr().String()
+		return "began to replace " + before.NameOf(before.Node(n.Replaces).Broadcast)
 	case old == nil && n.State == ring.Joining:
 		return "began to join"
 	case old == nil || (old.State == ring.Joining && n.State == ring.Normal):

@@ -174,7 +174,7 @@ func (m *Monitor) WatchSpeed(ctx context.Context) error {
 // with the episode, so nothing else would explain it afterwards.
 func (m *Monitor) noteSlowness(wasSlow bool) bool {
 	slow := m.opts.Slowness.Judge()[m.opts.Cluster.Self()].Slow
-	address := m.opts.Node.Broadcast.Addr().String()
+	address := m.opts.Cluster.State().NameOf(m.opts.Node.Broadcast)
 
 	switch {
 	case len(slow) > 0 && !wasSlow:

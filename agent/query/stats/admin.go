@@ -69,7 +69,8 @@ func (a *Admin) ofCluster(ctx context.Context, q report.StatementsRequest) (repo
 func (a *Admin) Cluster(ctx context.Context, q report.StatementsRequest) report.Statements {
 	ctx, cancel := context.WithTimeout(ctx, clusterTimeout)
 	defer cancel()
-	nodes := a.State().Nodes
+	state := a.State()
+	nodes := state.Nodes
 	// A statement that is among the costliest of the cluster need not be so on each node.
 	each := report.StatementsRequest{Total: q.Total, Limit: max(statementsMax/max(len(nodes), 1), statementsMin)}
 	responses := make([]*report.Statements, len(nodes))
@@ -85,7 +86,7 @@ func (a *Admin) Cluster(ctx context.Context, q report.StatementsRequest) report.
 	out := merge(responses)
 	for i, n := range nodes {
 		if responses[i] == nil {
-			out.Missing = append(out.Missing, n.Broadcast.Addr().String())
+			out.Missing = append(out.Missing, state.NameOf(n.Broadcast))
 		}
 	}
 	slices.SortFunc(out.Missing, report.CompareAddresses)
