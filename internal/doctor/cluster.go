@@ -49,7 +49,7 @@ func metadataQuorum(c *Cluster) []report.Finding {
 	}
 	for _, v := range c.Metadata.Voters {
 		if v.Liveness != report.Up {
-			f.Nodes = append(f.Nodes, v.Address)
+			f.Nodes = append(f.Nodes, c.nameOf(v.HostID, v.Address))
 		}
 	}
 	return []report.Finding{f}
@@ -89,14 +89,14 @@ func connectivity(c *Cluster) (out []report.Finding) {
 	observers := map[string][]string{}
 	for _, n := range nodes {
 		for _, id := range slices.Concat(n.SeesDown, n.Host.Blocked) {
-			observers[id] = append(observers[id], n.Address)
+			observers[id] = append(observers[id], n.Name())
 		}
 	}
 	for _, n := range nodes {
 		if by := observers[n.HostID]; len(by) > 0 {
 			out = append(out, report.Finding{
 				Severity: report.Critical,
-				Nodes:    []string{n.Address},
+				Nodes:    []string{n.Name()},
 				Problem:  "The node is running, but cannot be reached from " + list(by) + ".",
 				Why: "Requests that those nodes coordinate have one replica fewer, and the node misses " +
 					"their writes.",
@@ -120,7 +120,7 @@ func disagreement(nodes []*Node, value func(*Node) string) (text string, odd []s
 		parts = append(parts, cmp.Or(v, "unset")+" on "+count(len(groups[v]), "node"))
 		for _, n := range groups[v] {
 			if i > 0 {
-				odd = append(odd, n.Address)
+				odd = append(odd, n.Name())
 			}
 		}
 	}
@@ -275,7 +275,7 @@ func waitingJobs(c *Cluster) (out []report.Finding) {
 			}
 			out = append(out, report.Finding{
 				Severity: report.Warning,
-				Nodes:    []string{n.Address},
+				Nodes:    []string{n.Name()},
 				Problem:  fmt.Sprintf("The %s job %s waits for %s.", j.Kind, j.ID, j.Waiting.For),
 				Why:      "It cannot finish until then.",
 				Fix:      fix + ". To end the job instead, on the node: ctl jobs cancel " + escape.Shell(j.ID),
@@ -332,7 +332,7 @@ func certificates(c *Cluster) (out []report.Finding) {
 				fix = "The node should have renewed it. Check its clock and log, and the CA: ctl cert list"
 			}
 			out = append(out, expiry("The node's certificate for "+cert.Use+" connections", cert.Expires.Sub(c.Now),
-				cert.Expires.Sub(cert.Issued), why, fix, n.Address)...)
+				cert.Expires.Sub(cert.Issued), why, fix, n.Name())...)
 		}
 	}
 

@@ -269,6 +269,8 @@ func queryHelenus(ctx context.Context, at operation.Node, n *Node) (err error) {
 		return err
 	}
 	n.Jobs = jobs.Jobs
+	peers, _ := operation.PeerLatencies.Ask(ctx, at, report.Empty{}) // older releases lack it, and it only adds a cause
+	n.Peers = peers.Peers
 	hints, err := operation.HintSettings.Ask(ctx, at, report.Empty{})
 	n.Tables, n.Hints = troubles.Tables, &hints
 	return err

@@ -65,7 +65,8 @@ type Node struct {
 	Tracing     report.TraceProbability
 	Backup      report.BackupNode
 	Restart     report.RestartPreview
-	SeesDown    []string // the host IDs of the members that this node considers down
+	Peers       []report.PeerLatency // its requests to other nodes in the last minute
+	SeesDown    []string             // the host IDs of the members that this node considers down
 }
 
 func (n *Node) drained() bool { return n.Host.Mode == report.Draining || n.Host.Mode == report.Drained }
@@ -261,7 +262,8 @@ func Unavailable(address, cause string) report.Finding {
 		Why: "If it is down, its ranges have fewer replicas, and another failure can make them unavailable. " +
 			"Purging tombstones and TRUNCATE wait for it in the whole cluster.",
 		Fix: "On the node: systemctl status helenus; journalctl -u helenus. If it is lost for good, replace it as " +
-			"docs/operations/topology.md describes.",
+			"docs/operations/topology.md describes. If it is running, run ctl doctor there, which reports the " +
+			"failing requests of its clients.",
 	}
 }
 
@@ -288,6 +290,14 @@ func (c *Cluster) unknown(lab bool) (out []string) {
 	return out
 }
 
+// nameOf returns the name of a member, or the given address if it is not among the nodes.
+func (c *Cluster) nameOf(hostID, address string) string {
+	if i := slices.IndexFunc(c.Nodes, func(n Node) bool { return n.HostID == hostID }); i >= 0 {
+		return c.Nodes[i].Name()
+	}
+	return address
+}
+
 func (c *Cluster) responding() (out []*Node) {
 	for i := range c.Nodes {
 		if c.Nodes[i].Error == "" {
@@ -302,7 +312,7 @@ func eachNode(check func(*Node) []report.Finding) func(*Cluster) []report.Findin
 	return func(c *Cluster) (out []report.Finding) {
 		for i := range c.Nodes {
 			for _, f := range check(&c.Nodes[i]) {
-				f.Nodes = []string{c.Nodes[i].Address}
+				f.Nodes = []string{c.Nodes[i].Name()}
 				out = append(out, f)
 			}
 		}
@@ -331,8 +341,9 @@ func count(n int, noun string) string {
 }
 
 // list joins the first few items.
-func list(items []string) string {
-	const shown = 5
+func list(items []string) string { return listFirst(items, 5) }
+
+func listFirst(items []string, shown int) string {
 	if len(items) > shown {
 		return fmt.Sprintf("%s and %d more", strings.Join(items[:shown], ", "), len(items)-shown)
 	}

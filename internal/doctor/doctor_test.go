@@ -147,6 +147,23 @@ func TestRules(t *testing.T) {
 			Operation: report.WriteOperation, Requests: requests, Slow: slow,
 			Failed: map[report.FailureKind]int64{kind: failed}})
 	}
+	// stall lets requests to the first nodes time out, and some of their own.
+	stall := func(c *Cluster, count int) {
+		for from := range c.Nodes {
+			for to := range c.Nodes {
+				p := report.PeerLatency{HostID: c.Nodes[to].HostID, Responses: 100}
+				switch {
+				case from == to:
+					continue
+				case to < count:
+					p.Timeouts = 40
+				case from < count:
+					p.Timeouts = 20
+				}
+				c.Nodes[from].Peers = append(c.Nodes[from].Peers, p)
+			}
+		}
+	}
 	triggered := map[string]bool{}
 	for i, tt := range []struct {
 		change func(c *Cluster, n *Node)
@@ -170,6 +187,37 @@ func TestRules(t *testing.T) {
 			n.Host.Shortage = &report.Shortage{MissingBytes: 100, UnownedBytes: 200}
 			c.Relief.Nodes = []report.NodeRelief{{HostID: n.HostID, BalancedBytes: 300, GrownBytes: 400}}
 		}, "critical disk-full [10.0.0.2]", "(1) Run ctl cleanup on the node (frees about 200 bytes). (2) Move data"},
+		{func(c *Cluster, _ *Node) {
+			for i := range int64(3) {
+				n := &c.Nodes[i]
+				fill(n, 990, 0)
+				n.Trouble = "rejects writes: no space left on device"
+				n.Host.Shortage = &report.Shortage{MissingBytes: 100 + i, SnapshotBytes: 200 + i, UnownedBytes: 75 * i}
+			}
+		}, "critical disk-full [10.0.0.1 10.0.0.2 10.0.0.3]", "-t NAME (frees about 603 bytes). (2) Enlarge the " +
+			"volume by more than 102 bytes."},
+		{func(c *Cluster, n *Node) {
+			c.Nodes[0].Host.Shortage = &report.Shortage{MissingBytes: 100}
+			n.Host.Shortage = &report.Shortage{MissingBytes: 100, UnownedBytes: 200}
+			c.Nodes[2].Host.Shortage = &report.Shortage{MissingBytes: 300, UnownedBytes: 70}
+		}, "critical disk-full [10.0.0.1 10.0.0.2 10.0.0.3]", "For 10.0.0.1, 10.0.0.3, choose one: (1) Enlarge the " +
+			"volume by more than 300 bytes. For 10.0.0.2, choose one: (1) Run ctl cleanup"},
+		{func(c *Cluster, n *Node) {
+			suffers(n, 100, 0, report.UnavailableFailure, 20)
+			c.Nodes[2] = Node{Member: c.Nodes[2].Member, Error: Down}
+			n.SharesAddress = true
+			c.Nodes[2].SharesAddress = true
+		}, "critical node-unavailable [10.0.0.3:7000]; critical failing-requests [10.0.0.3:7000]", "to 10.0.0.2:7000."},
+		{func(_ *Cluster, n *Node) { suffers(n, 100, 30, report.TimeoutFailure, 20) },
+			"critical failing-requests []", "Others took over a second: 30 of 100 writes on shop.orders"},
+		{func(c *Cluster, n *Node) {
+			suffers(n, 100, 0, report.TimeoutFailure, 20)
+			stall(c, 2)
+		}, "critical failing-requests [10.0.0.1 10.0.0.2]", "10.0.0.1 lets requests of its peers time out"},
+		{func(c *Cluster, n *Node) {
+			suffers(n, 100, 0, report.TimeoutFailure, 20)
+			stall(c, len(c.Nodes))
+		}, "critical failing-requests []", "add nodes"},
 		{func(_ *Cluster, n *Node) { n.Trouble = "rejects writes" },
 			"critical node-trouble [10.0.0.2]", "rejects writes"},
 		{func(c *Cluster, n *Node) {

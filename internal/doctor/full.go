@@ -10,24 +10,50 @@ import (
 	"helenus/internal/bytesize"
 )
 
-// diskFull reports the nodes that refuse writes for lack of space, and ranks their ways out.
-func diskFull(c *Cluster) (out []report.Finding) {
+// diskFull reports the nodes that refuse writes for lack of space in one finding, and ranks their ways out.
+func diskFull(c *Cluster) []report.Finding {
+	var names, missing []string
+	var groups []*fullNodes
 	for _, n := range c.responding() {
 		s := n.Host.Shortage
 		if s == nil {
 			continue
 		}
+		names = append(names, n.Name())
+		missing = append(missing, bytesize.Format(s.MissingBytes)+" on "+n.Name())
 
-		out = append(out, report.Finding{
-			Severity: report.Critical,
-			Nodes:    []string{n.Address},
-			Problem: fmt.Sprintf("The disk is full: the node refuses writes that add data until another %s are free.",
-				bytesize.Format(s.MissingBytes)),
-			Why: "It keeps the rest of the disk for reads, deletes, compaction and moving data out, and resumes by itself.",
-			Fix: rankRemedies(c.spaceRemedies(n), s),
-		})
+		one := newFullNode(n, c.spaceRemedies(n))
+		if i := slices.IndexFunc(groups, func(g *fullNodes) bool { return g.cheapest() == one.cheapest() }); i >= 0 {
+			groups[i].merge(one)
+		} else {
+			groups = append(groups, one)
+		}
 	}
-	return out
+	if len(groups) == 0 {
+		return nil
+	}
+
+	f := report.Finding{
+		Severity: report.Critical,
+		Nodes:    names,
+		Problem: fmt.Sprintf("The disk is full: the node refuses writes that add data until another %s are free.",
+			bytesize.Format(groups[0].shortage.MissingBytes)),
+		Why: "A full node keeps the rest of its disk for reads, deletes, compaction and moving data out, and resumes " +
+			"by itself.",
+		Fix: "Choose one: " + groups[0].steps(),
+	}
+	if len(names) > 1 {
+		f.Problem = "The disks are full: the nodes refuse writes that add data until more is free: " +
+			list(missing) + "."
+	}
+	if len(groups) > 1 {
+		var fixes []string
+		for _, g := range groups {
+			fixes = append(fixes, "For "+strings.Join(g.names, ", ")+", choose one: "+g.steps())
+		}
+		f.Fix = strings.Join(fixes, " ")
+	}
+	return []report.Finding{f}
 }
 
 // unlessFull skips a check of free space on the nodes that diskFull reports, which has the better advice.
@@ -66,24 +92,64 @@ func (r spaceRemedy) String() string {
 	return fmt.Sprintf("%s (frees about %s)", r.action, bytesize.Format(r.bytes))
 }
 
-// rankRemedies lists the remedies by their cost, and then by the bytes that they free. A larger volume comes before the
-// remedies that do not free enough, so the first remedy should end the shortage. Deleting data comes last, however much
-// it frees.
-func rankRemedies(remedies []spaceRemedy, s *report.Shortage) string {
+// fullNodes are full nodes that have the same cheapest sufficient remedy.
+type fullNodes struct {
+	names    []string
+	shortage report.Shortage // the largest one
+	remedies []spaceRemedy   // cheapest first, with the bytes that they free on all the nodes
+	// covers has for each action the part of the missing space that it frees, on the node where that is least.
+	covers map[string]float64
+}
+
+func newFullNode(n *Node, remedies []spaceRemedy) *fullNodes {
 	slices.SortStableFunc(remedies, func(a, b spaceRemedy) int {
 		return cmp.Or(cmp.Compare(a.cost, b.cost), cmp.Compare(b.bytes, a.bytes))
 	})
-
-	var enough, partial []string
+	f := &fullNodes{names: []string{n.Name()}, shortage: *n.Host.Shortage, remedies: remedies,
+		covers: map[string]float64{}}
 	for _, r := range remedies {
-		switch {
-		case r.bytes >= s.MissingBytes:
+		f.covers[r.action] = float64(r.bytes) / float64(max(f.shortage.MissingBytes, 1))
+	}
+	return f
+}
+
+// cheapest returns the first action that frees enough, or "" if only a larger volume does.
+func (f *fullNodes) cheapest() string {
+	for _, r := range f.remedies {
+		if f.covers[r.action] >= 1 {
+			return r.action
+		}
+	}
+	return ""
+}
+
+func (f *fullNodes) merge(other *fullNodes) {
+	f.names = append(f.names, other.names...)
+	if other.shortage.MissingBytes > f.shortage.MissingBytes {
+		f.shortage = other.shortage
+	}
+	for i, r := range f.remedies {
+		f.covers[r.action] = min(f.covers[r.action], other.covers[r.action])
+		if j := slices.IndexFunc(other.remedies, func(o spaceRemedy) bool { return o.action == r.action }); j >= 0 {
+			f.remedies[i].bytes += other.remedies[j].bytes
+		}
+	}
+}
+
+// steps numbers the remedies. A larger volume comes before those that do not free enough, so the first one should end
+// the shortage. Deleting data comes last, however much it frees.
+func (f *fullNodes) steps() string {
+	var enough, partial []string
+	for _, r := range f.remedies {
+		switch covers := f.covers[r.action]; {
+		case covers >= 1:
 			enough = append(enough, r.String())
-		case r.bytes >= s.MissingBytes/4:
+		case covers >= 0.25:
 			partial = append(partial, r.String())
 		}
 	}
 
+	s := &f.shortage
 	steps := slices.Concat(
 		enough,
 		[]string{"Enlarge the volume by more than " + bytesize.Format(s.MissingBytes)},
@@ -101,7 +167,7 @@ func rankRemedies(remedies []spaceRemedy, s *report.Shortage) string {
 	for i, step := range steps {
 		steps[i] = fmt.Sprintf("(%d) %s.", i+1, step)
 	}
-	return "Choose one: " + strings.Join(steps, " ")
+	return strings.Join(steps, " ")
 }
 
 func (c *Cluster) spaceRemedies(n *Node) []spaceRemedy {

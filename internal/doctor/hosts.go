@@ -34,7 +34,7 @@ func nodeUnavailable(c *Cluster) (out []report.Finding) {
 		if n.Error == "" || (n.diskHung() && n.Liveness == report.Up) { // diskHung names the cause
 			continue
 		}
-		f := Unavailable(n.Address, n.Error)
+		f := Unavailable(n.Name(), n.Error)
 		if n.Error == Down {
 			f.Problem = "The node is down."
 		}
@@ -71,7 +71,7 @@ func nodeTrouble(n *Node) []report.Finding {
 	}}
 }
 
-// diskFaultsMax is how many corrupt SSTables a day make a disk suspect. A single bad block is normal wear.
+// diskFaultsMax is how many SSTables with errors a day make a disk suspect. A single bad block is normal wear.
 const diskFaultsMax = 5
 
 func failingDisk(n *Node) (out []report.Finding) {
@@ -79,7 +79,7 @@ func failingDisk(n *Node) (out []report.Finding) {
 		if faults := n.Host.DiskFaults[dir]; faults >= diskFaultsMax {
 			out = append(out, report.Finding{
 				Severity: report.Critical,
-				Problem:  fmt.Sprintf("%d SSTables in %s were found corrupt within a day.", faults, dir),
+				Problem:  fmt.Sprintf("%d SSTables in %s had I/O or checksum errors within a day.", faults, dir),
 				Why: "The disk or the machine's memory is probably failing. Each healing drops the writes that only " +
 					"this node had, and the node heals more slowly if this goes on.",
 				Fix: "On the node: dmesg, and smartctl -a. Then replace the disk or the node " +

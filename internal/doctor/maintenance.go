@@ -18,7 +18,7 @@ func oldLeases(c *Cluster) (out []report.Finding) {
 		}
 		out = append(out, report.Finding{
 			Severity: report.Warning,
-			Nodes:    []string{l.Address},
+			Nodes:    []string{c.nameOf(l.HostID, l.Address)},
 			Problem: fmt.Sprintf("The node has been leased for maintenance to %s (%s) for %s.", l.Owner, l.Creator,
 				span(age)),
 			Why: "It counts as down even while it serves, so the nodes that share its ranges cannot be restarted.",

@@ -16,6 +16,9 @@ import (
 const (
 	sufferingShareMin = 0.005 // of the requests of one role, operation and table on one node
 	sufferingMin      = 10    // in the whole cluster
+
+	// requestGroupsMax is more than other lists show, so that an application finds its table among those of others.
+	requestGroupsMax = 20
 )
 
 // suffering is the requests that are affected by one symptom.
@@ -23,7 +26,7 @@ type suffering struct {
 	total    int64
 	affected map[string]int64 // by the description of the requests
 	requests map[string]int64 // the same, including those that were not affected
-	byNode   map[string]int64 // by the address of their coordinator
+	byNode   map[string]int64 // by the name of their coordinator
 	byKind   map[report.FailureKind]int64
 }
 
@@ -43,7 +46,7 @@ func findSuffering(c *Cluster, affected func(*report.RequestTrouble) int64) *suf
 			s.total += number
 			s.affected[what] += number
 			s.requests[what] += t.Requests
-			s.byNode[n.Address] += number
+			s.byNode[n.Name()] += number
 			for kind, failed := range t.Failed {
 				s.byKind[kind] += failed
 			}
@@ -79,22 +82,100 @@ func (s *suffering) describe() string {
 	for _, what := range largestFirst(s.affected) {
 		groups = append(groups, fmt.Sprintf("%d of %d %s", s.affected[what], s.requests[what], what))
 	}
-	return list(groups) + ". They were sent to " + list(largestFirst(s.byNode)) + "."
+	return listFirst(groups, requestGroupsMax) + ". They were sent to " + list(largestFirst(s.byNode)) + "."
 }
 
-// suspects returns the nodes whose own findings would explain failing or slow requests, and a sentence that names them.
-func (c *Cluster) suspects() (addresses []string, sentence string) {
+// suspects returns the nodes that would explain failing or slow requests, and advice that names them.
+func (c *Cluster) suspects() (names []string, advice string) {
+	// Blaming all others would hide the one node that is cut off.
+	if reached := c.responding(); len(reached) == 1 && len(c.Nodes) > 2 {
+		name := reached[0].Name()
+		return []string{name}, "The likely cause: " + name + " reaches no other node. If ctl status on another node " +
+			"responds, fix the network of " + name + ". Otherwise start the other nodes."
+	}
+
 	var causes []string
+	remedy := "On those nodes: vmstat 1, iostat -x 5, dmesg and ctl profileload. Look for a process that is paused or " +
+		"swapped out, a slow disk, and hot partitions."
+	timesOut := c.timingOut()
 	for i := range c.Nodes {
-		if cause := c.impairment(&c.Nodes[i]); cause != "" {
-			addresses = append(addresses, c.Nodes[i].Address)
-			causes = append(causes, c.Nodes[i].Address+" "+cause)
+		n := &c.Nodes[i]
+		cause := c.impairment(n)
+		switch {
+		case cause != "":
+			remedy = "Follow the finding about that first."
+		case timesOut[n.HostID]:
+			cause = "lets requests of its peers time out"
+		default:
+			continue
 		}
+		names = append(names, n.Name())
+		causes = append(causes, n.Name()+" "+cause)
 	}
 	if len(causes) == 0 {
 		return nil, ""
 	}
-	return addresses, "The likely cause: " + list(causes) + ". Follow the finding about that first."
+	return names, "The likely cause: " + list(causes) + ". " + remedy
+}
+
+// A node's requests to a peer count as timing out from this share, and say nothing if they are fewer than this.
+const (
+	peerTimeoutShareMin = 0.05
+	peerRequestsMin     = 10
+)
+
+// testimony is what the peers of a node report about their requests to it.
+type testimony struct {
+	accusers, defenders int
+	timeouts            int64
+}
+
+// testimonies returns the testimony about each node, by host ID. It leaves out what suspects say, and what is said
+// about them.
+func (c *Cluster) testimonies(isSuspect map[string]bool) map[string]testimony {
+	out := map[string]testimony{}
+	for _, n := range c.responding() {
+		for _, p := range n.Peers {
+			requests := p.Responses + p.Timeouts
+			if isSuspect[n.HostID] || isSuspect[p.HostID] || requests < peerRequestsMin {
+				continue
+			}
+
+			t := out[p.HostID]
+			if float64(p.Timeouts) >= peerTimeoutShareMin*float64(requests) {
+				t.accusers++
+				t.timeouts += p.Timeouts
+			} else {
+				t.defenders++
+			}
+			out[p.HostID] = t
+		}
+	}
+	return out
+}
+
+// timingOut returns the host IDs of the nodes at which the requests of most peers time out. Unlike slow-node, it finds
+// several nodes that stall together. Such a node may have timeouts with all its peers, so the worst one is taken first,
+// and is no longer believed.
+func (c *Cluster) timingOut() map[string]bool {
+	isSuspect := map[string]bool{}
+	for {
+		about := c.testimonies(isSuspect)
+		timeouts := map[string]int64{}
+		for id, t := range about {
+			if t.accusers > t.defenders {
+				timeouts[id] = t.timeouts
+			}
+		}
+
+		switch {
+		case len(about) == 0: // no two nodes work well together, so the cause is not a node
+			return nil
+		case len(timeouts) == 0:
+			return isSuspect
+		}
+		isSuspect[largestFirst(timeouts)[0]] = true
+	}
 }
 
 // impairment says why a node serves its ranges badly or not at all. It returns "" for a healthy node.
@@ -150,15 +231,22 @@ func failingRequests(c *Cluster) []report.Finding {
 		Why:      "Applications get these errors, unless a retry succeeds.",
 		Fix:      cmp.Or(failureFixes[kinds[0]], slowRequestsFix), // a newer node may know more kinds
 	}
+	if slow := findSlow(c); slow.total >= sufferingMin {
+		f.Problem += " Others took over a second: " + slow.describe()
+	}
 	if nodes, cause := c.suspects(); nodes != nil && kinds[0] != report.TombstonesFailure {
 		f.Nodes, f.Fix = nodes, cause
 	}
 	return []report.Finding{f}
 }
 
+func findSlow(c *Cluster) *suffering {
+	return findSuffering(c, func(t *report.RequestTrouble) int64 { return t.Slow })
+}
+
 func slowRequests(c *Cluster) []report.Finding {
-	s := findSuffering(c, func(t *report.RequestTrouble) int64 { return t.Slow })
-	// Whatever makes requests fail also makes others slow, and one cause should give one finding.
+	s := findSlow(c)
+	// Whatever makes requests fail also makes others slow, so failingRequests lists both.
 	if s.total < sufferingMin || failingRequests(c) != nil {
 		return nil
 	}

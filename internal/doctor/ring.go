@@ -343,7 +343,7 @@ func tokenImbalance(c *Cluster) (out []report.Finding) {
 
 		out = append(out, report.Finding{
 			Severity: report.Warning,
-			Nodes:    []string{worst.Address},
+			Nodes:    []string{worst.Name()},
 			Problem: fmt.Sprintf("The node owns %.0f%% of keyspace %s, but its fair share is %.0f%%.",
 				100*s.Owns[worst.HostID], s.Name, 100*fair(worst)),
 			Why: why,
@@ -374,7 +374,7 @@ func loadImbalance(c *Cluster) (out []report.Finding) {
 			if load := float64(*n.LoadBytes); load > loadRatioMax*expected && load-expected > loadBytesMin {
 				out = append(out, report.Finding{
 					Severity: report.Warning,
-					Nodes:    []string{n.Address},
+					Nodes:    []string{n.Name()},
 					Problem: fmt.Sprintf("The node stores %s, but its ownership explains only %s.",
 						bytesize.Format(*n.LoadBytes), bytesize.Format(int64(expected))),
 					Why: "It may keep data that it no longer owns, be behind on compaction, or have huge partitions.",

@@ -145,7 +145,7 @@ func stuckGarbage(c *Cluster) (out []report.Finding) {
 			}
 
 			name := t.Keyspace + "." + t.Table
-			nodes[name] = append(nodes[name], n.Address)
+			nodes[name] = append(nodes[name], n.Name())
 			if w, ok := tables[name]; !ok || t.StuckGarbage.Bytes > w.garbage.Bytes {
 				tables[name] = worst{n, t.StuckGarbage}
 			}

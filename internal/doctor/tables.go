@@ -25,7 +25,7 @@ func eachTable(
 				t := &n.Tables[i]
 				name := t.Keyspace + "." + t.Table
 				if degree(t) > 0 {
-					nodes[name] = append(nodes[name], n.Address)
+					nodes[name] = append(nodes[name], n.Name())
 					if worst[name] == nil ||
 						degree(t) > degree(worst[name]) {
 						worst[name] = t
@@ -241,7 +241,7 @@ func staleRanges(c *Cluster) (out []report.Finding) {
 		nodes, datacenters := c.describeDown(awaited)
 		f := report.Finding{
 			Severity: report.Critical,
-			Nodes:    []string{n.Address},
+			Nodes:    []string{n.Name()},
 			Why: "It does not serve those ranges until a repair of all their replicas has succeeded, which ctl repair " +
 				"-local is not. One more failure can make them unavailable.",
 			Fix: "Start those nodes, and automatic repair follows. If one is lost for good, on this node: ctl recover",
@@ -274,7 +274,7 @@ func (c *Cluster) describeDown(ids map[string]bool) (addresses, datacenters []st
 		switch {
 		case !ids[n.HostID]:
 		case isUp[n.Datacenter]:
-			addresses = append(addresses, n.Address)
+			addresses = append(addresses, n.Name())
 		case !slices.Contains(datacenters, n.Datacenter):
 			datacenters = append(datacenters, n.Datacenter)
 		}

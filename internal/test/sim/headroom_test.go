@@ -217,7 +217,7 @@ func TestOneFullNodeIsRelieved(t *testing.T) {
 					n.disk.SetCapacity(int64(u.Total))
 				}
 				r.RunFor(5 * time.Second)
-				if findings := r.fullDiskFindings(); len(findings) != 1 {
+				if findings := r.fullDiskFindings(); len(findings) != 1 || len(findings[0].Nodes) != 1 {
 					r.Errorf("want one full node: %+v", findings)
 				}
 

@@ -388,6 +388,12 @@ func TestIOErrorsBesideDeadNode(t *testing.T) {
 				fresh := r.replace(dead, false)
 				r.RunFor(convicted + lasts)
 				r.wantsAdvice(r.failingCtl(failing, "recover"), "have I/O errors")
+				for _, f := range admin[report.Diagnosis](r, failing, "/doctor", "").Findings {
+					if strings.Contains(f.Problem, "corrupt") || strings.Contains(f.Problem, "lost") {
+						r.Errorf("the doctor misnames I/O errors: %+v", f)
+					}
+				}
+				r.adminContains(failing, "/doctor", "", "I/O errors in")
 				if status := r.mustCtl(behind, "movement"); lasts < time.Minute && strings.Contains(status, "--lose") {
 					r.Errorf("the advice would lose writes: %s", status)
 				}

@@ -112,6 +112,16 @@ var (
 	adviceToRaise = regexp.MustCompile(`^Enlarge the volume by more than ([\d.]+) ([KM])iB`)
 )
 
+// fixFor returns the part of a finding's fix that is about a node.
+func fixFor(f *report.Finding, n *Node) string {
+	for part := range strings.SplitSeq(f.Fix, " For ") {
+		if nodes, steps, ok := strings.Cut(part, " choose one: "); ok && strings.Contains(nodes, n.options.Address+",") {
+			return steps
+		}
+	}
+	return f.Fix
+}
+
 // followFirstAdvice does what the findings say first, and returns their nodes. Advice about the ring is followed once.
 func (o *operator) followFirstAdvice(findings []report.Finding) (advised []*Node) {
 	addedPerRack, mustBalance := 0, false
@@ -122,9 +132,10 @@ func (o *operator) followFirstAdvice(findings []report.Finding) (advised []*Node
 		}
 		advised = append(advised, n)
 
-		advice := firstAdvice.FindStringSubmatch(f.Fix)[1]
+		fix := fixFor(f, n)
+		advice := firstAdvice.FindStringSubmatch(fix)[1]
 		o.t.Logf("doctor about %s: %s %s", n.name, f.Problem, advice)
-		if _, err := n.disk.Stat(foreignFile); err != nil && strings.Contains(f.Fix, "other programs") {
+		if _, err := n.disk.Stat(foreignFile); err != nil && strings.Contains(fix, "other programs") {
 			o.Errorf("the doctor takes the files of %s for another program's: %s", n.name, f.Fix)
 		}
 
