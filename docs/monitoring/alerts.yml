@@ -2,6 +2,8 @@
 # The rules work with any job names and any number of clusters. Each target needs its own pair of job and instance.
 groups:
   - name: helenus
+    # With Prometheus's default of a minute, an alert about requests could take more than two minutes.
+    interval: 30s
     rules:
       # The alerts join on helenus:node, which these rules derive from helenus_node_info. They must stay first.
       - record: helenus:node_seen:timestamp
@@ -37,12 +39,16 @@ groups:
         expr: group by (job, cluster_name, cluster_id) (helenus:node and on (job, instance) helenus_peers_down)
 
       # The requests of the last two minutes. increase() misses the first value of a new series, so that counts in full,
-      # unless the whole node is new to Prometheus and its counts may be old.
+      # but only if the node was scraped without it. Otherwise the node is new to Prometheus, and its counts may be old.
+      - record: helenus:scrapes:count2m
+        expr: max by (job, instance) (count_over_time(helenus_requests_total[2m]))
       - record: helenus:requests:increase2m
         expr: >-
           sum by (job, instance, keyspace, table, operation) (
             (helenus_table_requests_total unless helenus_table_requests_total offset 2m)
             and on (job, instance) helenus_requests_total offset 2m
+            or helenus_table_requests_total
+            and count_over_time(helenus_table_requests_total[2m]) < on (job, instance) group_left () helenus:scrapes:count2m
             or increase(helenus_table_requests_total[2m])
           )
       - record: helenus:failed_requests:increase2m
@@ -50,6 +56,8 @@ groups:
           sum by (job, instance, keyspace, table, operation) (
             (helenus_table_failed_requests_total{kind!="client"} unless helenus_table_failed_requests_total offset 2m)
             and on (job, instance) helenus_requests_total offset 2m
+            or helenus_table_failed_requests_total{kind!="client"}
+            and count_over_time(helenus_table_failed_requests_total{kind!="client"}[2m]) < on (job, instance) group_left () helenus:scrapes:count2m
             or increase(helenus_table_failed_requests_total{kind!="client"}[2m])
           )
       - record: helenus:slow_requests:increase2m
@@ -57,6 +65,8 @@ groups:
           sum by (job, instance, keyspace, table, operation) (
             (helenus_table_slow_requests_total unless helenus_table_slow_requests_total offset 2m)
             and on (job, instance) helenus_requests_total offset 2m
+            or helenus_table_slow_requests_total
+            and count_over_time(helenus_table_slow_requests_total[2m]) < on (job, instance) group_left () helenus:scrapes:count2m
             or increase(helenus_table_slow_requests_total[2m])
           )
       # The failed and the slow requests that are over 0.5% of their kind. Those without a table are compared with all.
@@ -211,8 +221,8 @@ groups:
         for: 15m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.file }} of {{ $labels.keyspace }}.{{ $labels.table }} at {{ $labels.instance }} is corrupt"
-          do: It has not healed by itself. Run ctl recover on that node.
+          summary: "{{ $labels.file }} of {{ $labels.keyspace }}.{{ $labels.table }} at {{ $labels.instance }} cannot be read"
+          do: It has not healed by itself. ctl recover on that node says whether it is corrupt or has I/O errors that may pass.
       - alert: HelenusLostData
         expr: >-
           helenus:node * on (job, instance) group_right (cluster_name, cluster_id, datacenter, rack)
@@ -220,8 +230,8 @@ groups:
         for: 15m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has lost data of {{ $labels.keyspace }}.{{ $labels.table }}"
-          do: Run ctl recover on that node. Until then it does not serve the affected ranges.
+          summary: "{{ $labels.instance }} cannot read data of {{ $labels.keyspace }}.{{ $labels.table }}"
+          do: ctl recover on that node says whether the data is lost or has I/O errors that may pass. The node does not serve the affected ranges.
       - alert: HelenusRepairLate
         expr: >-
           helenus:node * on (job, instance) group_right (cluster_name, cluster_id, datacenter, rack)

@@ -30,10 +30,9 @@ func (collector) Describe(chan<- *prometheus.Desc) {}
 func (c collector) Collect(out chan<- prometheus.Metric) {
 	results := map[any]any{}
 	for _, f := range c.r.Metrics() {
-		_, scale := f.Unit.base()
 		desc := prometheus.NewDesc(f.Exported(), f.Help, f.Labels, nil)
 		emit := func(v Value) {
-			m, err := metric(desc, f.Kind, v, scale)
+			m, err := metric(desc, &f, v)
 			if err != nil {
 				m = prometheus.NewInvalidMetric(desc, err)
 			}
@@ -71,9 +70,16 @@ func (m *Metric) Exported() string {
 	return name
 }
 
-func metric(desc *prometheus.Desc, kind Kind, v Value, scale float64) (prometheus.Metric, error) {
-	switch kind {
+// ExportedValue returns the number of a counter or gauge in the unit of its Prometheus name.
+func (m *Metric) ExportedValue(v Value) float64 {
+	_, scale := m.Unit.base()
+	return v.Number * scale
+}
+
+func metric(desc *prometheus.Desc, m *Metric, v Value) (prometheus.Metric, error) {
+	switch m.Kind {
 	case HistogramKind:
+		_, scale := m.Unit.base()
 		buckets := map[float64]uint64{}
 		v.Histogram.Buckets(func(end, cumulated int64) {
 			if v.Buckets == nil || v.Buckets(end) {
@@ -83,8 +89,8 @@ func metric(desc *prometheus.Desc, kind Kind, v Value, scale float64) (prometheu
 		return prometheus.NewConstHistogram(desc, uint64(v.Histogram.Count), float64(v.Histogram.Sum)*scale, buckets,
 			v.Labels...)
 	case CounterKind:
-		return prometheus.NewConstMetric(desc, prometheus.CounterValue, v.Number*scale, v.Labels...)
+		return prometheus.NewConstMetric(desc, prometheus.CounterValue, m.ExportedValue(v), v.Labels...)
 	default:
-		return prometheus.NewConstMetric(desc, prometheus.GaugeValue, v.Number*scale, v.Labels...)
+		return prometheus.NewConstMetric(desc, prometheus.GaugeValue, m.ExportedValue(v), v.Labels...)
 	}
 }

@@ -45,6 +45,7 @@ type Node struct {
 	host    *Host
 	disk    *vfstest.Mem
 	skew    atomic.Int64 // offset of the clock for write timestamps, as a time.Duration
+	resumes atomic.Int64 // how many pauses have ended
 	// unscheduled is Options.Unscheduled.
 	unscheduled bool
 	// The following fields describe disk faults. Only the scheduler uses them.
@@ -481,7 +482,12 @@ func (n *Node) Up() bool {
 func (n *Node) Exited() bool { return n.Up() && len(n.life.ended) > 0 }
 
 // Pause suspends or resumes the node's network and disk, similar to SIGSTOP. Its timers keep running.
-func (n *Node) Pause(on bool) { n.host.pause(on) }
+func (n *Node) Pause(on bool) {
+	if !on && n.paused() {
+		n.resumes.Add(1)
+	}
+	n.host.pause(on)
+}
 
 func (n *Node) paused() bool {
 	n.host.net.mu.Lock()

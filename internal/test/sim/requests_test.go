@@ -10,10 +10,14 @@ import (
 	"helenus/internal/adminapi/report"
 )
 
+func isAboutRequests(f report.Finding) bool {
+	return f.Rule == "failing-requests" || f.Rule == "slow-requests"
+}
+
 // requestFindings returns the doctor's findings about failing and slow requests.
 func requestFindings(d report.Diagnosis) (found string) {
 	for _, f := range d.Findings {
-		if f.Rule == "failing-requests" || f.Rule == "slow-requests" {
+		if isAboutRequests(f) {
 			found += fmt.Sprintln(f.Rule, f.Nodes, f.Problem)
 		}
 	}
@@ -69,6 +73,31 @@ func TestSlowRequestsAreReported(t *testing.T) {
 		}
 		r.setAllLinks(nil)
 		r.wantsRequestFinding("slow-requests [] Requests took over a second in the last two minutes: 12 of 12 writes")
+	})
+}
+
+// TestOnlyFirstWriteWaitsForConnection has round trips of 1.2 s. A request that needs a new connection takes three of
+// them, with TCP's handshake and the hello, which is more than its timeout. The connection must be made nevertheless.
+func TestOnlyFirstWriteWaitsForConnection(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Settings: roomyLog}, func(r *testCluster) {
+		const insert = "INSERT INTO ks.r (k, v) VALUES ('k', 1)"
+		n := r.nodes[0]
+		r.must(n, helenus.All, insert)
+		r.setAllLinks(&Link{Delay: 600 * time.Millisecond})
+		r.must(n, helenus.Quorum, insert)
+
+		for _, other := range r.nodes[1:] {
+			r.net.Break(n.host, other.host)
+		}
+		r.RunFor(time.Second)
+		_, err := r.query(n, helenus.Quorum, insert)
+		r.wantError("a write without connections", err, "timed out")
+
+		r.RunFor(2 * time.Second)
+		for range 5 {
+			r.must(n, helenus.Quorum, insert)
+		}
+		r.setAllLinks(nil)
 	})
 }
 

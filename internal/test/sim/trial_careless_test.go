@@ -36,6 +36,7 @@ func TestCarelessOperatorKeepsData(t *testing.T) {
 		}
 		x := newTrial(seed, carelessness)
 		inCluster(t, seed, x.layout, x.run)
+		x.witness.checkAlerts(t)
 	})
 }
 

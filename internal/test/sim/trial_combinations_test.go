@@ -28,6 +28,7 @@ func TestCombinations(t *testing.T) {
 	eachSeed(t, testenv.ShortSeedList(3, all), func(t *testing.T, seed uint64) {
 		x := newTrial(seed, combinations)
 		inCluster(t, seed, x.layout, x.run)
+		x.witness.checkAlerts(t)
 	})
 }
 
@@ -256,7 +257,7 @@ func (c *combination) awaitPausedHealing() {
 		}
 
 		findings := tryAdmin[report.Diagnosis](c.testCluster, n, "/doctor", "").Findings
-		c.wantsAdvice(fmt.Sprint(findings), "were found corrupt within a day", "replace the disk")
+		c.wantsAdvice(fmt.Sprint(findings), "had I/O or checksum errors within a day", "replace the disk")
 		c.RunUntil(11*time.Minute, func() bool { return !c.hasLoss(n) })
 	}
 }

@@ -89,6 +89,7 @@ func faultClasses() []faultClass {
 		{option: option{name: "sick replica", needs: schemaChanges}, incident: (*trial).truncateBesideSickReplica},
 		{option: option{name: "cut-off quorum", needs: schemaChanges}, incident: (*trial).renewBesideCutOffQuorum},
 		{option: option{name: "restore of contended keys", needs: backedUp}, incident: (*trial).restoreContended},
+		{option: option{name: hardshipIncident}, incident: (*trial).sufferHardship},
 		{option: option{name: disasters, percent: 25}}, // comes last; see suffer
 	}
 }

@@ -50,6 +50,7 @@ func runTrials(t *testing.T, seeds uint64, forced string) {
 		x := newTrial(seed, forced)
 		t.Log(strings.Join(x.chosen, ", "))
 		inCluster(t, seed, x.layout, x.run)
+		x.witness.checkAlerts(t)
 	})
 }
 
@@ -169,7 +170,8 @@ func (x *trial) choose(o option) bool {
 	if x.forced == yearOfFailures {
 		o.percent = percentInYear(o)
 	}
-	if x.forced == deathInMovement && (o.isIncident() || o.name == disasters) {
+	isOnlyIncident := x.forced == deathInMovement || x.forced == hardshipIncident
+	if isOnlyIncident && (o.isIncident() || o.name == disasters) {
 		o.percent = 0
 	}
 	if drawn := o.name == x.forced || x.draw(o.name, 100) < o.percent; !possible || !drawn {
@@ -270,9 +272,7 @@ func (x *trial) startLoad() {
 	x.quorums()
 	x.regs.Unrepaired = true // while data moves, a read may miss an unacknowledged write that another has seen
 	x.load.Timeout = clientTimeout
-	x.witness = &witness{trial: x}
-	x.load.OnResult = x.witness.note
-	x.witness.watch()
+	x.witness = newWitness(x)
 	x.load.Key = func(a *Actor, write bool) string {
 		if !write && x.writeOnly.Load() {
 			return "never written"
@@ -284,17 +284,20 @@ func (x *trial) startLoad() {
 		pairs = 1
 	}
 	for i := range pairs {
-		x.client(fmt.Sprint("client", i+1), 600*time.Millisecond, func(a *Actor, c *client.Conn, n *Node) {
-			if n.options.Datacenter != "dc1" { // dc2 may lose its replicas
-				return
-			}
-			if err := x.load.request(a, c, n); err != nil {
-				x.Errorf("%s at %s: %v", a.Name, n.name, err)
-			}
-		})
+		x.client(fmt.Sprint("client", i+1), 600*time.Millisecond, x.useRegister)
 		w := x.timeline.Writer(x.writes...)
 		x.client(fmt.Sprint("writer", i+1), 500*time.Millisecond,
 			func(a *Actor, c *client.Conn, _ *Node) { write(a, c, w, time.Second) })
+	}
+}
+
+// useRegister reads or writes a register, and checks the result.
+func (x *trial) useRegister(a *Actor, c *client.Conn, n *Node) {
+	if n.options.Datacenter != "dc1" { // dc2 may lose its replicas
+		return
+	}
+	if err := x.load.request(a, c, n); err != nil {
+		x.Errorf("%s at %s: %v", a.Name, n.name, err)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
 )
 
@@ -31,8 +32,8 @@ type Workload struct {
 	// much as drivers use their local clock. It also gives some writes a TTL.
 	Clocks bool
 
-	// OnResult, if set, is called with the coordinator and the error of each request.
-	OnResult func(n *Node, err error)
+	// OnRequest, if set, is called before each request, and the function that it returns after the request.
+	OnRequest func(coordinator *Node, operation report.RequestOperation) (ended func(error))
 
 	// actualWriteLevel, if set, is the consistency level that writes are really sent with, regardless of the level that
 	// is recorded. Tests use it to show that the checker detects violations.
@@ -160,8 +161,10 @@ func (w *Workload) write(ctx context.Context, a *Actor, c *client.Conn, n *Node,
 	if w.actualWriteLevel != helenus.Any {
 		req.Params.Consistency = w.actualWriteLevel
 	}
+	ended := w.observe(n, report.WriteOperation)
 	_, err := c.Do(ctx, req)
-	outcome, unexpected := w.outcome(a, n, err)
+	ended(err)
+	outcome, unexpected := w.outcome(a, err)
 	if err == nil {
 		a.sim.Note("%s: %s", a.Name, x)
 	} else {
@@ -172,8 +175,10 @@ func (w *Workload) write(ctx context.Context, a *Actor, c *client.Conn, n *Node,
 }
 
 func (w *Workload) read(ctx context.Context, a *Actor, c *client.Conn, n *Node, x *Read) error {
+	ended := w.observe(n, report.ReadOperation)
 	number, err := w.readRegister(ctx, c, x.Key, x.Level.Consistency)
-	outcome, unexpected := w.outcome(a, n, err)
+	ended(err)
+	outcome, unexpected := w.outcome(a, err)
 	if err != nil {
 		a.sim.Note("%s: read %s at %s: %s: %v", a.Name, x.Key, x.Level, outcome, err)
 		x.Failed()
@@ -181,6 +186,13 @@ func (w *Workload) read(ctx context.Context, a *Actor, c *client.Conn, n *Node, 
 	}
 	a.sim.Note("%s: read %s at %s: %s", a.Name, x.Key, x.Level, shown(number))
 	return x.Ended(number)
+}
+
+func (w *Workload) observe(n *Node, operation report.RequestOperation) (ended func(error)) {
+	if w.OnRequest == nil {
+		return func(error) {}
+	}
+	return w.OnRequest(n, operation)
 }
 
 var errContradiction = errors.New("inconsistent result")
@@ -229,11 +241,7 @@ func bigint(b []byte) int64 { return int64(binary.BigEndian.Uint64(b)) }
 
 // outcome classifies the result of a request. It also returns an error if err is of a kind that no injected fault can
 // cause, which indicates a bug.
-func (w *Workload) outcome(a *Actor, n *Node, err error) (Outcome, error) {
-	if w.OnResult != nil {
-		w.OnResult(n, err)
-	}
-
+func (w *Workload) outcome(a *Actor, err error) (Outcome, error) {
 	var e *helenus.Error
 	isError := errors.As(err, &e)
 	if err == nil {

@@ -34,6 +34,7 @@ func TestYear(t *testing.T) {
 
 		y := newYear(seed, sizes)
 		inCluster(t, seed, y.layout, y.run)
+		y.witness.checkAlerts(t)
 	})
 }
 
@@ -493,7 +494,7 @@ func (y *year) fillCluster() {
 		y.awaitHealing("a full cluster", func() error {
 			y.RunFor(10 * time.Second) // a diagnosis of twelve nodes is expensive
 			if findings := y.fullDiskFindings(); len(findings) > 0 {
-				return fmt.Errorf("%d nodes are full: %+v", len(findings), findings[0])
+				return fmt.Errorf("%d nodes are full: %+v", len(findings[0].Nodes), findings[0])
 			}
 			return nil
 		})

@@ -110,3 +110,17 @@ tests:
         eval_time: 6m
       - expr: count by (alertname, table) (ALERTS{alertstate="firing"})
         eval_time: 8m
+  - name: a burst of failures soon after a node is first scraped
+    interval: 15s
+    input_series:
+      - {series: 'helenus_node_info{job="db", instance="a", cluster_id="1"}', values: '_x21 1x39'}
+      - {series: 'helenus_requests_total{job="db", instance="a"}', values: '_x21 1x39'}
+      - {series: 'helenus_table_requests_total{job="db", instance="a", keyspace="k", table="t", operation="write"}', values: '_x21 0+240x39'}
+      - {series: 'helenus_table_failed_requests_total{job="db", instance="a", keyspace="k", table="t", operation="write", kind="timeout"}', values: '_x23 20x37'}
+    promql_expr_test:
+      - expr: count by (alertname, table) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="HelenusRequestsFailing", table="t"}', value: 1}
+      - expr: count by (alertname, table) (ALERTS{alertstate="firing"})
+        eval_time: 8m
