@@ -179,7 +179,11 @@ type damagedSourcesError struct {
 
 func (e *damagedSourcesError) Error() string {
 	damaged := strings.Join(addresses(slices.Concat(e.missing, e.stale)), ", ")
-	text := damaged + " has lost data in ranges without enough other sources"
+	problem := "has lost data"
+	if len(e.missing) == 0 { // I/O errors may pass, and "lost" would invite a needless rejoin
+		problem = "cannot read data, or lacks recent writes,"
+	}
+	text := damaged + " " + problem + " in ranges without enough other sources"
 	if len(e.dead) > 0 {
 		text += fmt.Sprintf(", and %s is down", strings.Join(addresses(e.dead), ", "))
 	}

@@ -388,12 +388,14 @@ func TestIOErrorsBesideDeadNode(t *testing.T) {
 				fresh := r.replace(dead, false)
 				r.RunFor(convicted + lasts)
 				r.wantsAdvice(r.failingCtl(failing, "recover"), "have I/O errors")
+				var problems string
 				for _, f := range admin[report.Diagnosis](r, failing, "/doctor", "").Findings {
-					if strings.Contains(f.Problem, "corrupt") || strings.Contains(f.Problem, "lost") {
-						r.Errorf("the doctor misnames I/O errors: %+v", f)
-					}
+					problems += f.Problem + "\n"
 				}
-				r.adminContains(failing, "/doctor", "", "I/O errors in")
+				isCalledDamage := strings.Contains(problems, "corrupt") || strings.Contains(problems, "lost")
+				if isLasting := lasts > store.IOErrorWait; isCalledDamage != isLasting {
+					r.Errorf("after I/O errors for %v, the doctor reports: %s", lasts, problems)
+				}
 				if status := r.mustCtl(behind, "movement"); lasts < time.Minute && strings.Contains(status, "--lose") {
 					r.Errorf("the advice would lose writes: %s", status)
 				}
