@@ -223,7 +223,9 @@ func (w *witness) blame(culprits []*Node) (noticed int64) {
 
 // observe implements Workload.OnRequest.
 func (w *witness) observe(n *Node, operation report.RequestOperation) func(error) {
-	began, coordinator, resumes := w.Elapsed(), n.life, n.resumes.Load()
+	began := w.Elapsed()
+	coordinator := n.life
+	resumes := n.resumes.Load()
 	return func(err error) {
 		_, isFailure := errors.AsType[*helenus.Error](err)
 		isBroken := err != nil && !isFailure && !errors.Is(err, context.DeadlineExceeded)
