@@ -111,7 +111,7 @@ func (t *table) base(ctx context.Context, flush bool) (b *Base, files []*sstable
 		b.From = slices.MinFunc([]commitlog.Position{needed, b.At}, commitlog.Position.Compare)
 	}
 
-	files, err = t.acquireFiles()
+	files, err = t.acquireFiles(anyFile)
 	return b, files, err
 }
 

@@ -165,7 +165,7 @@ func (t *table) nextCleanupStep(
 	if !free {
 		return step, nil
 	}
-	files, err := t.acquireFiles()
+	files, err := t.acquireFiles(anyFile)
 	if err != nil {
 		return step, err
 	}

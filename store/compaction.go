@@ -453,7 +453,7 @@ func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*
 	job.Workers = func() int { return 1 + s.Compactor.borrow(c, len(job.Borders)) }
 	defer s.Compactor.borrow(c, 0)
 	if job.Garbage != compact.KeepGarbage {
-		others, err := t.acquireShadowing(job.Inputs)
+		others, err := t.acquireFiles(t.shadowing(job.Inputs))
 		if err != nil {
 			return nil, err
 		}
@@ -492,22 +492,12 @@ func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*
 	return outputs, nil
 }
 
-// acquireShadowing returns the other SSTables that may shadow data in the inputs, with a reference on each. It leaves
-// out SSTables that are set apart, because their data may be discarded.
-func (t *table) acquireShadowing(inputs []*sstable.Table) (others []*sstable.Table, _ error) {
-	v := t.acquireVersion()
-	if v == nil {
-		return nil, errDropped(t.id)
+// shadowing returns a filter for the other SSTables that may shadow data in the inputs. It leaves out SSTables that are
+// set apart. Their data may yet be discarded, and what it shadows in the inputs would then be lost with it.
+func (t *table) shadowing(inputs []*sstable.Table) fileFilter {
+	return func(f *sstable.Table) bool {
+		return !slices.Contains(inputs, f) && !t.health.isSetApart(f) && compact.MayShadow(f, inputs)
 	}
-	defer v.release()
-
-	for _, f := range v.files {
-		if !slices.Contains(inputs, f) && !t.health.isSetApart(f) && compact.MayShadow(f, inputs) {
-			f.Ref()
-			others = append(others, f)
-		}
-	}
-	return others, nil
 }
 
 // job returns the job of a step that merges the given inputs.

@@ -84,7 +84,7 @@ func (r *Received) EachConflict(ctx context.Context, bytesMax int, visit func(mu
 	if v == nil {
 		return errDropped(t.id)
 	}
-	own := v.refFiles()
+	own := v.acquireFiles(anyFile)
 	loss := v.loss
 	v.release()
 	defer t.releaseFiles(own)

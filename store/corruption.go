@@ -132,22 +132,6 @@ func (t *table) noteRebuilt() {
 	t.store.opts.Listener.Healed(t.def.Load(), Rebuilt)
 }
 
-// acquireCorrupt is like acquireFiles, for the SSTables that are known to be corrupt.
-func (t *table) acquireCorrupt() (files []*sstable.Table) {
-	v := t.acquireVersion()
-	if v == nil {
-		return nil
-	}
-	defer v.release()
-	for _, f := range v.files {
-		if f.Corruption() != nil {
-			f.Ref()
-			files = append(files, f)
-		}
-	}
-	return files
-}
-
 // Up to exactRangesMax lost partitions of an SSTable get a range each, because the tokens between two of them may hold
 // much data in other SSTables. After that, neighbors share a range. Beyond lostRangesMax, all further ones do.
 const (
@@ -223,7 +207,7 @@ func (t *table) chooseRebuild() (*compaction, error) {
 	if t.health.examined.Load() == nil {
 		return nil, nil
 	}
-	files := t.acquireCorrupt()
+	files, _ := t.acquireFiles(isCorrupt) // a dropped table has none
 	defer t.releaseFiles(files)
 	for _, f := range files {
 		if !t.health.examinationOf(f).isIntact || t.health.isOld(f) {
@@ -345,7 +329,7 @@ func (s *Store) ScrubLost(ctx context.Context, id schema.TableID, replaceable []
 		return err
 	}
 	file, _ = t.manifest.current()
-	files := t.acquireCorrupt()
+	files, _ := t.acquireFiles(isCorrupt) // a dropped table has none
 	defer t.releaseFiles(files)
 
 	for _, f := range files {

@@ -187,7 +187,7 @@ func TestSSTablesAreClosedBeforeRemoval(t *testing.T) {
 				must(t, put(t, s, def, 2, 2))
 				var held []*sstable.Table
 				if inUse {
-					held = table.version.Load().refFiles()
+					held = table.version.Load().acquireFiles(anyFile)
 				}
 				must(t, remove(s, def))
 				table.releaseFiles(held)

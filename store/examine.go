@@ -136,7 +136,7 @@ func isReadError(err error) bool { return vfs.BadStorage(err) || errors.Is(err, 
 // NeedExamination lists the tables that have corrupt or absent SSTables, sorted by id.
 func (s *Store) NeedExamination() (out []*schema.Table) {
 	for _, t := range s.sortedTables() {
-		corrupt := t.acquireCorrupt()
+		corrupt, _ := t.acquireFiles(isCorrupt) // a dropped table has none
 		t.releaseFiles(corrupt)
 
 		loss := t.health.currentLoss()
@@ -175,8 +175,15 @@ func (t *table) examineAll(ctx context.Context, u Urgency) error {
 
 	defer func() { t.health.examined.Store(&results) }()
 
-	suspects := t.acquireSuspects(&file)
-	defer t.releaseFiles(slices.Collect(maps.Values(suspects)))
+	isSuspect := func(f *sstable.Table) bool {
+		return isCorrupt(f) || len(file.SSTables[f.Descriptor().String()].Lost) > 0
+	}
+	held, _ := t.acquireFiles(isSuspect) // a dropped table has none
+	defer t.releaseFiles(held)
+	suspects := map[string]*sstable.Table{}
+	for _, f := range held {
+		suspects[f.Descriptor().String()] = f
+	}
 
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(file.SSTables)) {
@@ -210,26 +217,6 @@ func (t *table) examineAll(ctx context.Context, u Urgency) error {
 		}
 	}
 	return errors.Join(errs...)
-}
-
-// acquireSuspects returns by name the SSTables of the version that are corrupt or have a loss, with a reference on
-// each.
-func (t *table) acquireSuspects(file *manifestFile) map[string]*sstable.Table {
-	v := t.acquireVersion()
-	if v == nil {
-		return nil
-	}
-	defer v.release()
-
-	suspects := map[string]*sstable.Table{}
-	for _, f := range v.files {
-		name := f.Descriptor().String()
-		if f.Corruption() != nil || len(file.SSTables[name].Lost) > 0 {
-			f.Ref()
-			suspects[name] = f
-		}
-	}
-	return suspects
 }
 
 // timeExamination returns the result of an examination that follows earlier.

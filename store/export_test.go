@@ -296,7 +296,7 @@ func TestCleanup(t *testing.T) {
 
 // unownedBytesOf returns what the doctor expects a cleanup of the table to free.
 func unownedBytesOf(t *testing.T, table *table, owned []token.Range) (total int64) {
-	files, err := table.acquireFiles()
+	files, err := table.acquireFiles(anyFile)
 	must(t, err)
 	defer table.releaseFiles(files)
 

@@ -307,19 +307,6 @@ func (t *table) fileClosed(f *sstable.Table, obsolete bool) {
 	t.indexes.Closed(f, obsolete)
 }
 
-// releaseFiles drops one reference to each SSTable. Dropping the last reference to an obsolete SSTable deletes it. If
-// the deletion fails, it is retried at the next startup.
-func (t *table) releaseFiles(files []*sstable.Table) {
-	for _, f := range files {
-		if err := f.Unref(); err != nil {
-			t.store.opts.Log.Warn("cannot remove obsolete SSTable", "dir", t.dirs[0], "error", err)
-		}
-	}
-	if t.dropped.Load() && len(files) > 0 {
-		_ = t.removeDir() // succeeds only after the last SSTable is gone
-	}
-}
-
 // descriptor returns the name for a new SSTable. It uses format version oa if version nb cannot represent maxLocalTime.
 func (t *table) descriptor(maxLocalTime int64) sstable.Descriptor {
 	return sstable.Descriptor{Version: sstable.VersionFor(maxLocalTime), ID: t.newID()}
@@ -636,49 +623,6 @@ func (t *table) skipSequencesOfBackups(dir string) error {
 		}
 	}
 	return nil
-}
-
-// acquireFiles returns the table's SSTables with a reference on each, for releaseFiles to drop. Unlike a version it
-// pins no memtable, so it suits long operations. It fails if the table was dropped.
-func (t *table) acquireFiles() ([]*sstable.Table, error) {
-	v := t.acquireVersion()
-	if v == nil {
-		return nil, errDropped(t.id)
-	}
-	defer v.release()
-	return v.refFiles(), nil
-}
-
-// listFiles returns the table's SSTables without references, for work that reads all of them in turn; see useFile. It
-// fails if the table was dropped.
-func (t *table) listFiles() ([]*sstable.Table, error) {
-	v := t.acquireVersion()
-	if v == nil {
-		return nil, errDropped(t.id)
-	}
-	defer v.release()
-	return slices.Clone(v.files), nil
-}
-
-// useFile calls visit while it holds an SSTable open, and does nothing if a compaction has closed that.
-//
-// Work that reads a whole table must hold only its current SSTable. Compactions expect to free their inputs, so if it
-// held them all for hours, the compactions would fill the disk.
-func (t *table) useFile(f *sstable.Table, visit func() error) error {
-	if !f.Ref() {
-		return nil
-	}
-	defer t.releaseFiles([]*sstable.Table{f})
-	return visit()
-}
-
-// refFiles returns the version's SSTables with a reference on each, for releaseFiles to drop.
-func (v *version) refFiles() []*sstable.Table {
-	files := slices.Clone(v.files)
-	for _, f := range files {
-		f.Ref()
-	}
-	return files
 }
 
 // SetColumnIndexBytes replaces Options.ColumnIndexBytes for the SSTables that are written from now on.

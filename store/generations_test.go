@@ -405,7 +405,7 @@ func TestGenerationsKeepEachOthersIndexEntries(t *testing.T) {
 		return filled
 	}
 	oldTable := fill(old, 2)
-	beingRead, err := oldTable.acquireFiles()
+	beingRead, err := oldTable.acquireFiles(anyFile)
 	must(t, err)
 	nextTable := fill(next, 3)
 	must(t, s.AwaitDrops(t.Context()))
@@ -551,7 +551,7 @@ func TestSSTableNamesAreNotReused(t *testing.T) {
 			defer s.Close()
 			must(t, put(t, s, last, 2, 2))
 			must(t, s.Flush(t.Context(), last.ID))
-			files, err := s.table(last.ID).acquireFiles()
+			files, err := s.table(last.ID).acquireFiles(anyFile)
 			must(t, err)
 			defer s.table(last.ID).releaseFiles(files)
 			d := files[0].Descriptor()

@@ -52,7 +52,7 @@ func (s *Store) ExportUnit(
 		v.release()
 		return nil, &LossError{t.def.Load()}
 	}
-	files := v.refFiles()
+	files := v.acquireFiles(anyFile)
 	v.release()
 
 	var through token.Token
@@ -594,7 +594,7 @@ func (t *table) copiedSSTables(ctx context.Context) ([]transfer.Location, error)
 
 // checkNotOverwritten returns an error if the name of a live SSTable now leads to another one.
 func (t *table) checkNotOverwritten() error {
-	files, err := t.acquireFiles()
+	files, err := t.acquireFiles(anyFile)
 	if err != nil {
 		return err
 	}
@@ -651,7 +651,7 @@ func (t *table) unknownSSTables(ctx context.Context) ([]transfer.Location, error
 		return nil, err
 	}
 	defer t.filesMutex.Unlock()
-	files, err := t.acquireFiles()
+	files, err := t.acquireFiles(anyFile)
 	if err != nil {
 		return nil, err
 	}

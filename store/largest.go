@@ -22,7 +22,7 @@ func (s *Store) LargestPartitions(
 	if t == nil {
 		return nil, errDropped(id)
 	}
-	held, err := t.acquireFiles()
+	held, err := t.acquireFiles(anyFile)
 	if err != nil {
 		return nil, err
 	}

@@ -41,7 +41,7 @@ func TestLevels(t *testing.T) {
 	check := func(s *Store) {
 		t.Helper()
 		bytes := map[int32]int64{}
-		files, err := s.table(def.ID).acquireFiles()
+		files, err := s.table(def.ID).acquireFiles(anyFile)
 		must(t, err)
 		defer s.table(def.ID).releaseFiles(files)
 		for _, f := range files {
@@ -123,7 +123,7 @@ func TestShards(t *testing.T) {
 		}
 	}
 	files := func() (out []string) {
-		all, err := s.table(next.ID).acquireFiles()
+		all, err := s.table(next.ID).acquireFiles(anyFile)
 		must(t, err)
 		defer s.table(next.ID).releaseFiles(all)
 		for _, f := range all {

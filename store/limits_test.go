@@ -83,7 +83,7 @@ func checkLimited(t *testing.T, s *Store, def *schema.Table) (sstables, partitio
 			t.Errorf("%s has %d bytes", name, info.Size)
 		}
 	}
-	files, err := table.acquireFiles()
+	files, err := table.acquireFiles(anyFile)
 	must(t, err)
 	defer table.releaseFiles(files)
 	for _, f := range files {

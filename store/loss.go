@@ -180,7 +180,7 @@ func (s *Store) Refused(id schema.TableID) Loss {
 	if t == nil {
 		return refused
 	}
-	corrupt := t.acquireCorrupt()
+	corrupt, _ := t.acquireFiles(isCorrupt) // a dropped table has none
 	defer t.releaseFiles(corrupt)
 	for _, f := range corrupt {
 		if f.Unreadable() {

@@ -369,7 +369,7 @@ func (x *lossTrial) snapshot(truncates bool) {
 		x.note("truncate")
 		x.closeRefetch()
 		old := x.store.table(x.def.ID)
-		held, err := old.acquireFiles()
+		held, err := old.acquireFiles(anyFile)
 		must(x.t, err)
 		x.epoch++
 		x.def = x.def.Emptied(schema.TableID{0xEE, byte(x.epoch)}, schema.TableID{})

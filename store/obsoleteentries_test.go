@@ -173,7 +173,7 @@ func TestSmallFlushesAreMergedInTiers(t *testing.T) {
 			}
 
 			amplification := float64(h.s.Stats().CompactedData.Load())
-			files, err := h.s.table(h.def.ID).acquireFiles()
+			files, err := h.s.table(h.def.ID).acquireFiles(anyFile)
 			must(t, err)
 			amplification /= float64(dataBytesOf(files))
 			h.s.table(h.def.ID).releaseFiles(files)

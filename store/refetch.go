@@ -84,12 +84,7 @@ func (s *Store) BeginRefetch(ctx context.Context, id schema.TableID, ranges []to
 	}
 	v := t.version.Load()
 	r := &Refetch{Table: t.def.Load(), Ranges: token.Intersection(ranges, v.loss.Missing), table: t}
-	for _, f := range v.files {
-		if t.mayHavePartitionsIn(f, r.Ranges) {
-			f.Ref()
-			r.old = append(r.old, f)
-		}
-	}
+	r.old = v.acquireFiles(func(f *sstable.Table) bool { return t.mayHavePartitionsIn(f, r.Ranges) })
 	r.held = r.old
 	t.health.refetch.Store(r)
 	return r, nil

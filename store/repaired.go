@@ -3,7 +3,6 @@ package store
 import (
 	"context"
 	"errors"
-	"iter"
 	"slices"
 
 	"helenus/internal/cql/schema"
@@ -31,26 +30,6 @@ func (s *Store) MarkRepaired(ctx context.Context, id schema.TableID, times token
 		}
 	}
 	return errors.Join(errs...)
-}
-
-// readableFiles iterates over a table's readable SSTables and keeps them open meanwhile. A dropped table has none.
-func (s *Store) readableFiles(id schema.TableID) iter.Seq[*sstable.Table] {
-	return func(yield func(*sstable.Table) bool) {
-		t := s.table(id)
-		if t == nil {
-			return
-		}
-		files, err := t.acquireFiles()
-		if err != nil {
-			return // the table is being dropped
-		}
-		defer t.releaseFiles(files)
-		for _, f := range files {
-			if !f.Unreadable() && !yield(f) {
-				return
-			}
-		}
-	}
 }
 
 // PendingRepairs describes SSTables that Cassandra had assigned to an unfinished incremental repair before they were

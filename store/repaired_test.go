@@ -21,7 +21,7 @@ func TestPendingRepairs(t *testing.T) {
 		must(t, <-apply(s, mutate(t, []*schema.Table{def}, text)).done)
 		must(t, s.Flush(ctx, def.ID))
 	}
-	files, err := s.table(def.ID).acquireFiles()
+	files, err := s.table(def.ID).acquireFiles(anyFile)
 	must(t, err)
 	sets := map[string]sstable.Descriptor{}
 	for _, f := range files {

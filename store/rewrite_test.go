@@ -27,7 +27,7 @@ func TestRewrite(t *testing.T) {
 		t.Helper()
 		names := func() map[string]bool {
 			out := map[string]bool{}
-			files, err := s.table(def.ID).acquireFiles()
+			files, err := s.table(def.ID).acquireFiles(anyFile)
 			must(t, err)
 			defer s.table(def.ID).releaseFiles(files)
 			for _, f := range files {

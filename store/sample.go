@@ -23,7 +23,7 @@ func (s *Store) SamplePartitions(
 	if t == nil {
 		return errDropped(id)
 	}
-	files, err := t.acquireFiles()
+	files, err := t.acquireFiles(anyFile)
 	if err != nil {
 		return err
 	}

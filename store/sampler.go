@@ -371,7 +371,7 @@ func (g *garbageEstimates) beginSample(v *version) (due, others []candidate) {
 // measure samples an SSTable, to which the caller holds a reference.
 func (t *table) measure(ctx context.Context, f *sstable.Table, r *rand.Rand) (compact.Estimate, error) {
 	inputs := []*sstable.Table{f}
-	others, err := t.acquireShadowing(inputs)
+	others, err := t.acquireFiles(t.shadowing(inputs))
 	if err != nil {
 		return compact.Estimate{}, err
 	}

@@ -81,16 +81,16 @@ func (c *checksumScan) table(ctx context.Context, t *table) error {
 // scan would keep its space in use.
 var errNotDue = errors.New("the SSTable need not be verified any more")
 
-// verify verifies one SSTable, and returns its size.
+// verify verifies one SSTable, and returns its size. It skips an SSTable that has been replaced or is corrupt.
 func (c *checksumScan) verify(ctx context.Context, t *table, name string) (int64, error) {
-	s, f := t.store, t.acquireNamed(name)
-	if f == nil {
+	isWanted := func(f *sstable.Table) bool { return f.Descriptor().String() == name && !isCorrupt(f) }
+	held, _ := t.acquireFiles(isWanted) // a dropped table has none
+	defer t.releaseFiles(held)
+	if len(held) == 0 {
 		return 0, nil
 	}
-	defer t.releaseFiles([]*sstable.Table{f})
-	if f.Corruption() != nil {
-		return 0, nil
-	}
+
+	s, f := t.store, held[0]
 	o := VerifyOptions{pace: func(bytes int) error { return c.pace(ctx, t, f, bytes) }}
 	err := s.opts.Scheduler.Do(elastic.Compaction, func() error { return o.check(f) })
 	if IsUnreadable(err) {
@@ -116,21 +116,6 @@ func (c *checksumScan) pace(ctx context.Context, t *table, f *sstable.Table, byt
 		}
 	}
 	return s.opts.Scheduler.PaceDisk(ctx, elastic.Compaction, int64(bytes))
-}
-
-// acquireNamed returns one of the table's SSTables with a reference, or nil if it has been replaced.
-func (t *table) acquireNamed(name string) *sstable.Table {
-	v := t.acquireVersion()
-	if v == nil {
-		return nil
-	}
-	defer v.release()
-	i := slices.IndexFunc(v.files, func(f *sstable.Table) bool { return f.Descriptor().String() == name })
-	if i < 0 {
-		return nil
-	}
-	v.files[i].Ref()
-	return v.files[i]
 }
 
 // recordVerified sets the time at which some SSTables were verified. It leaves out corrupt SSTables, so that the scan

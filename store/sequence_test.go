@@ -37,12 +37,12 @@ func openWithRandomNames(
 }
 
 func flushOneSSTable(t *testing.T, s *Store, def *schema.Table) sstable.Descriptor {
-	before, err := s.table(def.ID).acquireFiles()
+	before, err := s.table(def.ID).acquireFiles(anyFile)
 	must(t, err)
 	defer s.table(def.ID).releaseFiles(before)
 	must(t, put(t, s, def, 1, 1))
 	must(t, s.Flush(t.Context(), def.ID))
-	after, err := s.table(def.ID).acquireFiles()
+	after, err := s.table(def.ID).acquireFiles(anyFile)
 	must(t, err)
 	defer s.table(def.ID).releaseFiles(after)
 	return withoutFiles(after, before)[0].Descriptor()

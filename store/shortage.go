@@ -35,7 +35,7 @@ func (s *Store) Shortage() *Shortage {
 }
 
 func (s *Shortage) add(t *table) {
-	files, err := t.acquireFiles()
+	files, err := t.acquireFiles(anyFile)
 	if err != nil {
 		return // the table has just been dropped
 	}
@@ -74,7 +74,7 @@ func (s *Store) ReclaimableBytes() (bytes int64) {
 }
 
 func (t *table) reclaimableBytes() (bytes int64) {
-	files, err := t.acquireFiles()
+	files, err := t.acquireFiles(anyFile)
 	if err != nil {
 		return 0 // the table has just been dropped
 	}

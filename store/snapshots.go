@@ -78,7 +78,7 @@ func (sn *Snapshots) Take(ctx context.Context, tag string, ids []schema.TableID,
 			continue
 		}
 
-		files := v.refFiles()
+		files := v.acquireFiles(anyFile)
 		isComplete := v.loss.ServesAll()
 		v.release()
 		defer t.releaseFiles(files)

@@ -120,7 +120,7 @@ func TestObsoleteBytes(t *testing.T) {
 	defer s.Close()
 	must(t, put(t, s, def, 1, 1))
 	must(t, s.Flush(t.Context(), def.ID))
-	held, err := s.table(def.ID).acquireFiles()
+	held, err := s.table(def.ID).acquireFiles(anyFile)
 	must(t, err)
 	must(t, s.Compact(t.Context(), def.ID))
 	during := s.TableStats()[0].ObsoleteBytes

@@ -52,7 +52,7 @@ func (m *UsageMeter) Bytes(ctx context.Context, id schema.TableID) (out [][]toke
 		unflushed = t.stats(v).MemtableBytes
 		v.release()
 	}
-	files, err := t.acquireFiles()
+	files, err := t.acquireFiles(anyFile)
 	if err != nil {
 		return nil, 0, nil //nolint:nilerr // the table has just been dropped
 	}
