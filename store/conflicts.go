@@ -112,6 +112,13 @@ func (r *Received) eachConflictIn(
 	ours, theirs := t.mergeFiles(def, own, start, end), t.mergeFiles(def, r.files, start, end)
 	defer func() { err = errors.Join(err, ours.Close(), theirs.Close()) }()
 
+	split := row.SplitOptions{
+		Table:         def,
+		CompareTie:    t.store.opts.Partitioner.CompareTie,
+		Bytes:         bytesMax,
+		WholeRowBytes: t.store.WholeRowBytes(),
+		Refusals:      t.store.opts.Refusals,
+	}
 	var hasher row.Hasher
 	for {
 		a, b, err := nextShared(ctx, theirs, ours, t.store.opts.Partitioner.CompareTie)
@@ -129,7 +136,7 @@ func (r *Received) eachConflictIn(
 			continue
 		}
 
-		if err := t.eachPiece(def, t.mergeFiles(def, r.files, key, key), bytesMax, visit); err != nil {
+		if err := row.EachMutation(t.mergeFiles(def, r.files, key, key), split, visit); err != nil {
 			return err
 		}
 	}
@@ -171,62 +178,4 @@ func nextShared(ctx context.Context, as, bs row.Partitions, tie func(a, b []byte
 		}
 	}
 	return nil, nil, ctx.Err()
-}
-
-// eachPiece encodes one partition as mutations of about bytesMax, and closes ps.
-func (t *table) eachPiece(def *schema.Table, ps row.Partitions, bytesMax int, visit func([]byte) error) error {
-	diff := &mutationVisitor{visit: visit}
-	diff.SplitBytes, diff.Sink = bytesMax, diff
-	diff.WholeRowBytes = t.store.WholeRowBytes()
-	diff.Refusals = t.store.opts.Refusals
-	diff.Reset(def, &row.Filter{Slices: row.AllRows()}, 2)
-	ps = row.Resolve(t.store.opts.Partitioner.CompareTie, false, &diff.RepairDiff, row.NoPartitions(), ps)
-	err := diff.readPartition(ps, bytesMax)
-	if err = errors.Join(err, ps.Close()); err != nil {
-		return err
-	}
-	return diff.TakeDiff()
-}
-
-// readPartition reads the first partition of ps to its end, and takes the diff whenever that exceeds bytesMax.
-func (v *mutationVisitor) readPartition(ps row.Partitions, bytesMax int) error {
-	p, err := ps.Next()
-	if p == nil || err != nil {
-		return err
-	}
-
-	for {
-		u, err := p.Next()
-		if err != nil {
-			return err
-		}
-		if v.SizeBytes() > bytesMax {
-			if err := v.TakeDiff(); err != nil {
-				return err
-			}
-		}
-		if u == nil {
-			return nil
-		}
-	}
-}
-
-// mutationVisitor passes on the diff between an empty source and another.
-type mutationVisitor struct {
-	row.RepairDiff
-	visit func([]byte) error
-}
-
-// TakeDiff implements row.DiffSink.
-func (v *mutationVisitor) TakeDiff() error {
-	if err := v.Refused(); err != nil {
-		return err
-	}
-	defer v.ReleaseMemory()
-	for _, mutation := range v.TakeAll(0) { // the empty source lacks everything
-		if err := v.visit(mutation); err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -148,14 +148,16 @@ func (t *table) rewriteToLogLocked() error {
 	upTo := t.switchMemtable()
 	v := t.acquireVersion()
 	defer v.release()
+
 	for _, g := range v.flushing {
+		// A write that is in the log but not yet in the memtable would be discarded without being copied.
 		g.writers.Wait()
 		v.active.hasDroppedColumns = v.active.hasDroppedColumns || g.hasDroppedColumns
-		w := &logRewriter{table: t, to: v.active}
-		if err := w.copy(g); err != nil {
+		if err := t.copyToLog(g, v.active); err != nil {
 			return err
 		}
 	}
+
 	// The old records may be discarded only if all new ones are durable. A stall drops the records that are not synced
 	// yet.
 	if err := s.log.SyncAndWait(); err != nil {
@@ -164,6 +166,7 @@ func (t *table) rewriteToLogLocked() error {
 	if s.log.Stats().Stalls != stalls {
 		return &commitlog.StalledError{Err: errors.New("it dropped some of the rewritten rows")}
 	}
+
 	if err := t.discardFlushedLog(upTo, v.flushing...); err != nil {
 		return s.health.logError(err)
 	}
@@ -171,60 +174,18 @@ func (t *table) rewriteToLogLocked() error {
 	return nil
 }
 
-// logRewriter turns a memtable into mutations, as a repair does for a replica that has none of its rows.
-type logRewriter struct {
-	table *table
-	to    *tableMemtable
-	diff  row.RepairDiff // source 0 is the memtable, and source 1 is empty
-}
-
-func (r *logRewriter) copy(from *tableMemtable) error {
-	s, def := r.table.store, r.table.def.Load().WithDropped()
-	// A mutation can exceed this limit by one cell, and one cell may take most of the store's limit.
-	r.diff.SplitBytes = min(row.PieceBytes, s.MutationBytesMax()/16)
-	r.diff.Sink = r
-	r.diff.Reset(def, &row.Filter{Slices: row.AllRows()}, 2)
-	ps := row.Resolve(s.opts.Partitioner.CompareTie, false, &r.diff, from.memtable.All(def), row.NoPartitions())
-	err := r.copyPartitions(ps)
-	if err = errors.Join(err, ps.Close()); err != nil {
-		return err
+// copyToLog appends the rows of an inactive memtable to the commit log, and applies them to the active one.
+func (t *table) copyToLog(from, to *tableMemtable) error {
+	s, def := t.store, t.def.Load().WithDropped()
+	o := row.SplitOptions{
+		Table:      def,
+		CompareTie: s.opts.Partitioner.CompareTie,
+		// A mutation can exceed this limit by one cell, and one cell may take most of the store's limit.
+		Bytes: min(row.PieceBytes, s.MutationBytesMax()/16),
 	}
-	return r.TakeDiff()
-}
 
-func (r *logRewriter) copyPartitions(ps row.Partitions) error {
-	for {
-		p, err := ps.Next()
-		if p == nil || err != nil {
-			return err
-		}
-		if err := r.copyPartition(p); err != nil {
-			return err
-		}
-	}
-}
-
-func (r *logRewriter) copyPartition(p row.Partition) error {
-	for {
-		if r.diff.SizeBytes() > r.diff.SplitBytes {
-			if err := r.TakeDiff(); err != nil {
-				return err
-			}
-		}
-		if u, err := p.Next(); u == nil || err != nil {
-			return err
-		}
-	}
-}
-
-// TakeDiff implements row.DiffSink. It writes the rows that have been read so far.
-func (r *logRewriter) TakeDiff() error {
-	if err := r.diff.Refused(); err != nil {
-		return err // the copy would lack a deletion
-	}
-	s := r.table.store
-	for _, mutation := range r.diff.TakeAll(1) {
-		if _, err := s.log.Append([]commitlog.TableID{commitlog.TableID(r.table.id)}, nil, mutation); err != nil {
+	return row.EachMutation(from.memtable.All(def), o, func(mutation []byte) error {
+		if _, err := s.log.Append([]commitlog.TableID{commitlog.TableID(t.id)}, nil, mutation); err != nil {
 			return s.health.logError(err)
 		}
 		updates, err := row.Updates(mutation)
@@ -232,11 +193,10 @@ func (r *logRewriter) TakeDiff() error {
 			return err
 		}
 		for _, update := range updates {
-			if err := r.table.applyUpdate(r.to, update, r.table.store.now()); err != nil {
+			if err := t.applyUpdate(to, update, s.now()); err != nil {
 				return err
 			}
 		}
-	}
-	r.diff.ReleaseMemory()
-	return nil
+		return nil
+	})
 }
