@@ -173,7 +173,8 @@ func (t *table) nextCleanupStep(
 	c := &compaction{
 		table:      t,
 		def:        t.def.Load(),
-		task:       &compact.Task{Reason: reasonCleanup},
+		kind:       kindCleanup,
+		task:       &compact.Task{},
 		keepRanges: ranges,
 		dir:        t.pickDir(),
 		ended:      make(chan struct{}),
@@ -283,7 +284,7 @@ func (s *Store) RemoveRows(ctx context.Context, id schema.TableID, keep compact.
 	}
 
 	for _, d := range chosen {
-		c, err := t.chooseCompaction(pickForRewrite(d, reasonCleanup, compact.KeepGarbage), true)
+		c, err := t.chooseCompaction(kindRemoveRows, pickForRewrite(d, compact.KeepGarbage))
 		if err != nil {
 			return sum, err
 		}

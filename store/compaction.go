@@ -25,6 +25,7 @@ const shardStretchMax = 4
 // compaction is a compaction in progress.
 type compaction struct {
 	table       *table
+	kind        compactionKind
 	id          [16]byte // a version 1 UUID
 	def         *schema.Table
 	task        *compact.Task
@@ -37,20 +38,16 @@ type compaction struct {
 	spaceBytes  int64            // the disk space that is set aside for each step; see reserveSpace
 	written     int64            // total size of the outputs of the steps so far
 	borrowed    int              // idle workers that the current step uses besides its own; guarded by Compactor.mu
-	requested   bool             // an operator requested it and waits for it; other compactions are paused
-	keepRanges  []token.Range    // set for a cleanup: partitions outside these ranges are dropped
-	keepRow     compact.KeepRow  // see RemoveRows
-	purgeKeys   [][]byte         // see Selection.PurgeKeys
-	// onLost is set if the compaction is a scrub. It is called for each partition that cannot be read; see
-	// compact.Scrub.
-	onLost func(key []byte, err error) error
-	// scrubbedOut are the ranges whose partitions a scrub drops even if they are readable.
-	scrubbedOut []token.Range
-	// beforeCommit, if not nil, is called when the outputs of a step are complete. An error aborts the step.
-	beforeCommit func() error
-	dir          string // where the outputs are written
-	ended        chan struct{}
-	progress     struct{ done, total atomic.Int64 }
+
+	// These belong to one kind each. Whoever has chosen the compaction sets them before it runs.
+	keepRanges []token.Range   // if the kind trims: partitions outside these ranges are dropped
+	keepRow    compact.KeepRow // for kindRemoveRows
+	purgeKeys  [][]byte        // for kindMajor; see Selection.PurgeKeys
+	scrub      scrubOptions    // if the kind salvages
+
+	dir      string // where the outputs are written
+	ended    chan struct{}
+	progress struct{ done, total atomic.Int64 }
 	// temporaryBytes estimates the output of the current step by the share of its inputs that it has read.
 	temporaryBytes atomic.Int64
 
@@ -60,6 +57,16 @@ type compaction struct {
 	cancelled bool               // guarded by t.mu
 	stopped   bool               // an operator cancelled this compaction; guarded by t.mu
 	cancel    context.CancelFunc // guarded by t.mu; nil until it runs
+}
+
+// scrubOptions say what becomes of the partitions that a compaction does not copy from a corrupt SSTable.
+type scrubOptions struct {
+	// onLost is called for each partition that cannot be read; see compact.Scrub.
+	onLost func(key []byte, err error) error
+	// skipped are the ranges whose partitions are dropped even if they are readable.
+	skipped []token.Range
+	// beforeCommit, if not nil, is called when the outputs are complete. An error aborts the step.
+	beforeCommit func() error
 }
 
 // cancelLocked cancels the compaction, even if it has not started running yet. The caller holds t.mu.
@@ -75,13 +82,13 @@ type picker func([]compact.Info, compact.State, compact.Options) *compact.Task
 
 // compact pauses the table's other compactions, runs the one compaction that pick chooses, and waits for it to finish.
 // It reports whether pick found anything to compact.
-func (t *table) compact(ctx context.Context, pick picker) (did bool, err error) {
+func (t *table) compact(ctx context.Context, kind compactionKind, pick picker) (did bool, err error) {
 	release, err := t.pauseCompactions(ctx, false)
 	if err != nil {
 		return false, err
 	}
 	defer release()
-	c, err := t.chooseCompaction(pick, true)
+	c, err := t.chooseCompaction(kind, pick)
 	if c == nil || err != nil {
 		return false, err
 	}
@@ -99,7 +106,7 @@ func (t *table) pauseCompactions(ctx context.Context, all bool) (release func(),
 		t.exclusivePausers++
 	}
 	for _, c := range t.running {
-		if all || !c.requested {
+		if all || !c.kind.isRequested() {
 			c.cancelLocked()
 		}
 	}
@@ -142,10 +149,11 @@ func (t *table) pauseAllCompactions() (allow func()) {
 // chooseCompaction calls pick to choose a compaction and registers it as running. It returns nil if there is nothing to
 // do.
 //
-// The argument requested is true if an operator requested the compaction. In that case the caller has paused the other
-// compactions, and a lack of disk space is an error. For a background compaction, the caller must be Compactor.run. If
-// a task then lacks disk space or a free worker, it is skipped, and pick is asked for another.
-func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, error) {
+// For a kind that is requested, the caller has paused the other compactions, and a lack of disk space is an error.
+// Otherwise the caller must be Compactor.run. If a task then lacks disk space or a free worker, it is skipped, and pick
+// is asked for another.
+func (t *table) chooseCompaction(kind compactionKind, pick picker) (*compaction, error) {
+	requested := kind.isRequested()
 	t.mu.Lock()
 	claimed := t.pauseCount
 	free := requested || t.pausers == 0
@@ -174,12 +182,12 @@ func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, erro
 	gcBefore = gcBefore.Min(t.gcBefore(def))
 
 	c := &compaction{
-		table:     t,
-		def:       def,
-		state:     t.compactionState(v),
-		gcBefore:  gcBefore,
-		requested: requested,
-		ended:     make(chan struct{}),
+		table:    t,
+		def:      def,
+		state:    t.compactionState(v),
+		gcBefore: gcBefore,
+		kind:     kind,
+		ended:    make(chan struct{}),
 	}
 	var err error
 	c.options, err = t.compactionOptions(def)
@@ -202,7 +210,7 @@ func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, erro
 			return nil, err
 		}
 		if !requested && first {
-			t.warnOfSpace(c.task, err)
+			t.warnOfSpace(kind, err)
 		}
 
 		hasSpace := err == nil
@@ -270,10 +278,10 @@ func markBusy(infos []compact.Info, taken []sstable.Descriptor) {
 func (t *table) registerCompaction(c *compaction, claimed uint64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.version.Load() == nil || (!c.requested && t.pauseCount != claimed) {
+	if t.version.Load() == nil || (!c.kind.isRequested() && t.pauseCount != claimed) {
 		return false
 	}
-	assert.That(c.requested || t.pausers == 0, "store: a background compaction began while compactions were paused")
+	assert.That(c.kind.isRequested() || t.pausers == 0, "store: a background compaction began while compactions were paused")
 
 	busy := t.busyLocked()
 	for _, f := range c.files {
@@ -345,7 +353,7 @@ func (c *compaction) run(ctx context.Context) error {
 		switch {
 		case errors.Is(err, sstable.ErrInDoubt):
 			t.refuseInDoubt(err)
-		case isRefused(err) && c.kind() != Cleanup:
+		case isRefused(err) && !c.kind.removesUnowned():
 			t.health.stopPurging()
 		case stopped && errors.Is(err, context.Canceled):
 			return ErrStopped
@@ -353,18 +361,19 @@ func (c *compaction) run(ctx context.Context) error {
 		return err
 	}
 
-	s.opts.Log.Info("compacted", "table", c.def.QualifiedName(), "reason", c.task.Reason, "files", len(c.files),
+	reason := cmp.Or(c.task.Reason, c.kind.String())
+	s.opts.Log.Info("compacted", "table", c.def.QualifiedName(), "reason", reason, "files", len(c.files),
 		"took", s.opts.Now().Sub(started), "tombstones_kept", c.tombstonesKept())
-	if c.onLost != nil {
+	if c.kind.salvages() {
 		s.health.opts.Listener.HealthChanged() // a corrupt SSTable is gone
 	}
-	if c.task.Reason == reasonRebuild {
+	if c.kind == kindRebuild {
 		t.noteRebuilt()
 	}
-	if c.task.Reclaims {
+	if c.kind == kindReclaim {
 		c.reportReclaim()
 	}
-	if c.keepRanges == nil {
+	if !c.kind.trims() {
 		c.reportResult(c.written)
 	}
 	return nil
@@ -429,7 +438,7 @@ func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*
 		if err != nil {
 			return err
 		}
-		if c.kind() == Cleanup {
+		if c.kind.trims() {
 			return c.checkCleanup(job, outputs)
 		}
 		return nil
@@ -443,8 +452,8 @@ func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*
 		if err := t.health.checkNotInDoubt(); err != nil {
 			return err
 		}
-		if c.beforeCommit != nil {
-			if err := c.beforeCommit(); err != nil {
+		if c.scrub.beforeCommit != nil {
+			if err := c.scrub.beforeCommit(); err != nil {
 				return err
 			}
 		}
@@ -462,10 +471,10 @@ func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*
 	}
 	var result *compact.Result
 	switch {
-	case c.keepRanges != nil:
+	case c.kind.trims():
 		job.Scheduler.Run(elastic.Compaction, func() { result, err = compact.Trim(ctx, job, c.keepRanges) })
-	case c.onLost != nil:
-		result, err = compact.Scrub(ctx, job, c.scrubbedOut, c.onLost)
+	case c.kind.salvages():
+		result, err = compact.Scrub(ctx, job, c.scrub.skipped, c.scrub.onLost)
 	default:
 		result, err = compact.Run(ctx, job)
 	}
@@ -539,13 +548,13 @@ func (c *compaction) job(def *schema.Table, inputs []*sstable.Table) *compact.Jo
 		MemtableMinTimestamp: c.state.MemtableMinTimestamp,
 		Refusals:             s.opts.Refusals,
 	}
-	if c.task.Reason == compact.ReasonGarbage {
+	if c.task.OverBudget {
 		job.Throttle = s.opts.ReclaimThrottle
 	}
 	if c.task.LevelOf != nil {
 		job.LevelOf = func(n int64) int32 { return c.task.LevelOf(written + n) }
 	}
-	if limit := c.options.ShardBytes; limit > 0 && compact.Bytes(inputs) > limit && c.onLost == nil {
+	if limit := c.options.ShardBytes; limit > 0 && compact.Bytes(inputs) > limit && !c.kind.salvages() {
 		// Shards are cut by the size of the inputs. If the inputs hold much garbage, the shards would come out small.
 		if gain := c.task.Gain; gain.Freed > 0 {
 			limit = int64(float64(limit) * min(1+float64(gain.Freed)/float64(gain.Written+1), shardStretchMax))
@@ -680,7 +689,7 @@ func (c *compaction) publish(old []*sstable.Table, result *compact.Result, fresh
 	if announced = c.liftsDeletions(old, fresh); announced {
 		t.store.opts.Listener.Ingesting(c.def, []token.Range{token.Whole()})
 	}
-	t.garbage.inherit(old, fresh, c.task.Reclaims)
+	t.garbage.inherit(old, fresh, c.kind == kindReclaim)
 	// The outputs replace all inputs in one version. A version with only some of the inputs could show a row without
 	// the tombstone that this step has purged.
 	t.replaceVersion(func(v *version) *version {
@@ -710,7 +719,7 @@ func mayHavePurgeable(f *sstable.Table, gcBefore, now int64) bool {
 // deleted rows again with their old timestamps. The table then gets a new base backup. The earlier ones stay valid,
 // because nothing could be restored otherwise until the whole table has been uploaded again.
 func (c *compaction) purgesForOperator(old []*sstable.Table) bool {
-	return c.requested && c.kind() != Cleanup && slices.ContainsFunc(old, c.mayPurge)
+	return c.kind.isRequested() && !c.kind.removesUnowned() && slices.ContainsFunc(old, c.mayPurge)
 }
 
 // liftsDeletions reports whether a step may have purged tombstones that would hide later writes: by force, or with
@@ -730,7 +739,7 @@ func (c *compaction) liftsDeletions(old, fresh []*sstable.Table) bool {
 		return false
 	}
 	defer v.release()
-	return c.requested || !slices.ContainsFunc(append(withoutFiles(v.files, old), fresh...), isFuture)
+	return c.kind.isRequested() || !slices.ContainsFunc(append(withoutFiles(v.files, old), fresh...), isFuture)
 }
 
 // filesNamed returns the SSTables in files whose descriptors are in ds.

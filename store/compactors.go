@@ -54,7 +54,7 @@ func (c *Compactor) hasWorkerFor(bytes int64) bool {
 func (c *Compactor) usedLocked() (all, large, borrowed int) {
 	for _, r := range c.running {
 		borrowed += r.borrowed
-		if r.requested {
+		if r.kind.isRequested() {
 			continue
 		}
 		all++
@@ -145,7 +145,7 @@ func (c *compaction) reserveSpace() (err error) {
 	// A large SSTable that is mostly garbage can be rewritten in less than its size. A tenth allows for the error of
 	// its sample.
 	output := c.spaceBytes
-	if c.task.Reclaims {
+	if c.kind == kindReclaim {
 		output = min(output, c.task.Gain.Written+c.bytes/10)
 	}
 	if err := c.checkSpace(inputs, output); err != nil {
@@ -157,7 +157,7 @@ func (c *compaction) reserveSpace() (err error) {
 // checkShare returns an error if a background compaction must not begin because the node is full. The compactions then
 // have only their part of the headroom, and the rest of the free space belongs to the deletes that will end that state.
 func (c *compaction) checkShare() error {
-	if c.kind() != Background || c.task.Move || !c.table.store.admission.isFull() {
+	if !c.kind.isBackground() || c.task.Move || !c.table.store.admission.isFull() {
 		return nil
 	}
 
@@ -169,10 +169,10 @@ func (c *compaction) checkShare() error {
 	// A strategy's merge counts as a whole, because it keeps all its inputs from being reclaimed until its end. A step
 	// of reclaiming may be larger than the share if it is alone. It could otherwise never run.
 	needed := c.mergedBytes
-	if c.task.Reclaims {
+	if c.kind == kindReclaim {
 		needed = c.spaceBytes
 	}
-	if needed+othersBytes <= v.Headroom.CompactionBytes || (c.task.Reclaims && othersBytes == 0) {
+	if needed+othersBytes <= v.Headroom.CompactionBytes || (c.kind == kindReclaim && othersBytes == 0) {
 		return nil
 	}
 	return fmt.Errorf("store: compact %s: the disk of %s is full, and its remaining space is kept for deletes and "+
@@ -192,8 +192,7 @@ func (c *Compactor) cancelLargeMerges() {
 	c.mu.Unlock()
 
 	for _, one := range running {
-		isMerge := one.kind() == Background && !one.task.Reclaims
-		if isMerge && one.mergedBytes > space.best.Headroom.CompactionBytes {
+		if one.kind == kindMerge && one.mergedBytes > space.best.Headroom.CompactionBytes {
 			one.table.mu.Lock()
 			one.cancelLocked()
 			one.table.mu.Unlock()
@@ -274,7 +273,7 @@ func (c *compaction) checkSpace(inputs []*sstable.Table, outputBytes int64) erro
 // bytesToLeave returns the part of the headroom that a step leaves to the writes that arrive meanwhile.
 func (c *compaction) bytesToLeave(h Headroom) int64 {
 	s := c.table.store
-	freesSpace := c.task.Reclaims || c.kind() != Background
+	freesSpace := c.kind != kindMerge
 	switch {
 	case s.Failure() != nil:
 		return 0 // even the flushes may be waiting for this step
@@ -288,7 +287,7 @@ func (c *compaction) bytesToLeave(h Headroom) int64 {
 // disk, so unlike other output it is not temporary. Healing is exempt, because reads may depend on it.
 func (c *compaction) checkPins(inputs []*sstable.Table, v *VolumeSpace, othersBytes int64) error {
 	spare := max(0, v.SpareBytes()-othersBytes)
-	if c.kind() == Scrub || c.task.Reason == reasonRecovery || compact.Bytes(inputs) <= spare {
+	if c.kind.salvages() || c.kind == kindRefetchTrim || compact.Bytes(inputs) <= spare {
 		return nil
 	}
 
@@ -333,13 +332,13 @@ func (t *table) heldBySenders() (held []sstable.Descriptor) {
 
 // warnOfSpace logs a warning the first time that a table's compaction is postponed for lack of disk space. Only
 // run calls it.
-func (t *table) warnOfSpace(task *compact.Task, err error) {
+func (t *table) warnOfSpace(kind compactionKind, err error) {
 	if err != nil && !t.waitsForSpace {
 		t.store.opts.Log.Warn("compaction postponed: not enough disk space", "error", err)
 	}
 
 	// A step of reclaiming may fit while the strategy's task still waits.
-	if err != nil || !task.Reclaims {
+	if err != nil || kind != kindReclaim {
 		t.waitsForSpace = err != nil
 	}
 }
@@ -367,19 +366,6 @@ type CompactionInfo struct {
 	Kind        CompactionKind
 }
 
-// CompactionKind says why a compaction runs.
-type CompactionKind uint8
-
-// The kinds.
-const (
-	Background        CompactionKind = iota // started by the store itself
-	Major                                   // requested by an operator
-	Cleanup                                 // removes partitions that moved to other nodes
-	Scrub                                   // rewrites a corrupt SSTable
-	Upgrade                                 // rewrites an SSTable with the table's current options
-	GarbageCollection                       // rewrites an SSTable without the data that others shadow
-)
-
 // Running lists the compactions in progress, the oldest first.
 func (c *Compactor) Running() []CompactionInfo {
 	c.mu.Lock()
@@ -400,33 +386,8 @@ func (c *compaction) info() CompactionInfo {
 		Done:  c.progress.done.Load(),
 		Total: c.progress.total.Load(),
 		Dir:   c.dir,
-		Kind:  c.kind(),
+		Kind:  c.kind.shown(),
 	}
-}
-
-// The reasons of the tasks that the store makes itself.
-const (
-	reasonCleanup  = "cleanup"
-	reasonRecovery = "recovery"
-	reasonScrub    = "scrub"
-	reasonRebuild  = "rebuild"
-)
-
-// kind is called by other goroutines, so it reads only fields that are set before the compaction is registered.
-func (c *compaction) kind() CompactionKind {
-	switch {
-	case c.task.Reason == reasonCleanup || c.task.Reason == reasonRecovery:
-		return Cleanup
-	case c.task.Reason == reasonScrub || c.task.Reason == reasonRebuild:
-		return Scrub
-	case c.requested && c.task.Garbage != compact.KeepGarbage:
-		return GarbageCollection
-	case c.task.Reason == reasonRewrite:
-		return Upgrade
-	case c.requested:
-		return Major
-	}
-	return Background
 }
 
 // ErrStopped is the error of a compaction that an operator has stopped.
@@ -586,5 +547,5 @@ func (t *table) chooseBackground() (*compaction, error) {
 	if t.backgroundOff.Load() {
 		return nil, nil
 	}
-	return t.chooseCompaction(t.backgroundPicker(), false)
+	return t.chooseCompaction(kindMerge, t.backgroundPicker())
 }

@@ -32,7 +32,11 @@ func TestWorkersForCompactions(t *testing.T) {
 	} {
 		c := Compactor{workersMax: tt.places}
 		for _, bytes := range tt.running {
-			c.register(&compaction{bytes: bytes, requested: bytes == 0})
+			kind := kindMerge
+			if bytes == 0 {
+				kind = kindMajor
+			}
+			c.register(&compaction{bytes: bytes, kind: kind})
 		}
 		if got := c.hasWorkerFor(tt.bytes); got != tt.want {
 			t.Errorf("%d workers, %v running: hasWorkerFor(%d) is %v", tt.places, tt.running, tt.bytes, got)
@@ -123,7 +127,7 @@ func TestCompactionLeavesSpace(t *testing.T) {
 	must(t, err)
 	mem.SetCapacity(int64(u.Total-u.Free) + s.LoadBytes())
 	for range 2 {
-		c, err := s.table(def.ID).chooseCompaction(compact.Pick, false)
+		c, err := s.table(def.ID).chooseCompaction(kindMerge, compact.Pick)
 		if c != nil || err != nil {
 			t.Fatalf("chooseCompaction without enough free space = %+v, %v, want nil, nil", c, err)
 		}
@@ -147,11 +151,15 @@ func TestKindIsKnownWhenRegistered(t *testing.T) {
 	s, def, _ := openFilled(t, vfstest.NewMem(), withAutoSnapshot)
 	defer s.Close()
 	table := s.table(def.ID)
-	for reason, want := range map[string]CompactionKind{"scrub": Scrub, "rebuild": Scrub, "recovery": Cleanup} {
-		c, err := table.chooseCompaction(pickFile(table.version.Load().files[0].Descriptor(), reason), true)
+	for kind, want := range map[compactionKind]CompactionKind{
+		kindMerge: Background, kindReclaim: Background, kindRebuild: Scrub, kindCleanup: Cleanup, kindMajor: Major,
+		kindUpgrade: Upgrade, kindGarbageCollect: GarbageCollection, kindRemoveRows: Cleanup, kindScrub: Scrub,
+		kindRefetchTrim: Cleanup,
+	} {
+		c, err := table.chooseCompaction(kind, pickFile(table.version.Load().files[0].Descriptor()))
 		must(t, err)
 		if got := s.Compactor.Running()[0].Kind; got != want {
-			t.Errorf("%s has the kind %d, want %d", reason, got, want)
+			t.Errorf("kind %d is shown as %d, want %d", kind, got, want)
 		}
 		c.unregister()
 	}

@@ -190,14 +190,14 @@ func (l *lostPartitions) addUnreadable(key []byte, cause error) error {
 }
 
 // pickFile returns a picker that chooses one SSTable, even if it is corrupt, unless it has left the table.
-func pickFile(d sstable.Descriptor, reason string) picker {
+func pickFile(d sstable.Descriptor) picker {
 	isPicked := false // the picker is called again if its task cannot start
 	return func(tables []compact.Info, _ compact.State, _ compact.Options) *compact.Task {
 		if isPicked || !slices.ContainsFunc(tables, func(t compact.Info) bool { return t.ID == d }) {
 			return nil
 		}
 		isPicked = true
-		return &compact.Task{Reason: reason, Inputs: []sstable.Descriptor{d}}
+		return &compact.Task{Inputs: []sstable.Descriptor{d}}
 	}
 }
 
@@ -213,10 +213,10 @@ func (t *table) chooseRebuild() (*compaction, error) {
 		if !t.health.examinationOf(f).isIntact || t.health.isOld(f) {
 			continue
 		}
-		c, err := t.chooseCompaction(pickFile(f.Descriptor(), reasonRebuild), false)
+		c, err := t.chooseCompaction(kindRebuild, pickFile(f.Descriptor()))
 		if c != nil {
 			// A partition that has become unreadable since must be recorded as lost before it is dropped.
-			c.onLost = func(_ []byte, err error) error { return err }
+			c.scrub.onLost = func(_ []byte, err error) error { return err }
 		}
 		if c != nil || err != nil {
 			return c, err
@@ -353,7 +353,7 @@ func (t *table) scrub(ctx context.Context, f *sstable.Table, sum *ScrubResult, d
 	}
 	defer release()
 
-	c, err := t.chooseCompaction(pickFile(f.Descriptor(), reasonScrub), true)
+	c, err := t.chooseCompaction(kindScrub, pickFile(f.Descriptor()))
 	if c == nil || err != nil { // c is nil if the SSTable was compacted in the meantime
 		return err
 	}
@@ -368,7 +368,7 @@ func (t *table) scrub(ctx context.Context, f *sstable.Table, sum *ScrubResult, d
 	}
 
 	lost := t.newLostPartitions(f)
-	c.onLost = func(key []byte, err error) error {
+	c.scrub.onLost = func(key []byte, err error) error {
 		if vfs.ResourceExhausted(err) || (isReadError(err) && !dropsAtIOErrors) { // the partition may be intact
 			return err
 		}
@@ -381,7 +381,7 @@ func (t *table) scrub(ctx context.Context, f *sstable.Table, sum *ScrubResult, d
 		}
 		return nil
 	}
-	c.beforeCommit = func() error { return t.recordDropped(f, lost.ranges) }
+	c.scrub.beforeCommit = func() error { return t.recordDropped(f, lost.ranges) }
 
 	if err := c.run(ctx); err != nil {
 		return err

@@ -222,7 +222,7 @@ func TestIngestWhileCompactionIsChosen(t *testing.T) {
 		must(t, to.Ingest(ctx, in))
 		ingested = true
 	}
-	c, err := to.table(def.ID).chooseCompaction(compact.Pick, true)
+	c, err := to.table(def.ID).chooseCompaction(kindMajor, compact.Pick)
 	must(t, err)
 	if c != nil {
 		must(t, c.run(ctx))
@@ -413,7 +413,7 @@ func TestLoadWhileCompactionIsChosen(t *testing.T) {
 		receive(t, e, in)
 		must(t, to.Ingest(ctx, in))
 	}
-	c, err := to.table(def.ID).chooseCompaction(compact.Pick, true)
+	c, err := to.table(def.ID).chooseCompaction(kindMajor, compact.Pick)
 	must(t, err)
 	if c != nil {
 		must(t, c.run(ctx))

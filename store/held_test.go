@@ -46,7 +46,7 @@ func TestCompactionHoldsNoMemory(t *testing.T) {
 	hold.Store(true)
 	done := make(chan error, 1)
 	go func() {
-		_, err := s.table(def.ID).compact(ctx, compact.PickAll)
+		_, err := s.table(def.ID).compact(ctx, kindMajor, compact.PickAll)
 		done <- err
 	}()
 	select {
@@ -179,7 +179,7 @@ func TestStopCompaction(t *testing.T) {
 		x.mu.Unlock()
 	}
 	for _, want := range []error{context.Canceled, nil} {
-		c, err := x.chooseCompaction(compact.PickAll, true)
+		c, err := x.chooseCompaction(kindMajor, compact.PickAll)
 		must(t, err)
 		if err := c.run(t.Context()); !errors.Is(err, want) {
 			t.Errorf("%v, want %v", err, want)

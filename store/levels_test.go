@@ -91,7 +91,7 @@ func TestLevels(t *testing.T) {
 func compactAll(t *testing.T, s *Store, def *schema.Table) (moved int) {
 	t.Helper()
 	for {
-		c, err := s.table(def.ID).chooseCompaction(compact.Pick, false)
+		c, err := s.table(def.ID).chooseCompaction(kindMerge, compact.Pick)
 		must(t, err)
 		if c == nil {
 			return moved

@@ -130,7 +130,7 @@ func TestCompactionRespectsLimits(t *testing.T) {
 				t.Errorf("%d SSTables with %d partitions", sstables, partitions)
 			}
 			for _, strategy := range []compact.Strategy{compact.SizeTiered, compact.TimeWindow} {
-				again, err := s.table(def.ID).compact(t.Context(),
+				again, err := s.table(def.ID).compact(t.Context(), kindMajor,
 					func(all []compact.Info, now compact.State, o compact.Options) *compact.Task {
 						o.Strategy = strategy
 						return compact.Pick(all, now, o)

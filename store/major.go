@@ -75,7 +75,7 @@ func (s *Store) CompactSelected(ctx context.Context, id schema.TableID, sel Sele
 		defer s.Caches.rows.clear(t)
 	}
 	for len(wanted) > 0 {
-		c, err := t.chooseCompaction(sel.picker(wanted), true)
+		c, err := t.chooseCompaction(kindMajor, sel.picker(wanted))
 		if c == nil || err != nil {
 			return err
 		}

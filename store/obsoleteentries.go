@@ -18,8 +18,6 @@ import (
 // later compaction of one more SSTable.
 const rewriteOverheadRows = 10_000
 
-const reasonObsoleteEntries = "stale index entries"
-
 // rewriteCost returns how many obsolete entries reads must have followed to pay for writing some data again.
 func (t *table) rewriteCost(rows, bytes int64) int64 {
 	return cmp.Or(t.store.opts.ObsoleteEntries, rewriteOverheadRows) + rows + int64(row.Work(int(bytes)))
@@ -77,6 +75,9 @@ func (t *table) backgroundPicker() picker {
 		if i < 0 || !o.Enabled {
 			return compact.Pick(tables, s, o)
 		}
-		return pickForRewrite(tables[i].ID, reasonObsoleteEntries, compact.GarbageCells)(tables, s, o)
+
+		task := pickForRewrite(tables[i].ID, compact.GarbageCells)(tables, s, o)
+		task.Reason = "stale index entries"
+		return task
 	}
 }

@@ -53,7 +53,7 @@ func TestPurge(t *testing.T) {
 		{1151, compact.PickAll, ""},
 	} {
 		now = tt.now
-		_, err := s.table(def.ID).compact(ctx, tt.pick)
+		_, err := s.table(def.ID).compact(ctx, kindMajor, tt.pick)
 		must(t, err)
 		ps, err := s.Read(everything(&def), Blocking)
 		must(t, err)
@@ -105,7 +105,7 @@ func TestPurgeByToken(t *testing.T) {
 		{token.Whole(), 0},
 	} {
 		times = times.With([]token.Range{tt.repaired}, 2000)
-		_, err := s.table(def.ID).compact(ctx, compact.PickAll)
+		_, err := s.table(def.ID).compact(ctx, kindMajor, compact.PickAll)
 		must(t, err)
 		ps, err := s.Read(everything(def), Blocking)
 		must(t, err)
@@ -134,7 +134,7 @@ func TestGraceIsRaisedDuringTransfer(t *testing.T) {
 	in, err := s.NewIncoming(first.ID, nil)
 	must(t, err)
 	must(t, s.SetSchema(schemaOf(&long), 3))
-	_, err = s.table(first.ID).compact(ctx, compact.PickAll)
+	_, err = s.table(first.ID).compact(ctx, kindMajor, compact.PickAll)
 	must(t, err)
 	must(t, in.Discard())
 	if r := s.Retention(first.ID); r.Retained != 1 {

@@ -57,7 +57,7 @@ func (r *reclaimer) isOverBudget(dataDir string) bool {
 // next registers the step that frees most per byte written among all tables, or returns nil if there is none.
 func (r *reclaimer) next() *compaction {
 	for _, t := range r.rankTables() {
-		c, err := t.chooseCompaction(r.picker(t), false)
+		c, err := t.chooseCompaction(kindReclaim, r.picker(t))
 		if err != nil {
 			r.store.opts.Log.Error("compaction failed", "table", t.def.Load().QualifiedName(), "error", err)
 		}
@@ -78,7 +78,7 @@ func (r *reclaimer) lacksWorker() bool {
 	c := r.store.Compactor
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	reclaims := func(one *compaction) bool { return one.task.Reclaims }
+	reclaims := func(one *compaction) bool { return one.kind == kindReclaim }
 	return len(c.running) > 0 && !slices.ContainsFunc(c.running, reclaims)
 }
 
@@ -184,7 +184,7 @@ func (r *reclaimer) noteRunning() {
 	c := r.store.Compactor
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	isForBudget := func(one *compaction) bool { return one.task.Reason == compact.ReasonGarbage }
+	isForBudget := func(one *compaction) bool { return one.task.OverBudget }
 	r.isRunning.Store(slices.ContainsFunc(c.running, isForBudget))
 }
 

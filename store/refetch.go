@@ -325,7 +325,7 @@ func (r *Refetch) turnsOutCorrupt(ctx context.Context, f *sstable.Table) bool {
 
 // trim copies the blocks of an SSTable that lie outside the Refetch's ranges.
 func (r *Refetch) trim(ctx context.Context, f *sstable.Table) error {
-	c, err := r.choose(f, reasonRecovery)
+	c, err := r.choose(f, kindRefetchTrim)
 	if err != nil {
 		return err
 	}
@@ -336,14 +336,14 @@ func (r *Refetch) trim(ctx context.Context, f *sstable.Table) error {
 // salvage is trim for a corrupt SSTable. If that has unreadable partitions in other ranges too, they are dropped before
 // a good copy has arrived. So their loss is recorded first, and the SSTable is kept in a snapshot.
 func (r *Refetch) salvage(ctx context.Context, f *sstable.Table) error {
-	c, err := r.choose(f, reasonScrub)
+	c, err := r.choose(f, kindScrub)
 	if err != nil {
 		return err
 	}
 	lost := r.table.newLostPartitions(f)
-	c.scrubbedOut = r.Ranges
-	c.onLost = lost.addUnreadable
-	c.beforeCommit = func() error {
+	c.scrub.skipped = r.Ranges
+	c.scrub.onLost = lost.addUnreadable
+	c.scrub.beforeCommit = func() error {
 		others := token.Subtract(lost.ranges, r.Ranges)
 		if len(others) == 0 {
 			return nil
@@ -362,8 +362,8 @@ func (r *Refetch) salvage(ctx context.Context, f *sstable.Table) error {
 }
 
 // choose registers a compaction of an old SSTable.
-func (r *Refetch) choose(f *sstable.Table, reason string) (*compaction, error) {
-	c, err := r.table.chooseCompaction(pickFile(f.Descriptor(), reason), true)
+func (r *Refetch) choose(f *sstable.Table, kind compactionKind) (*compaction, error) {
+	c, err := r.table.chooseCompaction(kind, pickFile(f.Descriptor()))
 	if err != nil {
 		return nil, err
 	}

@@ -36,7 +36,7 @@ func wantRefused(t *testing.T, s *Store, step assert.Step, err error) {
 // wantNoPurge checks that a table can still be compacted, and that this keeps its tombstones.
 func wantNoPurge(t *testing.T, s *Store, def *schema.Table) {
 	t.Helper()
-	_, err := s.table(def.ID).compact(t.Context(), compact.PickAll)
+	_, err := s.table(def.ID).compact(t.Context(), kindMajor, compact.PickAll)
 	must(t, err)
 	if s.LoadBytes() == 0 || len(values(t, s, def)) > 0 {
 		t.Errorf("want only a tombstone, got %q", showStore(t, s, schemaOf(def)))
@@ -57,7 +57,7 @@ func TestDropOfShadowingSSTableIsRefused(t *testing.T) {
 	dropNewest := func(infos []compact.Info, _ compact.State, _ compact.Options) *compact.Task {
 		return &compact.Task{Reason: "test", Expired: []sstable.Descriptor{infos[0].ID}}
 	}
-	_, err := s.table(def.ID).compact(t.Context(), dropNewest)
+	_, err := s.table(def.ID).compact(t.Context(), kindMajor, dropNewest)
 	wantRefused(t, s, assert.DropSSTable, err)
 	wantNoPurge(t, s, def)
 }
@@ -70,7 +70,7 @@ func (wrongHorizon) CheckGCBefore(*schema.Table, int64) error { return errors.Ne
 func TestWrongHorizonIsRefused(t *testing.T) {
 	s, def := openRefusing(t, vfstest.NewMem(), wrongHorizon{})
 	flushDeletedRow(t, s, def)
-	_, err := s.table(def.ID).compact(t.Context(), compact.PickAll)
+	_, err := s.table(def.ID).compact(t.Context(), kindMajor, compact.PickAll)
 	wantRefused(t, s, assert.PurgeTombstones, err)
 	wantNoPurge(t, s, def)
 }

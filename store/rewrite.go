@@ -44,13 +44,13 @@ func (s *Store) Rewrite(ctx context.Context, id schema.TableID, o RewriteOptions
 	}
 	slices.SortStableFunc(chosen, func(a, b candidate) int { return cmp.Compare(a.maxTimestamp, b.maxTimestamp) })
 
-	reason := reasonRewrite
+	kind := kindUpgrade
 	if o.Garbage != compact.KeepGarbage {
-		reason = "garbage collection"
+		kind = kindGarbageCollect
 	}
 	for _, f := range chosen {
 		// This does nothing if a compaction has replaced f in the meantime.
-		if _, err := t.compact(ctx, pickForRewrite(f.id, reason, o.Garbage)); err != nil {
+		if _, err := t.compact(ctx, kind, pickForRewrite(f.id, o.Garbage)); err != nil {
 			return fmt.Errorf("store: rewrite %s: %w", f.path, err)
 		}
 		done(f.bytes)
@@ -59,15 +59,12 @@ func (s *Store) Rewrite(ctx context.Context, id schema.TableID, o RewriteOptions
 }
 
 // pickForRewrite returns a picker that chooses one SSTable, unless it is gone or corrupt.
-func pickForRewrite(d sstable.Descriptor, reason string, garbage compact.Garbage) picker {
+func pickForRewrite(d sstable.Descriptor, garbage compact.Garbage) picker {
 	return func(tables []compact.Info, _ compact.State, _ compact.Options) *compact.Task {
 		i := slices.IndexFunc(tables, func(t compact.Info) bool { return t.ID == d && !t.Busy })
 		if i < 0 {
 			return nil
 		}
-		return &compact.Task{Reason: reason, Inputs: []sstable.Descriptor{d}, Level: int32(tables[i].Level),
-			Garbage: garbage}
+		return &compact.Task{Inputs: []sstable.Descriptor{d}, Level: int32(tables[i].Level), Garbage: garbage}
 	}
 }
-
-const reasonRewrite = "options have changed"

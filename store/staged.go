@@ -91,7 +91,7 @@ func (s *Store) Merge(ctx context.Context, id schema.TableID) error {
 	}
 
 	for {
-		if did, err := t.compact(ctx, compact.Pick); !did || err != nil {
+		if did, err := t.compact(ctx, kindMajor, compact.Pick); !did || err != nil {
 			return err
 		}
 	}

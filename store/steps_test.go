@@ -52,9 +52,8 @@ func writeShards(t *testing.T, s *Store, def *schema.Table, from, to int) {
 		must(t, <-apply(s, mutate(t, []*schema.Table{def}, text)).done)
 	}
 	must(t, s.Flush(t.Context(), def.ID))
-	_, err := s.table(def.ID).compact(t.Context(),
-		pickForRewrite(withoutFiles(runsOf(s, def).Tables(), before)[0].Descriptor(), reasonRewrite,
-			compact.KeepGarbage))
+	_, err := s.table(def.ID).compact(t.Context(), kindUpgrade,
+		pickForRewrite(withoutFiles(runsOf(s, def).Tables(), before)[0].Descriptor(), compact.KeepGarbage))
 	must(t, err)
 }
 
@@ -211,7 +210,7 @@ func TestShardsKeepTheirTier(t *testing.T) {
 	writeShards(t, s, def, 1350, 1500)
 	for i, more := 0, true; more; i++ {
 		var err error
-		if more, err = s.table(def.ID).compact(t.Context(), compact.Pick); err != nil || i > 20 {
+		if more, err = s.table(def.ID).compact(t.Context(), kindMajor, compact.Pick); err != nil || i > 20 {
 			t.Fatalf("compaction %d: %v", i, err)
 		}
 	}

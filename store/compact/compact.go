@@ -304,7 +304,7 @@ const NoMemtable = math.MaxInt64
 // Task is a compaction chosen by Pick. Inputs are merged. Expired SSTables are dropped without being read, because all
 // their data is purgeable and shadows nothing.
 type Task struct {
-	Reason  string
+	Reason  string // for the log
 	Inputs  []sstable.Descriptor
 	Expired []sstable.Descriptor
 
@@ -315,7 +315,8 @@ type Task struct {
 	Borders  []uint64 // ascending token prefixes at which outputs are split
 	Move     bool     // only the level of the input changes
 	Garbage  Garbage
-	Reclaims bool // the task is one of PickReclaim
-	Gain     Gain // what PickReclaim expects of the task
-	from     int  // the source level of a leveled compaction; otherwise 0
+	// OverBudget is set for a task of PickReclaim that is due because garbage exceeds its budget.
+	OverBudget bool
+	Gain       Gain // what PickReclaim expects of the task
+	from       int  // the source level of a leveled compaction; otherwise 0
 }

@@ -24,12 +24,20 @@ func (s *State) gainMin() float64 {
 	return GainMin
 }
 
-// The reasons of the tasks of PickReclaim.
+// trigger says why a step of PickReclaim is due.
+type trigger uint8
+
 const (
-	ReasonGarbage    = "garbage over budget"
-	reasonTombstones = "tombstones"
-	reasonExpired    = "expired time window"
+	notDue trigger = iota
+	garbageOverBudget
+	manyTombstones
+	expiredWindow
 )
+
+// String returns the Task.Reason.
+func (t trigger) String() string {
+	return [...]string{"", "garbage over budget", "tombstones", "expired time window"}[t]
+}
 
 // Gain is what a step is expected to do, in bytes.
 type Gain struct{ Freed, Written int64 }
@@ -54,11 +62,11 @@ const (
 
 // step is a candidate of PickReclaim.
 type step struct {
-	reason string
-	merges bool   // it is a merge, and not a rewrite
-	group  []Info // the SSTables that have the repair state of the inputs
-	inputs []*Info
-	gain   Gain
+	trigger trigger
+	merges  bool   // it is a merge, and not a rewrite
+	group   []Info // the SSTables that have the repair state of the inputs
+	inputs  []*Info
+	gain    Gain
 }
 
 func (st *step) add(t *Info, share float64) {
@@ -107,7 +115,7 @@ func PickReclaim(tables []Info, s State, o Options) (*Task, Obstacle) {
 	// Finding out about pins takes I/O, so only the best steps are examined. A step for tombstones speeds up reads even
 	// if it frees nothing.
 	for _, x := range r.steps {
-		if x.reason == reasonTombstones {
+		if x.trigger == manyTombstones {
 			return r.task(x), NoObstacle
 		}
 
@@ -115,7 +123,7 @@ func PickReclaim(tables []Info, s State, o Options) (*Task, Obstacle) {
 		if !hasPins || x.frees(s.gainMin(), s) {
 			return r.task(r.withNeighbors(x)), NoObstacle
 		}
-		if x.reason == ReasonGarbage {
+		if x.trigger == garbageOverBudget {
 			r.obstacle = GarbagePinned
 		}
 	}
@@ -142,11 +150,11 @@ func (r *reclaimer) addRewrites(group []Info) {
 
 		x := &step{group: group}
 		x.add(t, t.Estimate.Alone)
-		x.reason = r.reasonFor(x, t)
-		if x.reason == "" && r.purgesAlone(t) {
-			x.reason = reasonTombstones
+		x.trigger = r.triggerFor(x, t)
+		if x.trigger == notDue && r.purgesAlone(t) {
+			x.trigger = manyTombstones
 		}
-		if x.reason != "" {
+		if x.trigger != notDue {
 			r.steps = append(r.steps, x)
 		}
 	}
@@ -156,14 +164,14 @@ func (r *reclaimer) addRewrites(group []Info) {
 // rewrite makes an SSTable smaller, so their number would otherwise grow for ever. Leveled compaction joins them by
 // itself, when it merges the level above into their level.
 func (r *reclaimer) withNeighbors(x *step) *step {
-	if x.merges || x.reason != ReasonGarbage || r.opts.Strategy == Leveled {
+	if x.merges || x.trigger != garbageOverBudget || r.opts.Strategy == Leveled {
 		return x
 	}
 
 	// Joining must not keep the step from fitting on the disk.
 	outputBytes := min(cmp.Or(r.opts.ShardBytes, int64(r.opts.Unified.TargetBytes)), r.state.FreeBytes/4)
 	for _, t := range r.neighborsOf(x.inputs[0], x.group) {
-		wider := &step{reason: x.reason, inputs: slices.Clone(x.inputs), gain: x.gain}
+		wider := &step{trigger: x.trigger, inputs: slices.Clone(x.inputs), gain: x.gain}
 		wider.add(t, t.Estimate.Alone)
 		if wider.gain.Written > outputBytes {
 			break
@@ -200,19 +208,19 @@ func (r *reclaimer) neighborsOf(center *Info, group []Info) (neighbors []*Info) 
 	return neighbors
 }
 
-// reasonFor returns why a step is due for the garbage of one of its inputs, or "" if it is not.
-func (r *reclaimer) reasonFor(x *step, t *Info) string {
+// triggerFor returns why a step is due for the garbage of one of its inputs, or notDue.
+func (r *reclaimer) triggerFor(x *step, t *Info) trigger {
 	switch {
 	case !x.frees(r.state.gainMin(), r.state):
-		return ""
+		return notDue
 	case t.OverBudget:
-		return ReasonGarbage
+		return garbageOverBudget
 	case r.isExpiredWindow(t):
-		return reasonExpired
+		return expiredWindow
 	case r.hasManyTombstones(t) && x.frees(r.opts.TombstoneThreshold, r.state):
-		return reasonTombstones
+		return manyTombstones
 	}
-	return ""
+	return notDue
 }
 
 // hasManyTombstones applies the options tombstone_threshold and tombstone_compaction_interval.
@@ -275,8 +283,8 @@ func (r *reclaimer) addMerges(group []Info) {
 				continue
 			}
 
-			x.reason = r.reasonFor(x, seed)
-			if x.reason != "" {
+			x.trigger = r.triggerFor(x, seed)
+			if x.trigger != notDue {
 				tried[center] = true
 				r.steps = append(r.steps, x)
 			}
@@ -375,10 +383,10 @@ func (r *reclaimer) task(x *step) *Task {
 		inputs[i] = *t
 	}
 
-	t := &Task{Reason: x.reason, Inputs: ids(inputs)}
+	t := &Task{Reason: x.trigger.String(), Inputs: ids(inputs)}
 	switch r.opts.Strategy {
 	case UnifiedStrategy:
-		t = r.opts.sharded(x.reason, inputs, ownedRangesOf(r.state))
+		t = r.opts.sharded(t.Reason, inputs, ownedRangesOf(r.state))
 	case Leveled:
 		t.Level = int32(highestLevel(x.inputs))
 		if t.Level > 0 {
@@ -387,7 +395,7 @@ func (r *reclaimer) task(x *step) *Task {
 	}
 	t.cutAtGaps(inputs, r.state, r.opts)
 
-	t.Reclaims = true
+	t.OverBudget = x.trigger == garbageOverBudget
 	t.Gain = x.gain
 	if !x.merges {
 		t.Garbage = GarbageCells
