@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/elastic"
 	"helenus/internal/token"
@@ -137,13 +138,12 @@ func (t *table) endLossOutside(ctx context.Context, ranges []token.Range) error 
 	return err
 }
 
-// cleanupStep says what Cleanup does next. If the field c is set, Cleanup runs that compaction. If busy is set, Cleanup
-// waits for that compaction, which is using an SSTable that needs cleaning, or the disk space. If done is set, Cleanup
-// has finished. If none of the three is set, Cleanup calls nextCleanupStep again.
+// cleanupStep says what Cleanup does next. If no field is set, it calls nextCleanupStep again.
 type cleanupStep struct {
-	compaction, busy *compaction
-	done             bool
-	corrupt          []error // one for each SSTable that is too corrupt to rewrite
+	compaction *compaction // is registered, and must be run
+	busy       *compaction // must end first, because it has an SSTable that needs cleaning, or the disk space
+	done       bool
+	corrupt    []error // with done: one for each SSTable that is too corrupt to rewrite
 }
 
 // nextCleanupStep chooses the next step of a cleanup and registers it as a compaction. The step either deletes all
@@ -151,95 +151,119 @@ type cleanupStep struct {
 // ranges are added to the set named tidy, so that later calls skip them.
 func (t *table) nextCleanupStep(
 	ctx context.Context, ranges []token.Range, tidy map[sstable.Descriptor]bool,
-) (step cleanupStep, err error) {
+) (cleanupStep, error) {
 	// Wait until compactions are no longer paused.
 	if err := t.compactionMutex.LockContext(ctx); err != nil {
-		return step, err
+		return cleanupStep{}, err
 	}
 	defer t.compactionMutex.Unlock()
-	t.mu.Lock()
-	claimed := t.pauseCount
-	free := t.pausers == 0
-	busy := t.busyLocked()
-	t.mu.Unlock()
-	if !free {
-		return step, nil
-	}
-	files, err := t.acquireFiles(anyFile)
-	if err != nil {
-		return step, err
-	}
-	defer t.releaseFiles(files)
-	c := &compaction{
-		table:      t,
-		def:        t.def.Load(),
-		kind:       kindCleanup,
-		task:       &compact.Task{},
-		keepRanges: ranges,
-		dir:        t.pickDir(),
-		ended:      make(chan struct{}),
-	}
-	var partlyOwned []*sstable.Table
-	for _, f := range files {
-		if tidy[f.Descriptor()] {
-			continue
-		}
-		// The keys of an unreadable SSTable are unknown, so it can be neither kept as clean nor deleted.
-		if f.Unreadable() {
-			step.corrupt = append(step.corrupt,
-				fmt.Errorf("%s cannot be cleaned up: %w", f.Descriptor().File(sstable.Data), f.Corruption()))
-			continue
-		}
-		inside, err := f.BytesInRanges(ranges)
-		if err != nil {
-			return step, err
-		}
-		if err := ctx.Err(); err != nil {
-			return step, err
-		}
-		switch {
-		case inside == f.DataBytes():
-			tidy[f.Descriptor()] = true
-		case busy[f] != nil:
-			step.busy = busy[f]
-		case f.Corruption() != nil && inside > 0:
-			step.corrupt = append(step.corrupt,
-				fmt.Errorf("cannot remove unowned partitions from corrupt SSTable %s: %w",
-					f.Descriptor().File(sstable.Data), f.Corruption()))
-		case inside == 0:
-			c.files = append(c.files, f)
-			c.task.Expired = append(c.task.Expired, f.Descriptor())
-		default:
-			partlyOwned = append(partlyOwned, f)
-		}
-	}
-	if len(c.files) == 0 && len(partlyOwned) > 0 {
-		rewrite := firstToClean(partlyOwned)
-		c.files = []*sstable.Table{rewrite}
-		c.task.Inputs = []sstable.Descriptor{rewrite.Descriptor()}
-	}
-	if len(c.files) == 0 {
-		// A running compaction copies the unowned partitions of its inputs to its outputs. The cleanup is not done
-		// until it has examined those, or the partitions would outlast it.
-		step.done = step.busy == nil
-		return step, nil
-	}
-	c.bytes = compact.Bytes(c.files)
-	other := t.store.Compactor.smallest()
-	err = c.reserveSpace()
-	if err != nil && other != nil && c.bytes <= t.store.Compactor.pendingBytesIn(dataDirOf(c.dir), c) {
-		step.busy = other // other compactions have taken the space that the headroom keeps for this step
-		return step, nil
-	}
-	if err != nil {
-		return step, err
+	claim := t.beginClaim()
+	if claim.isPaused {
+		return cleanupStep{}, nil
 	}
 
-	step.busy = nil
-	if t.registerCompaction(c, claimed) {
-		step.compaction = c
+	// Each step looks at the current SSTables. A list from the start would miss the outputs of compactions, and their
+	// unowned partitions would outlast the cleanup.
+	files, err := t.acquireFiles(func(f *sstable.Table) bool { return !tidy[f.Descriptor()] })
+	if err != nil {
+		return cleanupStep{}, err
 	}
-	return step, nil
+	defer t.releaseFiles(files)
+	found, err := surveyForCleanup(ctx, files, ranges, claim.busy)
+	if err != nil {
+		return cleanupStep{}, err
+	}
+	for _, f := range found.owned {
+		tidy[f.Descriptor()] = true
+	}
+
+	task := found.nextTask()
+	if task == nil {
+		// A running compaction copies the unowned partitions of its inputs to its outputs. The cleanup is not done
+		// until it has examined those, or the partitions would outlast it.
+		return cleanupStep{busy: found.busy, done: found.busy == nil, corrupt: found.corrupt}, nil
+	}
+
+	// The compaction gets no purge horizon, because it sees one SSTable and must keep all tombstones in its ranges.
+	// checkCleanup counts the owned partitions again before anything is deleted.
+	c := t.newCompaction(kindCleanup, t.def.Load())
+	c.keepRanges = ranges
+	c.setTask(task, files)
+	assert.That(len(task.Inputs) == 0 || len(c.files) == 1, "store: a cleanup would rewrite several SSTables at once")
+
+	other := t.store.Compactor.smallest()
+	if err := c.reserveSpace(); err != nil {
+		// Other compactions may have taken the space that the headroom keeps for this step.
+		if other != nil && c.bytes <= t.store.Compactor.pendingBytesIn(dataDirOf(c.dir), c) {
+			return cleanupStep{busy: other}, nil
+		}
+		return cleanupStep{}, err
+	}
+
+	if !claim.take(c) {
+		return cleanupStep{}, nil
+	}
+	return cleanupStep{compaction: c}, nil
+}
+
+// cleanupSurvey sorts SSTables by what a cleanup must do with them.
+type cleanupSurvey struct {
+	owned, partlyOwned, unowned []*sstable.Table
+
+	busy    *compaction // one that has an SSTable with unowned partitions, or nil
+	corrupt []error     // one for each SSTable that cannot be cleaned
+}
+
+// surveyForCleanup compares SSTables with the ranges that the node owns. busy is that of a claim.
+func surveyForCleanup(
+	ctx context.Context, files []*sstable.Table, ranges []token.Range, busy map[*sstable.Table]*compaction,
+) (found cleanupSurvey, _ error) {
+	for _, f := range files {
+		name := f.Descriptor().File(sstable.Data)
+
+		// The keys of an unreadable SSTable are unknown, so it can be neither kept as clean nor deleted.
+		if f.Unreadable() {
+			found.corrupt = append(found.corrupt, fmt.Errorf("%s cannot be cleaned up: %w", name, f.Corruption()))
+			continue
+		}
+
+		// This asks the index. An estimate could take a few owned partitions for none, and delete them.
+		inside, err := f.BytesInRanges(ranges)
+		if err := cmp.Or(err, ctx.Err()); err != nil {
+			return cleanupSurvey{}, err
+		}
+
+		switch {
+		case inside == f.DataBytes():
+			found.owned = append(found.owned, f)
+		case busy[f] != nil:
+			found.busy = busy[f]
+		case inside == 0:
+			found.unowned = append(found.unowned, f)
+		case isCorrupt(f):
+			// Only a scrub or a refetch may rewrite it, because they record the loss of its unreadable partitions.
+			found.corrupt = append(found.corrupt,
+				fmt.Errorf("cannot remove unowned partitions from corrupt SSTable %s: %w", name, f.Corruption()))
+		default:
+			found.partlyOwned = append(found.partlyOwned, f)
+		}
+	}
+	return found, nil
+}
+
+// nextTask returns nil if no SSTable can be cleaned now. Deletions come first, because they free space for rewrites.
+func (s *cleanupSurvey) nextTask() *compact.Task {
+	switch {
+	case len(s.unowned) > 0:
+		task := &compact.Task{}
+		for _, f := range s.unowned {
+			task.Expired = append(task.Expired, f.Descriptor())
+		}
+		return task
+	case len(s.partlyOwned) > 0:
+		return &compact.Task{Inputs: []sstable.Descriptor{firstToClean(s.partlyOwned).Descriptor()}}
+	}
+	return nil
 }
 
 // firstToClean returns the smallest SSTable that is not pinned, whose rewrite frees space for the larger ones. Pinned

@@ -154,11 +154,7 @@ func (t *table) pauseAllCompactions() (allow func()) {
 // is asked for another.
 func (t *table) chooseCompaction(kind compactionKind, pick picker) (*compaction, error) {
 	requested := kind.isRequested()
-	t.mu.Lock()
-	claimed := t.pauseCount
-	free := requested || t.pausers == 0
-	busy := t.busyLocked()
-	t.mu.Unlock()
+	claim := t.beginClaim()
 
 	// The purge horizon is read before the version. It advances when a transfer or a repair has added old rows, so an
 	// earlier version could lack rows that the newly purgeable tombstones shadow. An SSTable of those tombstones would
@@ -181,30 +177,23 @@ func (t *table) chooseCompaction(kind compactionKind, pick picker) (*compaction,
 	// so the version may have loaded tombstones that the earlier horizon would purge before their rows have arrived.
 	gcBefore = gcBefore.Min(t.gcBefore(def))
 
-	c := &compaction{
-		table:    t,
-		def:      def,
-		state:    t.compactionState(v),
-		gcBefore: gcBefore,
-		kind:     kind,
-		ended:    make(chan struct{}),
-	}
-	var err error
-	c.options, err = t.compactionOptions(def)
-	if err != nil || !free {
+	options, err := t.compactionOptions(def)
+	if err != nil || (claim.isPaused && !requested) {
 		return nil, err
 	}
+	c := t.newCompaction(kind, def)
+	c.state = t.compactionState(v)
+	c.gcBefore = gcBefore
+	c.options = options
 
-	infos := v.compactionInfos(c.gcBefore, busy)
-	c.dir = t.pickDir()
+	infos := v.compactionInfos(c.gcBefore, claim.busy)
 	for first := true; ; first = false {
-		c.task = pick(infos, c.state, c.options)
-		if c.task == nil {
+		task := pick(infos, c.state, c.options)
+		if task == nil {
 			return nil, nil
 		}
 
-		c.files = filesNamed(v.files, slices.Concat(c.task.Inputs, c.task.Expired))
-		c.bytes = compact.Bytes(c.files)
+		c.setTask(task, v.files)
 		err := c.reserveSpace()
 		if requested && err != nil {
 			return nil, err
@@ -231,23 +220,10 @@ func (t *table) chooseCompaction(kind compactionKind, pick picker) (*compaction,
 		t.health.stopPurging()
 		return nil, err
 	}
-	if !t.registerCompaction(c, claimed) {
+	if !claim.take(c) {
 		return nil, nil
 	}
 	return c, nil
-}
-
-// busyLocked returns the compaction of each SSTable that is being compacted. The caller holds t.mu. The caller must
-// acquire its version after this call. Otherwise a compaction could finish in between, and the caller could pick inputs
-// that were already replaced.
-func (t *table) busyLocked() map[*sstable.Table]*compaction {
-	busy := map[*sstable.Table]*compaction{}
-	for _, c := range t.running {
-		for _, f := range c.held {
-			busy[f] = c
-		}
-	}
-	return busy
 }
 
 // compactionInfos describes the version's SSTables to the compaction strategy. SSTables that are set apart are reported
@@ -270,48 +246,6 @@ func markBusy(infos []compact.Info, taken []sstable.Descriptor) {
 	for i := range infos {
 		infos[i].Busy = infos[i].Busy || slices.Contains(taken, infos[i].ID)
 	}
-}
-
-// registerCompaction marks c as running and takes a reference on its inputs. c was chosen without holding t.mu, so the
-// choice may be out of date: registerCompaction returns false if compactions have been paused since, or if another
-// compaction has taken one of the inputs. claimed is the value that t.pauseCount had before c was chosen.
-func (t *table) registerCompaction(c *compaction, claimed uint64) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.version.Load() == nil || (!c.kind.isRequested() && t.pauseCount != claimed) {
-		return false
-	}
-	assert.That(c.kind.isRequested() || t.pausers == 0, "store: a background compaction began while compactions were paused")
-
-	busy := t.busyLocked()
-	for _, f := range c.files {
-		// Two compactions must never share an input. One could purge a tombstone together with the row that it deletes,
-		// while the other writes that row to a new SSTable.
-		if busy[f] != nil || !slices.Contains(t.version.Load().files, f) {
-			return false
-		}
-	}
-	c.cancelled = t.exclusivePausers > 0
-	for _, f := range c.files {
-		f.Ref()
-	}
-	c.held = slices.Clone(c.files)
-	c.id = t.compactionIDs.next(t.store)
-	t.running = append(t.running, c)
-	t.rounds.Count(c.task)
-	t.store.Compactor.register(c)
-	return true
-}
-
-// unregister undoes registerCompaction and wakes the goroutines that wait for the compaction.
-func (c *compaction) unregister() {
-	t := c.table
-	t.store.Compactor.unregister(c)
-	t.mu.Lock()
-	t.running = slices.DeleteFunc(t.running, func(o *compaction) bool { return o == c })
-	t.mu.Unlock()
-	t.releaseFiles(c.held)
-	close(c.ended)
 }
 
 // outputDefinition returns the definition with which the outputs of a compaction are written. It includes dropped
@@ -428,39 +362,30 @@ func (c *compaction) runSteps(ctx context.Context) error {
 
 func byLevel(a, b *sstable.Table) int { return cmp.Compare(a.Level(), b.Level()) }
 
-// runStep runs one job, puts its outputs in the place of its inputs, and releases the inputs.
+// runStep runs one job, puts its outputs in the place of its inputs, and releases the inputs. Writing the manifest
+// commits the step. Before that, an error or a crash leaves the table as it was; afterwards nothing may fail.
 func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*sstable.Table, err error) {
 	t, s := c.table, c.table.store
 	defer c.temporaryBytes.Store(0)
 
+	// Only this goroutine changes c.held, so it may read it without t.mu.
+	old := slices.Concat(job.Inputs, job.Expired)
+	assert.That(len(withoutFiles(old, c.held)) == 0, "store: a compaction step has an input that it does not hold")
+
+	// The outputs are opened and checked before the commit. One that turned out to be unreadable or incomplete
+	// afterwards would be the only copy of its rows.
 	job.Open = func(written []sstable.Descriptor) (err error) {
 		outputs, err = t.openOutputs(c.dir, written, s.opts.Now())
-		if err != nil {
+		if err != nil || !c.kind.trims() {
 			return err
 		}
-		if c.kind.trims() {
-			return c.checkCleanup(job, outputs)
-		}
-		return nil
+		return c.checkCleanup(job, outputs)
 	}
-	old := slices.Concat(job.Inputs, job.Expired)
-	// Only this goroutine changes c.held, so it may read it without t.mu.
-	assert.That(len(withoutFiles(old, c.held)) == 0, "store: a compaction step has an input that it does not hold")
-	job.Decide = func() error {
-		// The SSTables of a transaction in doubt may return at the next start, with rows whose tombstones this step
-		// has purged.
-		if err := t.health.checkNotInDoubt(); err != nil {
-			return err
-		}
-		if c.scrub.beforeCommit != nil {
-			if err := c.scrub.beforeCommit(); err != nil {
-				return err
-			}
-		}
-		return t.manifest.replace(outputs, old)
-	}
+	job.Decide = func() error { return c.commit(old, outputs) }
 	job.Workers = func() int { return 1 + s.Compactor.borrow(c, len(job.Borders)) }
 	defer s.Compactor.borrow(c, 0)
+
+	// The job drops what these SSTables shadow. It reads them throughout, even if another compaction replaces them.
 	if job.Garbage != compact.KeepGarbage {
 		others, err := t.acquireFiles(t.shadowing(job.Inputs))
 		if err != nil {
@@ -469,36 +394,77 @@ func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*
 		defer t.releaseFiles(others)
 		job.Others = sstable.NewRuns(others)
 	}
-	var result *compact.Result
-	switch {
-	case c.kind.trims():
-		job.Scheduler.Run(elastic.Compaction, func() { result, err = compact.Trim(ctx, job, c.keepRanges) })
-	case c.kind.salvages():
-		result, err = compact.Scrub(ctx, job, c.scrub.skipped, c.scrub.onLost)
-	default:
-		result, err = compact.Run(ctx, job)
-	}
+
+	result, err := c.rewrite(ctx, job)
 	if err != nil {
 		t.releaseFiles(outputs)
 		return nil, err
 	}
+
+	// The index entries come before the outputs are published, or index reads would have to do without them.
 	t.indexes.BuildFor(ctx, outputs, job.Workers())
-	t.mu.Lock()
+
 	// The outputs are held before they are published. Otherwise another compaction could take one that a later step of
 	// this compaction needs as an input.
+	t.mu.Lock()
 	c.held = append(c.held, outputs...)
 	t.mu.Unlock()
-	if c.publish(old, result, outputs) || c.purgesForOperator(old) {
+	liftsDeletions := c.publish(old, result, outputs)
+
+	// A backup and a changefeed know only the commit log, which does not show a purge that changes what reads see.
+	if liftsDeletions || c.purgesForOperator(old) {
 		s.opts.Listener.Ingested(c.def)
 	}
 	if len(c.purgeKeys) > 0 {
 		s.opts.Listener.Unlogged(c.def, nil)
 	}
+
+	// The inputs stay busy until they have left the version, or another compaction could claim them once more. They
+	// are released now and not at the end, because the next step counts on their space.
 	t.mu.Lock()
 	c.held = withoutFiles(c.held, old)
 	t.mu.Unlock()
 	t.releaseFiles(old)
 	return outputs, nil
+}
+
+// rewrite writes and commits the outputs of a step.
+func (c *compaction) rewrite(ctx context.Context, job *compact.Job) (result *compact.Result, err error) {
+	switch {
+	case c.kind.trims():
+		// A node that owns nothing has an empty list. With none at all, every partition would go by mistake.
+		assert.That(c.keepRanges != nil, "store: a compaction trims without ranges to keep")
+		job.Scheduler.Run(elastic.Compaction, func() { result, err = compact.Trim(ctx, job, c.keepRanges) })
+		return result, err
+	case c.kind.salvages():
+		assert.That(c.scrub.onLost != nil, "store: a scrub would drop partitions without reporting them")
+		return compact.Scrub(ctx, job, c.scrub.skipped, c.scrub.onLost)
+	default:
+		return compact.Run(ctx, job)
+	}
+}
+
+// commit is the deciding step of a transaction that replaces old with outputs.
+func (c *compaction) commit(old, outputs []*sstable.Table) error {
+	t := c.table
+
+	// Whatever removes SSTables pauses the compactions first. Otherwise the outputs would bring those rows back.
+	v := t.version.Load()
+	assert.That(v != nil && len(withoutFiles(old, v.files)) == 0, "store: an input of a compaction has left its table")
+
+	// The SSTables of a transaction in doubt may return at the next start, with rows whose tombstones this step has
+	// purged.
+	if err := t.health.checkNotInDoubt(); err != nil {
+		return err
+	}
+
+	// A scrub records what it drops first. After a crash in between, the node would serve those ranges as complete.
+	if c.scrub.beforeCommit != nil {
+		if err := c.scrub.beforeCommit(); err != nil {
+			return err
+		}
+	}
+	return t.manifest.replace(outputs, old)
 }
 
 // shadowing returns a filter for the other SSTables that may shadow data in the inputs. It leaves out SSTables that are

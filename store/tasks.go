@@ -116,10 +116,7 @@ func (t *table) pendingCompactions(limit int) (running, waiting, inputs int) {
 // preview calls look with the arguments that a picker would get now, unless the table is closed or its options are
 // invalid. Tasks that look picks must not be run; see chooseCompaction.
 func (t *table) preview(look func([]compact.Info, compact.State, compact.Options)) {
-	t.mu.Lock()
-	busy := t.busyLocked()
-	t.mu.Unlock()
-
+	busy := t.beginClaim().busy
 	v := t.acquireVersion()
 	if v == nil {
 		return
