@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/elastic"
@@ -32,103 +33,154 @@ const (
 	unknownIsNew unknownGeneration = true
 )
 
-// openFiles opens the SSTables that belong to the table.
+// openFiles opens the SSTables that belong to the table. The manifest decides which those are, and not the directory:
+// an SSTable that is listed and missing is a loss, and one that is there and not listed is neither read nor deleted.
 func (t *table) openFiles(epoch uint64, unknown unknownGeneration) error {
-	s := t.store
 	if err := t.manifest.load(epoch); err != nil {
 		return err
 	}
-	file, stored := t.manifest.current()
+	file, hasManifest := t.manifest.current()
+	wasInSchema := unknown == unknownMayBeLost
+
+	// A name is never used twice. An SSTable that is copied back from a snapshot would otherwise overwrite a live one.
 	t.directory.skipSequence(file.Sequence)
-	if !s.opts.numbersFromOne {
-		t.directory.startSequence(s.seed)
+	if !t.store.opts.numbersFromOne {
+		t.directory.startSequence(t.store.seed)
 	}
-	shared, err := t.enterDirectory()
+
+	isShared, err := t.enterDirectory()
 	if err != nil {
 		return err
 	}
 	others := t.directory.others(t.id)
-	isFirst := !shared && len(others) == 0 && t.id == t.def.Load().PublicID()
-	// A table that is created now starts empty, even if CREATE TABLE WITH ID leads to a directory with SSTables.
-	t.manifest.adopts = t.manifest.adopts || (isFirst && !stored && unknown == unknownMayBeLost)
-	if shared && !stored && !t.manifest.adopts && unknown == unknownIsNew {
-		return nil // all that is there belongs to a retired table, which may still be writing its snapshot
+
+	// Without a manifest, only the directory shows what the table had. If an earlier generation used that directory,
+	// adopting its SSTables would undo a TRUNCATE. A table that is created now starts empty, even if CREATE TABLE WITH
+	// ID leads to a directory with SSTables.
+	isFirstGeneration := !isShared && len(others) == 0 && t.id == t.def.Load().PublicID()
+	if isFirstGeneration && !hasManifest && wasInSchema {
+		t.manifest.adopts = true
 	}
-	if !shared { // otherwise the transactions are another table's, and may be running
+
+	// All that is there belongs to a retired table, which may still be writing its snapshot.
+	isNew := !hasManifest && !t.manifest.adopts && !wasInSchema
+	if isShared && isNew {
+		return nil
+	}
+
+	// Recovery comes before the listing, which would otherwise find both the inputs and the outputs of an interrupted
+	// compaction. In a shared directory the transactions are another table's and may be running, so recovering them
+	// would delete files that are being written.
+	if !isShared {
 		if err := t.recoverDirectories(others); err != nil {
 			return err
 		}
 	}
-	isOthers := listedIn(others)
-	var files []*sstable.Table
-	var unlisted []transfer.Location
-	var emptyDirs []string
-	defer func() { t.releaseFiles(files) }()
+
+	var found foundFiles
+	defer func() { t.releaseFiles(found.opened) }() // the version takes its own references
 	for _, dir := range t.dirs {
-		if err := t.skipSequencesOfBackups(dir); err != nil {
-			return err
-		}
-		sets, err := t.listAtStart(dir)
-		if err != nil {
-			return err
-		}
-		if len(sets) == 0 && t.mayBeMountPoint(dir) {
-			emptyDirs = append(emptyDirs, dir)
-		}
-		var candidates []sstable.Descriptor
-		for _, d := range sets {
-			if err := checkNameIsFree(files, dir, d); err != nil {
-				return err
-			}
-			t.skipNearSequence(d)
-			switch {
-			case isOthers(d) && !t.manifest.lists(d):
-			case t.manifest.adopts || t.manifest.lists(d):
-				t.skipSequence(d)
-				candidates = append(candidates, d)
-			default:
-				unlisted = append(unlisted, transfer.Location{Dir: dir, Descriptor: d})
-			}
-		}
-		sets = candidates
-		opened := make([]*sstable.Table, len(sets))
-		err = s.openEach(len(sets), func(i int) (err error) {
-			opened[i], err = t.openOrReplaceUnreadable(dir, sets[i], s.opts.created(dir+"/"+sets[i].File(sstable.Data)))
-			return err
-		})
-		files = append(files, slices.DeleteFunc(opened, func(f *sstable.Table) bool { return f == nil })...)
-		if err != nil {
+		if err := t.openDir(dir, listedIn(others), &found); err != nil {
 			return err
 		}
 	}
-	own, err := t.manifest.reconcile(files)
-	if err != nil {
+	if err := t.publishFound(&found); err != nil {
 		return err
-	}
-	for _, f := range withoutFiles(files, own) {
-		if e := file.SSTables[f.Descriptor().String()]; !e.describes(f) { // it has overwritten a listed SSTable
-			unlisted = append(unlisted, transfer.Location{Dir: f.Dir(), Descriptor: f.Descriptor()})
-		}
-	}
-	t.noteUnlisted(unlisted)
-	t.replaceVersion(func(v *version) *version { return &version{active: v.active, files: own} })
-	if now, _ := t.manifest.current(); !now.totalLoss().IsZero() {
-		t.publishLoss()
 	}
 
-	// A restore writes the rows of a staged table again; see StagedDirMissing.
+	// A volume may yet be mounted on an empty directory, and would hide the SSTables that are flushed there. A restore
+	// writes the rows of a staged table again; see StagedDirMissing.
 	if len(t.health.currentLoss().Absent) > 0 && !t.isStaged() {
-		t.awaitDirs(emptyDirs)
+		t.awaitDirs(found.emptyDirs)
 	}
-	if err := t.renewCounterIDIfNewer(unlisted, file.Sequence); err != nil {
+	if err := t.renewCounterIDIfNewer(found.unlisted, file.Sequence); err != nil {
 		return err
 	}
+
 	// These SSTables are the table's if its manifest was lost, and otherwise they have truncated rows. Loading them
 	// could resurrect rows, and ignoring them could hide writes.
-	hasUnknown := !stored && len(unlisted) > 0 && unknown == unknownMayBeLost
+	hasUnknown := !hasManifest && len(found.unlisted) > 0 && wasInSchema
 	// A corrupt manifest may have had a loss, or SSTables that are missing.
 	if hasUnknown || t.manifest.wasCorrupt {
 		return t.recordLoss(Loss{Missing: []token.Range{token.Whole()}})
+	}
+	return nil
+}
+
+// foundFiles is what openFiles has found in a table's directories.
+type foundFiles struct {
+	opened    []*sstable.Table    // they have the name of a listed SSTable, or are adopted
+	unlisted  []transfer.Location // they belong to no table
+	emptyDirs []string            // see mayBeMountPoint
+}
+
+// openDir adds the SSTables in dir to found, even if it fails. isOthers recognizes the SSTables of retired tables.
+func (t *table) openDir(dir string, isOthers func(sstable.Descriptor) bool, found *foundFiles) error {
+	if err := t.skipSequencesOfBackups(dir); err != nil {
+		return err
+	}
+	present, err := t.listAtStart(dir)
+	if err != nil {
+		return err
+	}
+	if len(present) == 0 && t.mayBeMountPoint(dir) {
+		found.emptyDirs = append(found.emptyDirs, dir)
+	}
+
+	var own []sstable.Descriptor
+	for _, d := range present {
+		if err := checkNameIsFree(found.opened, dir, d); err != nil {
+			return err
+		}
+		t.skipNearSequence(d)
+
+		switch {
+		case isOthers(d) && !t.manifest.lists(d):
+			// Not even a table that adopts may take it, because it has dropped or truncated rows.
+		case t.manifest.adopts || t.manifest.lists(d):
+			t.skipSequence(d)
+			own = append(own, d)
+		default:
+			// It may be an old copy, with rows whose tombstones have been purged since.
+			found.unlisted = append(found.unlisted, transfer.Location{Dir: dir, Descriptor: d})
+		}
+	}
+
+	opened := make([]*sstable.Table, len(own))
+	err = t.store.openEach(len(own), func(i int) (err error) {
+		created := t.store.opts.created(dir + "/" + own[i].File(sstable.Data))
+		opened[i], err = t.openOrReplaceUnreadable(dir, own[i], created)
+		return err
+	})
+	found.opened = append(found.opened, slices.DeleteFunc(opened, func(f *sstable.Table) bool { return f == nil })...)
+	return err
+}
+
+// publishFound gives the table its first version with SSTables, and the loss of those that are missing. An SSTable that
+// has overwritten a listed one is added to found.unlisted.
+func (t *table) publishFound(found *foundFiles) error {
+	// The loss is durable before anything can read the table, which would otherwise count towards a quorum without the
+	// missing rows.
+	before, _ := t.manifest.current()
+	own, err := t.manifest.reconcile(found.opened)
+	if err != nil {
+		return err
+	}
+
+	for _, f := range withoutFiles(found.opened, own) {
+		if e := before.SSTables[f.Descriptor().String()]; !e.describes(f) {
+			found.unlisted = append(found.unlisted, transfer.Location{Dir: f.Dir(), Descriptor: f.Descriptor()})
+		}
+	}
+	t.noteUnlisted(found.unlisted)
+
+	// The next start would ignore an SSTable that is not listed, and its rows would be lost without a record.
+	for _, f := range own {
+		assert.That(t.manifest.lists(f.Descriptor()), "store: a table was opened with an SSTable that is not listed")
+	}
+	t.replaceVersion(func(v *version) *version { return &version{active: v.active, files: own} })
+	if now, _ := t.manifest.current(); !now.totalLoss().IsZero() {
+		t.publishLoss()
 	}
 	return nil
 }

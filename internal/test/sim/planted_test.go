@@ -380,7 +380,7 @@ var plants = []plant{
 		`ctl refresh ks t has succeeded`, []edit{{"agent/load/load.go", "if l.bringBackDeleted {", "if true {"}}},
 	{"a start loads unlisted SSTables", "tombstones 8", "internal/test/sim:^TestMoveToNewVolumes$",
 		`finds 1 rows of k\d+ at \w+, want 0`,
-		[]edit{{"store/files.go", "(isFirst && !stored && unknown == unknownMayBeLost)", "isFirst"}}},
+		[]edit{{"store/files.go", "isFirstGeneration && !hasManifest && wasInSchema", "isFirstGeneration"}}},
 	{"a purged tombstone counts as lost", "tombstones", "agent/repair:^TestReplicasDisagreeAboutPurging$",
 		`none that is lost`, []edit{{"agent/repair/validate.go", ".MissingBefore(",
 			".Horizon(se.about.Now).At(at)\n_ = state.PurgePolicy(t).MissingBefore("}}},
@@ -521,7 +521,8 @@ var plants = []plant{
 		[]edit{{"agent/job/job.go", "e.err = r.awaitEarlierWrites(ctx)", ""}}},
 	{"a generation adopts old SSTables", "truncate", "store:^TestNextGenerationAdoptsNoSSTables$",
 		`after the TRUNCATE: the table has`,
-		[]edit{{"store/files.go", "isFirst && !stored && unknown == unknownMayBeLost", "isFirst || !stored"}}},
+		[]edit{{"store/files.go", "isFirstGeneration && !hasManifest && wasInSchema",
+			"isFirstGeneration || !hasManifest"}}},
 	{
 		"a truncated hint acknowledges a write",
 		"hints",
