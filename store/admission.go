@@ -45,7 +45,6 @@ type admission struct {
 	store      *Store
 	current    atomic.Pointer[allowance] // never nil
 	woken      chan struct{}
-	mustFlush  atomic.Bool // asks the flusher to flush all memtables
 	hasRefused atomic.Bool // since the last measurement, although the disk was not full then
 
 	flushedAt time.Time // when update last asked for a flush
@@ -171,8 +170,7 @@ func (a *admission) update() {
 	isOld := next.isFull && needs.activeBytes > 0 && time.Since(a.flushedAt) >= fullFlushInterval
 	if isLarge || isOld {
 		a.flushedAt = time.Now()
-		a.mustFlush.Store(true)
-		s.memory.signalFlusher()
+		s.flusher.requestSpace()
 	}
 
 	// The log exceeds its limit while writes outrun flushes. It frees files only as it starts a segment, which a full

@@ -345,7 +345,5 @@ func (t *table) stopAwaiting(dirs ...string) {
 
 	// Nothing else retries the flushes that were refused.
 	t.markFlushable()
-	if err := t.flushInactiveLocked(); err != nil {
-		t.store.health.failFlush(err)
-	}
+	t.store.flusher.report(t.flushInactiveLocked())
 }

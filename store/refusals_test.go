@@ -102,7 +102,9 @@ func TestDiscardOfUnflushedRecordsIsRefused(t *testing.T) {
 	if count := s.opts.Refusals.Count(assert.DiscardCommitLog); count != 1 {
 		t.Errorf("counted %d refusals, want 1", count)
 	}
-	if tables := s.flusher.oldestTables(); len(tables) > 0 {
+	state := table.memtableState()
+	state.pinsLog = true
+	if whyFlush(state, flushPressure{}) != 0 {
 		t.Error("the flusher would keep flushing the table to shrink the commit log")
 	}
 	must(t, put(t, s, def, 3, 3))

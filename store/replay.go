@@ -404,11 +404,11 @@ func (r *replayer) flush() error {
 
 // flushLargest flushes the largest memtable during replay.
 func (r *replayer) flushLargest() error {
-	candidates := r.store.flusher.candidates()
-	if len(candidates) == 0 {
+	tables, round := r.store.flusher.nextRound()
+	if len(round) == 0 {
 		return nil
 	}
-	t := candidates[0]
+	t := tables[round[0].table]
 	if err := t.finishReplay(); err != nil {
 		return err
 	}

@@ -3,7 +3,6 @@ package store
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"math"
 	"math/rand/v2"
 	"sync/atomic"
@@ -119,8 +118,9 @@ func (sa *sampler) sampleDue(ctx context.Context, byTime bool) {
 			continue
 		}
 
-		if t.mayHideGarbage(free) && s.Failure() == nil {
-			sa.flushAndSample(ctx, t)
+		mustFlush := t.mayHideGarbage(free) && s.Failure() == nil
+		if mustFlush && s.flusher.flush(ctx, t, forTombstones) {
+			sa.sample(ctx, t, 0)
 		}
 		s.Compactor.wake()
 	}
@@ -413,14 +413,4 @@ func (t *table) mayHideGarbage(freeBytes int64) bool {
 		affected += e.Unflushed * float64(f.Bytes())
 	}
 	return affected >= unflushedBytesMin && garbage+affected > float64(min(v.fileBytes()/2, freeBytes))
-}
-
-func (sa *sampler) flushAndSample(ctx context.Context, t *table) {
-	err := t.flush(ctx)
-	switch {
-	case err == nil:
-		sa.sample(ctx, t, 0)
-	case !errors.Is(err, context.Canceled):
-		sa.store.health.failFlush(err)
-	}
 }
