@@ -9,25 +9,21 @@ import (
 	"time"
 
 	"helenus/internal/bytesize"
+	"helenus/internal/diskbudget"
 )
 
-// WritePriority says how much of the Headroom a write may use.
-type WritePriority uint8
+// WritePriority says how much of a volume's headroom a write may use.
+type WritePriority = diskbudget.Priority
 
 // The priorities, from the lowest to the highest.
 const (
-	AddsData   WritePriority = iota // none of it
-	ServesRead                      // half of Headroom.DeleteBytes: a read repair, or a step to finish a Paxos round
-	Deletes                         // all of Headroom.DeleteBytes
-	// Essential is for a small write that removes a stored batch, on which the start of a node can depend. The store
-	// attempts it however full the disk is.
-	Essential
+	AddsData   = diskbudget.AddsData
+	ServesRead = diskbudget.ServesRead
+	Deletes    = diskbudget.Deletes
+	Essential  = diskbudget.Essential
 )
 
 const (
-	// Writes resume once Headroom.DeleteBytes/resumeDivisor is spare, and at least resumeBytesMin.
-	resumeDivisor  = 4
-	resumeBytesMin = 4 * sstableOverheadBytes
 	// measureInterval is the longest time between two measurements. It differs from the store's other periods, to fix the
 	// order of goroutines in simulations.
 	measureInterval = 997 * time.Millisecond
@@ -35,8 +31,6 @@ const (
 	// headroom, so the volumes are measured again once writes have taken 1/remeasureDivisor of the spare space.
 	bytesPerWrittenByte = 2
 	remeasureDivisor    = 4
-	// fullFlushInterval is how often the memtables are flushed while the disk is full. Deletes free nothing before that.
-	fullFlushInterval = 10 * time.Second
 )
 
 // admission refuses the writes that do not fit into the space budget. It has its own goroutine, because writes
@@ -55,10 +49,20 @@ type allowance struct {
 	volumes []VolumeSpace // empty if they could not be measured
 	// best is the volume with most spare space. The commit log that is retained for backups counts as free in it,
 	// because Archive.trim drops that when a flush needs the space.
-	best   VolumeSpace
-	isFull bool
+	best  VolumeSpace
+	level diskbudget.Level // of best, at the measurement
 
 	takenBytes atomic.Int64 // by the writes since the measurement
+}
+
+func (a *allowance) isFull() bool { return a.level == diskbudget.Full }
+
+// currentLevel allows for the writes since the measurement. Only a measurement makes a volume full.
+func (a *allowance) currentLevel() diskbudget.Level {
+	if a.level == diskbudget.Roomy && a.best.After(a.takenBytes.Load()).IsTight() {
+		return diskbudget.Tight
+	}
+	return a.level
 }
 
 // unlimitedAllowance is for volumes that cannot be measured. Flushes and compactions report that error.
@@ -67,11 +71,11 @@ func unlimitedAllowance() *allowance { return &allowance{best: VolumeSpace{FreeB
 // admit takes the space for a write, or returns an error that matches syscall.ENOSPC.
 func (a *admission) admit(p WritePriority, bytes int) error {
 	now := a.current.Load()
-	if now.isFull && p == AddsData {
+	if now.isFull() && p == AddsData {
 		return &fullError{&now.best}
 	}
 
-	charge, spare := bytesPerWrittenByte*int64(bytes), now.best.spareBytesFor(p)
+	charge, spare := bytesPerWrittenByte*int64(bytes), now.best.SpareBytesFor(p)
 	taken := now.takenBytes.Add(charge)
 	if taken <= spare || p == Essential {
 		if taken > spare/remeasureDivisor {
@@ -95,13 +99,8 @@ func (e *fullError) Error() string {
 
 func (e *fullError) Unwrap() error { return syscall.ENOSPC }
 
-func (a *admission) isFull() bool { return a.current.Load().isFull }
-
 // IsShortOfSpace reports whether the priority of a write may matter now or very soon. It does no I/O.
-func (s *Store) IsShortOfSpace() bool {
-	now := s.admission.current.Load()
-	return now.isFull || now.best.SpareBytes()-now.takenBytes.Load() < now.best.Headroom.Bytes()
-}
+func (s *Store) IsShortOfSpace() bool { return s.diskState().Level != diskbudget.Roomy }
 
 // isOnLogVolume reports whether a table's directory is known to be on the volume of the commit log. It does no I/O.
 func (s *Store) isOnLogVolume(tableDir string) bool {
@@ -158,24 +157,20 @@ func (a *admission) update() {
 
 	hasRefused := a.hasRefused.Swap(false)
 	next := a.nextAllowance(volumes, hasRefused)
-	if hasRefused && !next.isFull && !a.isFull() {
+	if hasRefused && !next.isFull() && !a.current.Load().isFull() {
 		s.opts.Log.Warn("some writes were refused because the disk is full or nearly so; see ctl doctor", "directory",
 			next.best.Dirs[0], "free_bytes", next.best.FreeBytes, "headroom_bytes", next.best.Headroom.Bytes())
 	}
 	a.publish(next)
 
-	// Rows take more space in a memtable than in an SSTable. Flushing early keeps that error below the hysteresis, so
-	// that writes are neither refused too soon, nor resumed by the next flush.
-	isLarge := needs.activeBytes > max(next.best.SpareBytes(), next.best.resumeBytes())/2
-	isOld := next.isFull && needs.activeBytes > 0 && time.Since(a.flushedAt) >= fullFlushInterval
-	if isLarge || isOld {
+	if next.best.NeedsFlush(next.level, needs.activeBytes, time.Since(a.flushedAt)) {
 		a.flushedAt = time.Now()
 		s.flusher.requestSpace()
 	}
 
 	// The log exceeds its limit while writes outrun flushes. It frees files only as it starts a segment, which a full
 	// node would never do.
-	if slices.ContainsFunc(volumes, func(v VolumeSpace) bool { return v.hasLog && v.isTight() }) {
+	if slices.ContainsFunc(volumes, func(v VolumeSpace) bool { return v.hasLog && v.IsTight() }) {
 		s.log.Shrink(min(s.opts.LogBytesMax, s.LoadBytes()+needs.flushBytes))
 	}
 }
@@ -199,34 +194,16 @@ func (a *admission) nextAllowance(volumes []VolumeSpace, hasRefused bool) *allow
 			trimmed[i].FreeBytes += a.store.log.RetainedBytes()
 		}
 	}
-	next := &allowance{volumes: volumes, best: *roomiest(trimmed)}
 
-	var spareBytesMin int64
-	if a.isFull() || hasRefused {
-		spareBytesMin = next.best.resumeBytes()
-	}
-	next.isFull = next.best.SpareBytes() < spareBytesMin
-	return next
-}
-
-func (v *VolumeSpace) resumeBytes() int64 {
-	return max(v.Headroom.DeleteBytes/resumeDivisor, resumeBytesMin)
+	best := roomiest(trimmed)
+	mustRecover := hasRefused || a.current.Load().isFull()
+	return &allowance{volumes: volumes, best: *best, level: best.Level(mustRecover)}
 }
 
 func (a *admission) publish(next *allowance) {
-	s := a.store
-	if last := a.current.Swap(next); last.isFull == next.isFull {
-		return
+	if last := a.current.Swap(next); last.isFull() != next.isFull() {
+		a.store.announceDiskState(diskbudget.State{Level: last.level}, diskbudget.State{Level: next.level})
 	}
-
-	if next.isFull {
-		s.opts.Log.Error("the disk is full, refusing writes that add data; see ctl doctor", "directory",
-			next.best.Dirs[0], "free_bytes", next.best.FreeBytes, "headroom_bytes", next.best.Headroom.Bytes())
-	} else {
-		s.opts.Log.Info("disk space is available, accepting writes again")
-	}
-	s.opts.Listener.HealthChanged()
-	s.Compactor.wake()
 }
 
 // resizeReserve makes the disk reserve hold the space for flushing the memtables, so that no other program can take it.
@@ -237,14 +214,7 @@ func (a *admission) resizeReserve(v *VolumeSpace, flushBytes int64) bool {
 		return false
 	}
 
-	// The margins keep the size from changing with every measurement.
 	held := reserve.ExtraBytes()
-	wanted := flushBytes*3/2 + reserve.BaseBytes()/4
-	switch {
-	case held > max(v.SpareBytes(), 0):
-		return reserve.SetExtra(0)
-	case held > 4*wanted, held < flushBytes && v.SpareBytes() > 3*wanted:
-		return reserve.SetExtra(wanted)
-	}
-	return false
+	wanted := v.ReserveBytes(reserve.BaseBytes(), held, flushBytes)
+	return wanted != held && reserve.SetExtra(wanted)
 }

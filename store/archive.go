@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/diskbudget"
 	"helenus/internal/lock"
 	"helenus/internal/token"
 	"helenus/store/commitlog"
@@ -198,8 +199,7 @@ func (a *Archive) Read(after, upTo commitlog.Position, fn func(*commitlog.Archiv
 // from there, because an earlier second causes a gap.
 func (a *Archive) LastSecond() int64 { return a.store.log.LastSecond() }
 
-// trim drops retained commit log segments if they take disk space that the log, flushes or compactions need. They may
-// use the share of deletes, or a backup that keeps up would have gaps for as long as the disk is full.
+// trim drops retained commit log segments if they take disk space that the log, flushes or compactions need.
 func (a *Archive) trim() {
 	s := a.store
 	if s.log.RetainedBytes() == 0 {
@@ -209,12 +209,8 @@ func (a *Archive) trim() {
 	var need int64
 	volumes, _ := s.measureSpace(s.spaceNeeds()) // flushes report the error
 	if i := slices.IndexFunc(volumes, func(v VolumeSpace) bool { return v.hasLog }); i >= 0 {
-		v := &volumes[i]
-		need = v.FreeBytes - v.spareBytesFor(Deletes) - v.Headroom.LogBytes // the log adds its next segments
-
-		// Writes count the retained segments as free, and go on until the next call.
-		need += min(max(v.SpareBytes()+s.log.RetainedBytes(), 0), s.opts.MemtableBytes)
-		if f := s.health.failure.Load(); f != nil && f.full {
+		need = volumes[i].ArchiveFreeBytes(s.log.RetainedBytes(), s.opts.MemtableBytes)
+		if s.diskState().Fault == diskbudget.OutOfSpace {
 			need = freeBytesMax // a write has already found no space
 		}
 	}

@@ -331,8 +331,7 @@ func (c *compaction) runSteps(ctx context.Context) error {
 			job.TxnID = c.id
 			job.Expired = filesNamed(c.files, c.task.Expired)
 		} else {
-			// Snapshots or streams may have kept the earlier inputs on the disk.
-			if err := c.checkSpace(inputs, compact.Bytes(inputs)); err != nil {
+			if err := c.checkNextStep(inputs); err != nil {
 				return err
 			}
 			job.TxnID = c.table.newTxnID()

@@ -1,5 +1,7 @@
 package store
 
+import "helenus/internal/diskbudget"
+
 // compactionKind says why a compaction runs, and so how it rewrites its inputs and which rules apply to it. Whoever
 // starts a compaction names its kind, which never changes. The zero value has no privilege.
 type compactionKind uint8
@@ -46,8 +48,19 @@ func (k compactionKind) String() string {
 // brings its own worker, and only pauseAllCompactions cancels it.
 func (k compactionKind) isRequested() bool { return k >= kindMajor }
 
-// isBackground reports whether the compaction is routine work, which can wait for disk space.
-func (k compactionKind) isBackground() bool { return k == kindMerge || k == kindReclaim }
+// work says which rules for disk space apply.
+func (k compactionKind) work() diskbudget.Work {
+	switch k {
+	case kindMerge:
+		return diskbudget.Merge
+	case kindReclaim:
+		return diskbudget.Reclaim
+	case kindRebuild, kindScrub, kindRefetchTrim:
+		return diskbudget.Healing
+	default:
+		return diskbudget.Requested
+	}
+}
 
 // trims reports whether the compaction copies some token ranges of its input without decoding them.
 func (k compactionKind) trims() bool { return k == kindCleanup || k == kindRefetchTrim }

@@ -4,20 +4,15 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"path"
 	"slices"
 	"sync"
 	"time"
 
-	"helenus/internal/bytesize"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
-	"helenus/internal/diskbudget"
 	"helenus/internal/elastic"
 	"helenus/internal/pause"
-	"helenus/store/compact"
-	"helenus/store/sstable"
 )
 
 // compactionInterval is how often Compactor.run looks for work even if nothing has been flushed. New work can appear
@@ -91,31 +86,6 @@ func (c *Compactor) SetWorkers(workers int) {
 	c.wake()
 }
 
-// pendingBytesIn returns the space in a data directory that is set aside for running compactions, except one, which
-// may be nil.
-func (c *Compactor) pendingBytesIn(data string, except *compaction) (n int64) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, r := range c.running {
-		if dataDirOf(r.dir) == data && r != except {
-			n += r.spaceBytes
-		}
-	}
-	return n
-}
-
-// temporaryBytesIn returns about how much the running steps have written to a data directory.
-func (c *Compactor) temporaryBytesIn(data string) (n int64) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, r := range c.running {
-		if dataDirOf(r.dir) == path.Clean(data) {
-			n += r.temporaryBytes.Load()
-		}
-	}
-	return n
-}
-
 // smallest returns the running compaction with the smallest inputs, or nil if there is none.
 func (c *Compactor) smallest() *compaction {
 	c.mu.Lock()
@@ -128,220 +98,6 @@ func (c *Compactor) smallest() *compaction {
 
 // dataDirOf returns the data directory that contains a table's directory.
 func dataDirOf(dir string) string { return path.Dir(path.Dir(dir)) }
-
-// reserveSpace decides how much disk space each step of the compaction may take, and returns an error if that is not
-// free.
-func (c *compaction) reserveSpace() (err error) {
-	inputs := filesNamed(c.files, c.task.Inputs)
-	c.mergedBytes = compact.Bytes(inputs)
-	if len(inputs) == 0 {
-		return nil
-	}
-	c.spaceBytes, err = c.stepBytes(inputs)
-	if err != nil {
-		return err
-	}
-
-	// A large SSTable that is mostly garbage can be rewritten in less than its size. A tenth allows for the error of
-	// its sample.
-	output := c.spaceBytes
-	if c.kind == kindReclaim {
-		output = min(output, c.task.Gain.Written+c.bytes/10)
-	}
-	if err := c.checkSpace(inputs, output); err != nil {
-		return err
-	}
-	return c.checkShare()
-}
-
-// checkShare returns an error if a background compaction must not begin because the node is full. The compactions then
-// have only their part of the headroom, and the rest of the free space belongs to the deletes that will end that state.
-func (c *compaction) checkShare() error {
-	if !c.kind.isBackground() || c.task.Move || !c.table.store.admission.isFull() {
-		return nil
-	}
-
-	v, othersBytes, err := c.volume()
-	if err != nil {
-		return err
-	}
-
-	// A strategy's merge counts as a whole, because it keeps all its inputs from being reclaimed until its end. A step
-	// of reclaiming may be larger than the share if it is alone. It could otherwise never run.
-	needed := c.mergedBytes
-	if c.kind == kindReclaim {
-		needed = c.spaceBytes
-	}
-	if needed+othersBytes <= v.Headroom.CompactionBytes || (c.kind == kindReclaim && othersBytes == 0) {
-		return nil
-	}
-	return fmt.Errorf("store: compact %s: the disk of %s is full, and its remaining space is kept for deletes and "+
-		"for reclaiming garbage; ctl doctor lists the ways to free space", c.def.QualifiedName(), dataDirOf(c.dir))
-}
-
-// cancelLargeMerges cancels the strategies' merges that began before the node was full, and that checkShare would not
-// let begin now. Their completed steps remain.
-func (c *Compactor) cancelLargeMerges() {
-	space := c.store.admission.current.Load()
-	if !space.isFull {
-		return
-	}
-
-	c.mu.Lock()
-	running := slices.Clone(c.running)
-	c.mu.Unlock()
-
-	for _, one := range running {
-		if one.kind == kindMerge && one.mergedBytes > space.best.Headroom.CompactionBytes {
-			one.table.mu.Lock()
-			one.cancelLocked()
-			one.table.mu.Unlock()
-		}
-	}
-}
-
-// shrinkSteps adapts the remaining steps to the space that is free now. A compaction that failed instead would leave the
-// inputs that it has split, and the next attempt would split them again.
-func (c *compaction) shrinkSteps(rest []*sstable.Table) error {
-	bytes, err := c.stepBytes(rest)
-	if err != nil {
-		return err
-	}
-	compactor := c.table.store.Compactor
-	compactor.mu.Lock()
-	defer compactor.mu.Unlock()
-	c.spaceBytes = min(c.spaceBytes, bytes)
-	return nil
-}
-
-// stepBytes returns the size of a step. Steps should be large enough to keep all workers busy and to merge overlapping
-// inputs at once. If that takes more than a quarter of the free space, they are smaller, at the cost of first
-// splitting the inputs that span many others. The rest is for flushes and other compactions meanwhile.
-func (c *compaction) stepBytes(inputs []*sstable.Table) (int64, error) {
-	s, all := c.table.store, compact.Bytes(inputs)
-	shard := cmp.Or(c.options.ShardBytes, s.opts.ShardBytes, diskbudget.ShardMax)
-	if all <= 2*shard {
-		return all, nil
-	}
-	u, err := s.opts.FS.DiskUsage(c.dir)
-	if err != nil {
-		return 0, err
-	}
-	free := int64(min(u.Free, freeBytesMax)) - s.Compactor.pendingBytesIn(dataDirOf(c.dir), c)
-	least, unsplit := compact.StepBytes(inputs)
-	wanted := max(unsplit, shard*int64(s.Compactor.workers()))
-	return min(all, max(min(wanted, free/4), least, 2*shard)), nil
-}
-
-// volume returns the budget of the volume to which the compaction writes, and the space that the steps of other
-// compactions have set aside there.
-func (c *compaction) volume() (v *VolumeSpace, othersBytes int64, _ error) {
-	s := c.table.store
-	volumes, err := s.measureSpace(s.spaceNeeds())
-	if err != nil {
-		return nil, 0, err
-	}
-
-	v = &volumes[slices.IndexFunc(volumes, func(v VolumeSpace) bool { return v.has(dataDirOf(c.dir)) })]
-	for _, dir := range v.Dirs {
-		othersBytes += s.Compactor.pendingBytesIn(path.Clean(dir), c)
-	}
-	return v, othersBytes, nil
-}
-
-// checkSpace returns an error if a step with these inputs, and an output of up to that size, may not fit on the disk.
-func (c *compaction) checkSpace(inputs []*sstable.Table, outputBytes int64) error {
-	v, othersBytes, err := c.volume()
-	if err != nil {
-		return err
-	}
-
-	if err := c.checkPins(inputs, v, othersBytes); err != nil {
-		return err
-	}
-
-	// A small step ends before the writes need much, so it leaves no more than its own size.
-	needed := outputBytes + max(0, othersBytes-v.temporaryBytes) + min(c.bytesToLeave(v.Headroom), outputBytes)
-	if needed > v.FreeBytes {
-		return fmt.Errorf("store: compact %s: not enough disk space: %d SSTables of %s need up to %s, including other "+
-			"compactions and flushes, and %s are free in %s; %s", c.def.QualifiedName(), len(c.files),
-			bytesize.Format(c.bytes), bytesize.Format(needed), bytesize.Format(v.FreeBytes), c.dir, spaceRemedy)
-	}
-	return nil
-}
-
-// bytesToLeave returns the part of the headroom that a step leaves to the writes that arrive meanwhile.
-func (c *compaction) bytesToLeave(h Headroom) int64 {
-	s := c.table.store
-	freesSpace := c.kind != kindMerge
-	switch {
-	case s.Failure() != nil:
-		return 0 // even the flushes may be waiting for this step
-	case freesSpace && s.admission.isFull():
-		return h.FlushBytes
-	}
-	return h.Bytes() - h.CompactionBytes
-}
-
-// checkPins returns an error if the output of pinned inputs does not fit outside the headroom. Those inputs stay on the
-// disk, so unlike other output it is not temporary. Healing is exempt, because reads may depend on it.
-func (c *compaction) checkPins(inputs []*sstable.Table, v *VolumeSpace, othersBytes int64) error {
-	spare := max(0, v.SpareBytes()-othersBytes)
-	if c.kind.salvages() || c.kind == kindRefetchTrim || compact.Bytes(inputs) <= spare {
-		return nil
-	}
-
-	var output int64
-	for _, f := range inputs {
-		if f.IsPinned() {
-			output += f.Bytes()
-		}
-	}
-	if output <= spare {
-		return nil
-	}
-	return fmt.Errorf("store: compact %s: not enough disk space: a snapshot, backup or stream keeps the inputs on the "+
-		"disk, so their output would add up to %s; %s are free in %s, and the headroom is %s; %s",
-		c.def.QualifiedName(), bytesize.Format(output), bytesize.Format(v.FreeBytes), c.dir,
-		bytesize.Format(v.Headroom.Bytes()), spaceRemedy)
-}
-
-// heldBySenders returns the SSTables that backups and streams are sending, unless the node has space for a second copy
-// of them. The strategy leaves those alone until they have been sent. Its output would otherwise take the space that a
-// base backup needs to keep its SSTables, and the backup would have to start again with that output.
-func (t *table) heldBySenders() (held []sstable.Descriptor) {
-	v := t.acquireVersion()
-	if v == nil {
-		return nil
-	}
-	defer v.release()
-
-	var bytes int64
-	for _, f := range v.files {
-		if f.IsBeingSent() {
-			held = append(held, f.Descriptor())
-			bytes += f.Bytes()
-		}
-	}
-
-	if bytes <= t.store.admission.current.Load().best.SpareBytes() {
-		return nil
-	}
-	return held
-}
-
-// warnOfSpace logs a warning the first time that a table's compaction is postponed for lack of disk space. Only
-// run calls it.
-func (t *table) warnOfSpace(kind compactionKind, err error) {
-	if err != nil && !t.waitsForSpace {
-		t.store.opts.Log.Warn("compaction postponed: not enough disk space", "error", err)
-	}
-
-	// A step of reclaiming may fit while the strategy's task still waits.
-	if err != nil || kind != kindReclaim {
-		t.waitsForSpace = err != nil
-	}
-}
 
 func (c *Compactor) register(one *compaction) {
 	c.mu.Lock()
@@ -445,7 +201,7 @@ func (c *Compactor) run(ctx context.Context) {
 
 		c.cancelLargeMerges()
 		c.reclaimer.survey()
-		for ctx.Err() == nil && s.health.allowsCompaction() && c.hasWorkerFor(0) {
+		for ctx.Err() == nil && s.diskState().AllowsCompaction() && c.hasWorkerFor(0) {
 			one := c.next(&order)
 			if one == nil {
 				break

@@ -124,12 +124,8 @@ type Volume struct {
 	Measured bool
 }
 
-// OverBudget reports whether the garbage takes more than half of the space that everything else leaves free. Below
-// twice the headroom, any garbage is too much.
-func (v *Volume) OverBudget() bool {
-	return v.GarbageBytes > diskbudget.VolumeGarbageMax(v.GarbageBytes+v.FreeBytes) ||
-		(v.GarbageBytes > 0 && v.isTight())
-}
+// OverBudget reports whether the volume's garbage exceeds its budget.
+func (v *Volume) OverBudget() bool { return v.IsOverBudget(v.GarbageBytes) }
 
 // Volumes describes the volumes of the data directories. It reads no SSTable, and fails if a volume's size cannot be
 // read.

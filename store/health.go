@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"helenus/internal/diskbudget"
 	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/index"
@@ -29,9 +30,9 @@ type health struct {
 // failure is the reason why the store refuses writes.
 type failure struct {
 	err error
-	// full is set if the disk is full, or the commit log cannot create a segment.
-	full bool
-	log  bool // the commit log has failed
+	// isOutOfSpace is set if a write has found no space, or the commit log cannot create a segment.
+	isOutOfSpace bool
+	log          bool // the commit log has failed
 	// ioErrorsSince is when flushes began to fail with I/O errors that may still pass, or zero.
 	ioErrorsSince time.Time
 	// After each retry of a flush that fails again, the next one waits for backoff, until retryAt.
@@ -39,8 +40,19 @@ type failure struct {
 	retryAt time.Time
 }
 
+// fault returns the failure's part of the diskbudget.State. f may be nil.
+func (f *failure) fault() diskbudget.Fault {
+	switch {
+	case f == nil:
+		return diskbudget.NoFault
+	case f.isOutOfSpace:
+		return diskbudget.OutOfSpace
+	}
+	return diskbudget.Stopped
+}
+
 // isTemporary reports whether resumeWrites may end the failure.
-func (f *failure) isTemporary() bool { return f.full || !f.ioErrorsSince.IsZero() }
+func (f *failure) isTemporary() bool { return f.isOutOfSpace || !f.ioErrorsSince.IsZero() }
 
 // flushBackoffMax is the longest time between two retries of a flush. They back off because each retry fills a full
 // disk again for a moment.
@@ -57,7 +69,7 @@ type WriteFailure struct {
 // Listener.HealthChanged is called when that changes.
 func (s *Store) WriteFailure() WriteFailure {
 	f := s.health.failure.Load()
-	if now := s.admission.current.Load(); f == nil && now.isFull {
+	if now := s.admission.current.Load(); f == nil && now.isFull() {
 		return WriteFailure{Err: &fullError{&now.best}, Temporary: true}
 	}
 	if f == nil || errors.Is(f.err, errDrained) {
@@ -74,7 +86,7 @@ func (h *health) failLog(err error) {
 			"commit log write failed, refusing writes; fix the disk and restart the node")
 		return
 	}
-	h.refuseWrites(&failure{err: err, full: true, log: true},
+	h.refuseWrites(&failure{err: err, isOutOfSpace: true, log: true},
 		"cannot create a commit log segment, refusing writes until it succeeds; "+
 			"check for a full disk or too many open files")
 }
@@ -120,7 +132,7 @@ func (h *health) failFlush(err error) {
 			"flush failed, refusing writes until a retry succeeds; check the volume and the kernel log")
 		return
 	}
-	h.refuseWrites(&failure{err: err, full: true},
+	h.refuseWrites(&failure{err: err, isOutOfSpace: true},
 		"the disk is full; writes are refused until there is space for a flush: clear snapshots or remove "+
 			"other files")
 }
@@ -136,7 +148,7 @@ func IsBulk(name string) bool {
 
 // failReserve refuses writes until the disk reserve has been refilled.
 func (h *health) failReserve(err error) {
-	h.refuseWrites(&failure{err: err, full: true},
+	h.refuseWrites(&failure{err: err, isOutOfSpace: true},
 		"the disk is full; writes are refused until the reserve can be refilled: clear snapshots, or drop or "+
 			"truncate tables")
 }
@@ -179,13 +191,6 @@ func (s *Store) Failure() error {
 	return nil
 }
 
-// allowsCompaction reports whether background compactions may start. They go on while the disk is full, because they
-// may be what frees it.
-func (h *health) allowsCompaction() bool {
-	f := h.failure.Load()
-	return f == nil || f.full
-}
-
 // refusal returns the error with which the write w is refused, or nil if it may proceed. A write that is marked
 // Essential is not refused for a temporary failure.
 func (h *health) refusal(w *PendingWrite) error {
@@ -207,6 +212,8 @@ func (fl *flusher) resumeWrites(ctx context.Context) {
 		return
 	}
 
+	// Writes resume only once every failed flush has succeeded. Accepting them earlier would pile up memtables that
+	// cannot be written, and let compactions purge tombstones whose rows the commit log could still replay.
 	for _, t := range s.sortedTables() {
 		if err := t.retryDiscardLog(ctx); err != nil {
 			s.health.handleResumeError(f, err)
@@ -230,15 +237,8 @@ func (fl *flusher) resumeWrites(ctx context.Context) {
 		return
 	}
 
-	switch {
-	case s.admission.isFull():
-	case f.full:
-		s.opts.Log.Info("disk space is available, accepting writes again")
-	default:
-		s.opts.Log.Info("flushes succeed again, accepting writes")
-	}
-	s.health.opts.Listener.HealthChanged()
-	s.Compactor.wake()
+	after := s.diskState()
+	s.announceDiskState(diskbudget.State{Level: after.Level, Fault: f.fault()}, after)
 }
 
 // retryDiscardLog retries discarding the log records of a flushed memtable. Compactions must not run until it succeeds;
@@ -268,9 +268,10 @@ func (h *health) handleResumeError(f *failure, err error) {
 		return
 	}
 
-	next := &failure{err: err, full: vfs.DiskFull(err), backoff: min(max(time.Second, 2*f.backoff), flushBackoffMax)}
+	next := &failure{err: err, isOutOfSpace: vfs.DiskFull(err)}
+	next.backoff = min(max(time.Second, 2*f.backoff), flushBackoffMax)
 	next.retryAt = time.Now().Add(next.backoff)
-	if !next.full {
+	if !next.isOutOfSpace {
 		next.ioErrorsSince = cmp.Or(f.ioErrorsSince, time.Now())
 		if time.Since(next.ioErrorsSince) >= IOErrorWait {
 			h.refuseUntilRestart(err)
@@ -278,10 +279,10 @@ func (h *health) handleResumeError(f *failure, err error) {
 		}
 	}
 
-	if next.full == f.full {
+	if next.isOutOfSpace == f.isOutOfSpace {
 		next.err = f.err // the node has advertised it
 	}
-	if h.failure.CompareAndSwap(f, next) && next.full != f.full {
+	if h.failure.CompareAndSwap(f, next) && next.isOutOfSpace != f.isOutOfSpace {
 		h.opts.Listener.HealthChanged()
 	}
 }

@@ -117,7 +117,7 @@ func (r *reclaimer) picker(t *table) picker {
 		all.add(f)
 	}
 	isOverBudget := all.isOverBudget() || t.store.opts.EagerReclaiming
-	space := t.store.admission.current.Load()
+	space := t.store.recentVolume()
 
 	attempts := 0
 	return func(infos []compact.Info, s compact.State, o compact.Options) *compact.Task {
@@ -129,8 +129,8 @@ func (r *reclaimer) picker(t *table) picker {
 			return nil
 		}
 
-		s.FreeBytes = space.best.FreeBytes
-		s.DiskFull = space.isFull
+		s.FreeBytes = space.FreeBytes
+		s.DiskFull = space.State.IsFull()
 		g := &t.garbage
 		g.mu.Lock()
 		s.MergeShortfall = g.shortfall
@@ -188,17 +188,14 @@ func (r *reclaimer) noteRunning() {
 	r.isRunning.Store(slices.ContainsFunc(c.running, isForBudget))
 }
 
-// urgency returns the backlog that reclaiming counts as, from 0 to backlogMax. At its budget, half of the space that a
-// volume does not need is free. Each sixteenth less makes compactions give way less to clients, and so does each step
-// from twice the headroom towards it.
+// urgency returns the backlog that reclaiming counts as, from 0 to backlogMax. The higher it is, the less compactions
+// give way to clients.
 func (r *reclaimer) urgency() (backlog int) {
 	if !r.isRunning.Load() {
 		return 0
 	}
 	for _, v := range r.volumesOverBudget() {
-		free := float64(v.FreeBytes) / float64(v.FreeBytes+v.GarbageBytes)
-		spare := min(float64(v.SpareBytes())/float64(v.Headroom.Bytes()+1), 1)
-		backlog = max(backlog, int((0.5-free)*16), int((1-spare)*backlogMax))
+		backlog = max(backlog, v.Urgency(v.GarbageBytes, backlogMax))
 	}
-	return min(backlog, backlogMax)
+	return backlog
 }

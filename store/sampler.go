@@ -145,7 +145,7 @@ func (t *table) hasGrownMuch(freeBytes int64) bool {
 	defer v.release()
 
 	s, added := t.store, t.garbage.unsampledBytes(v.files)
-	if s.opts.EagerReclaiming || s.admission.isFull() { // a few tombstones may delete much
+	if s.opts.EagerReclaiming || s.diskState().IsFull() { // a few tombstones may delete much
 		return added > 0
 	}
 
@@ -171,7 +171,7 @@ func (t *table) isSampleOutdated() bool {
 	age := t.store.opts.Now().Sub(sampledAt).Abs()
 	options, _ := t.store.opts.compactionOptions(t.def.Load()) // Compactor.run logs this error
 	isRecent := age < sampleInterval && age.Seconds() < float64(options.TombstoneInterval)
-	if isRecent && !t.store.admission.isFull() {
+	if isRecent && !t.store.diskState().IsFull() {
 		return false
 	}
 

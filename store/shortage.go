@@ -20,11 +20,11 @@ type Shortage struct {
 // Shortage returns nil unless all data volumes are full. It examines the links and the index of each SSTable.
 func (s *Store) Shortage() *Shortage {
 	now := s.admission.current.Load()
-	if !now.isFull {
+	if !now.isFull() {
 		return nil
 	}
 
-	out := &Shortage{MissingBytes: now.best.resumeBytes() - now.best.SpareBytes()}
+	out := &Shortage{MissingBytes: now.best.ResumeBytes() - now.best.SpareBytes()}
 	if s.Failure() != nil && s.opts.Reserve != nil {
 		out.MissingBytes += s.opts.Reserve.BaseBytes() // it may have to be refilled
 	}

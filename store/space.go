@@ -11,8 +11,8 @@ import (
 	"helenus/store/compact"
 )
 
-// This file computes the space budget of each data volume, and admission.go applies it to writes. See
-// docs/design/space.md.
+// This file measures the data volumes. Package diskbudget has the rules, admission.go applies them to writes, and
+// compactionspace.go to compactions. See docs/design/space.md.
 
 const (
 	// sstableOverheadBytes is about the size of an SSTable with one small row.
@@ -21,56 +21,19 @@ const (
 	freeBytesMax = 1 << 56
 )
 
-// Headroom is the free space that a volume keeps for getting out of a full disk. Inside it, only the work that adds
-// data stops. Each part is limited by the node's data, so that a small node works on a nearly full volume.
-type Headroom struct {
-	FlushBytes      int64 // for flushing the memtables, as far as the disk reserve does not hold that space
-	LogBytes        int64 // for the growth of the commit log, if that is on the volume
-	CompactionBytes int64 // for the temporary output of compactions and cleanup
-	DeleteBytes     int64 // for deletes; the writes that reads need may take half of it
-}
-
-// Bytes returns the size of the whole headroom.
-func (h Headroom) Bytes() int64 { return h.FlushBytes + h.LogBytes + h.CompactionBytes + h.DeleteBytes }
-
 // VolumeSpace is the space budget of a volume that holds data directories. Sizes are in bytes.
 type VolumeSpace struct {
-	ID                    uint64   // vfs.Usage.Volume
-	Dirs                  []string // the data directories on it
-	TotalBytes, FreeBytes int64
-	Headroom              Headroom
+	diskbudget.Space
+	ID         uint64   // vfs.Usage.Volume
+	Dirs       []string // the data directories on it
+	TotalBytes int64
 
-	// temporaryBytes is the output of the running compaction steps, which will free at least as much when they end.
-	temporaryBytes int64
-	hasLog         bool
-}
-
-// SpareBytes returns the space outside the headroom. It is negative inside.
-func (v *VolumeSpace) SpareBytes() int64 { return v.spareBytesFor(AddsData) }
-
-// spareBytesFor returns how much the writes of a priority may still add.
-func (v *VolumeSpace) spareBytesFor(p WritePriority) int64 {
-	h := v.Headroom
-	spare := v.FreeBytes + v.temporaryBytes - h.Bytes()
-	switch p {
-	case ServesRead:
-		spare += h.DeleteBytes / 2
-	case Deletes, Essential:
-		spare += h.DeleteBytes
-	}
-
-	// A step may be larger than the headroom, and a flush cannot wait for its end.
-	return min(spare, v.FreeBytes-h.FlushBytes-h.LogBytes)
+	hasLog bool
 }
 
 // has reports whether a data directory, whose path must be clean, is on the volume.
 func (v *VolumeSpace) has(dataDir string) bool {
 	return slices.ContainsFunc(v.Dirs, func(dir string) bool { return path.Clean(dir) == dataDir })
-}
-
-// isTight reports whether less than twice the headroom is free.
-func (v *VolumeSpace) isTight() bool {
-	return v.SpareBytes() < (diskbudget.TightHeadrooms-1)*v.Headroom.Bytes()
 }
 
 // spaceNeeds is what the tables of a node need of its volumes.
@@ -140,7 +103,7 @@ func (s *Store) measureSpace(needs spaceNeeds) ([]VolumeSpace, error) {
 				FreeBytes: int64(min(u.Free, freeBytesMax)), hasLog: u.Volume == s.logVolume})
 		}
 		volumes[i].Dirs = append(volumes[i].Dirs, dir)
-		volumes[i].temporaryBytes += s.Compactor.temporaryBytesIn(dir)
+		volumes[i].TemporaryBytes += s.Compactor.temporaryBytesIn(dir)
 	}
 
 	dataBytes := s.LoadBytes() + needs.flushBytes
@@ -156,6 +119,29 @@ func (s *Store) measureSpace(needs spaceNeeds) ([]VolumeSpace, error) {
 	return volumes, nil
 }
 
+// diskState says how full the node is, and whether a fault has stopped its writes. It does no I/O.
+func (s *Store) diskState() diskbudget.State {
+	return diskbudget.State{Level: s.admission.current.Load().currentLevel(), Fault: s.health.failure.Load().fault()}
+}
+
+// announceDiskState is called when the disk has become full, or when one reason for refusing writes has ended.
+func (s *Store) announceDiskState(before, after diskbudget.State) {
+	switch {
+	case after.IsFull() && !before.IsFull():
+		v := &s.admission.current.Load().best
+		s.opts.Log.Error("the disk is full, refusing writes that add data; see ctl doctor", "directory", v.Dirs[0],
+			"free_bytes", v.FreeBytes, "headroom_bytes", v.Headroom.Bytes())
+	case after.IsFull(): // writes that add data are still refused
+	case before.IsFull() || before.Fault == diskbudget.OutOfSpace:
+		s.opts.Log.Info("disk space is available, accepting writes again")
+	default:
+		s.opts.Log.Info("flushes succeed again, accepting writes")
+	}
+
+	s.opts.Listener.HealthChanged()
+	s.Compactor.wake()
+}
+
 // Space returns how many bytes are free for the data directories, and how many of them are headroom. Work that adds
 // data may take the difference, which is negative if all volumes are inside their headroom.
 func (s *Store) Space() (free, headroom int64, err error) {
@@ -164,13 +150,12 @@ func (s *Store) Space() (free, headroom int64, err error) {
 		return 0, 0, err
 	}
 
-	// New SSTables go to the volume with most space, so one full volume takes nothing from the others.
-	spare := min(0, roomiest(volumes).SpareBytes())
-	for _, v := range volumes {
-		free += v.FreeBytes
-		spare += max(0, v.SpareBytes())
+	spaces := make([]diskbudget.Space, len(volumes))
+	for i, v := range volumes {
+		spaces[i] = v.Space
 	}
-	return free, free - spare, nil
+	free, headroom = diskbudget.Total(spaces)
+	return free, headroom, nil
 }
 
 func roomiest(volumes []VolumeSpace) *VolumeSpace {
@@ -187,30 +172,27 @@ func (s *Store) CheckSpaceFor(bytes int64) error {
 		return err
 	}
 
-	if needed := bytes + headroom + diskbudget.DeleteShare(max(bytes, 0)); needed > free {
+	if needed := diskbudget.IngestBytes(bytes, headroom); needed > free {
 		s.Compactor.reclaimer.noteDemand()
 		return &NoSpaceError{Needed: needed, Free: free}
 	}
 	return nil
 }
 
-// RefetchCredit returns how much of the headroom the next slice of a refetch may use. A slice replaces old data, as a
-// step of compaction does. One that has added data instead uses up the share of reads, which ends the credit.
+// RefetchCredit returns how much of the headroom the next slice of a refetch may use.
 func (s *Store) RefetchCredit() int64 {
 	volumes, err := s.measureSpace(s.spaceNeeds())
-	if err != nil || roomiest(volumes).spareBytesFor(ServesRead) < 0 { // CheckSpaceFor reports the error
-		return 0
+	if err != nil {
+		return 0 // CheckSpaceFor reports it
 	}
-
-	h := roomiest(volumes).Headroom
-	return h.CompactionBytes + h.DeleteBytes/2
+	return roomiest(volumes).RefetchCredit()
 }
 
 // HeadroomFor estimates the headroom of an idle node with this one's settings and dataBytes of SSTables in one table.
 // Plans use it for nodes that are still empty, and so have next to no headroom yet.
 func (s *Store) HeadroomFor(dataBytes int64) int64 {
 	shard := cmp.Or(s.opts.ShardBytes, diskbudget.Shard(dataBytes))
-	h := Headroom{
+	h := diskbudget.Headroom{
 		CompactionBytes: diskbudget.CompactionShare(dataBytes, shard),
 		DeleteBytes:     diskbudget.DeleteShare(dataBytes),
 	}

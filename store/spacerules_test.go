@@ -9,6 +9,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"helenus/internal/diskbudget"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
@@ -250,9 +251,13 @@ func (x *spaceLab) decide(t *testing.T, tt fitCase) string {
 	if got := volumes[0].Headroom.Bytes(); got != 61*x.unit {
 		t.Fatalf("the headroom is %+v, with a unit of %d", volumes[0].Headroom, x.unit)
 	}
-	x.admission.current.Store(&allowance{volumes: volumes, best: volumes[0], isFull: tt.isFull})
+	measured := &allowance{volumes: volumes, best: volumes[0]}
+	if tt.isFull {
+		measured.level = diskbudget.Full
+	}
+	x.admission.current.Store(measured)
 	if tt.fault != "" {
-		x.health.failure.Store(&failure{err: errors.New("fake"), full: tt.fault == "OutOfSpace"})
+		x.health.failure.Store(&failure{err: errors.New("fake"), isOutOfSpace: tt.fault == "OutOfSpace"})
 	}
 
 	switch tt.phase {
@@ -270,7 +275,7 @@ func (x *spaceLab) decide(t *testing.T, tt fitCase) string {
 		}
 		return ""
 	case "Continuing":
-		err = c.checkSpace(files, c.bytes)
+		err = c.checkNextStep(files)
 	default:
 		err = c.reserveSpace()
 		if c.spaceBytes != tt.step*x.unit {
@@ -330,8 +335,8 @@ func TestSpaceRulesOfVolumes(t *testing.T) {
 		next := s.admission.nextAllowance([]VolumeSpace{v}, tt.mustRecover)
 		next.takenBytes.Store(tt.taken * unit)
 		s.admission.current.Store(next)
-		if next.isFull != tt.isFull || v.isTight() != tt.isTight || s.IsShortOfSpace() != tt.isShortSoon {
-			t.Errorf("%s: full %t, tight %t, short %t", tt.name, next.isFull, v.isTight(), s.IsShortOfSpace())
+		if next.isFull() != tt.isFull || v.IsTight() != tt.isTight || s.IsShortOfSpace() != tt.isShortSoon {
+			t.Errorf("%s: full %t, tight %t, short %t", tt.name, next.isFull(), v.IsTight(), s.IsShortOfSpace())
 		}
 	}
 }

@@ -118,7 +118,7 @@ type Thresholds struct {
 	ShardBytes      int64 // the largest SSTable that a compaction aims to write
 	TableBytes      int64 // the SSTable size of leveled and unified compaction, instead of the table's option
 	FlushPartBytes  int64 // the least amount of a memtable that justifies an SSTable of its own
-	DeleteBytes     int64 // Headroom.DeleteBytes, for nodes whose data is little more than the overhead of its SSTables
+	DeleteBytes     int64 // replaces diskbudget.DeleteShare, for nodes whose SSTables are mostly overhead
 	PieceBytes      int   // see Store.PieceBytes
 	IndexSortBytes  int64 // index.Options.SortBytes
 	IndexFanout     int64 // index.Options.Fanout

@@ -1,0 +1,152 @@
+package diskbudget
+
+import "time"
+
+// Headroom is the free space that a volume keeps for getting out of a full disk. Inside it, only the work that adds
+// data stops. Each part is limited by the node's data, so that a small node works on a nearly full volume.
+type Headroom struct {
+	FlushBytes      int64 // for flushing the memtables, as far as the disk reserve does not hold that space
+	LogBytes        int64 // for the growth of the commit log, if that is on the volume
+	CompactionBytes int64 // for the temporary output of compactions and cleanup
+	DeleteBytes     int64 // for deletes; the writes that reads need may take half of it
+}
+
+// Bytes returns the size of the whole headroom.
+func (h Headroom) Bytes() int64 { return h.FlushBytes + h.LogBytes + h.CompactionBytes + h.DeleteBytes }
+
+// Priority says how much of the Headroom a write may use.
+type Priority uint8
+
+// The priorities, from the lowest to the highest.
+const (
+	AddsData   Priority = iota // none of it
+	ServesRead                 // half of Headroom.DeleteBytes: a read repair, or a step to finish a Paxos round
+	Deletes                    // all of Headroom.DeleteBytes
+	// Essential is for a small write that removes a stored batch, on which the start of a node can depend. The store
+	// attempts it however full the disk is.
+	Essential
+)
+
+// Space is a measurement of one volume.
+type Space struct {
+	FreeBytes int64
+	// TemporaryBytes is the output of the running compaction steps, which will free at least as much when they end.
+	TemporaryBytes int64
+	Headroom       Headroom
+}
+
+// SpareBytes returns the space outside the headroom. It is negative inside.
+func (s Space) SpareBytes() int64 { return s.SpareBytesFor(AddsData) }
+
+// SpareBytesFor returns how much the writes of a priority may still add.
+func (s Space) SpareBytesFor(p Priority) int64 {
+	h := s.Headroom
+	spare := s.FreeBytes + s.TemporaryBytes - h.Bytes()
+	switch p {
+	case ServesRead:
+		spare += h.DeleteBytes / 2
+	case Deletes, Essential:
+		spare += h.DeleteBytes
+	}
+
+	// A step may be larger than the headroom, and a flush cannot wait for its end.
+	return min(spare, s.FreeBytes-h.FlushBytes-h.LogBytes)
+}
+
+// After returns the space that is left once writes have taken some bytes.
+func (s Space) After(takenBytes int64) Space {
+	s.FreeBytes -= takenBytes
+	return s
+}
+
+// IsTight reports whether less than TightHeadrooms times the headroom is free.
+func (s Space) IsTight() bool { return s.SpareBytes() < (TightHeadrooms-1)*s.Headroom.Bytes() }
+
+const (
+	resumeDivisor  = 4
+	resumeBytesMin = 64 << 10 // four SSTables with one small row each
+)
+
+// ResumeBytes returns how much must be spare for a full volume to accept writes again. Without that margin, every step
+// of a compaction would resume them for a moment.
+func (s Space) ResumeBytes() int64 { return max(s.Headroom.DeleteBytes/resumeDivisor, resumeBytesMin) }
+
+// fullFlushInterval is how often the memtables are flushed while the disk is full. Deletes free nothing before that.
+const fullFlushInterval = 10 * time.Second
+
+// NeedsFlush reports whether all memtables should be flushed. activeBytes is the size of the active ones, and elapsed
+// the time since NeedsFlush last returned true.
+func (s Space) NeedsFlush(level Level, activeBytes int64, elapsed time.Duration) bool {
+	// Rows take more space in a memtable than in an SSTable. Flushing early keeps that error below the hysteresis, so
+	// that writes are neither refused too soon, nor resumed by the next flush.
+	isLarge := activeBytes > max(s.SpareBytes(), s.ResumeBytes())/2
+	isOld := level == Full && activeBytes > 0 && elapsed >= fullFlushInterval
+	return isLarge || isOld
+}
+
+// ReserveBytes returns how much the disk reserve should hold beyond its baseBytes, if it now holds heldBytes more. It
+// keeps the flushBytes that flushing the memtables takes from other programs, until the volume runs short.
+func (s Space) ReserveBytes(baseBytes, heldBytes, flushBytes int64) int64 {
+	// The margins keep the size from changing with every measurement.
+	wanted := flushBytes*3/2 + baseBytes/4
+	isTooLarge := heldBytes > 4*wanted
+	canGrow := heldBytes < flushBytes && s.SpareBytes() > 3*wanted
+
+	switch {
+	case heldBytes > max(s.SpareBytes(), 0):
+		return 0
+	case isTooLarge || canGrow:
+		return wanted
+	}
+	return heldBytes
+}
+
+// ArchiveFreeBytes returns how much must stay free on the volume of the commit log, even if segments that are retained
+// for backups have to go. They may use the share of deletes, or a backup that keeps up would have gaps for as long as
+// the disk is full.
+func (s Space) ArchiveFreeBytes(retainedBytes, memtableBytesMax int64) int64 {
+	needed := s.FreeBytes - s.SpareBytesFor(Deletes) - s.Headroom.LogBytes // the log adds its next segments
+
+	// Writes count the retained segments as free, and go on until the next measurement.
+	return needed + min(max(s.SpareBytes()+retainedBytes, 0), memtableBytesMax)
+}
+
+// RefetchCredit returns how much of the headroom the next slice of a refetch may use. A slice replaces old data, as a
+// step of compaction does. One that has added data instead uses up the share of reads, which ends the credit.
+func (s Space) RefetchCredit() int64 {
+	if s.SpareBytesFor(ServesRead) < 0 {
+		return 0
+	}
+	return s.Headroom.CompactionBytes + s.Headroom.DeleteBytes/2
+}
+
+// IsOverBudget reports whether some garbage takes more than half of the space that everything else leaves free. On a
+// tight volume, any garbage is too much.
+func (s Space) IsOverBudget(garbageBytes int64) bool {
+	return garbageBytes > VolumeGarbageMax(garbageBytes+s.FreeBytes) || (garbageBytes > 0 && s.IsTight())
+}
+
+// Urgency rates garbage that is over its budget, from 0 to most. At the budget, half of the space that a volume does
+// not need is free. Each sixteenth less adds one. The rating also rises from twice the headroom towards it.
+func (s Space) Urgency(garbageBytes int64, most int) int {
+	free := float64(s.FreeBytes) / float64(s.FreeBytes+garbageBytes)
+	spare := min(float64(s.SpareBytes())/float64(s.Headroom.Bytes()+1), 1)
+	return min(max(0, int((0.5-free)*16), int((1-spare)*float64(most))), most)
+}
+
+// Total returns how many bytes are free on some volumes, of which there must be at least one, and how many of those
+// bytes are headroom. Work that adds data may take the difference, which is negative if all are inside their headroom.
+func Total(volumes []Space) (free, headroom int64) {
+	// New SSTables go to the volume with most space, so one full volume takes nothing from the others.
+	most := volumes[0].SpareBytes()
+	var spare int64
+	for _, s := range volumes {
+		free += s.FreeBytes
+		spare += max(0, s.SpareBytes())
+		most = max(most, s.SpareBytes())
+	}
+	return free, free - spare - min(0, most)
+}
+
+// IngestBytes returns how much must be free to add some bytes of SSTables outside the headroom, which grows with them.
+func IngestBytes(bytes, headroom int64) int64 { return bytes + headroom + DeleteShare(max(bytes, 0)) }

@@ -1,0 +1,206 @@
+package store
+
+import (
+	"cmp"
+	"fmt"
+	"path"
+	"slices"
+
+	"helenus/internal/bytesize"
+	"helenus/internal/diskbudget"
+	"helenus/store/compact"
+	"helenus/store/sstable"
+)
+
+// This file describes compactions and volumes to diskbudget.Fits, and carries out its verdicts.
+
+// reserveSpace decides how much disk space each step of the compaction may take, and returns an error if the compaction
+// must not start.
+func (c *compaction) reserveSpace() (err error) {
+	inputs := filesNamed(c.files, c.task.Inputs)
+	c.mergedBytes = compact.Bytes(inputs)
+	if len(inputs) == 0 {
+		return nil // dropping SSTables must work even if the volume cannot be measured
+	}
+
+	c.spaceBytes, err = c.stepBytes(inputs)
+	if err != nil {
+		return err
+	}
+	return c.checkFits(inputs, diskbudget.Task{
+		Work:           c.kind.work(),
+		Phase:          diskbudget.Starting,
+		IsMove:         c.task.Move,
+		InputBytes:     c.mergedBytes,
+		StepBytes:      c.spaceBytes,
+		EstimatedBytes: c.task.Gain.Written,
+	})
+}
+
+// checkNextStep returns an error if a step after the first does not fit. Snapshots or streams may have kept the earlier
+// inputs on the disk.
+func (c *compaction) checkNextStep(inputs []*sstable.Table) error {
+	bytes := compact.Bytes(inputs)
+	task := diskbudget.Task{Work: c.kind.work(), Phase: diskbudget.Continuing, InputBytes: bytes, StepBytes: bytes}
+	return c.checkFits(inputs, task)
+}
+
+// checkFits measures the compaction's volume and the pins of some inputs, and returns the verdict as an error.
+func (c *compaction) checkFits(inputs []*sstable.Table, task diskbudget.Task) error {
+	v, err := c.volume()
+	if err != nil {
+		return err
+	}
+	if v.PinsMatter(task) {
+		for _, f := range inputs {
+			if f.IsPinned() {
+				task.PinnedBytes += f.Bytes()
+			}
+		}
+	}
+
+	name := c.def.QualifiedName()
+	switch verdict := diskbudget.Fits(v, task); verdict.Obstacle {
+	case diskbudget.NoObstacle:
+		return nil
+	case diskbudget.Pinned:
+		return fmt.Errorf("store: compact %s: not enough disk space: a snapshot, backup or stream keeps the inputs on "+
+			"the disk, so their output would add up to %s; %s are free in %s, and the headroom is %s; %s",
+			name, bytesize.Format(verdict.NeededBytes), bytesize.Format(v.FreeBytes), c.dir,
+			bytesize.Format(v.Headroom.Bytes()), spaceRemedy)
+	case diskbudget.KeptForDeletes:
+		return fmt.Errorf("store: compact %s: the disk of %s is full, and its remaining space is kept for deletes and "+
+			"for reclaiming garbage; ctl doctor lists the ways to free space", name, dataDirOf(c.dir))
+	default:
+		return fmt.Errorf("store: compact %s: not enough disk space: %d SSTables of %s need up to %s, including other "+
+			"compactions and flushes, and %s are free in %s; %s", name, len(c.files), bytesize.Format(c.bytes),
+			bytesize.Format(verdict.NeededBytes), bytesize.Format(v.FreeBytes), c.dir, spaceRemedy)
+	}
+}
+
+// volume measures the volume to which the compaction writes.
+func (c *compaction) volume() (diskbudget.Volume, error) {
+	s := c.table.store
+	volumes, err := s.measureSpace(s.spaceNeeds())
+	if err != nil {
+		return diskbudget.Volume{}, err
+	}
+
+	own := volumes[slices.IndexFunc(volumes, func(v VolumeSpace) bool { return v.has(dataDirOf(c.dir)) })]
+	v := diskbudget.Volume{Space: own.Space, State: s.diskState()}
+	for _, dir := range own.Dirs {
+		v.OthersBytes += s.Compactor.pendingBytesIn(path.Clean(dir), c)
+	}
+	return v, nil
+}
+
+// recentVolume returns the volume with most spare space as admission last measured it. It does no I/O.
+func (s *Store) recentVolume() diskbudget.Volume {
+	// The state comes first. Otherwise a volume from before the disk was full could be judged as full.
+	state := s.diskState()
+	return diskbudget.Volume{Space: s.admission.current.Load().best.Space, State: state}
+}
+
+// cancelLargeMerges cancels the compactions that began before the node was full, and that no longer fit. Their
+// completed steps remain.
+func (c *Compactor) cancelLargeMerges() {
+	v := c.store.recentVolume()
+	c.mu.Lock()
+	running := slices.Clone(c.running)
+	c.mu.Unlock()
+
+	for _, one := range running {
+		task := diskbudget.Task{Work: one.kind.work(), Phase: diskbudget.Running, InputBytes: one.mergedBytes}
+		if diskbudget.Fits(v, task).Obstacle != diskbudget.NoObstacle {
+			one.table.mu.Lock()
+			one.cancelLocked()
+			one.table.mu.Unlock()
+		}
+	}
+}
+
+// heldBySenders returns the SSTables that backups and streams are sending, unless the node has space for a second copy
+// of them. The strategy leaves those alone until they have been sent.
+func (t *table) heldBySenders() (held []sstable.Descriptor) {
+	sent, _ := t.acquireFiles((*sstable.Table).IsBeingSent) // a dropped table has none
+	defer t.releaseFiles(sent)
+
+	task := diskbudget.Task{Work: diskbudget.Merge, Phase: diskbudget.Choosing, PinnedBytes: compact.Bytes(sent)}
+	if diskbudget.Fits(t.store.recentVolume(), task).Obstacle == diskbudget.NoObstacle {
+		return nil
+	}
+	for _, f := range sent {
+		held = append(held, f.Descriptor())
+	}
+	return held
+}
+
+// stepBytes returns the size of the steps that merge some inputs.
+func (c *compaction) stepBytes(inputs []*sstable.Table) (int64, error) {
+	s := c.table.store
+	in := diskbudget.Inputs{Bytes: compact.Bytes(inputs)}
+	shard := cmp.Or(c.options.ShardBytes, s.opts.ShardBytes, diskbudget.ShardMax)
+	if in.Bytes <= diskbudget.StepBytesMin(shard) {
+		return in.Bytes, nil
+	}
+
+	u, err := s.opts.FS.DiskUsage(c.dir)
+	if err != nil {
+		return 0, err
+	}
+	free := int64(min(u.Free, freeBytesMax)) - s.Compactor.pendingBytesIn(dataDirOf(c.dir), c)
+	in.LargestBytes, in.OverlapBytes = compact.StepBytes(inputs)
+	return diskbudget.StepBytes(in, shard, s.Compactor.workers(), free), nil
+}
+
+// shrinkSteps adapts the remaining steps to the space that is free now. A compaction that failed instead would leave
+// the inputs that it has split, and the next attempt would split them again.
+func (c *compaction) shrinkSteps(rest []*sstable.Table) error {
+	bytes, err := c.stepBytes(rest)
+	if err != nil {
+		return err
+	}
+	compactor := c.table.store.Compactor
+	compactor.mu.Lock()
+	defer compactor.mu.Unlock()
+	c.spaceBytes = min(c.spaceBytes, bytes)
+	return nil
+}
+
+// warnOfSpace logs a warning the first time that a table's compaction is postponed for lack of disk space. Only
+// run calls it.
+func (t *table) warnOfSpace(kind compactionKind, err error) {
+	if err != nil && !t.waitsForSpace {
+		t.store.opts.Log.Warn("compaction postponed: not enough disk space", "error", err)
+	}
+
+	// A step of reclaiming may fit while the strategy's task still waits.
+	if err != nil || kind != kindReclaim {
+		t.waitsForSpace = err != nil
+	}
+}
+
+// pendingBytesIn returns the space in a data directory that is set aside for running compactions, except one, which
+// may be nil.
+func (c *Compactor) pendingBytesIn(data string, except *compaction) (n int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, r := range c.running {
+		if dataDirOf(r.dir) == data && r != except {
+			n += r.spaceBytes
+		}
+	}
+	return n
+}
+
+// temporaryBytesIn returns about how much the running steps have written to a data directory.
+func (c *Compactor) temporaryBytesIn(data string) (n int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, r := range c.running {
+		if dataDirOf(r.dir) == path.Clean(data) {
+			n += r.temporaryBytes.Load()
+		}
+	}
+	return n
+}
