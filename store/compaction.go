@@ -654,7 +654,7 @@ func (c *compaction) publish(old []*sstable.Table, result *compact.Result, fresh
 	if announced = c.liftsDeletions(old, fresh); announced {
 		t.store.opts.Listener.Ingesting(c.def, []token.Range{token.Whole()})
 	}
-	t.garbage.inherit(old, fresh, c.kind == kindReclaim)
+	t.garbage.Inherit(garbageFiles(old), garbageFiles(fresh), c.kind == kindReclaim)
 	// The outputs replace all inputs in one version. A version with only some of the inputs could show a row without
 	// the tombstone that this step has purged.
 	t.replaceVersion(func(v *version) *version {
@@ -663,8 +663,7 @@ func (c *compaction) publish(old []*sstable.Table, result *compact.Result, fresh
 	if !t.health.currentLoss().ServesAll() {
 		t.publishLoss() // the loss of an input has ended with it, unless the step has recorded it for the table
 	}
-	t.countObsolete(1, old...)
-	t.addRemoval(result.Retire())
+	t.retire(old, result.Retire())
 	return announced
 }
 

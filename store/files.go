@@ -352,13 +352,6 @@ func (o *Options) created(name string) time.Time {
 	return o.Now()
 }
 
-func (t *table) fileClosed(f *sstable.Table, obsolete bool) {
-	if obsolete {
-		t.countObsolete(-1, f)
-	}
-	t.indexes.Closed(f, obsolete)
-}
-
 // descriptor returns the name for a new SSTable. It uses format version oa if version nb cannot represent maxLocalTime.
 func (t *table) descriptor(maxLocalTime int64) sstable.Descriptor {
 	return sstable.Descriptor{Version: sstable.VersionFor(maxLocalTime), ID: t.newID()}
@@ -608,30 +601,8 @@ func (t *table) removeFiles(files []*sstable.Table) error {
 		}
 		return err
 	}
-	t.countObsolete(1, files...)
-	t.addRemoval(txn.Retire(slices.Clone(files)))
+	t.retire(files, txn.Retire(slices.Clone(files)))
 	return nil
-}
-
-// addRemoval remembers a removal for finishRemovals. The caller holds filesMutex.
-func (t *table) addRemoval(r *sstable.Removal) {
-	t.removals = append(slices.DeleteFunc(t.removals, (*sstable.Removal).IsDone), r)
-}
-
-// finishRemovals deletes the obsolete SSTables of a dropped table that are still being read. An operator may next copy
-// a snapshot with the same names into the directories, and a later deletion would hit those copies. The caller holds
-// filesMutex.
-func (t *table) finishRemovals() (err error) {
-	t.removals = slices.DeleteFunc(t.removals, (*sstable.Removal).IsDone)
-	if len(t.removals) == 0 {
-		return nil
-	}
-	t.store.Snapshots.taking.Lock()
-	defer t.store.Snapshots.taking.Unlock()
-	for _, r := range t.removals {
-		err = errors.Join(err, r.Finish())
-	}
-	return err
 }
 
 // txnIDs generates the ids of SSTable transactions, which are version 1 UUIDs. The random part comes from one seed that

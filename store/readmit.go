@@ -268,8 +268,7 @@ func (t *table) trimReturned(ctx context.Context, f *sstable.Table, entry manife
 	}
 
 	t.filesMutex.Lock()
-	t.countObsolete(1, f)
-	t.addRemoval(result.Retire())
+	t.retire([]*sstable.Table{f}, result.Retire())
 	t.filesMutex.Unlock()
 
 	for _, c := range copies {

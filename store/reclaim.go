@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"helenus/store/compact"
+	"helenus/store/garbage"
 )
 
 // reclaimer keeps the garbage of each table and each volume within its budget. Compactor.run asks it for compactions,
@@ -31,7 +32,7 @@ func (r *reclaimer) noteDemand() {
 // survey finds the volumes that are over their budget.
 func (r *reclaimer) survey() {
 	var volumes []Volume
-	if slices.ContainsFunc(r.store.sortedTables(), func(t *table) bool { return t.garbage.hasAny() }) {
+	if slices.ContainsFunc(r.store.sortedTables(), func(t *table) bool { return t.garbage.HasAny() }) {
 		volumes, _ = r.store.Volumes() // writes and compactions report the error
 	}
 
@@ -85,7 +86,7 @@ func (r *reclaimer) lacksWorker() bool {
 // rankTables returns the tables that may have a step, the one with the best step first.
 func (r *reclaimer) rankTables() []*table {
 	tables := slices.DeleteFunc(slices.Clone(r.store.sortedTables()), func(t *table) bool {
-		return t.backgroundOff.Load() || !t.garbage.hasAny()
+		return t.backgroundOff.Load() || !t.garbage.HasAny()
 	})
 	if len(tables) < 2 {
 		return tables
@@ -112,18 +113,18 @@ const attemptsMax = 64
 
 // picker returns a picker for the steps of a table. It records the table's obstacle.
 func (r *reclaimer) picker(t *table) picker {
-	var all Footprint
+	var all garbage.Footprint
 	for _, f := range t.footprints() {
-		all.add(f)
+		all.Add(f)
 	}
-	isOverBudget := all.isOverBudget() || t.store.opts.EagerReclaiming
+	isOverBudget := all.ExceedsTableBudget() || t.store.opts.EagerReclaiming
 	space := t.store.recentVolume()
 
 	attempts := 0
 	return func(infos []compact.Info, s compact.State, o compact.Options) *compact.Task {
 		attempts++
 		if attempts > 1 && t.waitsForSpace { // the earlier steps could not start
-			defer t.garbage.setObstacle(compact.NoSpaceToReclaim)
+			defer t.garbage.SetObstacle(compact.NoSpaceToReclaim)
 		}
 		if attempts > attemptsMax {
 			return nil
@@ -131,26 +132,15 @@ func (r *reclaimer) picker(t *table) picker {
 
 		s.FreeBytes = space.FreeBytes
 		s.DiskFull = space.State.IsFull()
-		g := &t.garbage
-		g.mu.Lock()
-		s.MergeShortfall = g.shortfall
+		t.garbage.Annotate(infos, &s)
 		for i := range infos {
-			info := &infos[i]
-			info.Estimate = g.byFile[info.ID].Estimate
-			info.OverBudget = isOverBudget || r.isOverBudget(dataDirOf(info.Dir))
+			infos[i].OverBudget = isOverBudget || r.isOverBudget(dataDirOf(infos[i].Dir))
 		}
-		g.mu.Unlock()
 
 		task, obstacle := compact.PickReclaim(infos, s, o)
-		g.setObstacle(obstacle)
+		t.garbage.SetObstacle(obstacle)
 		return task
 	}
-}
-
-func (g *garbageEstimates) setObstacle(obstacle compact.Obstacle) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.obstacle = obstacle
 }
 
 // reportReclaim compares what a task of reclaiming has freed with what it was expected to.
@@ -164,19 +154,13 @@ func (c *compaction) reportReclaim() {
 	if v := t.version.Load(); v != nil {
 		tableBytes = v.fileBytes()
 	}
-	shortfall := max(0, 1-float64(freed)/float64(c.task.Gain.Freed+1))
-
-	g := &t.garbage
-	g.mu.Lock()
-	defer g.mu.Unlock()
-
-	// A step that has fallen far short is no reason to sample again, which would only propose the same step.
-	g.compacted = g.compacted || shortfall < 0.5
-	if c.task.Garbage == compact.KeepGarbage { // a merge
-		// A small merge says little about the others, and one of half the table says all.
-		weight := min(max(2*float64(c.bytes)/float64(tableBytes+1), 1./8), 1)
-		g.shortfall += weight * (shortfall - g.shortfall)
-	}
+	t.garbage.NoteReclaimed(garbage.Reclaimed{
+		IsMerge:       c.task.Garbage == compact.KeepGarbage,
+		InputBytes:    c.bytes,
+		TableBytes:    tableBytes,
+		FreedBytes:    freed,
+		ExpectedBytes: c.task.Gain.Freed,
+	})
 }
 
 // noteRunning updates isRunning. It is called when all compactions that can start have started.

@@ -12,6 +12,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testenv"
 	"helenus/internal/vfs/vfstest"
+	"helenus/store/garbage"
 )
 
 // readCost is what a store has read from its SSTables.
@@ -98,8 +99,8 @@ func TestSmallWritesCauseSpotChecks(t *testing.T) {
 		x.put(0, 1, partitions, 0)
 		some := costOf(12 * time.Hour)
 		x.t.Logf("at first %v, and after a write %v", all, some)
-		if len(all.dataFiles) < 4*spotChecks || len(some.dataFiles) > spotChecks+1 {
-			x.t.Errorf("want at least %d SSTables, and then at most %d", 4*spotChecks, spotChecks+1)
+		if len(all.dataFiles) < 4*garbage.SpotChecks || len(some.dataFiles) > garbage.SpotChecks+1 {
+			x.t.Errorf("want at least %d SSTables, and then at most %d", 4*garbage.SpotChecks, garbage.SpotChecks+1)
 		}
 
 		for k := range partitions / 3 {

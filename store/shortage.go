@@ -46,7 +46,7 @@ func (s *Shortage) add(t *table) {
 	for _, f := range files {
 		s.UnownedBytes += unownedBytes(f, owned)
 
-		garbage := int64(t.garbage.of(f.Descriptor()).Garbage * float64(f.Bytes()))
+		garbage := int64(t.garbage.Of(f.Descriptor()).Garbage * float64(f.Bytes()))
 		isPinned := f.IsPinned()
 		if isPinned {
 			s.PinnedBytes += f.Bytes()
@@ -81,7 +81,7 @@ func (t *table) reclaimableBytes() (bytes int64) {
 	defer t.releaseFiles(files)
 
 	for _, f := range files {
-		share := t.garbage.of(f.Descriptor()).Garbage
+		share := t.garbage.Of(f.Descriptor()).Garbage
 		if share < compact.GainMin {
 			continue
 		}

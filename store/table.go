@@ -14,6 +14,7 @@ import (
 	"helenus/internal/token"
 	"helenus/store/commitlog"
 	"helenus/store/compact"
+	"helenus/store/garbage"
 	"helenus/store/index"
 	"helenus/store/memtable"
 	"helenus/store/row"
@@ -63,7 +64,7 @@ type table struct {
 
 	rounds compact.Rounds // state of leveled compaction; guarded by mu
 
-	garbage garbageEstimates
+	garbage garbage.Estimates
 
 	counters   Counters
 	heavyReads heavyReads

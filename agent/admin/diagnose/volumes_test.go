@@ -19,6 +19,7 @@ import (
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
 	"helenus/store"
+	"helenus/store/garbage"
 )
 
 const diskBytes = 1 << 40
@@ -83,7 +84,7 @@ func (m *machine) start() *Admin {
 // tick lets some time pass, with the given usage of the data volume.
 func (m *machine) tick(a *Admin, d time.Duration, neededBytes, garbageBytes int64) {
 	m.now = m.now.Add(d)
-	m.data.Footprint = store.Footprint{Bytes: neededBytes + garbageBytes, GarbageBytes: garbageBytes}
+	m.data.Footprint = garbage.Footprint{Bytes: neededBytes + garbageBytes, GarbageBytes: garbageBytes}
 	m.freeBytes = uint64(diskBytes - m.data.Bytes)
 	a.Tick()
 }
@@ -99,7 +100,7 @@ func dataVolume(t *testing.T, a *Admin) report.Volume {
 
 func TestPartsAddUp(t *testing.T) {
 	m := newMachine(t)
-	m.data.Footprint = store.Footprint{Bytes: 700, GarbageBytes: 200, TombstoneBytes: 50}
+	m.data.Footprint = garbage.Footprint{Bytes: 700, GarbageBytes: 200, TombstoneBytes: 50}
 	m.data.ObsoleteBytes = 60
 	m.snapshots = 100
 	a := m.start()

@@ -1,0 +1,68 @@
+package store
+
+import (
+	"errors"
+	"path"
+	"slices"
+
+	"helenus/internal/assert"
+	"helenus/internal/checked"
+	"helenus/store/sstable"
+)
+
+// obsoleteBytes counts the replaced SSTables that are still open, including those of dropped tables.
+type obsoleteBytes struct {
+	mu    checked.Mutex
+	byDir map[string]int64 // by data directory
+}
+
+func (o *obsoleteBytes) add(dir string, bytes int64) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.byDir == nil {
+		o.byDir = map[string]int64{}
+	}
+	o.byDir[dir] += bytes
+}
+
+func (o *obsoleteBytes) bytesIn(dir string) int64 {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.byDir[path.Clean(dir)]
+}
+
+// retire counts SSTables as obsolete once a transaction has replaced them, and remembers their removal for
+// finishRemovals. The caller holds filesMutex, and a reference on each.
+func (t *table) retire(files []*sstable.Table, removal *sstable.Removal) {
+	for _, f := range files {
+		t.obsoleteBytes.Add(f.Bytes())
+		t.store.obsolete.add(dataDirOf(f.Dir()), f.Bytes())
+	}
+	t.removals = append(slices.DeleteFunc(t.removals, (*sstable.Removal).IsDone), removal)
+}
+
+// fileClosed is called when the last reference to an SSTable has been dropped, and before an obsolete one is deleted.
+func (t *table) fileClosed(f *sstable.Table, obsolete bool) {
+	if obsolete {
+		left := t.obsoleteBytes.Add(-f.Bytes())
+		assert.That(left >= 0, "store: an SSTable is deleted that was not retired")
+		t.store.obsolete.add(dataDirOf(f.Dir()), -f.Bytes())
+	}
+	t.indexes.Closed(f, obsolete)
+}
+
+// finishRemovals deletes the obsolete SSTables of a dropped table that are still being read. An operator may next copy
+// a snapshot with the same names into the directories, and a later deletion would hit those copies. The caller holds
+// filesMutex.
+func (t *table) finishRemovals() (err error) {
+	t.removals = slices.DeleteFunc(t.removals, (*sstable.Removal).IsDone)
+	if len(t.removals) == 0 {
+		return nil
+	}
+	t.store.Snapshots.taking.Lock()
+	defer t.store.Snapshots.taking.Unlock()
+	for _, r := range t.removals {
+		err = errors.Join(err, r.Finish())
+	}
+	return err
+}
