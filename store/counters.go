@@ -77,7 +77,7 @@ func (r *keyRead) took() int64 {
 
 // Tick advances the window of the recent histograms, and ages the traffic. It must be called once a minute.
 func (s *Store) Tick() {
-	s.UsageMeter.decay()
+	s.UsageMeter.traffic.Decay(s.now())
 	for _, t := range s.tables.Load().byID {
 		for _, h := range []*metrics.Recent{&t.counters.Reads, &t.counters.Ranges, &t.counters.Writes,
 			&t.counters.Files, &t.counters.rows, &t.counters.tombstones} {

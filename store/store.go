@@ -371,7 +371,7 @@ func (s *Store) openAll() error {
 		return err
 	}
 
-	s.UsageMeter.start()
+	s.UsageMeter.traffic.Start(s.now())
 	s.drops.resume(notes)
 	return nil
 }

@@ -14,6 +14,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 	"helenus/internal/vfs/vfstest"
+	"helenus/store/usage"
 )
 
 // TestUsageMeterBytes compares the samples with the exact sizes, in an SSTable with one large partition.
@@ -60,7 +61,7 @@ func (c interrupted) Err() error {
 }
 
 func TestUsageMeterBoundsSamplesOfDroppedTable(t *testing.T) {
-	const files, partitions = 3, 4 * loadSamples
+	const files, partitions = 3, 4 * usage.Samples
 	s, def := openTiny(t, vfstest.NewMem(), func(o *Options) {
 		o.MemtableBytes = 64 << 20
 		o.LogBytesMax = 1 << 30
@@ -80,8 +81,8 @@ func TestUsageMeterBoundsSamplesOfDroppedTable(t *testing.T) {
 	})
 	samples, _, err := s.UsageMeter.Bytes(interrupted{t.Context(), drop}, def.ID)
 	must(t, err)
-	if count := len(slices.Concat(samples...)); len(samples) != files || count > 2*loadSamples {
-		t.Errorf("%d samples of %d SSTables, want at most %d of %d", count, len(samples), 2*loadSamples, files)
+	if count := len(slices.Concat(samples...)); len(samples) != files || count > 2*usage.Samples {
+		t.Errorf("%d samples of %d SSTables, want at most %d of %d", count, len(samples), 2*usage.Samples, files)
 	}
 }
 
@@ -100,11 +101,11 @@ func TestUsageMeterTraffic(t *testing.T) {
 			}
 		}
 		request("old")
-		time.Sleep(trafficHalfLife)
+		time.Sleep(usage.HalfLife)
 		s.Tick()
 		request("new")
 		samples, requests := s.UsageMeter.Traffic(def.Keyspace)
-		if len(samples) > 2*loadSamples || math.Abs(requests/300_000-1) > 0.1 {
+		if len(samples) > 2*usage.Samples || math.Abs(requests/300_000-1) > 0.1 {
 			t.Errorf("%d samples stand for %.0f requests", len(samples), requests)
 		}
 		for key, want := range map[string]float64{"old": 1.0 / 12, "new": 2.0 / 12} {

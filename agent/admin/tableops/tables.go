@@ -19,6 +19,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/metrics"
 	"helenus/store"
+	"helenus/store/usage"
 )
 
 // spreadOf summarizes an SSTable histogram. As in Cassandra, each value counts as the upper bound of its bucket.
@@ -345,9 +346,9 @@ const (
 )
 
 // samplers maps the store's samplers to their names in the API.
-var samplers = map[store.Sampler]string{
-	store.ReadsOf: "reads", store.WritesOf: "writes", store.LongestReads: "read_micros", store.RowsRead: "read_rows",
-	store.TombstonesRead: "read_tombstones", store.FilesRead: "read_sstables", store.LargestWrites: "write_bytes",
+var samplers = map[usage.Sampler]string{
+	usage.ReadsOf: "reads", usage.WritesOf: "writes", usage.LongestReads: "read_micros", usage.RowsRead: "read_rows",
+	usage.TombstonesRead: "read_tombstones", usage.FilesRead: "read_sstables", usage.LargestWrites: "write_bytes",
 }
 
 func (a *Admin) profile(ctx context.Context, r report.ProfileRequest) (report.Profile, error) {
@@ -384,7 +385,7 @@ func (a *Admin) profile(ctx context.Context, r report.ProfileRequest) (report.Pr
 				Count:     s.Count,
 				Error:     s.Error,
 			}
-			if sampler == store.LongestReads {
+			if sampler == usage.LongestReads {
 				one.Count /= int64(time.Microsecond)
 			}
 			list = append(list, one)
