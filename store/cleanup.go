@@ -118,7 +118,7 @@ func (t *table) keepAbsentWithin(ctx context.Context, ranges []token.Range) erro
 
 	// The SSTables may have had tombstones there, so the ranges stay lost until their other rows have been removed.
 	return t.changeLoss(func(file *manifestFile) {
-		file.Loss.add(Loss{Missing: unowned})
+		file.Loss.Add(Loss{Missing: unowned})
 		file.endLostIn(unowned)
 	})
 }

@@ -10,6 +10,7 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	"helenus/store/loss"
 	"helenus/store/row"
 	"helenus/store/sstable"
 )
@@ -85,16 +86,16 @@ func (r *Received) EachConflict(ctx context.Context, bytesMax int, visit func(mu
 		return errDropped(t.id)
 	}
 	own := v.acquireFiles(anyFile)
-	loss := v.loss
+	lost := v.loss
 	v.release()
 	defer t.releaseFiles(own)
 
-	if intersects(loss.Unreadable, r.in.ranges) {
+	if loss.Intersects(lost.Unreadable, r.in.ranges) {
 		return &LossError{t.def.Load()}
 	}
 
 	// Each range is read by itself. The gaps between them can be most of the ring, and may have a bad block.
-	for _, within := range token.Subtract(r.in.ranges, widened(loss.Missing)) {
+	for _, within := range token.Subtract(r.in.ranges, loss.Widened(lost.Missing)) {
 		if err := r.eachConflictIn(ctx, own, within, bytesMax, visit); err != nil {
 			return err
 		}

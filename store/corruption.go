@@ -13,6 +13,7 @@ import (
 	"helenus/internal/token"
 	"helenus/internal/vfs"
 	"helenus/store/compact"
+	"helenus/store/loss"
 	"helenus/store/snapshot"
 	"helenus/store/sstable"
 )
@@ -64,7 +65,7 @@ func (s *Store) CorruptFiles() (out []CorruptFile) {
 			if err := f.Corruption(); err != nil {
 				e := t.health.examinationOf(f)
 				out = append(out, CorruptFile{Table: t.def.Load(), Name: f.Path(), Bytes: f.Bytes(), Err: err,
-					IsSettled: e.isSettled(), HasIOErrors: e.cause == causeIOError || e.cause == causeLastingIOError})
+					IsSettled: e.IsSettled(), HasIOErrors: e.Cause == loss.IOError || e.Cause == loss.LastingIOError})
 			}
 		}
 		v.release()
@@ -132,50 +133,15 @@ func (t *table) noteRebuilt() {
 	t.store.opts.Listener.Healed(t.def.Load(), Rebuilt)
 }
 
-// Up to exactRangesMax lost partitions of an SSTable get a range each, because the tokens between two of them may hold
-// much data in other SSTables. After that, neighbors share a range. Beyond lostRangesMax, all further ones do.
-const (
-	exactRangesMax = 1024
-	lostRangesMax  = 2 * exactRangesMax
-)
-
 // lostPartitions collects the unreadable partitions of an SSTable, in token order.
 type lostPartitions struct {
-	partitioner token.Partitioner
-	span        token.Range
-
-	ranges      []token.Range
-	count       int
-	isUnknown   bool // some could not be identified, so ranges is the SSTable's span
-	followsLost bool // the previous partition was lost
+	loss.Partitions
 	// hasReadError is set if addUnreadable has seen an error that says nothing about the contents of the files.
 	hasReadError bool
 }
 
 func (t *table) newLostPartitions(f *sstable.Table) *lostPartitions {
-	return &lostPartitions{partitioner: t.store.opts.Partitioner, span: t.manifest.spanOf(f)}
-}
-
-// add adds a partition. A nil key stands for an unknown number of them.
-func (l *lostPartitions) add(key []byte) {
-	if key == nil {
-		l.isUnknown = true
-		l.ranges = []token.Range{l.span}
-		return
-	}
-	l.count++
-	at := l.partitioner.Prefix(key)
-	n := len(l.ranges)
-	extendsLast := n >= lostRangesMax || (n >= exactRangesMax && l.followsLost)
-	r := rangeOfPrefixes(at, at)
-	switch {
-	case l.isUnknown:
-	case extendsLast:
-		l.ranges[n-1].Right = r.Right
-	default:
-		l.ranges = append(l.ranges, r)
-	}
-	l.followsLost = true
+	return &lostPartitions{Partitions: loss.NewPartitions(t.store.opts.Partitioner, t.manifest.spanOf(f))}
 }
 
 // addUnreadable is a callback for sstable.Table.Salvage. It fails for an error that says nothing about the SSTable,
@@ -185,7 +151,7 @@ func (l *lostPartitions) addUnreadable(key []byte, cause error) error {
 		return cause
 	}
 	l.hasReadError = l.hasReadError || isReadError(cause)
-	l.add(key)
+	l.Add(key)
 	return nil
 }
 
@@ -210,7 +176,7 @@ func (t *table) chooseRebuild() (*compaction, error) {
 	files, _ := t.acquireFiles(isCorrupt) // a dropped table has none
 	defer t.releaseFiles(files)
 	for _, f := range files {
-		if !t.health.examinationOf(f).isIntact || t.health.isOld(f) {
+		if !t.health.examinationOf(f).IsIntact || t.health.isOld(f) {
 			continue
 		}
 		c, err := t.chooseCompaction(kindRebuild, pickFile(f.Descriptor()))
@@ -308,23 +274,20 @@ func (s *Store) Scrub(
 // ScrubLost scrubs the SSTables whose unreadable partitions are not expected to return, so that a movement can use the
 // rest of them. A Refetch would rewrite them too, but cannot begin while data moves.
 //
-// It scrubs SSTables with wrong checksums, and SSTables with lasting I/O errors within replaceable. Elsewhere, a device
-// that recovers may have the only copy of a write.
+// It scrubs SSTables with wrong checksums, and SSTables with lasting I/O errors within replaceable.
 func (s *Store) ScrubLost(ctx context.Context, id schema.TableID, replaceable []token.Range) error {
 	t := s.table(id)
 	if t == nil {
 		return nil
 	}
 
-	isScrubbed := func(e manifestEntry) bool {
-		isReplaceable := len(token.Subtract(e.Lost, replaceable)) == 0
-		return e.Cause == causeCorrupt || (e.Cause == causeLastingIOError && isReplaceable)
-	}
+	isScrubbed := func(e manifestEntry) bool { return e.lostPart().MayScrub(replaceable) }
 	file, _ := t.manifest.current()
 	if !slices.ContainsFunc(slices.Collect(maps.Values(file.SSTables)), isScrubbed) {
 		return nil
 	}
 
+	// The record may be out of date. Without a new examination, partitions that are readable again would be dropped.
 	if err := t.examineAll(ctx, BeforeDiscard); err != nil {
 		return err
 	}
@@ -337,7 +300,7 @@ func (s *Store) ScrubLost(ctx context.Context, id schema.TableID, replaceable []
 		if !isScrubbed(entry) {
 			continue
 		}
-		if err := t.scrub(ctx, f, new(ScrubResult), entry.Cause == causeLastingIOError); err != nil {
+		if err := t.scrub(ctx, f, new(ScrubResult), entry.Cause == loss.LastingIOError); err != nil {
 			return fmt.Errorf("store: scrub %s: %w", f.Path(), err)
 		}
 	}
@@ -372,31 +335,31 @@ func (t *table) scrub(ctx context.Context, f *sstable.Table, sum *ScrubResult, d
 		if vfs.ResourceExhausted(err) || (isReadError(err) && !dropsAtIOErrors) { // the partition may be intact
 			return err
 		}
-		lost.add(key)
+		lost.Add(key)
 		if key == nil {
 			s.opts.Log.Warn("scrub dropped an unknown number of unreadable partitions", "file", f.Path(), "error", err)
-		} else if lost.count <= loggedKeysMax {
+		} else if lost.Count <= loggedKeysMax {
 			s.opts.Log.Warn("scrub dropped an unreadable partition", "table", c.def.QualifiedName(),
 				"key", fmt.Sprintf("%x", key), "error", err)
 		}
 		return nil
 	}
-	c.scrub.beforeCommit = func() error { return t.recordDropped(f, lost.ranges) }
+	c.scrub.beforeCommit = func() error { return t.recordDropped(f, lost.Ranges) }
 
 	if err := c.run(ctx); err != nil {
 		return err
 	}
-	if len(lost.ranges) > 0 {
+	if len(lost.Ranges) > 0 {
 		s.Caches.rows.clear(t)
 		s.opts.Listener.Unlogged(c.def, nil)
 	}
 
 	s.opts.Log.Warn("scrub rewrote a corrupt SSTable", "table", c.def.QualifiedName(), "file", f.Path(),
-		"lost_partitions", lost.count, "lost_more", lost.isUnknown, "snapshot", !sum.noSnapshot)
+		"lost_partitions", lost.Count, "lost_more", lost.IsUnknown, "snapshot", !sum.noSnapshot)
 	sum.unserved = len(s.Loss(t.id).Missing) > 0
 	sum.Corrupt++
-	sum.Lost += lost.count
-	if lost.isUnknown {
+	sum.Lost += lost.Count
+	if lost.IsUnknown {
 		sum.Unknown++
 	}
 	return nil

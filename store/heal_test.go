@@ -17,6 +17,7 @@ import (
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
+	"helenus/store/loss"
 	"helenus/store/row"
 	"helenus/store/sstable"
 )
@@ -226,7 +227,7 @@ func TestSourceRefusesOnlyWhatIsDamaged(t *testing.T) {
 	for seed := range uint64(3) { // one for each partitioner
 		p := newLayeredPair(t, seed, true)
 		victim := p.flushNarrow()
-		span := widened([]token.Range{p.store.table(p.def.ID).manifest.spanOf(victim)})
+		span := loss.Widened([]token.Range{p.store.table(p.def.ID).manifest.spanOf(victim)})
 		pathOf := func(c sstable.Component) string { return victim.Dir() + "/" + victim.Descriptor().File(c) }
 		intact := p.mem.Kill()
 		for _, flipped := range components {
@@ -237,7 +238,7 @@ func TestSourceRefusesOnlyWhatIsDamaged(t *testing.T) {
 				must(t, p.mem.Remove(pathOf(removed)))
 				p.restartFrom(p.mem)
 				p.scanAll()
-				lost := widened(missingRanges(t, p.store, p.def))
+				lost := loss.Widened(missingRanges(t, p.store, p.def))
 				refused := p.store.Refused(p.def.ID)
 				if !slices.Equal(refused.Missing, lost) || len(token.Subtract(refused.Stale, span)) > 0 {
 					t.Fatalf("%s: %+v is refused, but the loss is %v and the span %v", what, refused, lost, span)

@@ -48,7 +48,7 @@ func (s *Store) ExportUnit(
 	}
 
 	// The receiver would assume that the data includes every write that this replica has acknowledged.
-	if v.loss.intersects(ranges) {
+	if v.loss.RefusesRanges(ranges) {
 		v.release()
 		return nil, &LossError{t.def.Load()}
 	}

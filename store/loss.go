@@ -3,75 +3,17 @@ package store
 import (
 	"context"
 	"fmt"
-	"math"
 	"slices"
-	"sort"
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/token"
+	"helenus/store/loss"
 	"helenus/store/row"
 )
 
-// Loss describes where a table lacks data that this node once had. The node has acknowledged those writes, so it must
-// not count towards a quorum there. It still accepts writes. A manifest stores the part that no listed SSTable
-// accounts for; see manifestFile.totalLoss. See docs/design/recovery.md.
-type Loss struct {
-	// Missing are the ranges in which SSTables are gone, or partitions of them are unreadable. What remains may include
-	// rows whose tombstones were lost here and purged elsewhere. Nothing may read it, and a Refetch replaces it.
-	Missing []token.Range `cbor:",omitzero"`
-	// Corrupt is the part of Missing that is due to corrupt SSTables. Unlike a file that is gone, that cannot be the
-	// intention of an operator, so the node may refetch it without a command.
-	Corrupt []token.Range `cbor:",omitzero"`
-	// Stale are the ranges in which recent writes are gone with commit log records, or with a Rollback. What remains is
-	// merely out of date. Repair may read it, and ends the loss.
-	Stale []token.Range `cbor:",omitzero"`
-	// StaleAt is the time that a repair time must exceed to end the loss in Stale, in Unix seconds.
-	StaleAt int64 `cbor:",omitzero"`
-	// Accepted are the ranges that are served after a loss because an operator has said so. The node lacks writes there
-	// until a repair, so nothing may discard another replica's copy. They are recorded from meta.Level5 on.
-	Accepted []token.Range `cbor:",omitzero"`
-	// AcceptedAt is to Accepted what StaleAt is to Stale.
-	AcceptedAt int64 `cbor:",omitzero"`
-
-	// Absent is the part of Missing whose SSTables are not in their directory, and may return.
-	Absent []token.Range `cbor:"-"`
-	// Unreadable is the part of Missing that is due to I/O errors which may still pass. It is not part of Corrupt, and
-	// neither is Absent.
-	Unreadable []token.Range `cbor:"-"`
-}
-
-// NeedsCommand returns the part of Missing that the node does not fetch again by itself, however long it lasts.
-func (l Loss) NeedsCommand() []token.Range {
-	byItself := token.Subtract(slices.Concat(l.Corrupt, l.Unreadable), l.Absent)
-	return token.Subtract(l.Missing, byItself)
-}
-
-// MayPass reports whether only I/O errors that have not lasted long keep ranges from being served.
-func (l Loss) MayPass() bool {
-	isUnreadable := len(l.Unreadable) > 0 && len(token.Subtract(l.Missing, l.Unreadable)) == 0
-	return isUnreadable && len(l.Absent) == 0 && len(l.Stale) == 0
-}
-
-// add adds to the fields that a manifest stores.
-func (l *Loss) add(lost Loss) {
-	l.Missing = token.Normalize(slices.Concat(l.Missing, lost.Missing))
-	l.Corrupt = token.Normalize(slices.Concat(l.Corrupt, lost.Corrupt))
-	l.Stale = token.Normalize(slices.Concat(l.Stale, lost.Stale))
-	l.StaleAt = max(l.StaleAt, lost.StaleAt)
-	if len(l.Accepted)+len(lost.Accepted) > 0 { // release 0.6.0 refuses these fields, even an empty list
-		l.Accepted = token.Normalize(slices.Concat(l.Accepted, lost.Accepted))
-		l.AcceptedAt = max(l.AcceptedAt, lost.AcceptedAt)
-	}
-}
-
-// IsZero reports whether nothing is lost. A manifest does not store such a Loss.
-func (l Loss) IsZero() bool { return l.ServesAll() && len(l.Accepted) == 0 }
-
-// ServesAll reports whether no range is refused. Some may be Accepted.
-func (l Loss) ServesAll() bool { return len(l.Missing) == 0 && len(l.Stale) == 0 }
-
-func (l Loss) awaitsRepair() bool { return len(l.Stale) > 0 || len(l.Accepted) > 0 }
+// Loss describes where a table lacks data that this node once had.
+type Loss = loss.Loss
 
 // TableLoss is the Loss of one table.
 type TableLoss struct {
@@ -101,7 +43,7 @@ func (s *Store) AcceptedLosses() []TableLoss {
 }
 
 // UnrepairedLosses lists the tables that have ranges in Loss.Stale or Loss.Accepted, sorted by id.
-func (s *Store) UnrepairedLosses() []TableLoss { return s.lossesWith(Loss.awaitsRepair) }
+func (s *Store) UnrepairedLosses() []TableLoss { return s.lossesWith(Loss.AwaitsRepair) }
 
 func (s *Store) lossesWith(matches func(Loss) bool) (out []TableLoss) {
 	for _, t := range s.sortedTables() {
@@ -116,7 +58,7 @@ func (s *Store) lossesWith(matches func(Loss) bool) (out []TableLoss) {
 // refuses only the ranges in Loss.Missing.
 func (s *Store) CheckComplete(c *row.Command) error {
 	l, def := s.lossOf(c.Table.ID)
-	if readsAny(c, l.Missing) || readsAny(c, l.Stale) {
+	if l.Refuses(c) {
 		return &LossError{def}
 	}
 	return nil
@@ -126,9 +68,7 @@ func (s *Store) CheckComplete(c *row.Command) error {
 // false if the scan is not refused.
 func (s *Store) FirstLost(scan *row.Command) (prefix uint64, ok bool) {
 	l, _ := s.lossOf(scan.Table.ID)
-	first, last := prefixesOf(scan)
-	r, ok := firstTouched(token.Normalize(slices.Concat(l.Missing, l.Stale)), first, last)
-	return r.Left.Prefix, ok
+	return l.FirstRefused(scan)
 }
 
 // CheckKeyComplete is like CheckComplete, for one partition.
@@ -137,8 +77,7 @@ func (s *Store) CheckKeyComplete(id schema.TableID, key []byte) error {
 	if l.ServesAll() {
 		return nil
 	}
-	at := s.opts.Partitioner.Prefix(key)
-	if touches(l.Missing, at, at) || touches(l.Stale, at, at) {
+	if l.RefusesPrefix(s.opts.Partitioner.Prefix(key)) {
 		return &LossError{def}
 	}
 	return nil
@@ -146,14 +85,10 @@ func (s *Store) CheckKeyComplete(id schema.TableID, key []byte) error {
 
 // CheckRangesComplete is like CheckComplete, for some token ranges.
 func (s *Store) CheckRangesComplete(id schema.TableID, ranges []token.Range) error {
-	if l, def := s.lossOf(id); l.intersects(ranges) {
+	if l, def := s.lossOf(id); l.RefusesRanges(ranges) {
 		return &LossError{def}
 	}
 	return nil
-}
-
-func (l Loss) intersects(ranges []token.Range) bool {
-	return intersects(l.Missing, ranges) || intersects(l.Stale, ranges)
 }
 
 // Loss returns what a table has lost. The caller must not modify it.
@@ -165,17 +100,14 @@ func (s *Store) Loss(id schema.TableID) Loss {
 // Refused returns a Loss outside which a table can be read and exported, as far as is known. Its ranges are a little
 // wider than the table's, because reads compare only the prefixes of tokens. The caller should call Examine first.
 //
-// A movement does without this node's data in Missing, and waits for it in Stale. So I/O errors that may pass count as
-// Stale. So does the span of an SSTable that cannot be opened, because its rows may be readable once it is rewritten.
+// The fields are those of Loss.ForMovement. The span of an SSTable that cannot be opened also counts as Stale, because
+// its rows may be readable once it is rewritten.
 func (s *Store) Refused(id schema.TableID) Loss {
 	l, def := s.lossOf(id)
 	if def == nil {
 		return Loss{}
 	}
-	refused := Loss{
-		Missing: widened(token.Subtract(l.Missing, l.Unreadable)),
-		Stale:   widened(slices.Concat(l.Stale, l.Unreadable)),
-	}
+	refused := l.ForMovement()
 	t := s.table(id)
 	if t == nil {
 		return refused
@@ -184,7 +116,7 @@ func (s *Store) Refused(id schema.TableID) Loss {
 	defer t.releaseFiles(corrupt)
 	for _, f := range corrupt {
 		if f.Unreadable() {
-			refused.Stale = token.Normalize(append(refused.Stale, widened([]token.Range{t.manifest.spanOf(f)})...))
+			refused.Stale = token.Normalize(append(refused.Stale, loss.Widened([]token.Range{t.manifest.spanOf(f)})...))
 		}
 	}
 	// An expendable table does not record where it is corrupt.
@@ -192,17 +124,6 @@ func (s *Store) Refused(id schema.TableID) Loss {
 		refused.Missing = []token.Range{token.Whole()}
 	}
 	return refused
-}
-
-func widened(ranges []token.Range) (out []token.Range) {
-	for _, r := range ranges {
-		last := r.Right.Prefix
-		if r.Right.IsMin() {
-			last = math.MaxUint64
-		}
-		out = append(out, rangeOfPrefixes(r.Left.Prefix, last))
-	}
-	return token.Normalize(out)
 }
 
 func (s *Store) lossOf(id schema.TableID) (Loss, *schema.Table) {
@@ -217,55 +138,9 @@ func (s *Store) lossOf(id schema.TableID) (Loss, *schema.Table) {
 	return v.loss, t.def.Load()
 }
 
-// readsAny reports whether a command may read a key in some ranges, which must be normalized.
-func readsAny(c *row.Command, ranges []token.Range) bool {
-	if len(ranges) == 0 {
-		return false
-	}
-	if c.Keys != nil {
-		return slices.ContainsFunc(c.Keys, func(k row.Key) bool { return touches(ranges, k.Prefix, k.Prefix) })
-	}
-	first, last := prefixesOf(c)
-	return touches(ranges, first, last)
-}
-
-// prefixesOf returns the least and the greatest token prefix that a scan may read.
-func prefixesOf(scan *row.Command) (first, last uint64) {
-	last = math.MaxUint64
-	if !scan.Start.Open {
-		first = scan.Start.Key.Prefix
-	}
-	if !scan.End.Open {
-		last = scan.End.Key.Prefix
-	}
-	return first, last
-}
-
-// touches reports whether some normalized ranges may contain a token with a prefix from first to last.
-func touches(ranges []token.Range, first, last uint64) bool {
-	_, ok := firstTouched(ranges, first, last)
-	return ok
-}
-
-// firstTouched is like touches, and returns the first of those ranges.
-func firstTouched(ranges []token.Range, first, last uint64) (_ token.Range, ok bool) {
-	i := sort.Search(
-		len(ranges),
-		func(i int) bool { return ranges[i].Right.IsMin() || first <= ranges[i].Right.Prefix },
-	)
-	if i == len(ranges) || ranges[i].Left.Prefix > last {
-		return token.Range{}, false
-	}
-	return ranges[i], true
-}
-
-func intersects(a, b []token.Range) bool {
-	return len(a) > 0 && len(b) > 0 && len(token.Intersection(a, b)) > 0
-}
-
 // checkReadable returns a *LossError if the version may have rows in some ranges whose tombstones were lost.
 func (v *version) checkReadable(ranges []token.Range) error {
-	if intersects(v.loss.Missing, ranges) {
+	if loss.Intersects(v.loss.Missing, ranges) {
 		return &LossError{v.table.def.Load()}
 	}
 	return nil
@@ -291,7 +166,7 @@ func (t *table) recordLoss(lost Loss) error {
 	if err != nil || !isKept {
 		return err
 	}
-	return t.changeLoss(func(file *manifestFile) { file.Loss.add(lost) })
+	return t.changeLoss(func(file *manifestFile) { file.Loss.Add(lost) })
 }
 
 // announceLoss triggers every reaction to a new loss in some ranges, and must precede its record. It reports whether
@@ -321,14 +196,7 @@ func (t *table) announceLoss(ranges []token.Range) (isKept bool, err error) {
 func (t *table) changeLoss(change func(*manifestFile)) error {
 	err := t.manifest.update(func(file *manifestFile) {
 		change(file)
-		file.Loss.Corrupt = token.Intersection(file.Loss.Corrupt, file.Loss.Missing)
-		if len(file.Loss.Stale) == 0 {
-			file.Loss.StaleAt = 0
-		}
-		if len(file.Loss.Accepted) == 0 {
-			file.Loss.Accepted = nil
-			file.Loss.AcceptedAt = 0
-		}
+		file.Loss.Tidy()
 	})
 	if err != nil {
 		return err
@@ -340,13 +208,13 @@ func (t *table) changeLoss(change func(*manifestFile)) error {
 // publishLoss puts the manifest's Loss into a new version. The caller holds filesMutex, and the table is not closed.
 func (t *table) publishLoss() {
 	file, _ := t.manifest.current()
-	loss := file.totalLoss()
-	t.health.loss.Store(&loss)
+	total := file.totalLoss()
+	t.health.loss.Store(&total)
 	t.replaceVersion(
 		func(v *version) *version { return &version{active: v.active, flushing: v.flushing, files: v.files} },
 	)
 
-	if len(loss.Absent) == 0 {
+	if len(total.Absent) == 0 {
 		t.stopAwaiting(t.dirs...)
 	}
 	t.store.opts.Listener.HealthChanged()
@@ -386,7 +254,7 @@ func (s *Store) renewStale() error {
 			continue
 		}
 		at := t.staleEverywhere().StaleAt
-		if err := t.changeLoss(func(file *manifestFile) { file.Loss.add(Loss{StaleAt: at}) }); err != nil {
+		if err := t.changeLoss(func(file *manifestFile) { file.Loss.Add(Loss{StaleAt: at}) }); err != nil {
 			return fmt.Errorf("store: renew the loss of writes to %s: %w", t.def.Load().QualifiedName(), err)
 		}
 	}
@@ -451,7 +319,7 @@ func (s *Store) AcceptLoss(ctx context.Context, id schema.TableID) error {
 	// Paxos state has no repair of its own. The repairs of the other tables finish their rounds.
 	if lost := t.health.currentLoss().Missing; IsPaxos(t.def.Load()) && len(lost) > 0 {
 		for _, user := range s.userTables() {
-			record := func(file *manifestFile) { file.Loss.add(user.acceptedIn(lost)) }
+			record := func(file *manifestFile) { file.Loss.Add(user.acceptedIn(lost)) }
 			if err := user.updateLoss(ctx, record); err != nil {
 				return err
 			}
@@ -461,7 +329,7 @@ func (s *Store) AcceptLoss(ctx context.Context, id schema.TableID) error {
 	err := t.updateLoss(ctx, func(file *manifestFile) {
 		lost := file.totalLoss()
 		file.endAllLoss()
-		file.Loss.add(t.acceptedIn(slices.Concat(lost.Missing, lost.Stale, lost.Accepted)))
+		file.Loss.Add(t.acceptedIn(slices.Concat(lost.Missing, lost.Stale, lost.Accepted)))
 	})
 	if err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 	"helenus/store/compact"
+	"helenus/store/loss"
 	"helenus/store/row"
 	"helenus/store/sstable"
 )
@@ -98,7 +99,7 @@ func (t *table) lacksSSTableFor(keys [][]byte) bool {
 	absent := t.health.currentLoss().Absent
 	return slices.ContainsFunc(keys, func(key []byte) bool {
 		at := t.store.opts.Partitioner.Prefix(key)
-		return touches(absent, at, at)
+		return loss.Touches(absent, at, at)
 	})
 }
 

@@ -18,6 +18,7 @@ import (
 	"helenus/internal/token"
 	"helenus/internal/vfs"
 	"helenus/store/commitlog"
+	"helenus/store/loss"
 	"helenus/store/sstable"
 )
 
@@ -66,35 +67,24 @@ type manifestEntry struct {
 	// Lost are the normalized ranges in which its partitions cannot be read, for the given Cause. An absent SSTable may
 	// return to these ranges only.
 	Lost  []token.Range `cbor:",omitzero"`
-	Cause lossCause     `cbor:",omitzero"`
+	Cause loss.Cause    `cbor:",omitzero"`
 }
 
 // totalLoss returns the loss of the table together with the losses of its SSTables.
 func (file *manifestFile) totalLoss() Loss {
-	l := file.Loss
-	missing, corrupt := slices.Clone(l.Missing), slices.Clone(l.Corrupt)
+	var parts []loss.Part
 	for _, e := range file.SSTables {
-		missing = append(missing, e.Lost...)
-		switch e.Cause {
-		case causeAbsent:
-			l.Absent = append(l.Absent, e.Lost...)
-		case causeIOError:
-			l.Unreadable = append(l.Unreadable, e.Lost...)
-		default:
-			corrupt = append(corrupt, e.Lost...)
+		if len(e.Lost) > 0 {
+			parts = append(parts, e.lostPart())
 		}
 	}
-
-	// A refetch discards all SSTables' rows in its ranges, so the weakest evidence decides.
-	l.Missing = token.Normalize(missing)
-	l.Absent = token.Normalize(l.Absent)
-	l.Unreadable = token.Normalize(l.Unreadable)
-	l.Corrupt = token.Subtract(corrupt, slices.Concat(l.Absent, l.Unreadable))
-	return l
+	return loss.Total(file.Loss, parts)
 }
 
+func (e manifestEntry) lostPart() loss.Part { return loss.Part{Ranges: e.Lost, Cause: e.Cause} }
+
 // setLost replaces the loss of an SSTable, if it is listed.
-func (file *manifestFile) setLost(name string, lost []token.Range, cause lossCause) {
+func (file *manifestFile) setLost(name string, lost []token.Range, cause loss.Cause) {
 	e, isListed := file.SSTables[name]
 	if !isListed {
 		return
@@ -111,11 +101,11 @@ func (file *manifestFile) endLostIn(ranges []token.Range) {
 	entries := make(map[string]manifestEntry, len(file.SSTables))
 	for name, e := range file.SSTables {
 		e.Lost = token.Subtract(e.Lost, ranges)
-		if len(e.Lost) == 0 && e.Cause == causeAbsent {
+		if len(e.Lost) == 0 && e.Cause == loss.Absent {
 			continue
 		}
 		if len(e.Lost) == 0 {
-			e.Lost, e.Cause = nil, causeNone
+			e.Lost, e.Cause = nil, loss.NoCause
 		}
 		entries[name] = e
 	}
@@ -142,18 +132,7 @@ func (e manifestEntry) describes(f *sstable.Table) bool {
 }
 
 // span returns a range that contains all keys of the SSTable.
-func (e manifestEntry) span() token.Range { return rangeOfPrefixes(e.First, e.Last) }
-
-// rangeOfPrefixes returns a range that contains all tokens with the prefixes from first to last.
-func rangeOfPrefixes(first, last uint64) (r token.Range) {
-	if first > 0 {
-		r.Left.Prefix = first - 1
-	}
-	if last < math.MaxUint64 {
-		r.Right.Prefix = last + 1
-	}
-	return r
-}
+func (e manifestEntry) span() token.Range { return loss.RangeOfPrefixes(e.First, e.Last) }
 
 // manifest is the manifest of an open table. It is kept up to date in memory even while it is not stored, so that it
 // can be stored at any moment, whatever transactions are running.
@@ -494,11 +473,11 @@ func (m *manifest) reconcile(found []*sstable.Table) (own []*sstable.Table, err 
 			e = entryOf(f)
 		case !listed || !e.describes(f):
 			continue
-		case e.Cause == causeAbsent && !returnsWhole(f, e):
+		case e.Cause == loss.Absent && !returnsWhole(f, e):
 			continue // an examination trims it
-		case e.Cause == causeAbsent:
+		case e.Cause == loss.Absent:
 			// It is trusted as far as any SSTable at a start: reads verify its checksums, and so does the next scan.
-			e.Lost, e.Cause = nil, causeNone
+			e.Lost, e.Cause = nil, loss.NoCause
 			e.Verified = 0
 		case len(e.Lost) > 0:
 			f.ReportCorruption(ErrFailedEarlier) // no compaction may take it before it has been examined
@@ -530,9 +509,9 @@ func (m *manifest) addAbsent(entries map[string]manifestEntry) error {
 			"sstable", name)
 
 		e := file.SSTables[name]
-		if e.Cause != causeAbsent {
+		if e.Cause != loss.Absent {
 			e.Lost = token.Normalize([]token.Range{e.span()})
-			e.Cause = causeAbsent
+			e.Cause = loss.Absent
 			newlyLost = append(newlyLost, e.span())
 		}
 		absent[name] = e

@@ -9,6 +9,7 @@ import (
 
 	"helenus/internal/token"
 	"helenus/store/index"
+	"helenus/store/loss"
 	"helenus/store/memtable"
 	"helenus/store/row"
 	"helenus/store/sstable"
@@ -62,7 +63,7 @@ func (s *Store) Read(c *row.Command, mode ReadMode) (row.Partitions, error) {
 	if v == nil {
 		return nil, errDropped(c.Table.ID)
 	}
-	if readsAny(c, v.loss.Missing) {
+	if loss.ReadsAny(c, v.loss.Missing) {
 		v.releaseAfter(mode)
 		return nil, &LossError{c.Table}
 	}

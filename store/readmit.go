@@ -12,6 +12,7 @@ import (
 	"helenus/internal/elastic"
 	"helenus/internal/token"
 	"helenus/store/compact"
+	"helenus/store/loss"
 	"helenus/store/sstable"
 )
 
@@ -42,29 +43,29 @@ func (s *Store) AbsentFiles(id schema.TableID) (files []AbsentFile, emptyDirs []
 	file, _ := t.manifest.current()
 	examined := orZero(t.health.examined.Load())
 	for _, name := range slices.Sorted(maps.Keys(file.SSTables)) {
-		if file.SSTables[name].Cause == causeAbsent {
-			files = append(files, AbsentFile{name + "-" + string(sstable.Data), examined[name].obstacle})
+		if file.SSTables[name].Cause == loss.Absent {
+			files = append(files, AbsentFile{name + "-" + string(sstable.Data), examined[name].Obstacle})
 		}
 	}
 	return files, orZero(t.health.awaitedDirs.Load())
 }
 
 // examineAbsent looks for an absent SSTable, takes it back if it can, and updates e.
-func (t *table) examineAbsent(ctx context.Context, name string, entry manifestEntry, e *examination) error {
+func (t *table) examineAbsent(ctx context.Context, name string, entry manifestEntry, e *loss.Examination) error {
 	d, _, ok := sstable.ParseFile(name + "-" + string(sstable.Data))
 	if !ok {
 		return errors.New("the manifest has an invalid name")
 	}
 
-	e.cause = causeAbsent
-	e.obstacle = nil
+	e.Cause = loss.Absent
+	e.Obstacle = nil
 	for _, dir := range t.dirs {
 		if _, err := t.store.opts.FS.Stat(dir + "/" + d.File(sstable.Data)); errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
-		e.obstacle = t.readmit(ctx, dir, d, entry, nil)
-		if e.obstacle == nil {
-			*e = examination{}
+		e.Obstacle = t.readmit(ctx, dir, d, entry, nil)
+		if e.Obstacle == nil {
+			*e = loss.Examination{}
 			return nil
 		}
 	}
@@ -127,7 +128,7 @@ func (t *table) verifyAgain(ctx context.Context, dir string, d sstable.Descripto
 		}
 
 		// Rows that could not be decoded may have right checksums.
-		if entry.Cause == causeCorrupt {
+		if entry.Cause == loss.Corrupt {
 			return f.Verify(true)
 		}
 		return f.Corruption()
@@ -201,7 +202,7 @@ func (t *table) replaceInstance(failed, f *sstable.Table) error {
 	if len(entry.Lost) == 0 {
 		return nil
 	}
-	return t.changeLoss(func(file *manifestFile) { file.setLost(name, nil, causeNone) })
+	return t.changeLoss(func(file *manifestFile) { file.setLost(name, nil, loss.NoCause) })
 }
 
 // addReturned puts an absent SSTable into the version.
@@ -215,8 +216,8 @@ func (t *table) addReturned(f *sstable.Table, entry manifestEntry) error {
 	// The version must follow the manifest even if only one copy was written. A later version would otherwise have
 	// neither the SSTable nor its loss.
 	name := f.Descriptor().String()
-	err := t.manifest.update(func(file *manifestFile) { file.setLost(name, nil, causeNone) })
-	if file, _ := t.manifest.current(); file.SSTables[name].Cause == causeAbsent {
+	err := t.manifest.update(func(file *manifestFile) { file.setLost(name, nil, loss.NoCause) })
+	if file, _ := t.manifest.current(); file.SSTables[name].Cause == loss.Absent {
 		return err
 	}
 
@@ -297,7 +298,7 @@ func (t *table) listTrimmed(f *sstable.Table, entry manifestEntry, copies []*sst
 
 func absentEntry(f *sstable.Table, lost []token.Range) manifestEntry {
 	e := entryOf(f)
-	e.Lost, e.Cause = lost, causeAbsent
+	e.Lost, e.Cause = lost, loss.Absent
 	return e
 }
 

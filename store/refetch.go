@@ -9,6 +9,7 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	"helenus/store/loss"
 	"helenus/store/sstable"
 	"helenus/store/transfer"
 )
@@ -74,7 +75,7 @@ func (s *Store) BeginRefetch(ctx context.Context, id schema.TableID, ranges []to
 	}
 
 	// Only an operator asks for the ranges of absent SSTables, and so gives up the wait for their directory.
-	if intersects(ranges, t.health.currentLoss().Absent) {
+	if loss.Intersects(ranges, t.health.currentLoss().Absent) {
 		t.stopAwaiting(t.dirs...)
 	}
 
@@ -168,10 +169,9 @@ func (r *Refetch) finish(ctx context.Context) error {
 
 // detachLoss moves the loss of the Refetch's ranges from the SSTables to the table. The caller holds filesMutex.
 func (r *Refetch) detachLoss() error {
-	loss := r.table.health.currentLoss()
-	heals := token.Subtract(r.Ranges, loss.NeedsCommand())
+	heals := token.Subtract(r.Ranges, r.table.health.currentLoss().NeedsCommand())
 	return r.table.changeLoss(func(file *manifestFile) {
-		file.Loss.add(Loss{Missing: r.Ranges, Corrupt: heals})
+		file.Loss.Add(Loss{Missing: r.Ranges, Corrupt: heals})
 		file.endLostIn(r.Ranges)
 	})
 }
@@ -344,13 +344,13 @@ func (r *Refetch) salvage(ctx context.Context, f *sstable.Table) error {
 	c.scrub.skipped = r.Ranges
 	c.scrub.onLost = lost.addUnreadable
 	c.scrub.beforeCommit = func() error {
-		others := token.Subtract(lost.ranges, r.Ranges)
+		others := token.Subtract(lost.Ranges, r.Ranges)
 		if len(others) == 0 {
 			return nil
 		}
 
 		// The refetch may have met an outage that has nothing to do with the loss that it heals.
-		if lost.hasReadError && r.table.health.examinationOf(f).cause != causeLastingIOError {
+		if lost.hasReadError && r.table.health.examinationOf(f).Cause != loss.LastingIOError {
 			return fmt.Errorf("%s has I/O errors, which may pass: %w", f.Path(), f.Corruption())
 		}
 		if err := r.table.recordDropped(f, others); err != nil {

@@ -67,11 +67,11 @@ func (s *Store) EndRollback(ctx context.Context) error {
 	}
 	// The node's clock may have been rolled back too. A repair from before the rollback must not end the loss.
 	for _, t := range s.userTables() {
-		if !t.health.currentLoss().awaitsRepair() {
+		if !t.health.currentLoss().AwaitsRepair() {
 			continue
 		}
 		at := s.opts.Cluster.LatestRepair(t.id)
-		renew := func(file *manifestFile) { file.Loss.add(Loss{StaleAt: at, AcceptedAt: at}) }
+		renew := func(file *manifestFile) { file.Loss.Add(Loss{StaleAt: at, AcceptedAt: at}) }
 		if err := t.updateLoss(ctx, renew); err != nil {
 			return err
 		}
@@ -112,7 +112,7 @@ func (s *Store) extendRollback(ctx context.Context, tables []*table) error {
 
 	for _, t := range tables {
 		// A loss that an operator has accepted since stays accepted.
-		if !t.isUserTable() || t.health.currentLoss().awaitsRepair() {
+		if !t.isUserTable() || t.health.currentLoss().AwaitsRepair() {
 			continue
 		}
 		if err := t.recordRollback(ctx, *kind); err != nil {
@@ -131,5 +131,5 @@ func (t *table) recordRollback(ctx context.Context, kind Rollback) error {
 	if kind == RollbackAccepted {
 		lost = t.acceptedIn([]token.Range{token.Whole()})
 	}
-	return t.updateLoss(ctx, func(file *manifestFile) { file.Loss.add(lost) })
+	return t.updateLoss(ctx, func(file *manifestFile) { file.Loss.Add(lost) })
 }

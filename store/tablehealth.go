@@ -9,6 +9,7 @@ import (
 
 	"helenus/internal/lock"
 	"helenus/internal/token"
+	"helenus/store/loss"
 	"helenus/store/sstable"
 )
 
@@ -44,7 +45,7 @@ type tableHealth struct {
 	// examining is held while SSTables are examined, and guards changes of examined. That has the latest results by the
 	// names of the SSTables. The map is never modified.
 	examining lock.Mutex
-	examined  atomic.Pointer[map[string]examination]
+	examined  atomic.Pointer[map[string]loss.Examination]
 
 	// unflushable is the error with which writes are refused while the table cannot be flushed, or nil; see
 	// unflushableError.
@@ -71,7 +72,7 @@ func orZero[T any](p *T) (value T) {
 func (h *tableHealth) currentLoss() Loss { return orZero(h.loss.Load()) }
 
 // examinationOf returns the latest examination of an SSTable, or the zero value.
-func (h *tableHealth) examinationOf(f *sstable.Table) examination {
+func (h *tableHealth) examinationOf(f *sstable.Table) loss.Examination {
 	return orZero(h.examined.Load())[f.Descriptor().String()]
 }
 

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"helenus/internal/cql/schema"
+	"helenus/store/loss"
 	"helenus/store/sstable"
 	"helenus/store/transfer"
 )
@@ -33,7 +34,7 @@ func (t *table) unlistedSSTables() (paths []string) {
 		// An operator may delete whatever is returned, so it must not be a name that the table has come to use.
 		isLeft := err != nil || slices.Contains(found, x)
 		e, isListed := file.SSTables[x.Descriptor.String()]
-		if isLeft && (!isListed || e.Cause == causeAbsent) {
+		if isLeft && (!isListed || e.Cause == loss.Absent) {
 			paths = append(paths, x.Dir+"/"+x.Descriptor.File(sstable.Data))
 		}
 	}

@@ -550,7 +550,7 @@ var plants = []plant{
 		`FROM ks\.r .* at ONE .*<nil>; want`, []edit{
 			{"agent/paxos/handover.go", "a.reapply(ctx, m, page.Last.Key, fetched)", "ctx.Err()"}}},
 	{"a stale replica counts for a quorum", "recovery", "internal/test/sim:^TestLostCommitLogEndsWithRepair$",
-		`a read at QUORUM returns ""`, []edit{{"store/loss.go", " || readsAny(c, l.Stale)", ""}}},
+		`a read at QUORUM returns ""`, []edit{{"store/loss/loss.go", " || ReadsAny(c, l.Stale)", ""}}},
 	{"the caches are freed under a read", "memory", "store:^TestReadOutlivesClose$",
 		`(?s)unexpected fault address.*store/sstable`,
 		[]edit{{"store/store.go", "s.releaseCaches.Do(s.Caches.unref)", "s.Caches.blocks.Close()"}}},
