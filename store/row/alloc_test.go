@@ -6,18 +6,19 @@ import (
 
 	"helenus/internal/token"
 	. "helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // TestAllocations checks that processing rows does not allocate in steady state.
 func TestAllocations(t *testing.T) {
-	table := modelTable(t)
+	table := rowtest.ModelTable(t)
 	var b Builder
 	var mutation []byte
-	key := int32Bytes(1)
+	key := rowtest.Int32Bytes(1)
 	c1 := []byte("a")
-	c2 := int32Bytes(1)
+	c2 := rowtest.Int32Bytes(1)
 	value := []byte("v")
-	path := int32Bytes(2)
+	path := rowtest.Int32Bytes(2)
 	components := [][]byte{c1, c2}
 	start := components[:1]
 	v := table.Column("v")

@@ -40,15 +40,15 @@ row x,-1 c=#0x0011@5 f=0x00@3 u=01234567-89ab-cdef-0123-456789abcdef@3 l[5cb04fa
 
 // TestManyPartitions checks that a builder finds existing partitions both by scanning and through its map.
 func TestManyPartitions(t *testing.T) {
-	table := modelTable(t)
+	table := rowtest.ModelTable(t)
 	for _, n := range []int{1, ScanMax, ScanMax + 1, 500} {
 		var b Builder
 		for range 2 { // the second round reuses the builder
 			b.Reset()
 			for round := range 3 {
 				for i := range n {
-					b.Begin(table, int32Bytes(i))
-					b.BeginRow([]byte("a"), int32Bytes(round))
+					b.Begin(table, rowtest.Int32Bytes(i))
+					b.BeginRow([]byte("a"), rowtest.Int32Bytes(round))
 					b.Liveness(Liveness{Timestamp: 1, LocalTime: NoDeletionTime})
 					b.EndRow()
 				}
@@ -65,7 +65,7 @@ func TestManyPartitions(t *testing.T) {
 				t.Fatalf("update %d: key %x of %x: %v", i, key, id, err)
 			}
 			rows := 0
-			u := decode(t, table, update)
+			u := rowtest.Decode(t, table, update)
 			for un, err := u.Next(); un != nil; un, err = u.Next() {
 				if err != nil {
 					t.Fatal(err)
@@ -84,21 +84,21 @@ func TestManyPartitions(t *testing.T) {
 
 // TestDroppedColumns checks that decoding skips cells of dropped columns, and rows that become empty.
 func TestDroppedColumns(t *testing.T) {
-	table := modelTable(t)
+	table := rowtest.ModelTable(t)
 	update := encodeText(t, table,
 		"partition 1\nstatic s=1@1\nrow a,1 v=1@1 w=x@1\nrow a,0 m[]=~@1/100 m[1]=x@2\nrow b,1 v=2@2 m[2]=y@3")
 	changed := *table
 	changed.Statics = changed.Statics[1:] // s
 	changed.Regulars = changed.Regulars[:2]
 	changed.Finish()
-	if got, want := text(t, &changed, decode(t, &changed, update)),
+	if got, want := text(t, &changed, rowtest.Decode(t, &changed, update)),
 		"partition 1\nrow a,1 v=1@1 w=x@1\nrow b,1 v=2@2\n"; got != want {
 		t.Fatalf("got\n%s", got)
 	}
 	none := *table
 	none.Statics, none.Regulars = nil, nil
 	none.Finish()
-	if got, want := text(t, &none, decode(t, &none, update)), "partition 1\n"; got != want {
+	if got, want := text(t, &none, rowtest.Decode(t, &none, update)), "partition 1\n"; got != want {
 		t.Fatalf("got\n%s", got)
 	}
 }

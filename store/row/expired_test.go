@@ -4,14 +4,16 @@ import (
 	"testing"
 
 	. "helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // TestDroppedValueStaysDead: a reader whose clock is behind that of a compaction does not see an
 // expired cell as live and empty.
 func TestDroppedValueStaysDead(t *testing.T) {
-	table := modelTable(t)
+	table := rowtest.ModelTable(t)
 	cell := &Cell{Flags: Expiring, Timestamp: 5, TTL: 10, LocalTime: 110, Value: []byte("value")}
-	k := model(table, []write{{clustering: [][]byte{{'a'}, int32Bytes(1)}, column: table.Column("w"), cell: cell}})
+	at := [][]byte{{'a'}, rowtest.Int32Bytes(1)}
+	k := model(table, []rowtest.Write{{Clustering: at, Column: table.Column("w"), Cell: cell}})
 	purged, err := Buffer((&Purger{Table: table, Now: 110}).Reset(k.Partition(false)))
 	if err != nil {
 		t.Fatal(err)
@@ -23,11 +25,12 @@ func TestDroppedValueStaysDead(t *testing.T) {
 
 // TestCellTies merges versions of a cell with one timestamp in all orders and groupings.
 func TestCellTies(t *testing.T) {
-	table := modelTable(t)
+	table := rowtest.ModelTable(t)
 	version := func(c Cell, purgedAt int64) *Row {
 		c.Timestamp = 5
-		w := write{clustering: [][]byte{{'a'}, int32Bytes(1)}, column: table.Column("w"), cell: &c}
-		p, err := Buffer((&Purger{Table: table, Now: purgedAt}).Reset(model(table, []write{w}).Partition(false)))
+		w := rowtest.Write{Clustering: [][]byte{{'a'}, rowtest.Int32Bytes(1)}, Column: table.Column("w"), Cell: &c}
+		source := model(table, []rowtest.Write{w}).Partition(false)
+		p, err := Buffer((&Purger{Table: table, Now: purgedAt}).Reset(source))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -7,21 +7,22 @@ import (
 	"testing"
 
 	. "helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // stamped returns random writes whose timestamps are chosen by at.
-func stamped(r *rand.Rand, t testing.TB, count int, at func(w *write) int64) (writes []write) {
-	table := modelTable(t)
+func stamped(r *rand.Rand, t testing.TB, count int, at func(w *rowtest.Write) int64) (writes []rowtest.Write) {
+	table := rowtest.ModelTable(t)
 	for range count {
-		w := randomWrite(r, table)
+		w := rowtest.RandomWrite(r, table)
 		ts := at(&w)
 		switch {
-		case w.deletion != nil:
-			w.deletion.Timestamp = ts
-		case w.liveness != nil:
-			w.liveness.Timestamp = ts
+		case w.Deletion != nil:
+			w.Deletion.Timestamp = ts
+		case w.Liveness != nil:
+			w.Liveness.Timestamp = ts
 		default:
-			w.cell.Timestamp = ts
+			w.Cell.Timestamp = ts
 		}
 		writes = append(writes, w)
 	}
@@ -65,7 +66,7 @@ func TestSupersede(t *testing.T) {
 		future  = 100
 		latest  = 1000
 	)
-	table := modelTable(t)
+	table := rowtest.ModelTable(t)
 	keep := func(p Partition) *Buffered {
 		k, err := Buffer(p)
 		if err != nil {
@@ -76,21 +77,22 @@ func TestSupersede(t *testing.T) {
 	for seed := range uint64(3000) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		existing := model(table,
-			stamped(r, t, 1+r.IntN(25), func(*write) int64 { return r.Int64N(6) + future*r.Int64N(2) }))
+			stamped(r, t, 1+r.IntN(25), func(*rowtest.Write) int64 { return r.Int64N(6) + future*r.Int64N(2) }))
 		update := func(at int64) *Buffered {
 			r := rand.New(rand.NewPCG(seed, 1))
-			return keep(decode(t, table, build(t, table, stamped(r, t, 1+r.IntN(8), func(w *write) int64 {
-				if w.deletion != nil {
+			writes := stamped(r, t, 1+r.IntN(8), func(w *rowtest.Write) int64 {
+				if w.Deletion != nil {
 					return at - r.Int64N(2)
 				}
 				return at
-			}))))
+			})
+			return keep(rowtest.Decode(t, table, rowtest.Encode(t, table, writes)))
 		}
 		encoded, err := AppendUpdate(nil, table, FutureParts(existing.Partition(false), horizon))
 		if err != nil {
 			t.Fatal(err)
 		}
-		p, err := Supersede(update(present), keep(decode(t, table, encoded)))
+		p, err := Supersede(update(present), keep(rowtest.Decode(t, table, encoded)))
 		if err != nil {
 			t.Fatal(err)
 		}

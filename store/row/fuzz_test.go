@@ -14,14 +14,14 @@ import (
 // FuzzDecodeUpdate checks that decoding returns an update or an error, uses memory proportional to the input, and that
 // a decoded update survives re-encoding.
 func FuzzDecodeUpdate(f *testing.F) {
-	table := modelTable(f)
+	table := rowtest.ModelTable(f)
 	for seed := range uint64(20) {
 		r := rand.New(rand.NewPCG(seed, 3))
-		writes := make([]write, 1+r.IntN(20))
+		writes := make([]rowtest.Write, 1+r.IntN(20))
 		for i := range writes {
-			writes[i] = randomWrite(r, table)
+			writes[i] = rowtest.RandomWrite(r, table)
 		}
-		f.Add(build(f, table, writes), false)
+		f.Add(rowtest.Encode(f, table, writes), false)
 	}
 	wide, err := rowtest.ParseTable("k blob | a varint, b decimal desc, c date, d inet, e timeuuid, f " +
 		"frozen<map<text,varint>>, g double, h smallint desc | v duration, m map<decimal,int>, s " +
@@ -121,13 +121,13 @@ func FuzzReadMutation(f *testing.F) {
 // TestFlippedBits checks that a bit flip gives an error or a different update, but never a panic. Commit log and wire
 // checksums detect the different updates.
 func TestFlippedBits(t *testing.T) {
-	table := modelTable(t)
+	table := rowtest.ModelTable(t)
 	r := rand.New(rand.NewPCG(1, 4))
-	writes := make([]write, 40)
+	writes := make([]rowtest.Write, 40)
 	for i := range writes {
-		writes[i] = randomWrite(r, table)
+		writes[i] = rowtest.RandomWrite(r, table)
 	}
-	update := build(t, table, writes)
+	update := rowtest.Encode(t, table, writes)
 	var u Update
 	bad := 0
 	for bit := range 8 * len(update) {
@@ -145,4 +145,47 @@ func TestFlippedBits(t *testing.T) {
 	if bad == 0 {
 		t.Error("every bit may flip unseen")
 	}
+}
+
+// FuzzReadCommand checks that decoding returns a command or an error, and that a decoded command survives re-encoding.
+func FuzzReadCommand(f *testing.F) {
+	table := rowtest.ModelTable(f)
+	for seed := range uint64(20) {
+		r := rand.New(rand.NewPCG(seed, 14))
+		c := rowtest.RandomCommand(r, table)
+		c.Limits = Limits{Rows: r.IntN(3), PerPartition: r.IntN(3)}
+		if r.IntN(2) == 0 {
+			c.Keys = nil
+			c.Start = TokenBound(token.FromInt64(5), true)
+			c.End = KeyBound(Key{Bytes: []byte("k")}, false)
+			c.Filter.Regulars = rowtest.RandomMask(r, len(table.Regulars))
+		} else {
+			_, at := AppendClustering(nil, table, rowtest.RandomClustering(r))
+			c.After, c.AfterValues = at.Order, at.Values
+			c.Predicates = []Predicate{{Column: table.Regulars[0], Op: Less, Values: [][]byte{{1}, {}}}}
+			c.MultiReplica = r.IntN(2) == 0
+		}
+		f.Add(AppendCommand(nil, c))
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		find := func(id schema.TableID) *schema.Table {
+			if id != table.ID {
+				return nil
+			}
+			return table
+		}
+		var r, s CommandReader
+		c, err := r.Read(b, find, murmur)
+		if err != nil {
+			return
+		}
+		once := AppendCommand(nil, c)
+		again, err := s.Read(once, find, murmur)
+		if err != nil {
+			t.Fatalf("%x became %x: %v", b, once, err)
+		}
+		if twice := AppendCommand(nil, again); !bytes.Equal(once, twice) {
+			t.Fatalf("%x\nbecame\n%x\nbecame\n%x", b, once, twice)
+		}
+	})
 }

@@ -6,40 +6,9 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
-	"helenus/internal/token"
 	. "helenus/store/row"
 	"helenus/store/row/rowtest"
 )
-
-// build encodes writes to the model's partition as an update.
-func build(t testing.TB, table *schema.Table, writes []write) []byte {
-	t.Helper()
-	var b Builder
-	b.Reset()
-	b.Begin(table, int32Bytes(1))
-	for i := range writes {
-		var next *write
-		if i+1 < len(writes) {
-			next = &writes[i+1]
-		}
-		writes[i].sayTo(&b, next)
-	}
-	m := ReadMutation(b.Finish(nil))
-	update, ok := m.Next()
-	if !ok {
-		t.Fatal(m.Err())
-	}
-	return update
-}
-
-func decode(t testing.TB, table *schema.Table, update []byte) *Update {
-	t.Helper()
-	u := new(Update)
-	if err := u.Reset(update, table, token.Murmur3Partitioner{}); err != nil {
-		t.Fatal(err)
-	}
-	return u
-}
 
 func text(t testing.TB, table *schema.Table, p Partition) string {
 	t.Helper()
@@ -50,32 +19,19 @@ func text(t testing.TB, table *schema.Table, p Partition) string {
 	return string(b)
 }
 
-func keepOne(t testing.TB, p Partition, reversed bool) *Buffered {
-	t.Helper()
-	f := Buffer
-	if reversed {
-		f = keepReversed
-	}
-	k, err := f(p)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return k
-}
-
 // TestMergeMatchesModel compares Merge with the model for random distributions of writes over sources and random merge
 // orders.
 func TestMergeMatchesModel(t *testing.T) {
-	table := modelTable(t)
+	table := rowtest.ModelTable(t)
 	for seed := range uint64(4000) {
 		r := rand.New(rand.NewPCG(seed, 1))
-		writes := make([]write, 1+r.IntN(30))
+		writes := make([]rowtest.Write, 1+r.IntN(30))
 		for i := range writes {
-			writes[i] = randomWrite(r, table)
+			writes[i] = rowtest.RandomWrite(r, table)
 		}
 		want := text(t, table, model(table, writes).Partition(false))
 
-		sources := make([][]write, 1+r.IntN(5))
+		sources := make([][]rowtest.Write, 1+r.IntN(5))
 		for _, i := range r.Perm(len(writes)) {
 			s := r.IntN(len(sources))
 			sources[s] = append(sources[s], writes[i])
@@ -83,14 +39,14 @@ func TestMergeMatchesModel(t *testing.T) {
 		for _, reversed := range []bool{false, true} {
 			var ps []Partition
 			for _, s := range sources {
-				k := keepOne(t, decode(t, table, build(t, table, s)), false)
+				k := rowtest.Buffer(t, rowtest.Decode(t, table, rowtest.Encode(t, table, s)), false)
 				ps = append(ps, k.Partition(reversed))
 			}
-			flat := keepOne(t, Merge(reversed, ps...), reversed)
+			flat := rowtest.Buffer(t, Merge(reversed, ps...), reversed)
 			if got := text(t, table, flat.Partition(false)); got != want {
 				t.Fatalf("seed %d, reversed %v, %d sources:\n%s\nwant\n%s", seed, reversed, len(sources), got, want)
 			}
-			again := keepOne(t, Normalize(reversed, flat.Partition(reversed)), reversed)
+			again := rowtest.Buffer(t, Normalize(reversed, flat.Partition(reversed)), reversed)
 			if got := text(t, table, again.Partition(false)); got != want {
 				t.Fatalf("seed %d, reversed %v, normalized:\n%s\nwant\n%s", seed, reversed, got, want)
 			}
@@ -100,16 +56,16 @@ func TestMergeMatchesModel(t *testing.T) {
 }
 
 // checkTree merges pairwise in random order.
-func checkTree(t *testing.T, r *rand.Rand, table *schema.Table, sources [][]write, want string) {
+func checkTree(t *testing.T, r *rand.Rand, table *schema.Table, sources [][]rowtest.Write, want string) {
 	t.Helper()
 	var ks []*Buffered
 	for _, s := range sources {
-		ks = append(ks, keepOne(t, decode(t, table, build(t, table, s)), false))
+		ks = append(ks, rowtest.Buffer(t, rowtest.Decode(t, table, rowtest.Encode(t, table, s)), false))
 	}
 	for len(ks) > 1 {
 		i := r.IntN(len(ks) - 1)
 		reversed := r.IntN(2) == 0
-		ks[i] = keepOne(t, Merge(reversed, ks[i].Partition(reversed), ks[i+1].Partition(reversed)), reversed)
+		ks[i] = rowtest.Buffer(t, Merge(reversed, ks[i].Partition(reversed), ks[i+1].Partition(reversed)), reversed)
 		ks = append(ks[:i+1], ks[i+2:]...)
 	}
 	if got := text(t, table, ks[0].Partition(false)); got != want {
@@ -119,16 +75,16 @@ func checkTree(t *testing.T, r *rand.Rand, table *schema.Table, sources [][]writ
 
 // TestNormalize checks that a partition deletion removes the data that it covers.
 func TestNormalize(t *testing.T) {
-	table := modelTable(t)
+	table := rowtest.ModelTable(t)
 	for seed := range uint64(500) {
 		r := rand.New(rand.NewPCG(seed, 2))
-		writes := make([]write, 1+r.IntN(20))
+		writes := make([]rowtest.Write, 1+r.IntN(20))
 		for i := range writes {
-			writes[i] = randomWrite(r, table)
+			writes[i] = rowtest.RandomWrite(r, table)
 		}
 		k := model(table, writes)
 		d := Deletion{Timestamp: r.Int64N(6), LocalTime: 103}
-		want := text(t, table, model(table, slices.Concat(writes, []write{{deletion: &d}})).Partition(false))
+		want := text(t, table, model(table, slices.Concat(writes, []rowtest.Write{{Deletion: &d}})).Partition(false))
 		k.Deleted = later(k.Deleted, d)
 		if got := text(t, table, Normalize(false, k.Partition(false))); got != want {
 			t.Fatalf("seed %d:\n%s\nwant\n%s", seed, got, want)
@@ -138,8 +94,8 @@ func TestNormalize(t *testing.T) {
 
 // TestNormalizeRow checks that a row's own deletions remove the data that they cover, and that empty rows are dropped.
 func TestNormalizeRow(t *testing.T) {
-	table := modelTable(t)
-	k := keepOne(t, decode(t, table,
+	table := rowtest.ModelTable(t)
+	k := rowtest.Buffer(t, rowtest.Decode(t, table,
 		encodeText(t, table, "partition 1\nrow a,2 live=5 v=1@5\nrow a,1 v=1@5 w=x@6 m[1]=x@5 m[2]=y@7")), false)
 	k.Rows[0].Row.Deletion = Deletion{5, 100}
 	k.Rows[1].Row.Deletion = Deletion{5, 100}
@@ -150,35 +106,28 @@ func TestNormalizeRow(t *testing.T) {
 	}
 }
 
-// keepReversed is like Buffer for a reversed partition. It restores clustering order.
-func keepReversed(p Partition) (*Buffered, error) {
-	k, err := Buffer(p)
-	slices.Reverse(k.Rows)
-	return k, err
-}
-
 // TestManyVersionsMatchModel writes one row so often that the versions are merged in groups, and in groups of groups.
 func TestManyVersionsMatchModel(t *testing.T) {
-	table := modelTable(t)
+	table := rowtest.ModelTable(t)
 	for seed := range uint64(200) {
 		r := rand.New(rand.NewPCG(seed, 2))
-		writes := make([]write, 1+r.IntN(600))
+		writes := make([]rowtest.Write, 1+r.IntN(600))
 		for i := range writes {
-			w := randomWrite(r, table)
-			if w.clustering != nil {
-				w.clustering = [][]byte{{'a'}, int32Bytes(0)}
+			w := rowtest.RandomWrite(r, table)
+			if w.Clustering != nil {
+				w.Clustering = [][]byte{{'a'}, rowtest.Int32Bytes(0)}
 			}
-			if w.cell != nil {
-				w.cell.Timestamp += r.Int64N(3) // or the deletions would leave nothing
-				if w.cell.Path != nil {
-					w.cell.Path = int32Bytes(r.IntN(100))
+			if w.Cell != nil {
+				w.Cell.Timestamp += r.Int64N(3) // or the deletions would leave nothing
+				if w.Cell.Path != nil {
+					w.Cell.Path = rowtest.Int32Bytes(r.IntN(100))
 				}
 			}
 			writes[i] = w
 		}
 
 		want := text(t, table, model(table, writes).Partition(false))
-		if got := text(t, table, decode(t, table, build(t, table, writes))); got != want {
+		if got := text(t, table, rowtest.Decode(t, table, rowtest.Encode(t, table, writes))); got != want {
 			t.Fatalf("seed %d:\n%s\nwant\n%s", seed, got, want)
 		}
 	}

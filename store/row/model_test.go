@@ -3,10 +3,7 @@ package row_test
 import (
 	"bytes"
 	"cmp"
-	"encoding/binary"
-	"math/rand/v2"
 	"slices"
-	"testing"
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
@@ -16,137 +13,6 @@ import (
 
 // This file is a reference model of Merge. It keeps every write and computes the partition directly from the
 // definitions.
-
-const modelColumns = "k int | c1 text, c2 int desc | s int static, sm map<int,text> static, v int, w text, m " +
-	"map<int,text>"
-
-func modelTable(t testing.TB) *schema.Table {
-	t.Helper()
-	table, err := rowtest.ParseTable(modelColumns)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return table
-}
-
-// write is one write to the model's single partition.
-type write struct {
-	static     bool
-	clustering [][]byte // nil if the write is not to a row
-	prefixes   [2][][]byte
-	inclusive  [2]bool
-	isRange    bool
-
-	deletion *Deletion // of partition, range, row or (with column) complex
-	liveness *Liveness
-	column   *schema.Column
-	cell     *Cell
-}
-
-// sayTo adds w to the builder as its own row, together with next if that has the same clustering, so some writes are
-// repeated.
-func (w *write) sayTo(b *Builder, next *write) {
-	switch {
-	case w.isRange:
-		b.DeleteRange(w.prefixes[0], w.inclusive[0], w.prefixes[1], w.inclusive[1], *w.deletion)
-		return
-	case w.clustering == nil && !w.static:
-		b.DeletePartition(*w.deletion)
-		return
-	case w.static:
-		b.BeginStatic()
-	default:
-		b.BeginRow(w.clustering...)
-	}
-	w.sayInRow(b)
-	if next != nil && next.isRow() && w.static == next.static && slices.EqualFunc(w.clustering, next.clustering, same) {
-		next.sayInRow(b)
-	}
-	b.EndRow()
-}
-
-func same(a, b []byte) bool { return bytes.Equal(a, b) && (a == nil) == (b == nil) }
-
-func (w *write) isRow() bool { return w.static || w.clustering != nil }
-
-func (w *write) sayInRow(b *Builder) {
-	switch {
-	case w.liveness != nil:
-		b.Liveness(*w.liveness)
-	case w.cell != nil:
-		b.Cell(w.column, *w.cell)
-	case w.column != nil:
-		b.DeleteComplex(w.column, *w.deletion)
-	default:
-		b.DeleteRow(*w.deletion)
-	}
-}
-
-func int32Bytes(n int) []byte { return binary.BigEndian.AppendUint32(nil, uint32(n)) }
-
-func randomClustering(r *rand.Rand) [][]byte {
-	c := [][]byte{{byte('a' + r.IntN(3))}, int32Bytes(r.IntN(4))}
-	switch r.IntN(20) {
-	case 0:
-		c[1] = nil
-	case 1:
-		c[0] = []byte{}
-	}
-	return c
-}
-
-func randomCell(r *rand.Rand, col *schema.Column) *Cell {
-	c := &Cell{Timestamp: r.Int64N(6), LocalTime: NoDeletionTime}
-	switch r.IntN(4) {
-	case 0:
-		c.Flags, c.LocalTime = Tombstone, 100+r.Int64N(3)
-	case 1:
-		c.Flags, c.TTL = Expiring, int32(10+r.IntN(2))
-		c.LocalTime = 100 + r.Int64N(3)
-	}
-	if c.Flags&Tombstone == 0 {
-		c.Value = []byte{byte('x' + r.IntN(2))}
-	}
-	if col.IsComplex() {
-		c.Path = int32Bytes(r.IntN(3))
-	}
-	return c
-}
-
-func randomWrite(r *rand.Rand, t *schema.Table) write {
-	d := &Deletion{Timestamp: r.Int64N(6), LocalTime: 100 + r.Int64N(2)}
-	switch n := r.IntN(100); {
-	case n < 2:
-		return write{deletion: d}
-	case n < 14:
-		w := write{isRange: true, deletion: d}
-		for i := range w.prefixes {
-			w.prefixes[i] = randomClustering(r)[:r.IntN(3)]
-			w.inclusive[i] = r.IntN(2) == 0
-		}
-		return w
-	case n < 20:
-		return write{clustering: randomClustering(r), deletion: d}
-	case n < 36:
-		l := &Liveness{Timestamp: r.Int64N(6), LocalTime: NoDeletionTime}
-		if r.IntN(2) == 0 {
-			l.TTL, l.LocalTime = int32(10+r.IntN(2)), 100+r.Int64N(3)
-		}
-		return write{clustering: randomClustering(r), liveness: l}
-	}
-	w := write{static: r.IntN(6) == 0}
-	columns := t.Statics
-	if !w.static {
-		columns, w.clustering = t.Regulars, randomClustering(r)
-	}
-	w.column = columns[r.IntN(len(columns))]
-	if w.column.IsComplex() && r.IntN(4) == 0 {
-		w.deletion = d
-	} else {
-		w.cell = randomCell(r, w.column)
-	}
-	return w
-}
 
 type span struct {
 	start, end Clustering
@@ -168,8 +34,8 @@ func openAt(spans []span, partition Deletion, order string) (before, after Delet
 }
 
 // model returns the partition that the writes produce.
-func model(t *schema.Table, writes []write) *Buffered {
-	k := &Buffered{PartitionKey: Key{Bytes: int32Bytes(1)}, Deleted: Live()}
+func model(t *schema.Table, writes []rowtest.Write) *Buffered {
+	k := &Buffered{PartitionKey: Key{Bytes: rowtest.Int32Bytes(1)}, Deleted: Live()}
 	k.PartitionKey.Prefix = token.Murmur3Partitioner{}.Prefix(k.PartitionKey.Bytes)
 	var spans []span
 	type place struct {
@@ -177,22 +43,22 @@ func model(t *schema.Table, writes []write) *Buffered {
 		row   *Row
 	}
 	places := map[string]*place{}
-	about := map[string][]write{}
+	about := map[string][]rowtest.Write{}
 	for _, w := range writes {
 		switch {
-		case w.isRange:
-			startAfter, endAfter := len(w.prefixes[0]) > 0 && !w.inclusive[0], len(w.prefixes[1]) == 0 || w.inclusive[1]
-			_, s := AppendBound(nil, t, w.prefixes[0], startAfter)
-			_, e := AppendBound(nil, t, w.prefixes[1], endAfter)
-			spans = append(spans, span{s, e, *w.deletion})
-			places[string(s.Order)] = &place{bound: Marker{Bound: s, Size: len(w.prefixes[0]), AfterPrefix: startAfter}}
-			places[string(e.Order)] = &place{bound: Marker{Bound: e, Size: len(w.prefixes[1]), AfterPrefix: endAfter}}
-		case w.static:
+		case w.IsRange:
+			startAfter, endAfter := len(w.Prefixes[0]) > 0 && !w.Inclusive[0], len(w.Prefixes[1]) == 0 || w.Inclusive[1]
+			_, s := AppendBound(nil, t, w.Prefixes[0], startAfter)
+			_, e := AppendBound(nil, t, w.Prefixes[1], endAfter)
+			spans = append(spans, span{s, e, *w.Deletion})
+			places[string(s.Order)] = &place{bound: Marker{Bound: s, Size: len(w.Prefixes[0]), AfterPrefix: startAfter}}
+			places[string(e.Order)] = &place{bound: Marker{Bound: e, Size: len(w.Prefixes[1]), AfterPrefix: endAfter}}
+		case w.Static:
 			about["static"] = append(about["static"], w)
-		case w.clustering == nil:
-			k.Deleted = later(k.Deleted, *w.deletion)
+		case w.Clustering == nil:
+			k.Deleted = later(k.Deleted, *w.Deletion)
 		default:
-			_, c := AppendClustering(nil, t, w.clustering)
+			_, c := AppendClustering(nil, t, w.Clustering)
 			places[string(c.Order)] = &place{row: &Row{Clustering: c}}
 			about[string(c.Order)] = append(about[string(c.Order)], w)
 		}
@@ -234,12 +100,12 @@ func later(a, b Deletion) Deletion {
 }
 
 // modelRow fills in r and reports whether it is non-empty.
-func modelRow(r *Row, writes []write, active Deletion) bool {
+func modelRow(r *Row, writes []rowtest.Write, active Deletion) bool {
 	r.Liveness, r.Deletion = NoLiveness(), Live()
 	top := active
 	for _, w := range writes {
-		if w.column == nil && w.deletion != nil && later(top, *w.deletion) != top {
-			top = later(top, *w.deletion)
+		if w.Column == nil && w.Deletion != nil && later(top, *w.Deletion) != top {
+			top = later(top, *w.Deletion)
 			r.Deletion = top
 		}
 	}
@@ -247,21 +113,21 @@ func modelRow(r *Row, writes []write, active Deletion) bool {
 	var cells []Cell
 	for _, w := range writes {
 		switch {
-		case w.liveness != nil && w.liveness.Timestamp > top.Timestamp:
-			if modelLiveness(*w.liveness, r.Liveness) > 0 {
-				r.Liveness = *w.liveness
+		case w.Liveness != nil && w.Liveness.Timestamp > top.Timestamp:
+			if modelLiveness(*w.Liveness, r.Liveness) > 0 {
+				r.Liveness = *w.Liveness
 			}
-		case w.cell != nil:
-			c := *w.cell
-			c.Column = int32(w.column.Position)
+		case w.Cell != nil:
+			c := *w.Cell
+			c.Column = int32(w.Column.Position)
 			if c.Path != nil {
-				c.PathOrder = AppendPathOrder(nil, w.column, c.Path)
+				c.PathOrder = AppendPathOrder(nil, w.Column, c.Path)
 			}
 			cells = append(cells, c)
-		case w.column != nil && later(top, *w.deletion) != top:
-			col := int32(w.column.Position)
-			if d, ok := complexes[col]; !ok || later(d, *w.deletion) != d {
-				complexes[col] = *w.deletion
+		case w.Column != nil && later(top, *w.Deletion) != top:
+			col := int32(w.Column.Position)
+			if d, ok := complexes[col]; !ok || later(d, *w.Deletion) != d {
+				complexes[col] = *w.Deletion
 			}
 		}
 	}
@@ -296,3 +162,5 @@ func modelCells(a, b *Cell) int {
 	return cmp.Or(cmp.Compare(a.Timestamp, b.Timestamp), cmp.Compare(class(a), class(b)),
 		cmp.Compare(a.LocalTime, b.LocalTime), -cmp.Compare(a.TTL, b.TTL), bytes.Compare(a.Value, b.Value))
 }
+
+var murmur = token.Murmur3Partitioner{}

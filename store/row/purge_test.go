@@ -13,14 +13,14 @@ import (
 // TestPurgePreservesReads checks that purging some sources, limited by the minimum timestamp of the others, does not
 // change any read.
 func TestPurgePreservesReads(t *testing.T) {
-	table := modelTable(t)
+	table := rowtest.ModelTable(t)
 	dropped := 0
 	for seed := range uint64(4000) {
 		r := rand.New(rand.NewPCG(seed, 5))
-		var compacted, others []write
+		var compacted, others []rowtest.Write
 		least := int64(1 << 40)
 		for range 1 + r.IntN(30) {
-			w := randomWrite(r, table)
+			w := rowtest.RandomWrite(r, table)
 			ts := stamp(&w, r.Int64N(3))
 			if r.IntN(3) == 0 {
 				others = append(others, w)
@@ -35,7 +35,7 @@ func TestPurgePreservesReads(t *testing.T) {
 			MaxPurgeable: func(Key) int64 { return least }}
 		a, b := model(table, compacted), model(table, others)
 		want := seen(t, table, c, Merge(false, a.Partition(false), b.Partition(false)))
-		purged := keepOne(t, x.Reset(a.Partition(false)), false)
+		purged := rowtest.Buffer(t, x.Reset(a.Partition(false)), false)
 		if got := seen(t, table, c, Merge(false, purged.Partition(false), b.Partition(false))); got != want {
 			t.Fatalf("seed %d: seen\n%s\nnot\n%s\nof\n%s\nthat became\n%s", seed, got, want,
 				text(t, table, a.Partition(false)), text(t, table, purged.Partition(false)))
@@ -50,21 +50,21 @@ func TestPurgePreservesReads(t *testing.T) {
 }
 
 // stamp gives a write a timestamp.
-func stamp(w *write, ts int64) int64 {
+func stamp(w *rowtest.Write, ts int64) int64 {
 	switch {
-	case w.cell != nil:
-		w.cell.Timestamp = ts
-	case w.liveness != nil:
-		w.liveness.Timestamp = ts
+	case w.Cell != nil:
+		w.Cell.Timestamp = ts
+	case w.Liveness != nil:
+		w.Liveness.Timestamp = ts
 	default:
-		w.deletion.Timestamp = ts
+		w.Deletion.Timestamp = ts
 	}
 	return ts
 }
 
 func seen(t *testing.T, table *schema.Table, c *Command, p Partition) string {
 	t.Helper()
-	k := keepOne(t, p, false)
+	k := rowtest.Buffer(t, p, false)
 	out, err := rowtest.PrintAll(nil, table, Visible(BufferedPartitions(false, k), c, true, nil))
 	if err != nil {
 		t.Fatal(err)

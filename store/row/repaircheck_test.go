@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
-	"helenus/store/response"
 	. "helenus/store/row"
 	"helenus/store/row/rowtest"
 )
@@ -49,7 +48,7 @@ func (f *forgetful) Deletion() Deletion {
 }
 
 func boundAt(table *schema.Table, c int, after bool) Clustering {
-	_, bound := AppendBound(nil, table, [][]byte{int32Bytes(c)}, after)
+	_, bound := AppendBound(nil, table, [][]byte{rowtest.Int32Bytes(c)}, after)
 	return bound
 }
 
@@ -67,7 +66,7 @@ func TestRepairDiffRefusesDeletions(t *testing.T) {
 		}
 	}
 	rowOf := func(c int) []Unfiltered {
-		_, at := AppendClustering(nil, table, [][]byte{int32Bytes(c)})
+		_, at := AppendClustering(nil, table, [][]byte{rowtest.Int32Bytes(c)})
 		return []Unfiltered{{Row: &Row{Clustering: at, Liveness: NoLiveness(), Deletion: deletion}}}
 	}
 	withValues := func(items []Unfiltered, i int, c int) []Unfiltered {
@@ -82,7 +81,8 @@ func TestRepairDiffRefusesDeletions(t *testing.T) {
 		{Start: boundAt(table, 10, false).Order, End: boundAt(table, 12, true).Order},
 	}
 	empty := func() Partition {
-		p, _ := BufferedPartitions(false, &Buffered{PartitionKey: Key{Bytes: int32Bytes(1)}, Deleted: Live()}).Next()
+		key := Key{Bytes: rowtest.Int32Bytes(1)}
+		p, _ := BufferedPartitions(false, &Buffered{PartitionKey: key, Deleted: Live()}).Next()
 		return p
 	}
 	for _, c := range []struct {
@@ -114,33 +114,6 @@ func TestRepairDiffRefusesDeletions(t *testing.T) {
 	}
 }
 
-// A marker whose Size was left unset must not reach the coordinator as the edge of the partition.
-func TestResponseKeepsPositionOfUnsetMarker(t *testing.T) {
-	table, err := rowtest.ParseTable("k int | c int | v int")
-	if err != nil {
-		t.Fatal(err)
-	}
-	deletion := Deletion{Timestamp: 5, LocalTime: 5}
-	key := Key{Prefix: murmur.Prefix(int32Bytes(1)), Bytes: int32Bytes(1)}
-	start := boundAt(table, 3, false).Order
-	source := &Buffered{PartitionKey: key, Deleted: Live(), Rows: []Unfiltered{
-		{Marker: &Marker{Bound: Clustering{Order: start}, Before: Live(), After: deletion}},
-		{Marker: &Marker{Bound: boundAt(table, 4, true), Size: 1, AfterPrefix: true, Before: deletion, After: Live()}},
-	}}
-	c := &Command{Table: table, Keys: []Key{key}, Filter: Filter{Slices: AllRows()}}
-	p, err := answersOf(answer(t, BufferedPartitions(false, source), c, response.Options{}), c).Next()
-	if err != nil {
-		t.Fatal(err)
-	}
-	u, err := p.Next()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got := u.Marker.Bound.Order; string(got) != string(start) {
-		t.Errorf("the range starts at %x, want %x", got, start)
-	}
-}
-
 // The decimals 1.0 and 1.00 name the same row, so the merged row may be spelled differently from the deleted version.
 func TestRepairDiffSendsDeletionOfEqualClustering(t *testing.T) {
 	table, err := rowtest.ParseTable("k int | c decimal | v int")
@@ -150,7 +123,7 @@ func TestRepairDiffSendsDeletionOfEqualClustering(t *testing.T) {
 	source := func(decimal []byte, l Liveness, d Deletion) Partitions {
 		_, at := AppendClustering(nil, table, [][]byte{decimal})
 		rows := []Unfiltered{{Row: &Row{Clustering: at, Liveness: l, Deletion: d}}}
-		key := Key{Bytes: int32Bytes(1)}
+		key := Key{Bytes: rowtest.Int32Bytes(1)}
 		return BufferedPartitions(false, &Buffered{PartitionKey: key, Deleted: Live(), Rows: rows})
 	}
 	spellings := [][]byte{{0, 0, 0, 1, 10}, {0, 0, 0, 2, 100}}

@@ -5,18 +5,19 @@ import (
 	"testing"
 
 	. "helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // TestShadowKeepsTheMerge filters each of two versions by the other in turn, as garbagecollect does. Their merge must
 // not change, and each granularity must remove more than the one before.
 func TestShadowKeepsTheMerge(t *testing.T) {
-	table := modelTable(t)
+	table := rowtest.ModelTable(t)
 	var sizes [3]int // of the text: unfiltered, by row, by cell
 	for seed := range uint64(1000) {
 		r := rand.New(rand.NewPCG(seed, 3))
-		writes := make([]write, 2+r.IntN(30))
+		writes := make([]rowtest.Write, 2+r.IntN(30))
 		for i := range writes {
-			writes[i] = randomWrite(r, table)
+			writes[i] = rowtest.RandomWrite(r, table)
 		}
 		want, half := text(t, table, model(table, writes).Partition(false)), len(writes)/2
 		for mode := range sizes {
@@ -27,7 +28,7 @@ func TestShadowKeepsTheMerge(t *testing.T) {
 					if err != nil {
 						t.Fatal(err)
 					}
-					both[i] = keepOne(t, p, false)
+					both[i] = rowtest.Buffer(t, p, false)
 				}
 				sizes[mode] += len(text(t, table, both[i].Partition(false)))
 			}
@@ -44,12 +45,12 @@ func TestShadowKeepsTheMerge(t *testing.T) {
 // TestShadowBothAtOnce filters two versions by each other's originals, as two concurrent compactions do. The versions
 // share some writes, as after a repair or a replayed hint.
 func TestShadowBothAtOnce(t *testing.T) {
-	table := modelTable(t)
+	table := rowtest.ModelTable(t)
 	for seed := range uint64(2000) {
 		r := rand.New(rand.NewPCG(seed, 4))
-		writes := make([]write, 3+r.IntN(30))
+		writes := make([]rowtest.Write, 3+r.IntN(30))
 		for i := range writes {
-			writes[i] = randomWrite(r, table)
+			writes[i] = rowtest.RandomWrite(r, table)
 		}
 		third := len(writes) / 3
 		both := [2]*Buffered{model(table, writes[:2*third]), model(table, writes[third:])}
@@ -60,7 +61,7 @@ func TestShadowBothAtOnce(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			filtered = append(filtered, keepOne(t, p, false).Partition(false))
+			filtered = append(filtered, rowtest.Buffer(t, p, false).Partition(false))
 		}
 
 		want := text(t, table, model(table, writes).Partition(false))

@@ -6,22 +6,24 @@ import (
 	"testing"
 
 	. "helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // The mutations must add up to their source wherever they are cut.
 func TestEachMutation(t *testing.T) {
-	table := modelTable(t)
+	table := rowtest.ModelTable(t)
 	cutPartitions := 0
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 0))
-		source := kept(t, table, randomWrites(r, table, 1+r.IntN(60)))
+		source := rowtest.Partition(t, table, rowtest.RandomWrites(r, table, 1+r.IntN(60)))
 		o := SplitOptions{Table: table, CompareTie: murmur.CompareTie, Bytes: 1 + r.IntN(300)}
 
 		var parts []Partitions
 		err := EachMutation(BufferedPartitions(false, source...), o, func(mutation []byte) error {
 			updates, err := Updates(mutation)
 			for _, update := range updates {
-				parts = append(parts, BufferedPartitions(false, keepOne(t, decode(t, table, update), false)))
+				part := rowtest.Buffer(t, rowtest.Decode(t, table, update), false)
+				parts = append(parts, BufferedPartitions(false, part))
 			}
 			return err
 		})
@@ -32,8 +34,8 @@ func TestEachMutation(t *testing.T) {
 			cutPartitions++
 		}
 
-		got := allText(t, MergePartitions(murmur.CompareTie, false, append(parts, NoPartitions())...), table)
-		if want := allText(t, BufferedPartitions(false, source...), table); got != want {
+		got := rowtest.AllText(t, MergePartitions(murmur.CompareTie, false, append(parts, NoPartitions())...), table)
+		if want := rowtest.AllText(t, BufferedPartitions(false, source...), table); got != want {
 			t.Fatalf("seed %d: the mutations hold\n%s\nwant:\n%s", seed, got, want)
 		}
 	}
@@ -43,8 +45,8 @@ func TestEachMutation(t *testing.T) {
 }
 
 func TestEachMutationStopsAtError(t *testing.T) {
-	table := modelTable(t)
-	source := kept(t, table, randomWrites(rand.New(rand.NewPCG(1, 0)), table, 60))
+	table := rowtest.ModelTable(t)
+	source := rowtest.Partition(t, table, rowtest.RandomWrites(rand.New(rand.NewPCG(1, 0)), table, 60))
 	o := SplitOptions{Table: table, CompareTie: murmur.CompareTie, Bytes: 1}
 
 	calls := 0

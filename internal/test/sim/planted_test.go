@@ -268,7 +268,7 @@ var plants = []plant{
 		`accepts a hint that is older than gc_grace_seconds`,
 		[]edit{{"internal/meta/purgerecord.go", "ddl.AlterKeyspace, BeginReplication, ", "ddl.AlterKeyspace, "}}},
 	{"a trimmed range tombstone reaches the partition's edge", "reads",
-		"store/row:^TestResponseKeepsPositionOfUnsetMarker$",
+		"store/response:^TestResponseKeepsPositionOfUnsetMarker$",
 		`the range starts at`, []edit{{"store/row/row.go", " && len(m.Bound.Order) == 1", ""}}},
 	{"a range tombstone stays open between slices", "reads", "store/memtable:^TestMatchesMerge$",
 		`merging slices .* into the partition gives`,

@@ -133,14 +133,13 @@ func checkImports(p *Package, l layer, layers map[string]layer, used map[string]
 	return findings
 }
 
-// isFreeForTests reports whether the tests of any layer may import pkg. The model tests of store/row also check
-// store/response.
+// isFreeForTests reports whether the tests of any layer may import pkg.
 func isFreeForTests(pkg string) bool {
 	switch path.Base(pkg) {
 	case "vfstest", "rowtest", "thrifttest":
 		return true
 	}
-	return pkg == "internal/test/sim" || pkg == "internal/test/peer" || pkg == "store/response"
+	return pkg == "internal/test/sim" || pkg == "internal/test/peer"
 }
 
 // needed returns the imports that a package at the given layer must list.

@@ -1,5 +1,6 @@
 // Package rowtest gives tables and partitions a text form, in which tests state their input and expected output.
 // ParseTable reads a table from one line, Parse reads partitions of it, and Print writes them in the same form.
+// RandomWrites and RandomCommand generate the input of model tests.
 package rowtest
 
 import (

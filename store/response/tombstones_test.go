@@ -1,4 +1,4 @@
-package row_test
+package response_test
 
 import (
 	"fmt"
@@ -60,3 +60,7 @@ func TestScanCountsUnpurgedTombstones(t *testing.T) {
 		}
 	}
 }
+
+type fixedHorizon int64
+
+func (h fixedHorizon) GCBefore() token.Times { return token.Times{Plus: int64(h)} }

@@ -1,7 +1,8 @@
-package row_test
+package response_test
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math"
 	"math/rand/v2"
@@ -16,73 +17,6 @@ import (
 )
 
 var murmur = token.Murmur3Partitioner{}
-
-// randomCommand returns a read of a random part of the model's partition.
-func randomCommand(r *rand.Rand, t *schema.Table) *Command {
-	k := int32Bytes(1)
-	c := &Command{Table: t, Now: 99 + r.Int64N(4), Keys: []Key{{Prefix: murmur.Prefix(k), Bytes: k}}}
-	c.Filter = Filter{Slices: AllRows(), Reversed: r.IntN(2) == 0}
-	if r.IntN(3) > 0 {
-		c.Filter.Slices = randomSlices(r, t)
-	}
-	return c
-}
-
-func randomSlices(r *rand.Rand, t *schema.Table) []Slice {
-	type edge struct {
-		at   Clustering
-		size int
-	}
-	var edges []edge
-	for range 2 * (1 + r.IntN(3)) {
-		prefix := randomClustering(r)[:1+r.IntN(2)]
-		_, at := AppendBound(nil, t, prefix, r.IntN(2) == 0)
-		edges = append(edges, edge{at, len(prefix)})
-	}
-	slices.SortFunc(edges, func(a, b edge) int { return bytes.Compare(a.at.Order, b.at.Order) })
-	edges = slices.CompactFunc(edges, func(a, b edge) bool { return bytes.Equal(a.at.Order, b.at.Order) })
-	var out []Slice
-	for i := 0; i+1 < len(edges); i += 2 {
-		a, b := edges[i], edges[i+1]
-		out = append(out, Slice{Start: a.at.Order, StartValues: a.at.Values, StartSize: a.size, End: b.at.Order,
-			EndValues: b.at.Values, EndSize: b.size})
-	}
-	if len(out) > 0 && r.IntN(4) == 0 {
-		out[0].Start = nil
-		out[0].StartValues = nil
-		out[0].StartSize = 0
-	}
-	if n := len(out); n > 0 && r.IntN(4) == 0 {
-		out[n-1].End = nil
-		out[n-1].EndValues = nil
-		out[n-1].EndSize = 0
-	}
-	return out
-}
-
-func randomMask(r *rand.Rand, n int) []bool {
-	mask := make([]bool, n)
-	for i := range mask {
-		mask[i] = r.IntN(2) == 0
-	}
-	return mask
-}
-
-func randomWrites(r *rand.Rand, t *schema.Table, n int) []write {
-	writes := make([]write, n)
-	for i := range writes {
-		writes[i] = randomWrite(r, t)
-	}
-	return writes
-}
-
-// kept returns the partition that the writes produce, if there are any.
-func kept(t testing.TB, table *schema.Table, writes []write) []*Buffered {
-	if len(writes) == 0 {
-		return nil
-	}
-	return []*Buffered{keepOne(t, decode(t, table, build(t, table, writes)), false)}
-}
 
 func answer(t testing.TB, ps Partitions, c *Command, o response.Options) *response.Response {
 	t.Helper()
@@ -100,41 +34,23 @@ func answersOf(a *response.Response, c *Command) *response.Reader {
 	return out
 }
 
-// visibleText returns what a client would see, including timestamps.
-func visibleText(t testing.TB, ps Partitions, c *Command) string {
-	t.Helper()
-	out, err := rowtest.PrintAll(nil, c.Table, Visible(ps, c, true, nil))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(out)
-}
-
-func allText(t testing.TB, ps Partitions, table *schema.Table) string {
-	t.Helper()
-	out, err := rowtest.PrintAll(nil, table, ps)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(out)
-}
-
 // TestResponses checks that a response shows the same data as its source, that encoding it again gives the same
 // response, and that paging through truncated responses returns everything.
 func TestResponses(t *testing.T) {
-	table := modelTable(t)
+	table := rowtest.ModelTable(t)
 	for seed := range uint64(1500) {
 		r := rand.New(rand.NewPCG(seed, 11))
-		store := kept(t, table, randomWrites(r, table, 1+r.IntN(25)))
-		c := randomCommand(r, table)
+		store := rowtest.Partition(t, table, rowtest.RandomWrites(r, table, 1+r.IntN(25)))
+		c := rowtest.RandomCommand(r, table)
 		if r.IntN(2) == 0 {
-			c.Filter.Regulars, c.Filter.Statics = randomMask(r, len(table.Regulars)), randomMask(r, len(table.Statics))
+			c.Filter.Regulars = rowtest.RandomMask(r, len(table.Regulars))
+			c.Filter.Statics = rowtest.RandomMask(r, len(table.Statics))
 		}
 		source := func() Partitions { return BufferedPartitions(c.Filter.Reversed, store...) }
-		want := visibleText(t, source(), c)
+		want := rowtest.VisibleText(t, source(), c)
 		o := response.Options{Selection: SelectionOptions{GCBefore: token.Times{Plus: 90 + r.Int64N(20)}}}
 		whole := answer(t, source(), c, o)
-		if got := visibleText(t, answersOf(whole, c), c); got != want {
+		if got := rowtest.VisibleText(t, answersOf(whole, c), c); got != want {
 			t.Fatalf("seed %d: responded\n%swant\n%s", seed, got, want)
 		}
 		if again := answer(t, answersOf(whole, c), c, o); again.Digest != whole.Digest {
@@ -157,7 +73,7 @@ func readOn(t *testing.T, source func() Partitions, c *Command, o response.Optio
 	t.Helper()
 	unlimited := *c
 	unlimited.Limits = Limits{}
-	return visibleText(t, BufferedPartitions(c.Filter.Reversed, pagesOf(t, source, c, o)...), &unlimited)
+	return rowtest.VisibleText(t, BufferedPartitions(c.Filter.Reversed, pagesOf(t, source, c, o)...), &unlimited)
 }
 
 // pagesOf pages through truncated responses, passing each command through the codec, and returns their rows as at most
@@ -209,15 +125,15 @@ func pagesOf(t *testing.T, source func() Partitions, c *Command, o response.Opti
 // TestPagesKeepTombstones checks that the pages of one replica delete the same rows of another as its whole response,
 // wherever they end, and that the grace period changes no response.
 func TestPagesKeepTombstones(t *testing.T) {
-	table := modelTable(t)
+	table := rowtest.ModelTable(t)
 	for seed := range uint64(3000) {
 		r := rand.New(rand.NewPCG(seed, 14))
-		paged := kept(t, table, randomWrites(r, table, 1+r.IntN(25)))
-		stale := kept(t, table, randomWrites(r, table, 1+r.IntN(25)))
-		c := randomCommand(r, table)
+		paged := rowtest.Partition(t, table, rowtest.RandomWrites(r, table, 1+r.IntN(25)))
+		stale := rowtest.Partition(t, table, rowtest.RandomWrites(r, table, 1+r.IntN(25)))
+		c := rowtest.RandomCommand(r, table)
 		source := func() Partitions { return BufferedPartitions(c.Filter.Reversed, paged...) }
 		withStale := func(ps []*Buffered) string {
-			return visibleText(t, MergePartitions(murmur.CompareTie, c.Filter.Reversed,
+			return rowtest.VisibleText(t, MergePartitions(murmur.CompareTie, c.Filter.Reversed,
 				BufferedPartitions(c.Filter.Reversed, ps...), BufferedPartitions(c.Filter.Reversed, stale...)), c)
 		}
 		o := response.Options{BytesMax: 1 + r.IntN(60), EndsAtMarkers: true}
@@ -262,17 +178,18 @@ func TestRunOfRangeTombstonesIsPaged(t *testing.T) {
 
 // TestDigests checks that if two digests are equal, either response shows the same as their merge.
 func TestDigests(t *testing.T) {
-	table := modelTable(t)
+	table := rowtest.ModelTable(t)
 	equal := 0
 	for seed := range uint64(3000) {
 		r := rand.New(rand.NewPCG(seed, 12))
-		writes := randomWrites(r, table, 1+r.IntN(12))
-		c := randomCommand(r, table)
+		writes := rowtest.RandomWrites(r, table, 1+r.IntN(12))
+		c := rowtest.RandomCommand(r, table)
 		if r.IntN(2) == 0 {
-			c.Filter.Regulars, c.Filter.Statics = randomMask(r, len(table.Regulars)), randomMask(r, len(table.Statics))
+			c.Filter.Regulars = rowtest.RandomMask(r, len(table.Regulars))
+			c.Filter.Statics = rowtest.RandomMask(r, len(table.Statics))
 		}
-		a := kept(t, table, writes)
-		b := kept(t, table, append(slices.Clone(writes), randomWrites(r, table, 1+r.IntN(3))...))
+		a := rowtest.Partition(t, table, writes)
+		b := rowtest.Partition(t, table, append(slices.Clone(writes), rowtest.RandomWrites(r, table, 1+r.IntN(3))...))
 		o := response.Options{Selection: SelectionOptions{GCBefore: token.Times{Plus: 95 + r.Int64N(10)}}}
 		x := answer(t, BufferedPartitions(c.Filter.Reversed, a...), c, o)
 		y := answer(t, BufferedPartitions(c.Filter.Reversed, b...), c, o)
@@ -280,9 +197,9 @@ func TestDigests(t *testing.T) {
 			continue
 		}
 		equal++
-		both := visibleText(t, MergePartitions(murmur.CompareTie, c.Filter.Reversed, answersOf(x, c), answersOf(y, c)),
-			c)
-		if one := visibleText(t, answersOf(x, c), c); one != both {
+		merged := MergePartitions(murmur.CompareTie, c.Filter.Reversed, answersOf(x, c), answersOf(y, c))
+		both := rowtest.VisibleText(t, merged, c)
+		if one := rowtest.VisibleText(t, answersOf(x, c), c); one != both {
 			t.Fatalf("seed %d: equal digests, but alone\n%sand together\n%s", seed, one, both)
 		}
 	}
@@ -293,9 +210,9 @@ func TestDigests(t *testing.T) {
 
 // TestDigestIgnoresIrrelevantData checks which differences between replicas affect the digest.
 func TestDigestIgnoresIrrelevantData(t *testing.T) {
-	table := modelTable(t)
-	_, start := AppendBound(nil, table, [][]byte{[]byte("a"), int32Bytes(1)}, false)
-	_, end := AppendBound(nil, table, [][]byte{[]byte("a"), int32Bytes(1)}, true)
+	table := rowtest.ModelTable(t)
+	_, start := AppendBound(nil, table, [][]byte{[]byte("a"), rowtest.Int32Bytes(1)}, false)
+	_, end := AppendBound(nil, table, [][]byte{[]byte("a"), rowtest.Int32Bytes(1)}, true)
 	one := []Slice{{Start: start.Order, End: end.Order, StartValues: start.Values, EndValues: end.Values, StartSize: 2,
 		EndSize: 2}}
 	row := "row a,1 live=10 v=7@10 w=x@10 m[1]=x@9\n"
@@ -346,17 +263,18 @@ func TestDigestIgnoresIrrelevantData(t *testing.T) {
 // TestRepairDiff checks that applying the diffs makes every source return the merged result, and adds nothing that no
 // source had.
 func TestRepairDiff(t *testing.T) {
-	table := modelTable(t)
+	table := rowtest.ModelTable(t)
 	widened := 0
 	for seed := range uint64(2500) {
 		r := rand.New(rand.NewPCG(seed, 13))
-		c := randomCommand(r, table)
+		c := rowtest.RandomCommand(r, table)
 		masked := r.IntN(3) == 0
 		if masked {
-			c.Filter.Regulars, c.Filter.Statics = randomMask(r, len(table.Regulars)), randomMask(r, len(table.Statics))
+			c.Filter.Regulars = rowtest.RandomMask(r, len(table.Regulars))
+			c.Filter.Statics = rowtest.RandomMask(r, len(table.Statics))
 		}
-		all := randomWrites(r, table, 1+r.IntN(20))
-		parts := make([][]write, 2+r.IntN(2))
+		all := rowtest.RandomWrites(r, table, 1+r.IntN(20))
+		parts := make([][]rowtest.Write, 2+r.IntN(2))
 		for i := range parts {
 			for _, w := range all {
 				if r.IntN(4) > 0 {
@@ -364,7 +282,7 @@ func TestRepairDiff(t *testing.T) {
 				}
 			}
 		}
-		var heard []write // writes received by any source
+		var heard []rowtest.Write // writes received by any source
 		for _, w := range parts {
 			heard = append(heard, w...)
 		}
@@ -379,15 +297,16 @@ func TestRepairDiff(t *testing.T) {
 }
 
 // responsesTo returns the responses of replicas that have received the given writes.
-func responsesTo(t *testing.T, c *Command, parts [][]write) (sources []Partitions) {
+func responsesTo(t *testing.T, c *Command, parts [][]rowtest.Write) (sources []Partitions) {
 	for _, w := range parts {
-		a := answer(t, BufferedPartitions(c.Filter.Reversed, kept(t, c.Table, w)...), c, response.Options{})
+		stored := BufferedPartitions(c.Filter.Reversed, rowtest.Partition(t, c.Table, w)...)
+		a := answer(t, stored, c, response.Options{})
 		sources = append(sources, answersOf(a, c))
 	}
 	return sources
 }
 
-func resolveAll(t *testing.T, c *Command, parts [][]write) error {
+func resolveAll(t *testing.T, c *Command, parts [][]rowtest.Write) error {
 	diff := RepairDiff{Now: c.Now}
 	diff.Reset(c.Table, &c.Filter, len(parts))
 	return WatchNewest(Resolve(murmur.CompareTie, c.Filter.Reversed, &diff, responsesTo(t, c, parts)...), 0).Drain()
@@ -409,7 +328,9 @@ func withoutPartialColumns(c *Command) *Command {
 	return &shown
 }
 
-func checkLacks(t *testing.T, r *rand.Rand, name string, c *Command, parts [][]write, heard []write, masked bool) {
+func checkLacks(
+	t *testing.T, r *rand.Rand, name string, c *Command, parts [][]rowtest.Write, heard []rowtest.Write, masked bool,
+) {
 	t.Helper()
 	table, reversed := c.Table, c.Filter.Reversed
 	sources := responsesTo(t, c, parts)
@@ -427,8 +348,8 @@ func checkLacks(t *testing.T, r *rand.Rand, name string, c *Command, parts [][]w
 			}
 		}
 	} else {
-		want := visibleText(t, BufferedPartitions(reversed, kept(t, table, heard)...), c)
-		if got := visibleText(t, ps, c); got != want {
+		want := rowtest.VisibleText(t, BufferedPartitions(reversed, rowtest.Partition(t, table, heard)...), c)
+		if got := rowtest.VisibleText(t, ps, c); got != want {
 			t.Fatalf("%s: resolved\n%swant\n%s", name, got, want)
 		}
 	}
@@ -438,15 +359,15 @@ func checkLacks(t *testing.T, r *rand.Rand, name string, c *Command, parts [][]w
 	if err := lacks.Refused(); err != nil {
 		t.Fatalf("%s: %v", name, err)
 	}
-	together := kept(t, table, heard)
+	together := rowtest.Partition(t, table, heard)
 	union := answer(t, BufferedPartitions(reversed, together...), c, response.Options{})
 	for i, w := range parts {
 		mutation, some := lacks.Take(nil, i)
-		repaired := kept(t, table, w)
+		repaired := rowtest.Partition(t, table, w)
 		if some {
 			m := ReadMutation(mutation)
 			update, _ := m.Next()
-			lacked := keepOne(t, decode(t, table, update), false)
+			lacked := rowtest.Buffer(t, rowtest.Decode(t, table, update), false)
 			// Compare responses, because expired data comes back as tombstones.
 			plain := &Command{Table: table, Now: c.Now, Keys: c.Keys, Filter: Filter{Slices: AllRows()}}
 			without := answer(t, BufferedPartitions(false, together...), plain, response.Options{})
@@ -454,8 +375,9 @@ func checkLacks(t *testing.T, r *rand.Rand, name string, c *Command, parts [][]w
 				BufferedPartitions(false, lacked)), plain, response.Options{})
 			if with.Digest != without.Digest {
 				t.Fatalf("%s: repairing source %d adds\n%sto\n%smaking\n%s", name, i,
-					allText(t, BufferedPartitions(false, lacked), table),
-					allText(t, answersOf(without, plain), table), allText(t, answersOf(with, plain), table))
+					rowtest.AllText(t, BufferedPartitions(false, lacked), table),
+					rowtest.AllText(t, answersOf(without, plain), table),
+					rowtest.AllText(t, answersOf(with, plain), table))
 			}
 			one := MergePartitions(murmur.CompareTie, false, BufferedPartitions(false, repaired...),
 				BufferedPartitions(false, lacked))
@@ -463,13 +385,13 @@ func checkLacks(t *testing.T, r *rand.Rand, name string, c *Command, parts [][]w
 			if err != nil {
 				t.Fatal(err)
 			}
-			repaired = []*Buffered{keepOne(t, p, false)}
+			repaired = []*Buffered{rowtest.Buffer(t, p, false)}
 		}
 		if early {
 			continue
 		}
-		if got, want := visibleText(t, BufferedPartitions(reversed, repaired...), withoutPartialColumns(c)),
-			visibleText(t, BufferedPartitions(reversed, together...), withoutPartialColumns(c)); got != want {
+		if got, want := rowtest.VisibleText(t, BufferedPartitions(reversed, repaired...), withoutPartialColumns(c)),
+			rowtest.VisibleText(t, BufferedPartitions(reversed, together...), withoutPartialColumns(c)); got != want {
 			t.Fatalf("%s: source %d repaired shows\n%swant\n%s", name, i, got, want)
 		}
 		if masked {
@@ -477,66 +399,24 @@ func checkLacks(t *testing.T, r *rand.Rand, name string, c *Command, parts [][]w
 		}
 		if got := answer(t, BufferedPartitions(reversed, repaired...), c,
 			response.Options{}); got.Digest != union.Digest {
-			t.Fatalf("%s: source %d repaired has\n%swant\n%s(%v)", name, i, allText(t, answersOf(got, c), table),
-				allText(t, answersOf(union, c), table), c.Filter)
+			t.Fatalf("%s: source %d repaired has\n%swant\n%s(%v)", name, i,
+				rowtest.AllText(t, answersOf(got, c), table),
+				rowtest.AllText(t, answersOf(union, c), table), c.Filter)
 		}
 	}
-}
-
-// FuzzReadCommand checks that decoding returns a command or an error, and that a decoded command survives re-encoding.
-func FuzzReadCommand(f *testing.F) {
-	table := modelTable(f)
-	for seed := range uint64(20) {
-		r := rand.New(rand.NewPCG(seed, 14))
-		c := randomCommand(r, table)
-		c.Limits = Limits{Rows: r.IntN(3), PerPartition: r.IntN(3)}
-		if r.IntN(2) == 0 {
-			c.Keys = nil
-			c.Start = TokenBound(token.FromInt64(5), true)
-			c.End = KeyBound(Key{Bytes: []byte("k")}, false)
-			c.Filter.Regulars = randomMask(r, len(table.Regulars))
-		} else {
-			_, at := AppendClustering(nil, table, randomClustering(r))
-			c.After, c.AfterValues = at.Order, at.Values
-			c.Predicates = []Predicate{{Column: table.Regulars[0], Op: Less, Values: [][]byte{{1}, {}}}}
-			c.MultiReplica = r.IntN(2) == 0
-		}
-		f.Add(AppendCommand(nil, c))
-	}
-	f.Fuzz(func(t *testing.T, b []byte) {
-		find := func(id schema.TableID) *schema.Table {
-			if id != table.ID {
-				return nil
-			}
-			return table
-		}
-		var r, s CommandReader
-		c, err := r.Read(b, find, murmur)
-		if err != nil {
-			return
-		}
-		once := AppendCommand(nil, c)
-		again, err := s.Read(once, find, murmur)
-		if err != nil {
-			t.Fatalf("%x became %x: %v", b, once, err)
-		}
-		if twice := AppendCommand(nil, again); !bytes.Equal(once, twice) {
-			t.Fatalf("%x\nbecame\n%x\nbecame\n%x", b, once, twice)
-		}
-	})
 }
 
 // FuzzReadAnswer checks that decoding a response terminates and uses memory proportional to the input.
 func FuzzReadAnswer(f *testing.F) {
-	table := modelTable(f)
+	table := rowtest.ModelTable(f)
 	for seed := range uint64(20) {
 		r := rand.New(rand.NewPCG(seed, 15))
-		c := randomCommand(r, table)
-		ks := kept(f, table, randomWrites(r, table, 10))
+		c := rowtest.RandomCommand(r, table)
+		ks := rowtest.Partition(f, table, rowtest.RandomWrites(r, table, 10))
 		f.Add(answer(f, BufferedPartitions(c.Filter.Reversed, ks...), c, response.Options{}).Data, c.Filter.Reversed)
 	}
 	f.Fuzz(func(t *testing.T, b []byte, reversed bool) {
-		k := int32Bytes(1)
+		k := rowtest.Int32Bytes(1)
 		c := &Command{Table: table, Now: 100, Keys: []Key{{Prefix: murmur.Prefix(k), Bytes: k}},
 			Filter: Filter{Slices: AllRows(), Reversed: reversed}}
 		var a response.Reader
@@ -552,4 +432,78 @@ func FuzzReadAnswer(f *testing.F) {
 		}
 		_, _ = lacks.Take(nil, 1)
 	})
+}
+
+var errCanceled = errors.New("canceled")
+
+// cancelAt cancels a read when it is asked for the given time.
+type cancelAt int
+
+func (c *cancelAt) Canceled() error {
+	if *c--; *c > 0 {
+		return nil
+	}
+	return errCanceled
+}
+
+// TestCostlyPredicatesAreCanceled checks that replicas and coordinators can stop at each partition and each row.
+func TestCostlyPredicatesAreCanceled(t *testing.T) {
+	table := rowtest.ModelTable(t)
+	var b Builder
+	b.Reset()
+	b.Begin(table, rowtest.Int32Bytes(1))
+	b.BeginRow([]byte("a"), rowtest.Int32Bytes(1))
+	b.Liveness(Liveness{Timestamp: 1, LocalTime: NoDeletionTime})
+	b.EndRow()
+	updates, err := Updates(b.Finish(nil))
+	if err != nil {
+		t.Fatal(err)
+	}
+	partition := rowtest.Buffer(t, rowtest.Decode(t, table, updates[0]), false)
+	for name, read := range map[string]func(Partitions, *Command) error{
+		"replica": func(ps Partitions, c *Command) error {
+			return new(response.Response).Write(ps, c, response.Options{})
+		},
+		"coordinator": func(ps Partitions, c *Command) error {
+			_, err := rowtest.PrintAll(nil, table, Visible(ps, c, true, nil))
+			return err
+		},
+	} {
+		many := slices.Repeat([][]byte{rowtest.Int32Bytes(7)}, 100)
+		for _, values := range [][][]byte{many, {make([]byte, 100<<10)}} {
+			c := &Command{Table: table, Filter: Filter{Slices: AllRows()}, Cancel: new(cancelAt(2)),
+				Predicates: []Predicate{{Column: table.Regulars[0], Values: values}}}
+			if err := read(BufferedPartitions(false, partition), c); !errors.Is(err, errCanceled) {
+				t.Errorf("%s, %d values: %v", name, len(values), err)
+			}
+		}
+	}
+}
+
+// A marker whose Size was left unset must not reach the coordinator as the edge of the partition.
+func TestResponseKeepsPositionOfUnsetMarker(t *testing.T) {
+	table, err := rowtest.ParseTable("k int | c int | v int")
+	if err != nil {
+		t.Fatal(err)
+	}
+	deletion := Deletion{Timestamp: 5, LocalTime: 5}
+	key := Key{Prefix: murmur.Prefix(rowtest.Int32Bytes(1)), Bytes: rowtest.Int32Bytes(1)}
+	_, start := AppendBound(nil, table, [][]byte{rowtest.Int32Bytes(3)}, false)
+	_, end := AppendBound(nil, table, [][]byte{rowtest.Int32Bytes(4)}, true)
+	source := &Buffered{PartitionKey: key, Deleted: Live(), Rows: []Unfiltered{
+		{Marker: &Marker{Bound: Clustering{Order: start.Order}, Before: Live(), After: deletion}},
+		{Marker: &Marker{Bound: end, Size: 1, AfterPrefix: true, Before: deletion, After: Live()}},
+	}}
+	c := &Command{Table: table, Keys: []Key{key}, Filter: Filter{Slices: AllRows()}}
+	p, err := answersOf(answer(t, BufferedPartitions(false, source), c, response.Options{}), c).Next()
+	if err != nil {
+		t.Fatal(err)
+	}
+	u, err := p.Next()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := u.Marker.Bound.Order; string(got) != string(start.Order) {
+		t.Errorf("the range starts at %x, want %x", got, start.Order)
+	}
 }
