@@ -64,7 +64,8 @@ func TestInherit(t *testing.T) {
 }
 
 func TestUnsampledBytesOutlastCompactions(t *testing.T) {
-	known, flushed, merged := file(t, 1, 1000), file(t, 2, 100), file(t, 3, 1050)
+	known, flushed := file(t, 1, 1000), file(t, 2, 100)
+	merged := file(t, 3, 1050)
 	g := sampled(compact.Estimate{}, known)
 	g.Inherit([]File{known, flushed}, []File{merged}, false)
 	if got := g.UnsampledBytes([]File{merged}); got != 100 {
@@ -99,7 +100,8 @@ func TestBeginSample(t *testing.T) {
 		{"cells have expired", time.Minute, expired, true},
 		{"new", time.Minute, file(t, 2, 10), true},
 	} {
-		due, others := sampled(compact.Estimate{}, known).BeginSample(noon.Add(tt.after), Conditions{}, []File{tt.file})
+		g := sampled(compact.Estimate{}, known)
+		due, others := g.BeginSample(noon.Add(tt.after), Conditions{}, []File{tt.file})
 		if (len(due) == 1) != tt.isDue || len(due)+len(others) != 1 {
 			t.Errorf("%s: %v are due, and %v are not", tt.name, due, others)
 		}
