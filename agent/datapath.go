@@ -261,6 +261,9 @@ func (p peerHealth) Healthy(id helenus.HostID) bool {
 	return e != nil && e.RPCReady() && !e.Impaired() && !p.wire.Unreachable()[id]
 }
 
+// Silence implements coord.Liveness.
+func (p peerHealth) Silence(to wire.Target) time.Duration { return p.wire.Silence(to) }
+
 func admissionTimeouts(cfg *config.Config) admission.Timeouts {
 	return admission.Timeouts{Request: min(cfg.Timeouts.Read, cfg.Timeouts.Write), Scan: cfg.Timeouts.Range}
 }

@@ -49,7 +49,7 @@ type Windows struct{ of [kinds]window }
 func New(t Timeouts, panics *assert.Panics) *Windows {
 	ws := new(Windows)
 	for k := range kinds {
-		ws.of[k] = window{kind: k, panics: panics, size: newSize(k)}
+		ws.of[k] = window{kind: k, panics: panics, size: newSize(k), watched: map[*Place]func() bool{}}
 	}
 	ws.SetTimeouts(t)
 	return ws
@@ -183,6 +183,7 @@ type Place struct {
 	lingers bool // guarded by window.mu
 
 	// These belong to the goroutine that calls Suspend and Resume, and that then leaves the place.
+	isStalled   func() bool // see Watch
 	suspended   *share
 	suspendedAt time.Time
 	pause       time.Duration // the total time without a place
@@ -191,7 +192,7 @@ type Place struct {
 // IsHeld reports whether the request has a place.
 func (p *Place) IsHeld() bool { return p != nil && p.share.Load() != nil }
 
-// MoveTo hands the place on to a longer-lived part of the request.
+// MoveTo hands the place on to a longer-lived part of the request. It must not be watched yet.
 func (p *Place) MoveTo(other *Place) {
 	if p.IsHeld() {
 		other.share.Store(p.share.Swap(nil))
@@ -219,6 +220,22 @@ func (p *Place) free(latency time.Duration) *share {
 	return s
 }
 
+// Watch lets the window take the place back once isStalled reports that the request waits for a replica that does not
+// respond. Such requests would otherwise fill the window until they time out, and keep all others from starting.
+//
+// isStalled is called only while other requests are waiting, on any goroutine and with a lock held.
+func (p *Place) Watch(isStalled func() bool) {
+	s := p.share.Load()
+	if s == nil {
+		return
+	}
+	p.isStalled = isStalled
+
+	s.window.mu.Lock()
+	defer s.window.mu.Unlock()
+	s.window.watchLocked(p)
+}
+
 // Suspend frees the place while the request merely waits for another request.
 func (p *Place) Suspend() {
 	if s := p.free(noLatency); s != nil {
@@ -240,6 +257,9 @@ func (p *Place) Resume() {
 	s.window.mu.Lock()
 	defer s.window.mu.Unlock()
 	s.window.takeLocked(s, p)
+	if p.isStalled != nil {
+		s.window.watchLocked(p)
+	}
 }
 
 // Linger reports whether a request that has its result may keep its place, to wait for further replicas. Such requests

@@ -18,9 +18,9 @@ type size struct {
 	rest  float64 // the size of a window that has not been needed lately
 
 	// load is the moving average of the latency, in units of the target.
-	load     float64
-	sampled  time.Time // when a request has last arrived
-	neededAt time.Time // when a role has last used half of its share
+	load      float64
+	arrivedAt time.Time // when a request has last arrived
+	neededAt  time.Time // when a role has last used half of its share
 }
 
 const (
@@ -51,11 +51,11 @@ func (s *size) places() int { return int(s.now) }
 
 // arrive is called for each new request. isNeeded is set if its role uses at least half of its share.
 func (s *size) arrive(at time.Time, isNeeded bool) {
-	if at.Sub(s.sampled) > restAfter {
+	if at.Sub(s.arrivedAt) > restAfter {
 		s.load = 0
 	}
-	if at.After(s.sampled) {
-		s.sampled = at
+	if at.After(s.arrivedAt) {
+		s.arrivedAt = at
 	}
 
 	unneeded := at.Sub(s.neededAt)
@@ -78,9 +78,9 @@ func (s *size) adapt(latency, timeout time.Duration, used int, isNeeded bool) {
 
 	// Shrinking has no effect until the size is near the number of places in use. That number says nothing about a window
 	// that has just been full, because requests end in batches.
-	if s.load > 1 && s.sampled.Sub(s.neededAt) > timeout/2 {
+	if s.load > 1 && s.arrivedAt.Sub(s.neededAt) > timeout/2 {
 		s.now = min(s.now, max(2*float64(used), s.least))
-		s.neededAt = s.sampled
+		s.neededAt = s.arrivedAt
 	}
 	if isNeeded || load > 1 {
 		s.now += gain*(1-load) + increase/s.now
@@ -89,4 +89,4 @@ func (s *size) adapt(latency, timeout time.Duration, used int, isNeeded bool) {
 }
 
 // isSlow reports whether the latest requests have taken more than half of the target latency.
-func (s *size) isSlow(now time.Time) bool { return s.load > 0.5 && now.Sub(s.sampled) < restAfter }
+func (s *size) isSlow(now time.Time) bool { return s.load > 0.5 && now.Sub(s.arrivedAt) < restAfter }

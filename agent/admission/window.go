@@ -30,6 +30,9 @@ type window struct {
 	isServing bool
 	isDue     bool        // serve must look for requests that have waited too long
 	timer     *time.Timer // sets isDue; nil unless it is running
+
+	watched   map[*Place]func() bool // see Place.Watch
+	watchedAt time.Time              // when they were last checked
 }
 
 // share is the part of a window that one Role uses.
@@ -64,6 +67,8 @@ type waiter struct {
 const (
 	// checkEvery is how often the waiting requests are checked for having waited too long.
 	checkEvery = 25 * time.Millisecond
+	// watchEvery is how often the started requests are checked for being stalled, while others are waiting.
+	watchEvery = 200 * time.Millisecond
 	// startsMax is how many requests serve takes out at once. They hold their places before they have started.
 	startsMax = 64
 	// spareMax limits the spare places of all roles together; see isOwedLocked.
@@ -124,7 +129,7 @@ func (w *window) isOwedLocked(s *share) bool {
 	}
 	spare := min(int(w.size.rest), spareMax)
 	hasSpare := w.roles > 1 && s.used < spare && w.used < w.size.places()+spare
-	return hasSpare && w.size.sampled.Sub(s.rejectedAt) > restAfter
+	return hasSpare && w.size.arrivedAt.Sub(s.rejectedAt) > restAfter
 }
 
 func (w *window) needsShareLocked(s *share) bool {
@@ -153,21 +158,51 @@ func (w *window) blockLocked(s *share, q *queue) {
 func (w *window) leave(s *share, p *Place, latency time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	assert.That(s.used > 0, "admission: a place was left twice")
 	if latency != noLatency {
 		w.size.adapt(latency, w.timeout, w.used, w.needsShareLocked(s))
 	}
 
+	w.forgetLocked(p)
+	w.freeLocked(s)
+	w.wakeLocked()
+}
+
+// forgetLocked removes what the window knows about a place, other than that it is used.
+func (w *window) forgetLocked(p *Place) {
+	delete(w.watched, p)
 	if p.lingers {
 		p.lingers = false
 		w.lingering--
 	}
+}
+
+func (w *window) freeLocked(s *share) {
+	assert.That(s.used > 0, "admission: a place was left twice")
 	s.used--
 	w.used--
 	if !s.isActive() {
 		w.roles--
 	}
-	w.wakeLocked()
+}
+
+func (w *window) watchLocked(p *Place) {
+	switch {
+	case !p.IsHeld(): // it has been left meanwhile, so nothing would remove it again
+	case w.waiting > 0 && p.isStalled():
+		w.takeBackLocked(p)
+		w.wakeLocked()
+	default:
+		w.watched[p] = p.isStalled
+	}
+}
+
+// takeBackLocked frees the place of a stalled request. The size stays, because a smaller window would not help it.
+func (w *window) takeBackLocked(p *Place) {
+	// The request may reuse p as soon as it holds no place, so the swap must come last.
+	w.forgetLocked(p)
+	if s := p.share.Swap(nil); s != nil {
+		w.freeLocked(s)
+	}
 }
 
 func (w *window) isBacklogged(c *Client, now time.Time) bool {
@@ -241,6 +276,15 @@ func (w *window) serve() {
 
 // takeWaitersLocked appends the requests that have waited too long, and those that it has given a place.
 func (w *window) takeWaitersLocked(taken []waiter, now time.Time) []waiter {
+	if now.Sub(w.watchedAt) >= watchEvery {
+		w.watchedAt = now
+		for p, isStalled := range w.watched {
+			if isStalled() {
+				w.takeBackLocked(p)
+			}
+		}
+	}
+
 	if w.isDue {
 		w.isDue = false
 		for _, s := range slices.Clone(w.blocked) {

@@ -41,6 +41,7 @@ func (c *Coordinator) startCAS(op *CAS, waited time.Duration) {
 	began := c.deadlines.now()
 	c.limitLargeRows(op.Command)
 	c.limitLargeRows(op.Written)
+	c.watchKeys(&op.place, op.State, op.Command, op.Serial, op.Consistency)
 	c.background.Go(func() {
 		defer c.opts.Panics.Contain("coord")
 		q := lwt.Request{State: op.State, Serial: op.Serial, Command: op.Command, Trace: op.Trace, Place: &op.place}
@@ -71,6 +72,7 @@ func (s *casStatement) Mutation(micros, ballotMicros int64) ([]byte, error) {
 
 // serialRead starts a read at SERIAL or LOCAL_SERIAL.
 func (c *Coordinator) serialRead(r *Read) {
+	c.watchKeys(&r.place, r.State, r.Command, r.Consistency)
 	c.background.Go(func() {
 		defer c.opts.Panics.Contain("coord")
 		q := lwt.Request{State: r.State, Serial: r.Consistency, Command: r.Command, Trace: r.Trace, Place: &r.place}

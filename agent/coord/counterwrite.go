@@ -61,19 +61,20 @@ func (c *Coordinator) writeCounters(w *Write) {
 			op:      op,
 			state:   w.State,
 			target:  w.Targets[i],
+			leader:  c.leader(&w.Targets[i]),
 			request: CountRequest{Level: w.Consistency, Mutation: row.AppendMutation(nil, update)},
 		}
 	}
+	c.watchCounters(w, parts)
 	for i := range parts {
 		parts[i].start()
 	}
 }
 
-// start sends the delta to a leader.
+// start sends the delta to p.leader, which is nil if no replica is alive.
 func (p *counterPartition) start() {
 	c := p.op.coord
 	left := time.Until(p.op.end)
-	p.leader = c.leader(p.candidates())
 	if p.leader == nil || left <= 0 {
 		p.done(replica.WriteTimeout(p.request.Level, helenus.WriteCounter, 0,
 			ring.BlockFor(p.request.Level, p.target.placement.Strategy, c.opts.Datacenter)))
@@ -152,7 +153,8 @@ func (p *counterPartition) done(err error) {
 	// Gossip takes some seconds to tell that a replica has become full.
 	if err != nil && replica.ReasonOf(err) == replica.ReasonCannotLead {
 		p.refused = append(p.refused, p.leader)
-		if c.leader(p.candidates()) != nil {
+		if next := c.leader(p.candidates()); next != nil {
+			p.leader = next
 			p.start()
 			return
 		}
@@ -198,6 +200,7 @@ func (p *counterPartition) retryAt(s *meta.State) {
 		p.done(err)
 		return
 	}
+	p.leader = p.op.coord.leader(p.candidates())
 	p.start()
 }
 

@@ -264,6 +264,8 @@ type unhealthy []helenus.HostID
 func (unhealthy) Alive(helenus.HostID) bool        { return true }
 func (u unhealthy) Healthy(id helenus.HostID) bool { return !slices.Contains(u, id) }
 
+func (unhealthy) Silence(wire.Target) time.Duration { return 0 }
+
 func TestCounterLeaderIsHealthy(t *testing.T) {
 	replicas := []*ring.Node{{HostID: hostID(0), Datacenter: "dc1"}, {HostID: hostID(1), Datacenter: "dc1"},
 		{HostID: hostID(2), Datacenter: "dc2"}}

@@ -113,6 +113,8 @@ func (n *testNode) Alive(id helenus.HostID) bool {
 // Healthy implements Liveness.
 func (n *testNode) Healthy(helenus.HostID) bool { return true }
 
+func (n *testNode) Silence(wire.Target) time.Duration { return 0 }
+
 func (n *testNode) Behind(_ helenus.HostID, e meta.Epoch) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

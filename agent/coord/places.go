@@ -93,31 +93,12 @@ func (r *replicatedWrite) updatePlace() {
 	}
 	took := r.coord.deadlines.now() - r.admitted
 	r.mu.Lock()
-	isDecided := r.request == nil
-	isStalled := !isDecided && r.awaitsOnlySilentLocked(took)
-	isDone := isDecided && !r.awaitsReplicasLocked(took)
+	isDone := r.request == nil && !r.awaitsReplicasLocked(took)
 	r.mu.Unlock()
 
-	if isStalled {
-		r.place.Release() // a smaller window would not help those replicas
-	} else if isDone {
+	if isDone {
 		r.place.Leave(took)
 	}
-}
-
-// awaitsOnlySilentLocked reports whether half of the timeout has passed, and none of the replicas that the write still
-// waits for has responded to anything meanwhile. They are paused or cut off, and the write would hold its place in
-// vain.
-func (r *replicatedWrite) awaitsOnlySilentLocked(took time.Duration) bool {
-	if took < (r.end-r.began)/2 {
-		return false
-	}
-	for i := range r.copies {
-		if x := &r.copies[i]; !x.settled && x.backlog != nil && x.backlog.hasRespondedSince(r.began) {
-			return false
-		}
-	}
-	return true
 }
 
 // awaitsReplicasLocked reports whether a write that has its result keeps its place. Only the replicas in this

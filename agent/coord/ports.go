@@ -15,6 +15,8 @@ type Liveness interface {
 	// Healthy reports whether a node serves clients, has no disk problem and accepts this node's connections, as far as
 	// is known. A request that can choose among live nodes prefers the healthy ones.
 	Healthy(id helenus.HostID) bool
+	// Silence returns for how long a node has owed this one a response, and has sent nothing. It must not block.
+	Silence(wire.Target) time.Duration
 }
 
 // Hints store writes for replicas that are down or have failed, including this node (hinted handoff).

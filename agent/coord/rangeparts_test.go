@@ -23,6 +23,8 @@ type aliveBut helenus.HostID
 func (a aliveBut) Alive(id helenus.HostID) bool { return id != helenus.HostID(a) }
 func (aliveBut) Healthy(helenus.HostID) bool    { return true }
 
+func (aliveBut) Silence(wire.Target) time.Duration { return 0 }
+
 // TestRangeParts: the parts of a range hold each of its keys once, in order, and those
 // asked for a part are replicas of all of it.
 func TestRangeParts(t *testing.T) {

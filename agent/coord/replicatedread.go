@@ -145,6 +145,7 @@ func (c *Coordinator) readReplicas(r *Read) {
 		if r.Command.Keys == nil {
 			x.scanLat = c.scans.of(t, t.Options.SpeculativeRetry, r.State)
 		}
+		c.watchKeys(&r.place, r.State, r.Command, r.Consistency)
 		x.run()
 	}
 }

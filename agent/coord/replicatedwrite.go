@@ -146,10 +146,12 @@ func (c *Coordinator) writeToAll(w *Write) {
 		return
 	}
 
-	if needsSilent {
-		w.stopHoldingBack()
+	// A view update that will wait for its whole timeout must not hold back the writes to its table.
+	if u, isViewUpdate := w.Done.(*viewUpdate); isViewUpdate && needsSilent {
+		u.finish()
 	}
 	w.place.MoveTo(&op.place)
+	c.watchWrite(&op.place, w)
 	op.admitted = w.began
 
 	w.sent = true
@@ -174,15 +176,6 @@ func (c *Coordinator) writeToAll(w *Write) {
 	op.outcome().finishOrRetry(c)
 	op.sendCopies(timeout)
 	op.endIfSettled()
-}
-
-// stopHoldingBack is called for a write that will probably wait for its whole timeout, because it needs a replica that
-// does not respond. Requests that do not need that replica must not wait for it too.
-func (w *Write) stopHoldingBack() {
-	w.place.Release()
-	if u, isViewUpdate := w.Done.(*viewUpdate); isViewUpdate {
-		u.finish()
-	}
 }
 
 // planCopies finds the replicas of every partition and what each of them gets.

@@ -5,6 +5,7 @@ package coord
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"helenus"
 	"helenus/agent/network/wire"
@@ -45,6 +46,8 @@ type everybody struct{}
 // Alive implements Liveness.
 func (everybody) Alive(helenus.HostID) bool   { return true }
 func (everybody) Healthy(helenus.HostID) bool { return true }
+
+func (everybody) Silence(wire.Target) time.Duration { return 0 }
 
 // TestLocalWriteAllocations: what only this node holds takes the short way, in a
 // cluster of several nodes too.

@@ -32,6 +32,27 @@ func (w *Wire) publishUnreachable() {
 	w.unreachable.Store(&hosts)
 }
 
+// Silence returns for how long a peer has owed a response to a read or a write, and has sent nothing on any lane. It
+// takes no lock.
+func (w *Wire) Silence(to Target) time.Duration {
+	p := (*w.peers.Load())[to]
+	if p == nil {
+		return 0
+	}
+
+	now := w.now()
+	heard, owedSince := time.Duration(0), now
+	for i := range p.links {
+		l := &p.links[i]
+		moved, asked := l.moved.Load(), l.asked.Load()
+		heard = max(heard, time.Duration(moved))
+		if l.lane.carriesData() && (asked > moved || l.load.Load() > 0) {
+			owedSince = min(owedSince, time.Duration(asked))
+		}
+	}
+	return max(now-max(heard, owedSince), 0)
+}
+
 // Redial retries the failed connections to the given hosts now, without waiting for a call or for the backoff.
 func (w *Wire) Redial(hosts []helenus.HostID) {
 	w.eachLink(func(l *link) {

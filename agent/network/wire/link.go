@@ -120,6 +120,7 @@ type link struct {
 
 	lz4   atomic.Bool  // the peer accepts compressed frames
 	moved atomic.Int64 // when a byte was last read, since Wire.began
+	asked atomic.Int64 // when the first call after that byte was queued; written under mu
 	load  atomic.Int32 // the calls in flight, or notConnected; written under mu
 	// due is the time at which the link's tick method next has work, measured from Wire.began. It is written under mu.
 	// It is read without mu, so that the timer can cheaply skip the many idle links of a large cluster.
@@ -250,6 +251,9 @@ func (l *link) enqueueLocked(v *verb, c *Call, e *encoder, now, timeout time.Dur
 	id := l.calls.put(c, v, now+timeout)
 	slot, _ := l.calls.get(id)
 	slot.sent = now
+	if l.asked.Load() <= l.moved.Load() {
+		l.asked.Store(int64(now))
+	}
 	l.publishLoadLocked()
 	if len(l.out) == 0 {
 		l.outSince = now

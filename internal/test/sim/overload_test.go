@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -316,38 +315,66 @@ func TestLaggingReplicaHoldsNobodyBack(t *testing.T) {
 	}
 }
 
-// TestSilentReplicaStopsOnlyItsOwnWrites pauses a node whose partitions have no other replica.
-func TestSilentReplicaStopsOnlyItsOwnWrites(t *testing.T) {
-	inCluster(t, 1, Layout{Nodes: 2, Replicas: 1, Settings: overloadSettings}, func(r *testCluster) {
-		coordinator, paused := r.nodes[0], r.nodes[1]
-		insert := func(n *Node) *traffic {
-			return &traffic{level: helenus.One, through: r.nodes[:1],
-				statement: "UPDATE ks.r SET v = %d WHERE k = '" + r.keysOf(1, n)[0] + "'"}
-		}
-		doomed, healthy := insert(paused), insert(coordinator)
-		paused.Pause(true)
-
-		r.runTraffic(doomed, func(sendDoomed func(), all *sync.WaitGroup) {
-			c, _ := client.Connect(context.Background(), coordinator.Address(), client.Config{Dial: coordinator.Dial})
-			defer c.Close()
-			for i := range 800 {
-				all.Go(sendDoomed)
-				if i%4 == 0 {
-					all.Go(func() { healthy.send([]*client.Conn{c}) })
+// TestSilentReplicaStopsOnlyItsOwnRequests pauses a node whose partitions have no other replica. A client sends
+// more requests for those partitions than a window has places, and some for the partitions of a healthy node.
+func TestSilentReplicaStopsOnlyItsOwnRequests(t *testing.T) {
+	for name, statement := range map[string]string{
+		"writes":       "UPDATE ks.r SET v = %%d WHERE k = '%s'",
+		"counters":     "UPDATE ks.n SET n = n + %%d WHERE k = '%s'",
+		"lwt":          "UPDATE ks.r SET v = %%d WHERE k = '%s' IF EXISTS",
+		"reads":        "SELECT v FROM ks.r WHERE k = '%s' LIMIT 1%%d",
+		"serial reads": "SELECT v FROM ks.r WHERE k = '%s' LIMIT 1%%d",
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, 1, Layout{Nodes: 3, Replicas: 1, Settings: overloadSettings}, func(r *testCluster) {
+				r.define("CREATE TABLE ks.n (k text PRIMARY KEY, n counter)")
+				coordinator, other, paused := r.nodes[0], r.nodes[1], r.nodes[2]
+				level := helenus.One
+				if name == "serial reads" {
+					level = helenus.Serial
 				}
-				pause.For(context.Background(), 5*time.Millisecond)
-			}
-			all.Wait()
-		})
-		paused.Pause(false)
+				toKey := func(key string) *traffic {
+					return &traffic{level: level, through: r.nodes[:1], statement: fmt.Sprintf(statement, key)}
+				}
+				healthy := toKey(r.keysOf(1, other)[0])
+				var doomed []*traffic // transactions on one key would wait for each other, without places
+				for _, key := range r.keysOf(200, paused) {
+					doomed = append(doomed, toKey(key))
+				}
+				paused.Pause(true)
 
-		if got := healthy.counts(); got.rejected+got.failed > 0 {
-			r.Errorf("the writes to the healthy node: %+v", got)
-		}
-		if got := doomed.counts(); got.rejected == 0 || !strings.Contains(fmt.Sprint(doomed.failure), "time") {
-			r.Errorf("the writes to the paused node: %+v: %v", got, doomed.failure)
-		}
-	})
+				r.do("client", func(*Actor) error {
+					config := client.Config{Dial: coordinator.Dial, InFlightMax: 1 << 14}
+					c, err := client.Connect(context.Background(), coordinator.Address(), config)
+					if err != nil {
+						return err
+					}
+					defer c.Close()
+
+					var all sync.WaitGroup
+					defer all.Wait()
+					for i := range 2400 {
+						all.Go(func() { doomed[i%len(doomed)].send([]*client.Conn{c}) })
+						if i%16 == 0 {
+							all.Go(func() { healthy.send([]*client.Conn{c}) })
+						}
+						pause.For(context.Background(), 1250*time.Microsecond)
+					}
+					return nil
+				})
+				paused.Pause(false)
+
+				if got := healthy.counts(); got.rejected+got.failed > 0 || healthy.slowest > time.Second {
+					r.Errorf("the requests to the healthy node: %+v, and one took %v: %v", got, healthy.slowest,
+						healthy.failure)
+				}
+				got := doomed[0].counts()
+				if got.succeeded > 0 || got.failed == 0 || (name == "writes" && got.rejected == 0) {
+					r.Errorf("the requests to the paused node: %+v: %v", got, doomed[0].failure)
+				}
+			})
+		})
+	}
 }
 
 // TestHintsGiveWayToClients delivers hints over links that they would fill for many seconds, beside a load of half their
