@@ -41,7 +41,8 @@ func (d Dialect) AppendRecord(dst []byte, fields []string) []byte {
 }
 
 func (d Dialect) needsQuotes(text string) bool {
-	if strings.IndexByte(text, d.Delimiter) >= 0 || strings.ContainsAny(text, lineEnds) {
+	// COPY FROM takes rows with an unquoted NUL for a file in the wrong encoding.
+	if strings.IndexByte(text, d.Delimiter) >= 0 || strings.ContainsAny(text, lineEnds+"\x00") {
 		return true
 	}
 	// At the start of a file, a reader would drop U+FEFF as a byte order mark.

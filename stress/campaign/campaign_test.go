@@ -354,6 +354,12 @@ func TestExplain(t *testing.T) {
 			t.Errorf("no %q in\n%s", want, user)
 		}
 	}
+	misspelled := strings.Replace(string(profile.Example("timeseries")), "name: at", "name: att", 1)
+	b.files["misspelled"] = bytes.NewBufferString(misspelled)
+	explain("user profile=misspelled ops(insert=1)")
+	if want := "the table has no column att"; !strings.Contains(b.err.String(), want) {
+		t.Errorf("no %q in\n%s", want, b.err.String())
+	}
 	if text := explain("write n=1m"); !strings.Contains(text, "180 bytes per row") ||
 		!strings.Contains(text, "CREATE TABLE IF NOT EXISTS keyspace1.standard1") {
 		t.Errorf("explanation of write lacks \"180 bytes per row\" or the CREATE TABLE of standard1:\n%s", text)

@@ -62,6 +62,7 @@ func Explain(ctx context.Context, s *classic.Settings, env Env) error {
 		if err := c.schemaOf(ctx, t); err != nil {
 			return err
 		}
+		c.warnProfile(t.profile, t.table.Schema)
 		fmt.Fprintf(c.out, "%s: table %s\n", t.profile.File, t.table.Schema.FullName())
 		if err := c.explainTable(ctx, t.profile.Name, t.table); err != nil {
 			return err

@@ -48,7 +48,8 @@ func (c *copyCommand) openInput(name string, records *textfile.CSVReader, skipRo
 		}
 	}
 
-	if err := cmp.Or(in.checkDelimiter(header), in.checkFirstRows(header), in.checkOrder(header)); err != nil {
+	err = cmp.Or(in.checkNULs(), in.checkDelimiter(header), in.checkFirstRows(header), in.checkOrder(header))
+	if err != nil {
 		return nil, in.located(err)
 	}
 	return in, nil
@@ -110,6 +111,19 @@ func (in *copyInput) isBlank(r textfile.Record) bool {
 	isOnlySpace := len(r.Fields) == 1 && len(in.columns) > 1 && strings.TrimSpace(r.Fields[0]) == ""
 	isAllNull := in.null == "" && !slices.ContainsFunc(r.Fields, func(field string) bool { return field != "" })
 	return r.Fields == nil || isOnlySpace || isAllNull
+}
+
+// checkNULs returns an error if most rows have a NUL beside a line end. UTF-16 without a byte order mark looks like
+// that, and so does UTF-32. Both are often valid UTF-8, and would be stored with a NUL beside each letter.
+func (in *copyInput) checkNULs() error {
+	suspects := slices.DeleteFunc(slices.Clone(in.sample), func(r textfile.Record) bool {
+		return !strings.HasPrefix(r.Text, "\x00") && !strings.HasSuffix(textfile.TrimLineEnd(r.Text), "\x00")
+	})
+	if 2*len(suspects) <= len(in.sample) {
+		return nil
+	}
+	return refusal(suspects[0], "the rows start or end with NUL, as in UTF-16 without a byte order mark or in UTF-32; "+
+		"save the file as UTF-8, or use WITH ENCODING = 'utf-16le' or 'utf-16be', or quote values that have a NUL")
 }
 
 // checkDelimiter returns an error if another delimiter gives more records the right number of fields.
