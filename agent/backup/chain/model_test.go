@@ -10,15 +10,16 @@ import (
 	"helenus/internal/test/testenv"
 )
 
-// The model checks the rules of docs/design/backup.md in every order of events around one second, T. It has three
+// The model checks the rules of docs/design/backup.md in every order of events around one second, T. It has four
 // parts.
 //
 // modelnode_test.go shows that a chain which covers T gives what its node had at T, and that pruning keeps it so.
+// modelrange_test.go shows the same for base backups that each cover a part of the ring.
 // modelcluster_test.go assumes that result, and shows that merging the right chains keeps the promise of a restore.
 // modelhistory_test.go shows that all chains of a history come from one copy of the cluster.
 //
 // It leaves out what a restore does with the merged rows (Paxos rounds, batches, views), holds, clock jumps, several
-// token ranges or datacenters, replication factors other than 3, aborted movements, and the pruning of metadata
+// replica sets or datacenters, replication factors other than 3, aborted movements, and the pruning of metadata
 // entries.
 
 // rowSet is a set of the writes that the model knows.
@@ -97,7 +98,7 @@ func exploreStates[S comparable](start S, next func(S, successor[S]), wrong func
 
 // TestModel checks that no order of events leads to a wrong restore. The largest scenes run only with HELENUS_SOAK.
 func TestModel(t *testing.T) {
-	scenes := []modelScene{purgeScene, ingestScene, leaveScene, truncateScene, lossScene, pruneScene,
+	scenes := []modelScene{purgeScene, ingestScene, leaveScene, truncateScene, lossScene, pruneScene, rangesScene,
 		moveScene, returnScene, clusterTruncateScene, stoppedCopyScene, runningCopyScene, outageCopyScene}
 	if !testing.Short() {
 		scenes = append(scenes, reimportScene, longNodeScene)
@@ -130,6 +131,7 @@ func TestModelRules(t *testing.T) {
 		{lossScene, []violation{ignoreHoles, useChunkAfterHole}},
 		{pruneScene, []violation{pruneByAge, pruneLogByAge, pruneLastChunk, prunePending}},
 		{reimportScene, []violation{pruneUnlocked}},
+		{rangesScene, []violation{untrimmed, oldestPosition, newestPosition, rangeBeforeGap, oneRangeCovers, pruneByTable}},
 		{moveScene, []violation{oneChain, newestMetadata, oldestMetadata, noteLate, noSeconds}},
 		{returnScene, []violation{formerReplicas, shortChain}},
 		{clusterTruncateScene, []violation{ignoreTruncation}},
