@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"slices"
 
+	"helenus"
 	"helenus/balance"
 	"helenus/balance/live"
 	"helenus/balance/measured"
@@ -93,12 +94,25 @@ func joinOf(n *meta.Node) balance.Join {
 	return balance.Join{ID: n.HostID.String(), DC: string(n.Datacenter), Rack: string(n.Rack)}
 }
 
+// ringOf returns the ring of some nodes as it is once their replacements have finished. A replacement has the tokens of
+// the node that it replaces, and the planner rejects a ring with both.
 func ringOf(s *meta.State, nodes []*meta.Node) (*balance.Ring, error) {
 	r, err := balance.NewRing(s.Partitioner.Name())
 	if err != nil {
 		return nil, err
 	}
+
+	isReplaced := map[helenus.HostID]bool{}
 	for _, n := range nodes {
+		if n.Replaces != (helenus.HostID{}) {
+			isReplaced[n.Replaces] = true
+		}
+	}
+
+	for _, n := range nodes {
+		if isReplaced[n.HostID] {
+			continue
+		}
 		j := joinOf(n)
 		node := balance.Node{ID: j.ID, HostID: j.ID, DC: j.DC, Rack: j.Rack}
 		for _, t := range n.Tokens {

@@ -178,6 +178,30 @@ func TestJoinsFirstNode(t *testing.T) {
 	}
 }
 
+func TestJoinDuringReplacementGetsPlannedTokens(t *testing.T) {
+	logger, log := testlog.New()
+	allocate := TokenAllocator(3, seededRand(1), logger)
+	s := founded(t, token.Murmur3Partitioner{})
+	for i := range 3 {
+		n := joiner("dc1", i, 1)
+		n.Tokens = allocate(s, n, 4)
+		s = apply(t, s, meta.Register{Node: n})
+	}
+	joins := joiner("dc1", 4, 1)
+	want := allocate(s, joins, 4)
+
+	dead := s.Nodes[2]
+	replacement := joiner("dc1", 3, 1)
+	replacement.Tokens, replacement.Replaces = dead.Tokens, dead.HostID
+	during := *s
+	during.Nodes = append(slices.Clone(s.Nodes), &replacement)
+
+	joins.Tokens = allocate(&during, joins, 4)
+	if !slices.Equal(joins.Tokens, want) {
+		t.Errorf("got %v, and %v without the replacement\n%s", joins.Tokens, want, log.String())
+	}
+}
+
 // The ring has two tokens that package balance cannot tell apart.
 func TestUnplannableRingGetsRandomTokens(t *testing.T) {
 	p := token.ByteOrderedPartitioner{}

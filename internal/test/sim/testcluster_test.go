@@ -94,6 +94,17 @@ func clusterIn(t testing.TB, seed uint64, l Layout, test func(r *testCluster)) {
 	}
 	r.checkConserved()
 	r.checkPlacement()
+	r.checkPlannedTokens()
+}
+
+// checkPlannedTokens fails if a node has fallen back to random tokens, which only its log and an uneven ring would show.
+func (r *testCluster) checkPlannedTokens() {
+	for _, n := range r.nodes {
+		if _, rest, found := strings.Cut(n.Log(), "token allocation failed"); found {
+			reason, _, _ := strings.Cut(rest, "\n")
+			r.Errorf("%s: token allocation failed%s", n.name, reason)
+		}
+	}
 }
 
 // long reports whether tests should run their long variants.
