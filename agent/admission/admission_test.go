@@ -205,6 +205,32 @@ func releaseAll(all []*request) {
 	}
 }
 
+func TestStalledRequestsLoseTheirPlaces(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ws := newWindows()
+		var isStalled, hasStarted atomic.Bool
+		waiting := &request{rejected: func() {}, start: func(r *request) {
+			hasStarted.Store(true)
+			r.place.Release()
+		}}
+		started := fill(ws.NewClient(impatient(timeout), new(Role)), Write, waiting)
+		started[0].place.Watch(isStalled.Load)
+
+		time.Sleep(2 * watchEvery)
+		if hasStarted.Load() {
+			t.Error("a request has started although none was stalled")
+		}
+
+		isStalled.Store(true)
+		time.Sleep(2 * watchEvery)
+		if !hasStarted.Load() || started[0].place.IsHeld() || !started[1].place.IsHeld() {
+			t.Error("the waiting request has not got the place of the stalled one")
+		}
+		releaseAll(started)
+		wantEmpty(t, ws)
+	})
+}
+
 func TestUnneededWindowShrinks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ws := newWindows()
