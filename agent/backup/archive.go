@@ -50,13 +50,12 @@ type uploader struct {
 	// archived is the metadata at the start of the last complete pass, so the bucket has the notes for it.
 	archived     *meta.State
 	archiveErr   error
-	divergedErr  error                    // see divergence
-	failingSince time.Time                // of archiveErr
-	logged       map[schema.TableID]int64 // bytes archived since each table's last base backup
-	pending      []*pendingBase           // pinned and not yet in a manifest, oldest first
+	divergedErr  error          // see divergence
+	failingSince time.Time      // of archiveErr
+	pending      []*pendingBase // pinned and not yet in a manifest, oldest first
 	failures     map[schema.TableID]failure
-	// unfinished has the last pass of each base backup that takes several; see errPartial. It pins nothing.
-	unfinished map[schema.TableID]chain.Base
+	schedules    map[schema.TableID]*tableSchedule
+	progressed   time.Time // when any base backup has last made progress; see noteLeft
 }
 
 func startUploader(ctx context.Context, b *Backup, to destination, notBefore commitlog.Position) *uploader {
@@ -67,9 +66,8 @@ func startUploader(ctx context.Context, b *Backup, to destination, notBefore com
 		atStart:     !b.reconciled,
 		notBefore:   notBefore,
 		scan:        make(chan struct{}, 1),
-		logged:      map[schema.TableID]int64{},
 		failures:    map[schema.TableID]failure{},
-		unfinished:  map[schema.TableID]chain.Base{},
+		schedules:   map[schema.TableID]*tableSchedule{},
 		limiter:     rate.NewLimiter(1, uploadReadBytes),
 	}
 	ctx, u.cancel = context.WithCancel(ctx)
@@ -250,7 +248,7 @@ func (u *uploader) archivePass(ctx context.Context, w *chain.Writer) error {
 
 		u.mu.Lock()
 		for id, n := range logged {
-			u.logged[id] += n
+			u.scheduleOf(id).logged += n
 		}
 		u.mu.Unlock()
 	}

@@ -22,6 +22,7 @@ import (
 	"helenus/internal/elastic"
 	"helenus/internal/meta"
 	"helenus/internal/pause"
+	"helenus/internal/token"
 	"helenus/store"
 	"helenus/store/transfer"
 )
@@ -32,10 +33,14 @@ type pendingBase struct {
 	export   *transfer.Export
 	pinned   []*transfer.ExportFile // parallel to Files; nil for the files that export has released
 	captured time.Time
-	logged   int64 // the table's entry of uploader.logged at that time
-	partial  bool  // limitPins has released SSTables that the bucket lacks
+	logged   int64 // tableSchedule.logged at that time
 	taken    bool  // guarded by uploader.mu: uploadBases has it
 	left     int64 // guarded by uploader.mu: bytes that are not known to be in the bucket
+
+	tableBytes  int64       // of all SSTables of the table
+	isDivisible bool        // the cluster's feature level allows a Range
+	end         token.Token // where limitPins has cut Range short; the minimum token if it has not
+	partial     bool        // limitPins has released SSTables that the bucket lacks, and that Range needs
 }
 
 // failure is why a table's base backup has failed.
@@ -54,8 +59,6 @@ const (
 	// pinnedMax is how long base backups wait for an unreachable bucket. Their SSTables take disk space that
 	// compactions cannot free.
 	pinnedMax = 10 * time.Minute
-	// logBytesMin is the least amount of log that makes a base backup due before its time.
-	logBytesMin = 1 << 30
 	// uploadReadBytes is the size of one read from an SSTable. It is large because such reads bypass the page cache.
 	uploadReadBytes = 512 << 10
 )
@@ -69,9 +72,9 @@ const (
 	taken captureMode = 2 // the caller uploads the result, so take must not return it
 )
 
-// capture pins the current SSTables of a table, and adds them to pending. It returns nil if the table is gone.
-func (u *uploader) capture(ctx context.Context, id schema.TableID, how captureMode) (*pendingBase, error) {
-	s := u.state()
+// capture pins the current SSTables of a base backup, and adds them to pending. It returns nil if the table is gone.
+func (u *uploader) capture(ctx context.Context, due dueBase, how captureMode) (*pendingBase, error) {
+	s, id := u.state(), due.table
 	base, err := u.opts.Store.Archive.Base(ctx, id, how&flush != 0)
 	if now := u.opts.Committed.State(); now.Schema.Table(id) == nil {
 		if err == nil {
@@ -82,19 +85,22 @@ func (u *uploader) capture(ctx context.Context, id schema.TableID, how captureMo
 		return nil, captureError{err}
 	}
 
-	p := &pendingBase{export: base.Export, captured: time.Now(), taken: how&taken != 0, left: base.Export.Size(),
-		Base: chain.Base{Table: id, From: base.From, At: base.At, Second: base.Second}}
-	key := chain.KeyOf(SettingsOf(s).Recipients)
-	for _, f := range base.Export.Files {
-		content, err := f.ContentID()
-		if err != nil {
-			base.Export.Close()
-			return nil, err
-		}
-		span := chain.SpanOf(s.Partitioner, f.Table().FirstKey().Prefix, f.Table().LastKey().Prefix)
-		p.Files = append(p.Files, chain.File{ID: content, Size: f.Size(), Key: key, Span: span})
-		p.pinned = append(p.pinned, f)
+	p := &pendingBase{
+		Base:        chain.Base{Table: id, From: base.From, At: base.At, Second: base.Second},
+		export:      base.Export,
+		captured:    time.Now(),
+		taken:       how&taken != 0,
+		tableBytes:  base.Export.Size(),
+		isDivisible: s.Level >= meta.Level5,
 	}
+	if p.isDivisible {
+		p.setRange(token.Range{Left: due.after})
+	}
+	if err := p.listFiles(s); err != nil {
+		base.Export.Close()
+		return nil, err
+	}
+	p.left = chain.TotalSize(p.Files)
 
 	// During a movement a table receives many streams. Only the newest base backup is worth uploading.
 	u.release(func(old *pendingBase) bool { return old.Table == id && !old.taken })
@@ -102,7 +108,7 @@ func (u *uploader) capture(ctx context.Context, id schema.TableID, how captureMo
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.pending = append(u.pending, p)
-	p.logged = u.logged[id]
+	p.logged = u.scheduleOf(id).logged
 
 	// The capture has succeeded, for example after ctl recover, so clear an earlier capture failure. Otherwise the
 	// remaining backoff would keep these SSTables pinned, and the error visible, for up to 15 minutes.
@@ -110,6 +116,33 @@ func (u *uploader) capture(ctx context.Context, id schema.TableID, how captureMo
 		delete(u.failures, id)
 	}
 	return p, nil
+}
+
+func (p *pendingBase) setRange(r token.Range) {
+	p.Range = r
+	if r != token.Whole() {
+		p.TableBytes = p.tableBytes
+	}
+}
+
+// listFiles sets Files to the exported SSTables that can have rows in Range, and releases the others.
+func (p *pendingBase) listFiles(s *meta.State) error {
+	key := chain.KeyOf(SettingsOf(s).Recipients)
+	for _, f := range slices.Clone(p.export.Files) {
+		span := chain.SpanOf(s.Partitioner, f.Table().FirstKey().Prefix, f.Table().LastKey().Prefix)
+		if !span.Intersects(p.Range) {
+			p.export.Release(f)
+			continue
+		}
+
+		content, err := f.ContentID()
+		if err != nil {
+			return err
+		}
+		p.Files = append(p.Files, chain.File{ID: content, Size: f.Size(), Key: key, Span: span})
+		p.pinned = append(p.pinned, f)
+	}
+	return nil
 }
 
 // release removes the base backups that match from pending, and unpins their SSTables. match runs under mu.
@@ -147,9 +180,9 @@ func (u *uploader) captureChanged(ctx context.Context) {
 		}
 
 		for _, id := range ids {
-			p, err := u.capture(ctx, id, asIs)
+			p, err := u.capture(ctx, dueBase{table: id}, asIs)
 			if w := u.connected(); p != nil && w != nil && p.From.Compare(w.Progress().Run) < 0 {
-				_, err = u.capture(ctx, id, flush) // its memtable has writes from before a gap
+				_, err = u.capture(ctx, dueBase{table: id}, flush) // its memtable has writes from before a gap
 			}
 			if err != nil {
 				u.failed(ctx, err, id)
@@ -168,7 +201,7 @@ func (u *uploader) captureChanged(ctx context.Context) {
 
 // mustUnpin reports whether waiting base backups could harm the node.
 func (u *uploader) mustUnpin() bool {
-	pinnable := u.pinnableBytes()
+	pinnable := u.pinLimit().bytes
 	u.mu.Lock()
 	defer u.mu.Unlock()
 
@@ -254,7 +287,7 @@ func (u *uploader) relist(ctx context.Context, w *chain.Writer) bool {
 
 // uploadRound uploads base backups one at a time, starting with the ones that captureChanged has captured. A table that
 // is due is captured just before its upload, so that few SSTables are pinned. Finished base backups share manifests.
-func (u *uploader) uploadRound(ctx context.Context, w *chain.Writer, due []schema.TableID) {
+func (u *uploader) uploadRound(ctx context.Context, w *chain.Writer, due []dueBase) {
 	var finished []*pendingBase
 	published := time.Now()
 	for ctx.Err() == nil {
@@ -268,8 +301,9 @@ func (u *uploader) uploadRound(ctx context.Context, w *chain.Writer, due []schem
 		if p != nil {
 			id = p.Table
 		} else {
-			id, due = due[0], due[1:]
-			p, err = u.captureDue(ctx, w, id)
+			id = due[0].table
+			p, err = u.captureDue(ctx, w, due[0])
+			due = due[1:]
 		}
 
 		if p != nil {
@@ -299,16 +333,16 @@ func (u *uploader) uploadRound(ctx context.Context, w *chain.Writer, due []schem
 }
 
 // captureDue captures a base backup that the caller uploads.
-func (u *uploader) captureDue(ctx context.Context, w *chain.Writer, id schema.TableID) (*pendingBase, error) {
+func (u *uploader) captureDue(ctx context.Context, w *chain.Writer, due dueBase) (*pendingBase, error) {
 	u.mu.Lock()
-	last, continues := u.unfinished[id]
+	last := u.scheduleOf(due.table).unfinished
 	u.mu.Unlock()
 
 	// If every pass flushed, each could add as many SSTables as it uploads. Only a gap makes another flush necessary.
-	if continues && last.From.Compare(w.Progress().Run) >= 0 {
-		return u.capture(ctx, id, taken)
+	if last != nil && last.From.Compare(w.Progress().Run) >= 0 {
+		return u.capture(ctx, due, taken)
 	}
-	return u.capture(ctx, id, flush|taken)
+	return u.capture(ctx, due, flush|taken)
 }
 
 const (
@@ -345,7 +379,7 @@ func (u *uploader) putBack(p *pendingBase, err error) {
 	keep := isBucketFailure(err) && time.Since(p.captured) < pinnedMax && !p.partial
 	if p.partial {
 		u.mu.Lock()
-		u.unfinished[p.Table] = p.Base
+		u.scheduleOf(p.Table).unfinished = &p.Base
 		u.mu.Unlock()
 	}
 
@@ -357,40 +391,6 @@ func (u *uploader) putBack(p *pendingBase, err error) {
 	})
 }
 
-// LogBytesMax returns how many bytes of a table's writes in the commit log archive make its next base backup due, given
-// the size of the last one. Replaying more would take longer than downloading a new base backup.
-func LogBytesMax(baseBytes int64) int64 { return max(logBytesMin, baseBytes) }
-
-// due returns the tables of s that need a base backup.
-func (u *uploader) due(w *chain.Writer, s *meta.State) (out []schema.TableID) {
-	settings, cursor, _ := u.record.Load(u.state())
-	now, _ := u.opts.Clock.Second()
-	key := chain.KeyOf(settings.Recipients)
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	maps.DeleteFunc(u.failures, func(id schema.TableID, _ failure) bool { return s.Schema.Table(id) == nil })
-	maps.DeleteFunc(u.logged, func(id schema.TableID, _ int64) bool { return s.Schema.Table(id) == nil })
-	maps.DeleteFunc(u.unfinished, func(id schema.TableID, _ chain.Base) bool { return s.Schema.Table(id) == nil })
-	for _, t := range chain.Tables(s) {
-		if u.backsOff(t.ID) || slices.ContainsFunc(u.pending, func(p *pendingBase) bool { return p.Table == t.ID }) {
-			continue
-		}
-		base := w.Base(t.ID)
-		_, isUnfinished := u.unfinished[t.ID]
-		if base == nil || isUnfinished {
-			out = append(out, t.ID)
-			continue
-		}
-
-		isOld := now-base.Second >= settings.BaseSeconds
-		isRequested := base.Second < cursor.Requested && cursor.Requested <= now
-		if isOld || isRequested || !base.EncryptedWith(key) || u.logged[t.ID] > LogBytesMax(base.Bytes()) {
-			out = append(out, t.ID)
-		}
-	}
-	return out
-}
-
 // errPartial reports that a base backup needs another pass, because the disk was too full to keep its SSTables pinned.
 var errPartial = errors.New("the base backup has released SSTables before their upload")
 
@@ -398,8 +398,10 @@ var errPartial = errors.New("the base backup has released SSTables before their 
 // SSTable as soon as the bucket has it. It first releases the SSTables that have not changed since an earlier base
 // backup. Pruning spares their objects while the base backup is pending.
 //
-// On a tight disk it uploads at least one SSTable, and may then return errPartial.
+// On a tight disk it shortens the range of the base backup. If that is not possible, it uploads at least one SSTable,
+// and may then return errPartial.
 func (u *uploader) uploadFiles(ctx context.Context, w *chain.Writer, p *pendingBase) error {
+	defer u.shorten(p)
 	var lacking []int
 	var left int64
 	for i, f := range p.Files {
@@ -416,15 +418,14 @@ func (u *uploader) uploadFiles(ctx context.Context, w *chain.Writer, p *pendingB
 			left += f.Size
 		}
 	}
-	progress := func(done int64) {
-		u.mu.Lock()
-		defer u.mu.Unlock()
-		p.left = left - done
-	}
+	progress := func(done int64) { u.noteLeft(p, left-done) }
 	progress(0)
 
-	// Small SSTables come last, because they are the first to be compacted, and the last pass must pin all that remain.
-	slices.SortStableFunc(lacking, func(a, b int) int { return cmp.Compare(p.Files[b].Size, p.Files[a].Size) })
+	// In token order, each uploaded SSTable extends the range that is complete. Among those that begin together, small
+	// ones come last, because they are the first to be compacted, and the last pass must pin all that remain.
+	slices.SortStableFunc(lacking, func(a, b int) int {
+		return cmp.Or(p.startOf(a).Compare(p.startOf(b)), cmp.Compare(p.Files[b].Size, p.Files[a].Size))
+	})
 	for len(lacking) > 0 {
 		i := lacking[0]
 		stop := u.watchPins(ctx, p, lacking[1:])
@@ -541,8 +542,7 @@ func (u *uploader) publish(ctx context.Context, w *chain.Writer, finished []*pen
 			return false
 		}
 		delete(u.failures, p.Table)
-		delete(u.unfinished, p.Table)
-		u.logged[p.Table] = max(0, u.logged[p.Table]-p.logged)
+		u.notePublishedLocked(p)
 		return true
 	})
 }
@@ -561,7 +561,12 @@ func (u *uploader) prune(ctx context.Context, horizon int64) (chain.Pruned, erro
 	}
 	defer u.files.Unlock()
 	u.mu.Lock()
-	pending := slices.Collect(maps.Values(u.unfinished))
+	var pending []chain.Base
+	for _, schedule := range u.schedules {
+		if schedule.unfinished != nil {
+			pending = append(pending, *schedule.unfinished)
+		}
+	}
 	for _, p := range u.pending {
 		pending = append(pending, p.Base)
 	}
@@ -595,26 +600,33 @@ func (u *uploader) status(out *report.BackupNode) {
 	for _, p := range u.pending {
 		out.PendingBytes += p.left
 	}
+	now, _ := u.opts.Clock.Second()
+	interval := seconds(SettingsOf(s).BaseSeconds)
 	problem := u.archiveErr
+	var late error
 	oldest := int64(math.MaxInt64)
 	for _, t := range chain.Tables(s) {
-		problem = cmp.Or(problem, u.failures[t.ID].err)
-		second := int64(0)
+		var base *chain.Base
 		if u.writer != nil {
-			if base := u.writer.Base(t.ID); base != nil {
-				second = base.Second
-			}
+			base = u.writer.Coverage(t.ID).Oldest()
 		}
-		oldest = min(oldest, second)
+		if base == nil {
+			oldest = 0
+		} else {
+			oldest = min(oldest, base.Second)
+		}
+		problem = cmp.Or(problem, u.failures[t.ID].err)
+		late = cmp.Or(late, u.checkLatenessLocked(t, base, now, interval))
 	}
 	if u.writer != nil {
 		out.Archived, out.OldestBase = timeOf(u.writer.Progress().Archived), timeOf(oldest)
 	}
-	now, _ := u.opts.Clock.Second()
 	if problem != nil {
 		out.Problem = problem.Error()
 	} else if out.Archived != nil && now-out.Archived.Unix() > lagMax(SettingsOf(s)) {
 		out.Problem = "its commit log archive is " + seconds(now-out.Archived.Unix()).String() + " behind"
+	} else if late != nil {
+		out.Problem, out.IsBaseLate = late.Error(), true
 	}
 }
 

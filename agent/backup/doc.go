@@ -1,9 +1,10 @@
 // Package backup uploads a node's data continuously, and serves the operations of ctl backup.
 //
-// Each node archives its commit log every few seconds (archive.go), and uploads base backups of its tables (bases.go).
-// Nodes do not coordinate, and writes never wait for the bucket. The metadata leader checks what can be restored, and
-// starts pruning (monitor.go). A rolled-back or cloned cluster stops its backup (history.go). Package chain defines the
-// objects and the rules, and package restore reads them back. docs/design/backup.md explains the design.
+// Each node archives its commit log every few seconds (archive.go), and uploads base backups of its tables (bases.go)
+// when they are due (schedule.go), by token range if its disk is tight (space.go). Nodes do not coordinate, and writes
+// never wait for the bucket. The metadata leader checks what can be restored, and starts pruning (monitor.go). A
+// rolled-back or cloned cluster stops its backup (history.go). Package chain defines the objects and the rules, and
+// package restore reads them back. docs/design/backup.md explains the design.
 //
 // # The life of a write
 //

@@ -193,7 +193,7 @@ func (b *Backup) now(ctx context.Context, _ report.BackupJobRequest, p *job.Prog
 		newestBase := int64(0)
 		done := true
 		for _, n := range b.nodes(ctx, settings, skipDown) {
-			if n.Problem != "" {
+			if n.Problem != "" && !n.IsBaseLate { // a late base backup may still end
 				problem = cmp.Or(problem, fmt.Errorf("%s: %s", n.Address, n.Problem))
 			}
 			pending += n.PendingBytes

@@ -11,17 +11,24 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/pause"
+	"helenus/internal/token"
+	"helenus/store/transfer"
 )
 
-// pinnableBytes returns how many bytes of SSTables base backups may keep pinned. Nothing frees the garbage in a pinned
-// SSTable, so pins are limited from half a headroom before the store would refuse writes. That leaves it time to
-// reclaim the garbage.
-func (u *uploader) pinnableBytes() int64 {
+// pinLimit limits the SSTables that base backups keep pinned.
+type pinLimit struct {
+	bytes    int64
+	headroom int64 // of the volumes
+}
+
+// pinLimit returns the current limit. Nothing frees the garbage in a pinned SSTable, so pins are limited from half a
+// headroom before the store would refuse writes. That leaves it time to reclaim the garbage.
+func (u *uploader) pinLimit() pinLimit {
 	free, headroom, err := u.opts.Store.Space()
 	if err != nil || free-headroom >= headroom/2 { // writes report the error
-		return math.MaxInt64
+		return pinLimit{bytes: math.MaxInt64}
 	}
-	return max(0, free-headroom)
+	return pinLimit{max(0, free-headroom), headroom}
 }
 
 // pinCheckInterval is how often the free space is checked during the upload of an SSTable.
@@ -30,13 +37,13 @@ const pinCheckInterval = time.Second / 4
 // watchPins limits the pins of the waiting SSTables of p until stop is called. stop returns the SSTables that are still
 // pinned. watchPins has its own goroutine, because the disk goes on filling while an upload is throttled or stalls.
 func (u *uploader) watchPins(ctx context.Context, p *pendingBase, waiting []int) (stop func() []int) {
-	waiting = p.limitPins(waiting, u.pinnableBytes())
+	waiting = p.limitPins(waiting, u.pinLimit())
 
 	ctx, cancel := context.WithCancel(ctx)
 	var watcher sync.WaitGroup
 	watcher.Go(func() {
 		for len(waiting) > 0 && pause.For(ctx, pinCheckInterval) {
-			waiting = p.limitPins(waiting, u.pinnableBytes())
+			waiting = p.limitPins(waiting, u.pinLimit())
 		}
 	})
 
@@ -47,19 +54,76 @@ func (u *uploader) watchPins(ctx context.Context, p *pendingBase, waiting []int)
 	}
 }
 
-// limitPins returns as many of the waiting SSTables as fit into bytesMax, and releases the later ones.
-func (p *pendingBase) limitPins(waiting []int, bytesMax int64) []int {
+// rangeShare divides the headroom into the SSTables that a range may always add to those at its start.
+const rangeShare = 8
+
+// limitPins returns as many of the waiting SSTables as the limit allows, and releases the later ones. The base backup
+// then ends where the first of those begins. If that leaves no range, it becomes partial.
+func (p *pendingBase) limitPins(waiting []int, limit pinLimit) []int {
+	var atStart int64 // the bytes that even the shortest range needs
+	for _, i := range waiting {
+		if p.startOf(i) == p.Range.Left {
+			atStart += p.Files[i].Size
+		}
+	}
+
+	// One small range stays pinned however tight the disk is. Otherwise no range would ever be complete on a disk that
+	// replaces its SSTables faster than they are uploaded.
+	bytesMax := limit.bytes
+	if p.isDivisible && !p.partial && atStart <= limit.headroom {
+		bytesMax = max(bytesMax, atStart+limit.headroom/rangeShare)
+	}
+
 	fitting := 0
 	for fitting < len(waiting) && p.Files[waiting[fitting]].Size <= bytesMax {
 		bytesMax -= p.Files[waiting[fitting]].Size
 		fitting++
 	}
+	if fitting == len(waiting) {
+		return waiting
+	}
 
+	if start := p.startOf(waiting[fitting]); start == p.Range.Left {
+		p.partial = true
+	} else {
+		p.end = start
+	}
 	for _, i := range waiting[fitting:] {
 		p.unpin(i)
-		p.partial = true
 	}
 	return waiting[:fitting]
+}
+
+// startOf returns the last token up to which the base backup does not need SSTable i.
+func (p *pendingBase) startOf(i int) token.Token {
+	if left := p.Files[i].Span.Left; p.isDivisible && p.Range.Left.Less(left) {
+		return left
+	}
+	return p.Range.Left
+}
+
+// shorten applies the end that limitPins has chosen. A manifest would otherwise name SSTables that the bucket lacks.
+func (u *uploader) shorten(p *pendingBase) {
+	if p.end.IsMin() || p.partial {
+		return
+	}
+
+	r := token.Range{Left: p.Range.Left, Right: p.end}
+	var files []chain.File
+	var pinned []*transfer.ExportFile
+	for i, f := range p.Files {
+		if f.Span.Intersects(r) {
+			files = append(files, f)
+			pinned = append(pinned, p.pinned[i])
+		} else {
+			p.unpin(i)
+		}
+	}
+
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	p.setRange(r)
+	p.Files, p.pinned = files, pinned
 }
 
 // estimateRestore sets the space that a restore of this node's chain needs, and what an equal, empty machine has. It
@@ -78,23 +142,25 @@ func (u *uploader) estimateRestore(out *report.BackupNode) {
 
 	s := u.state()
 	for _, t := range chain.Tables(s) {
-		if base := w.Base(t.ID); base != nil {
-			out.RestoreBytes += u.restoreBytes(s, t, base)
+		if c := w.Coverage(t.ID); c.Oldest() != nil {
+			out.RestoreBytes += u.restoreBytes(s, t, c)
 		}
 	}
 }
 
 // restoreBytes estimates the most space that a table takes during a restore to the latest time.
-func (u *uploader) restoreBytes(s *meta.State, t *schema.Table, base *chain.Base) int64 {
+func (u *uploader) restoreBytes(s *meta.State, t *schema.Table, c chain.Coverage) int64 {
+	base := c.Oldest()
+
 	// A restore merges overwrites, but purges nothing. If the table may have purged what was written since its base
 	// backup, as a queue does, its size says nothing about the size of the merged log.
 	now, _ := u.opts.Clock.Second()
 	mayHavePurged := s.PurgePolicy(t).Horizon(now).Most() > base.Second
 	if !mayHavePurged && u.opts.Store.Compactor.Enabled(t.ID) {
-		return max(base.Bytes(), u.opts.Store.Garbage(t.ID).NeededBytes())
+		return max(c.Bytes(), u.opts.Store.Garbage(t.ID).NeededBytes())
 	}
 
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return base.Bytes() + u.logged[t.ID]
+	return c.Bytes() + u.scheduleOf(t.ID).loggedSince(base)
 }

@@ -57,6 +57,8 @@ func verdict(s report.BackupStatus) (code int, text string) {
 		return cli.ExitWarning, "WARNING: the bucket has lost objects of a replica; run ctl backup now: " + h.Missing
 	case h.DrillProblem() != "":
 		return cli.ExitWarning, "WARNING: " + h.DrillProblem()
+	case slices.ContainsFunc(s.Nodes, func(n report.BackupNode) bool { return n.IsBaseLate }):
+		return cli.ExitWarning, "WARNING: the backup is current, but a base backup is late, so a restore takes longer"
 	case slices.ContainsFunc(s.Nodes, func(n report.BackupNode) bool { return n.Problem != "" }):
 		return cli.ExitWarning, "WARNING: the backup is current, but not all nodes are uploading"
 	case slices.ContainsFunc(s.Nodes, report.BackupNode.RestoreMayNotFit):

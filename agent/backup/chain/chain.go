@@ -22,8 +22,8 @@ import (
 	"helenus/store/commitlog"
 )
 
-// Base is a base backup of one table on one node. Its files and the log records after From give the table's contents at
-// any time after Second.
+// Base is a base backup of one table on one node. Its files and the log records after From give the table's contents in
+// Range at any time after Second.
 type Base struct {
 	Table schema.TableID
 	// From is where replay begins. At is the end of the log when the files were chosen; they hold nothing newer.
@@ -31,17 +31,20 @@ type Base struct {
 	Second   int64
 	// Files is nil in a base backup that was read from a chain, to save memory; see chain.files.
 	Files []File
+	// Range does not wrap around the ring. The zero value is the whole ring, and any other needs meta.Level5.
+	Range token.Range `cbor:",omitzero"`
+	// TableBytes is the size of all SSTables of the table. It is 0 if Range is the whole ring.
+	TableBytes int64 `cbor:",omitzero"`
 
 	manifest *entry // the one that holds it
-	index    int    // in the manifest's Bases
+	index    int    // in the result of manifest.bases
 	bytes    int64  // of its files
 	key      string // of its files
 }
 
-// Bytes returns the size of the files of a base backup from Writer.Base, before encryption.
-func (b *Base) Bytes() int64 { return b.bytes }
+func (b *Base) isWhole() bool { return b.Range == token.Whole() }
 
-// EncryptedWith reports whether the files of a base backup from Writer.Base have the given File.Key.
+// EncryptedWith reports whether the files of a base backup from Writer.Coverage have the given File.Key.
 func (b *Base) EncryptedWith(key string) bool { return b.bytes == 0 || b.key == key }
 
 // TotalSize returns the bytes of some files, before encryption.
@@ -62,6 +65,8 @@ type File struct {
 	// Span contains the tokens of all its partitions, and does not wrap around the ring. The zero value is the whole
 	// ring.
 	Span token.Range `cbor:",omitzero"`
+	// Ranges is set only in a TablePart; see Restrict. It is normalized, and nil stands for the whole ring.
+	Ranges []token.Range `cbor:",omitzero"`
 }
 
 // SpanOf returns the File.Span of an SSTable whose first and last token have the given prefixes. Manifests are not
@@ -86,7 +91,10 @@ func SpanOf(p token.Partitioner, first, last uint64) token.Range {
 	return span
 }
 
-func (f File) isValid() bool { return isFileName(f.name()) && f.Size >= 0 && !f.Span.TrulyWraps() }
+// isValid reports whether a manifest may have the file.
+func (f File) isValid() bool {
+	return isFileName(f.name()) && f.Size >= 0 && !f.Span.TrulyWraps() && f.Ranges == nil
+}
 
 // KeyOf returns the File.Key for some age recipients.
 func KeyOf(recipients []string) string {
@@ -120,16 +128,35 @@ type Break struct {
 
 // manifest is the content of a manifest entry. It holds no row data and is not encrypted.
 type manifest struct {
-	Bases  []Base
+	Bases  []Base // of the whole ring
 	Breaks []Break
+	// RangeBases are the other base backups. Release 0.6.0 ignores unknown fields, so in Bases it would take each for the
+	// whole table.
+	RangeBases []Base `cbor:",omitzero"`
 }
+
+func manifestOf(bases []Base) (m manifest) {
+	for _, b := range bases {
+		if b.isWhole() {
+			m.Bases = append(m.Bases, b)
+		} else {
+			m.RangeBases = append(m.RangeBases, b)
+		}
+	}
+	return m
+}
+
+func (m *manifest) bases() []Base { return slices.Concat(m.Bases, m.RangeBases) }
 
 func readManifest(ctx context.Context, b bucket.Bucket, name string, m *manifest) error {
 	return read(ctx, b, name, func(r io.Reader) error {
 		if err := decodeAll(r, m); err != nil {
 			return err
 		}
-		for _, base := range m.Bases {
+		for _, base := range m.bases() {
+			if base.Range.TrulyWraps() {
+				return fmt.Errorf("%w: it has an invalid token range", bucket.ErrCorrupt)
+			}
 			if slices.ContainsFunc(base.Files, func(f File) bool { return !f.isValid() }) {
 				return fmt.Errorf("%w: it has an invalid SSTable", bucket.ErrCorrupt)
 			}
@@ -320,7 +347,7 @@ func (c *chain) add(e entry, m *manifest) {
 	case stateEntry:
 		c.addState(e)
 	case manifestEntry:
-		for i, b := range m.Bases {
+		for i, b := range m.bases() {
 			if c.accept != nil && !c.accept(&b) {
 				continue
 			}
@@ -366,13 +393,14 @@ func (c *chain) files(ctx context.Context, b bucket.Bucket, bases []*Base) ([][]
 		if err := readManifest(ctx, b, name, &m); err != nil {
 			return nil, err
 		}
+		stored := m.bases()
 		for i, base := range bases {
 			if base.manifest != first.manifest {
 				continue
-			} else if base.index >= len(m.Bases) {
+			} else if base.index >= len(stored) {
 				return nil, fmt.Errorf("%s has been replaced: %w", name, bucket.ErrCorrupt)
 			}
-			out[i] = m.Bases[base.index].Files
+			out[i] = stored[base.index].Files
 		}
 	}
 	return out, nil
@@ -463,32 +491,6 @@ func (c *chain) in(r *run, time int64, epochMax meta.Epoch) (moment, bool) {
 		}
 	}
 	return m, false
-}
-
-// base returns the newest base backup of a table that the moment's run continues, or nil.
-func (m moment) base(table schema.TableID) (newest *Base) {
-	all := m.bases[table]
-	for i := range all {
-		b := &all[i]
-		usable := b.Second < m.time && m.run.holds(b.From, b.Second) && m.run.holds(b.At, b.Second)
-		if usable && (newest == nil || b.At.Compare(newest.At) >= 0) {
-			newest = b
-		}
-	}
-	return newest
-}
-
-// broken returns the ranges in which the base backup and the log lack rows.
-func (m moment) broken(b *Base) (out []token.Range) {
-	for _, x := range m.breaks[b.Table] {
-		if x.Second < m.time && x.At.Compare(b.At) > 0 && m.run.holds(x.At, x.Second) {
-			if x.Ranges == nil {
-				return []token.Range{token.Whole()}
-			}
-			out = append(out, x.Ranges...)
-		}
-	}
-	return out
 }
 
 // IsLost reports whether an error means that an object of the backup is missing or corrupt. Retrying does not help.

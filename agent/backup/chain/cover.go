@@ -63,7 +63,7 @@ type source struct {
 
 // cover is what one chain knows of a table at the time of a cut.
 type cover struct {
-	base   *Base         // nil if the node had no rows of the table
+	bases  Coverage      // the zero value if the node had no rows of the table
 	broken []token.Range // it knows nothing of these
 }
 
@@ -108,7 +108,7 @@ func (c *Catalog) cut(ctx context.Context, time int64, epochMax meta.Epoch) (_ *
 // source returns nil if the chain lacks a system table, which can hold the only copy of a write to any other table.
 func (m moment) source(applied *layout) *source {
 	for _, id := range [...]schema.TableID{applied.Paxos, applied.Batches} {
-		if b := m.base(id); b == nil || m.broken(b) != nil {
+		if m.coverage(id).Oldest() == nil {
 			return nil
 		}
 	}
@@ -130,8 +130,8 @@ func (s *source) cover(t *layoutTable, l *layout) *cover {
 			return &cover{}
 		}
 	}
-	if b := s.base(t.ID); b != nil {
-		return &cover{b, s.broken(b)}
+	if bases := s.coverage(t.ID); len(bases.Slices) > 0 {
+		return &cover{bases, bases.unknown()}
 	}
 	return nil
 }
@@ -264,23 +264,8 @@ func (c *chain) appendBoundaries(out []int64, r *run) []int64 {
 			content = s.content
 		}
 	}
-	for _, breaks := range c.breaks {
-		for _, x := range breaks {
-			if r.holds(x.At, x.Second) {
-				out = append(out, x.Second)
-			}
-		}
-	}
-	for table, bases := range c.bases {
-		var old *Base
-		for i := range bases {
-			if b := &bases[i]; r.holds(b.From, b.Second) {
-				if old == nil || old.Second > b.Second || c.breaks[table] != nil {
-					out = append(out, b.Second)
-				}
-				old = b
-			}
-		}
+	for table := range c.bases { // a break changes nothing in a table without base backups
+		out = c.appendTableBoundaries(out, r, table)
 	}
 	return out
 }

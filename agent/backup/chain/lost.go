@@ -135,7 +135,7 @@ func (c *Catalog) checkChain(ctx context.Context, want Uploaded) error {
 		}
 	}
 	for _, t := range tables {
-		if m.base(t.ID) == nil {
+		if len(m.coverage(t.ID).Uncovered) > 0 {
 			return missing("the base backup of "+t.String(), sequence)
 		}
 	}

@@ -65,7 +65,7 @@ type Part struct {
 	Chunks         []Chunk // in log order
 }
 
-// TablePart is one node's copy of one table: some SSTables, and the updates in the log after From.
+// TablePart is one node's copy of one table: some SSTables, and the updates in the log that Replays selects.
 type TablePart struct {
 	ID schema.TableID
 	// Ranges are ascending and do not wrap. Rows outside them must not be used: the node was no replica there, so they
@@ -73,6 +73,8 @@ type TablePart struct {
 	Ranges []token.Range
 	Files  []File
 	From   commitlog.Position
+	// Starts is set if the ranges have different base backups. It is in token order, and From is its earliest position.
+	Starts []Start `cbor:",omitzero"`
 }
 
 // Chunk is one object of the commit log archive.
@@ -353,43 +355,64 @@ func (c *cut) part(ctx context.Context, b bucket.Bucket, q Query, n int) (*Part,
 		return nil, fmt.Errorf("the metadata in %s: %w", sequencePrefix(s.host), bucket.ErrCorrupt)
 	}
 
-	var bases []*Base // parallel to the TableParts, in the order in which they are made
-	whole := func(base *Base) TablePart {
-		bases = append(bases, base)
-		return TablePart{ID: base.Table, From: base.From}
-	}
 	p := &Part{
 		Host:    s.host,
 		Epoch:   s.state.epoch,
-		Paxos:   whole(s.base(c.layout.Paxos)),
-		Batches: whole(s.base(c.layout.Batches)),
+		Paxos:   TablePart{ID: c.layout.Paxos},
+		Batches: TablePart{ID: c.layout.Batches},
+	}
+	used := map[schema.TableID][]Slice{
+		p.Paxos.ID:   s.coverage(p.Paxos.ID).Slices,
+		p.Batches.ID: s.coverage(p.Batches.ID).Slices,
 	}
 
 	owned := c.layout.rangesOf(n)
 	for i := range c.layout.Tables {
 		t := &c.layout.Tables[i]
-		if v := s.cover(t, c.layout); q.selects(*t) && v != nil && v.base != nil {
-			ranges := slices.DeleteFunc(slices.Clone(owned[t.Placement]),
-				func(r token.Range) bool { return !v.knows(r) })
-			if len(ranges) > 0 {
-				one := whole(v.base)
-				one.Ranges = token.Normalize(ranges)
-				p.Tables = append(p.Tables, one)
-			}
+		v := s.cover(t, c.layout)
+		if !q.selects(*t) || v == nil {
+			continue
+		}
+		known := slices.DeleteFunc(slices.Clone(owned[t.Placement]), func(r token.Range) bool { return !v.knows(r) })
+		ranges := token.Normalize(known)
+		if some := v.bases.within(ranges); len(some) > 0 {
+			p.Tables = append(p.Tables, TablePart{ID: t.ID, Ranges: ranges})
+			used[t.ID] = some
 		}
 	}
 
-	files, err := s.files(ctx, b, bases)
-	if err != nil {
+	if err := s.fillTables(ctx, b, p, used); err != nil {
 		return nil, err
 	}
-	p.Paxos.Files, p.Batches.Files = files[0], files[1]
+	oldest := slices.MinFunc(p.all(), func(a, b TablePart) int { return a.From.Compare(b.From) })
+	var err error
+	p.Chunks, err = s.chunks(ctx, b, oldest.From)
+	return p, err
+}
+
+// fillTables completes each TablePart of p from the slices of its table.
+func (c *chain) fillTables(ctx context.Context, b bucket.Bucket, p *Part, used map[schema.TableID][]Slice) error {
+	tables := []*TablePart{&p.Paxos, &p.Batches}
 	for i := range p.Tables {
-		p.Tables[i].Files = files[2+i]
+		tables = append(tables, &p.Tables[i])
+	}
+	var bases []*Base
+	for _, t := range tables {
+		for _, s := range used[t.ID] {
+			bases = append(bases, s.Base)
+		}
 	}
 
-	p.Chunks, err = s.chunks(ctx, b, slices.MinFunc(bases, func(a, b *Base) int { return a.From.Compare(b.From) }).From)
-	return p, err
+	files, err := c.files(ctx, b, bases)
+	if err != nil {
+		return err
+	}
+	for _, t := range tables {
+		count := len(used[t.ID])
+		t.fill(used[t.ID], files[:count])
+		files = files[count:]
+	}
+	return nil
 }
 
 // rangesOf returns the ranges that node n replicates, for each of the placements.

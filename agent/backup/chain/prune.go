@@ -134,7 +134,7 @@ func (r untilResumed) Delete(ctx context.Context, name string) error {
 	return r.Bucket.Delete(ctx, name)
 }
 
-// Relist reads the chain from the bucket again, so that HasFile and Base no longer report objects that were lost.
+// Relist reads the chain from the bucket again, so that HasFile and Coverage no longer report objects that were lost.
 func (w *Writer) Relist(ctx context.Context) error {
 	// The Writer may use the name of a truncated entry again, and would take the object for its own upload.
 	err := newChain(w.host).list(ctx, w.bucket, 0, math.MaxUint64, func(e entry) error {
@@ -188,8 +188,8 @@ func (w *Writer) reload(ctx context.Context) (named map[string]bool, err error) 
 	defer w.appending.Unlock()
 
 	for _, u := range w.outbox { // uploads fail while the bucket is full, which is when pruning matters most
-		for i := range u.manifest.Bases {
-			fresh.accept(&u.manifest.Bases[i])
+		for _, b := range u.manifest.bases() {
+			fresh.accept(&b)
 		}
 	}
 	err = fresh.refresh(ctx, w.bucket, math.MaxUint64) // only what was appended meanwhile
@@ -273,7 +273,7 @@ func (c *chain) firstNeeded(
 	return min(first, before), err
 }
 
-// neededBases returns the newest base backup before horizon of each table that existed then, and all later ones. It
+// neededBases returns the newest base backups before horizon of each table that existed then, and all later ones. It
 // also returns the position of the oldest metadata that is needed.
 func (c *chain) neededBases(
 	ctx context.Context, b bucket.Bucket, r *run, horizon int64,
@@ -286,8 +286,12 @@ func (c *chain) neededBases(
 		metadata = m.state.end
 		for table := range c.bases {
 			exists := err != nil || table == l.Paxos || table == l.Batches || l.table(table) != nil
-			if base := m.base(table); base != nil && exists {
-				needed = append(needed, *base)
+			if !exists {
+				continue
+			}
+			// The newest base backup of a table may cover only one range, so it cannot stand for the older ones.
+			for _, s := range m.coverage(table).Slices {
+				needed = append(needed, *s.Base)
 			}
 		}
 	} else { // the run has no metadata from before the horizon, so all of it may be needed

@@ -46,7 +46,7 @@ func TestPruneKeepsBaseAfterLateChunk(t *testing.T) {
 		if err != nil || pruned.Objects == 0 {
 			t.Fatalf("pruned %+v, %v", pruned, err)
 		}
-		if m, ok := w.chain.at(horizon, noEpochMax); !ok || m.base(base.Table) == nil {
+		if m, ok := w.chain.at(horizon, noEpochMax); !ok || m.coverage(base.Table).Oldest() == nil {
 			t.Errorf("with a late chunk up to %d, the horizon has no base backup; runs %+v", lateEnd, w.chain.runs)
 		}
 	}

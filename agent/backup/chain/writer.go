@@ -18,6 +18,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/elastic"
 	"helenus/internal/lock"
+	"helenus/internal/token"
 	"helenus/store/commitlog"
 )
 
@@ -156,7 +157,7 @@ func (w *Writer) AppendBases(ctx context.Context, bases []Base) error {
 	if err := w.append(ctx); err != nil { // the outbox must not grow while the bucket is unreachable
 		return err
 	}
-	return w.append(ctx, manifest{Bases: bases}.upload())
+	return w.append(ctx, manifestOf(bases).upload())
 }
 
 // append assigns numbers to the entries, and uploads them after any entries whose earlier upload failed.
@@ -248,18 +249,13 @@ func (w *Writer) Progress() (p Progress) {
 	return p
 }
 
-// Base returns the newest base backup of a table if it is complete and the log continues it, and nil otherwise.
-func (w *Writer) Base(table schema.TableID) *Base {
+// Coverage returns the newest base backups of a table that the log continues. The caller must not modify them.
+func (w *Writer) Coverage(table schema.TableID) Coverage {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.chain.lastRun() == nil {
-		return nil
+		return Coverage{Uncovered: []token.Range{token.Whole()}}
 	}
 	m, _ := w.chain.tip()
-	b := m.base(table)
-	if b == nil || m.broken(b) != nil {
-		return nil
-	}
-	out := *b
-	return &out
+	return m.coverage(table)
 }

@@ -226,7 +226,7 @@ func tableOf(part *chain.Part, id schema.TableID) *chain.TablePart {
 // filesIn returns the SSTables that can have rows in some normalized ranges.
 func filesIn(t *chain.TablePart, ranges []token.Range) (out []chain.File) {
 	for _, f := range t.Files {
-		if within(ranges, f.Span) != nil {
+		if within(f.Restrict(ranges), f.Span) != nil {
 			out = append(out, f)
 		}
 	}
@@ -241,7 +241,7 @@ func (s space) peak() int64 { return s.kept + s.temporary }
 // space returns what an SSTable needs. It may have to be trimmed even if all of the chain's ranges are wanted, because
 // its node may have owned more when it wrote the SSTable.
 func (po *portion) space(p token.Partitioner, f chain.File) space {
-	wanted, all := within(po.ranges, f.Span), within(po.table.Ranges, f.Span)
+	wanted, all := within(f.Restrict(po.ranges), f.Span), within(po.table.Ranges, f.Span)
 	if slices.Equal(wanted, []token.Range{f.Span}) {
 		return space{kept: f.Size}
 	}

@@ -346,7 +346,7 @@ func (w *worker) loadFile(ctx context.Context, host helenus.HostID, x portion, f
 		if id, err := file.ContentID(); err != nil || id != f.ID {
 			return errors.Join(fmt.Errorf("%w: it has the content of another SSTable", bucket.ErrCorrupt), err)
 		}
-		return file.Trim(ctx, x.ranges)
+		return file.Trim(ctx, f.Restrict(x.ranges))
 	})
 
 	if err != nil {
@@ -389,8 +389,11 @@ func (w *worker) replay(
 			if err != nil {
 				return fatalError{err}
 			}
-			if t := tables[id]; t != nil && at.Compare(t.From) > 0 &&
-				contains(t.Ranges, w.state.Partitioner.Token(key)) {
+			t := tables[id]
+			if t == nil {
+				return nil
+			}
+			if tok := w.state.Partitioner.Token(key); contains(t.Ranges, tok) && t.Replays(at, tok) {
 				buf, err = w.load(ctx, buf, id, update)
 			}
 			return err

@@ -124,6 +124,8 @@ type BackupNode struct {
 	Uploaded     int64      `json:"uploaded_bytes"`
 	Requests     int64      `json:"requests"`
 	Problem      string     `json:"problem,omitempty"` // the current error, or why the node did not respond
+	// IsBaseLate is set if Problem is a base backup that makes no progress or is overdue.
+	IsBaseLate bool `json:"base_late,omitempty"`
 	// RestoreBytes estimates the disk space that a restore of the node's data to the latest time needs, and
 	// RestoreBytesMax is what an empty machine with the same volumes has for it. Both are 0 if they are not known.
 	RestoreBytes    int64 `json:"restore_bytes,omitempty"`

@@ -405,7 +405,7 @@ var plants = []plant{
 	{"a restore replays the log from before the base backup", "backup 6",
 		"internal/test/sim:^TestRestoreSkipsLogBeforeBaseBackup$",
 		`SELECT \* FROM ks\.r\d+ returns`, []edit{
-			{"agent/backup/restore/download.go", "at.Compare(t.From) > 0 &&", ""}}},
+			{"agent/backup/restore/download.go", " && t.Replays(at, tok)", ""}}},
 	{"a minority of the replicas is enough for a restore", "backup 12", trials(backedUp),
 		wrongRestore, []edit{
 			{"agent/backup/chain/cover.go", "counted && count <= 0 &&", "counted && count < -1 &&"}}},
