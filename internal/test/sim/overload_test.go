@@ -329,9 +329,12 @@ func TestSilentReplicaStopsOnlyItsOwnRequests(t *testing.T) {
 			inCluster(t, 1, Layout{Nodes: 3, Replicas: 1, Settings: overloadSettings}, func(r *testCluster) {
 				r.define("CREATE TABLE ks.n (k text PRIMARY KEY, n counter)")
 				coordinator, other, paused := r.nodes[0], r.nodes[1], r.nodes[2]
-				level := helenus.One
-				if name == "serial reads" {
+				level, burst := helenus.One, 1
+				switch name {
+				case "serial reads":
 					level = helenus.Serial
+				case "reads":
+					burst = 4 // their window is larger
 				}
 				toKey := func(key string) *traffic {
 					return &traffic{level: level, through: r.nodes[:1], statement: fmt.Sprintf(statement, key)}
@@ -354,7 +357,9 @@ func TestSilentReplicaStopsOnlyItsOwnRequests(t *testing.T) {
 					var all sync.WaitGroup
 					defer all.Wait()
 					for i := range 2400 {
-						all.Go(func() { doomed[i%len(doomed)].send([]*client.Conn{c}) })
+						for range burst {
+							all.Go(func() { doomed[i%len(doomed)].send([]*client.Conn{c}) })
+						}
 						if i%16 == 0 {
 							all.Go(func() { healthy.send([]*client.Conn{c}) })
 						}
