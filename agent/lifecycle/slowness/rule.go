@@ -126,7 +126,8 @@ func (d *datacenter) judge(id helenus.HostID) (found []report.Slowness) {
 			100*v.of[cpuLost].sustained, 100*d.usual(cpuLost, v))
 		return found
 	}
-	if d.standsOut(v.of[cpuLost].sustained, cpuLost, v, cpuLostFloor) {
+	// The mean counts too. The peers' windows may end before this node's, and they would blame its process meanwhile.
+	if d.standsOut(v.of[cpuLost].level(), cpuLost, v, cpuLostFloor) {
 		return nil
 	}
 

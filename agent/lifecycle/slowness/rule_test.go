@@ -82,6 +82,21 @@ func findings(count, faultyWindows int, fault func([]node)) string {
 	return found
 }
 
+// The node's own windows show the quota one window later than those of its peers show its delays.
+func TestBeginningOfQuotaIsNoStall(t *testing.T) {
+	window := 0
+	got := findings(3, sustainedWindows, func(n []node) {
+		setLinks(n, len(n)-1, 400*time.Millisecond, time.Millisecond/5)
+		if window > 0 {
+			n[0].values[cpuLost] = 0.8
+		}
+		window++
+	})
+	if got != "" {
+		t.Errorf("got %s, want no finding yet", got)
+	}
+}
+
 func TestRule(t *testing.T) {
 	const ms = time.Millisecond
 	everywhere := func(q quantity, value float64) func([]node) {
