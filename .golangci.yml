@@ -98,7 +98,7 @@ linters:
             - "!${base-path}/ctl/*.go"
             - "!${base-path}/ctl/{backup,balance,cli,cql,diagnose,feed,lab,load,migrate}/*.go"
             - "!${base-path}/ctl/{nodetool,rolling,sstabletool,stress,top}/*.go"
-            - "!${base-path}/internal/test/sim/*.go"
+            - "!${base-path}/internal/test/sim/operations/*.go"
           deny: [{pkg: github.com/spf13/cobra, desc: only for the commands of ctl}]
         compress:
           files: ["!${base-path}/internal/compress/*.go"]
@@ -142,7 +142,7 @@ linters:
           files:
             - "!${base-path}/ctl/*.go"
             - "!${base-path}/ctl/{balance,cli,lab,nodetool,stress}/*.go"
-            - "!${base-path}/internal/test/sim/*.go"
+            - "!${base-path}/internal/test/sim/operations/*.go"
           deny: [{pkg: github.com/spf13/pflag, desc: only for the commands of ctl}]
         porcupine:
           files: ["!${base-path}/internal/test/history/*.go"]

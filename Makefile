@@ -14,7 +14,8 @@ GORELEASER  := github.com/goreleaser/goreleaser/v2@v2.20.7
 ACTIONLINT  := github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
 GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.11.0
 # The simulation takes longest, so it starts first.
-PKG         ?= ./internal/test/sim ./...
+SIM         := ./internal/test/sim/...
+PKG         ?= $(SIM) ./...
 FUZZTIME    ?= 30s
 
 .PHONY: help up down demo site build test test-changed test-long test-hosts test-image test-memory test-real-size test-overwrites test-year test-steady test-concurrency soak fmt vet check lint vuln bench bench-all bench-store bench-peer bench-backup charts clients sim fuzz freeze pgo dist packages image
@@ -173,15 +174,15 @@ test-overwrites:
 # of SEEDS= seeds (default 3), starting with SEED=. A seed takes up to 13 GiB of memory, so PARALLEL= of them run at
 # once (default 1).
 test-year:
-	HELENUS_SOAK=1 HELENUS_SEED=$(SEED) HELENUS_SEEDS=$(SEEDS) \
-		go -C internal/test/sim test -vet=off -timeout 24h -parallel $(or $(PARALLEL),1) -run '^TestYear$$'
+	dir=$$(.ci/select '^TestYear$$' $(SIM)) && HELENUS_SOAK=1 HELENUS_SEED=$(SEED) HELENUS_SEEDS=$(SEEDS) \
+		go -C $$dir test -vet=off -timeout 24h -parallel $(or $(PARALLEL),1) -run '^TestYear$$'
 
 # Simulate 40 days of overwrites, deletions and expiry on disks that are 70% needed data, and print a report for each of
 # SEEDS= seeds (default 1), starting with SEED=. A seed takes several GiB of memory, so PARALLEL= of them run at once
 # (default 1).
 test-steady:
-	HELENUS_SEED=$(SEED) HELENUS_SEEDS=$(SEEDS) \
-		go -C internal/test/sim test -vet=off -timeout 24h -parallel $(or $(PARALLEL),1) -v -run '^TestSteadyState$$'
+	dir=$$(.ci/select '^TestSteadyState$$' $(SIM)) && HELENUS_SEED=$(SEED) HELENUS_SEEDS=$(SEEDS) \
+		go -C $$dir test -vet=off -timeout 24h -parallel $(or $(PARALLEL),1) -v -run '^TestSteadyState$$'
 
 # Look for races between real threads: run a checked load for LENGTH= without the race detector, and again with it.
 # COVER=1 prints how much of the request path it has reached. Linux only.
@@ -194,10 +195,11 @@ test-concurrency:
 
 # Simulate whole clusters. SEED= is the first seed, SEEDS= their number, HOURS= the simulated time under faults, and
 # RUN= one test. SHORT=1 uses the sizes of make test.
-sim: PKG = ./internal/test/sim
+sim: PKG = $(SIM)
 sim:
-	HELENUS_SEED=$(SEED) HELENUS_SEEDS=$(or $(SEEDS),$(HELENUS_SEEDS)) HELENUS_SOAK=$(HOURS) CI=true \
-		go test -vet=off -count=1 -timeout 24h -v $(if $(SHORT),-short) $(if $(RUN),-run '^$(RUN)$$') $(PKG)
+	packages=$$(.ci/select '$(if $(RUN),^$(RUN)$$)' $(PKG)) && \
+		HELENUS_SEED=$(SEED) HELENUS_SEEDS=$(or $(SEEDS),$(HELENUS_SEEDS)) HELENUS_SOAK=$(HOURS) CI=true \
+		go test -vet=off -count=1 -timeout 24h -v $(if $(SHORT),-short) $(if $(RUN),-run '^$(RUN)$$') $$packages
 
 # Run every fuzz target of PKG for FUZZTIME.
 fuzz:
@@ -205,8 +207,11 @@ fuzz:
 
 # Save the formats of this version, and a cluster that it has written, for the tests of all later versions; see
 # docs/format/README.md. AGAIN=1 replaces the files, which is allowed only until the version is released.
-FROZEN := ./internal/test/tidy ./internal/test/sim
+FROZEN := ./internal/test/tidy ./internal/test/sim/durability
 freeze:
+	@for package in $(FROZEN); do \
+		.ci/select '^TestFreeze$$' $$package && .ci/select '^TestReleased' $$package || exit; \
+	done >/dev/null
 	$(if $(AGAIN),rm -f $(foreach type,txt json tgz,$(FROZEN:%=%/testdata/releases/$(VERSION).$(type))))
 	HELENUS_FREEZE=1 go test -count=1 -run '^TestFreeze$$' $(FROZEN)
 	go test -count=1 -run '^TestReleased' $(FROZEN)

@@ -13,7 +13,8 @@ import (
 	"helenus/store"
 )
 
-// The scripts in internal/test/sim/testdata/nodetool test the effects of these operations on a running node.
+// The scripts in internal/test/sim/operations/testdata/nodetool test the effects of these operations on a running
+// node.
 
 func intKeyTable() *schema.Table {
 	return (&schema.Table{Keyspace: "ks", Name: "t", NextColumnID: 1,

@@ -123,7 +123,7 @@ func Convergence(copies []Copy, owners func(key string) []string) error {
 
 // checkCounters fails the test if an incarnation has refused a step because that could have destroyed data, or has
 // received a request for a token that it did not replicate. One that failed to start has no metrics.
-func (l *incarnation) checkCounters() {
+func (l *Incarnation) checkCounters() {
 	n, s := l.node, l.node.sim
 	if count, err := l.metrics.Number("unsafe_steps_refused"); err == nil && count > 0 {
 		s.t.Errorf("seed %d: %s refused %v steps that could destroy data:\n%s", s.seed, n.name, count,

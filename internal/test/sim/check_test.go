@@ -113,13 +113,13 @@ var leaks = []leak{
 		return func() { p.ends[0].Close() }
 	}},
 	{"life", "life 2 of n has not ended", func(t *testing.T, s *Sim, n *Node) func() {
-		l := &incarnation{node: n, gone: make(chan struct{}), metrics: metrics.New()}
+		l := &Incarnation{node: n, gone: make(chan struct{}), metrics: metrics.New()}
 		n.lives = append(n.lives, l)
 		return func() { close(l.gone) }
 	}},
 	{"event", "n write /x 0+0 waits", func(t *testing.T, s *Sim, n *Node) func() {
 		go s.wait(&event{name: "n " + vfstest.Op{Kind: vfstest.OpWrite, Name: "/x"}.String(), owner: n.life,
-			delay: upTo(time.Second)})
+			delay: UpTo(time.Second)})
 		return func() {}
 	}},
 }
@@ -243,7 +243,7 @@ func nodeFaults(ctx context.Context, a *Actor, w *Sim, n *Node) error {
 	if err != nil {
 		return err
 	}
-	if at := bigint(rows[0][0]); at < time.Now().Add(59*time.Minute).UnixMicro() {
+	if at := DecodeBigint(rows[0][0]); at < time.Now().Add(59*time.Minute).UnixMicro() {
 		return fmt.Errorf("timestamp %d does not reflect a clock that is an hour ahead", at)
 	}
 	if usual, err := took("INSERT INTO ks.r (k, v) VALUES ('a', 1)"); err != nil || usual > 100*time.Millisecond {

@@ -80,27 +80,27 @@ func (s *Sim) NewCluster(l Layout) ([]*Node, error) {
 	dcs, racks := max(l.Datacenters, 1), max(l.Racks, 1)
 	var seeds []string
 	for i := range min(l.Nodes, seedsMax) {
-		seeds = append(seeds, address(i))
+		seeds = append(seeds, NodeAddress(i))
 	}
 	if l.Managed {
-		l.Settings = withSettings(l.Settings, "certificates", "managed",
+		l.Settings = WithSettings(l.Settings, "certificates", "managed",
 			"server_encryption_options", "{internode_encryption: all}")
 	}
 	if l.Secured {
-		l.Settings = withSettings(l.Settings, "authenticator", "PasswordAuthenticator",
+		l.Settings = WithSettings(l.Settings, "authenticator", "PasswordAuthenticator",
 			"authorizer", "CassandraAuthorizer", "client_encryption_options", "{enabled: true}")
 	}
 	var nodes []*Node
 	for i := range l.Nodes {
 		settings := l.Settings
 		if l.Tokens != nil {
-			settings = withSettings(settings, "initial_token", l.Tokens[i])
+			settings = WithSettings(settings, "initial_token", l.Tokens[i])
 		}
 		n, err := s.NewNode(Options{
 			Name:         fmt.Sprint("n", i+1),
 			FeatureLevel: l.FeatureLevel,
 			Thresholds:   l.Thresholds,
-			Address:      address(i),
+			Address:      NodeAddress(i),
 			Seeds:        seeds,
 			Settings:     settings,
 			Files:        l.Files,
@@ -115,8 +115,8 @@ func (s *Sim) NewCluster(l Layout) ([]*Node, error) {
 	return nodes, nil
 }
 
-// withSettings returns a copy of settings with further names and values.
-func withSettings(settings map[string]string, pairs ...string) map[string]string {
+// WithSettings returns a copy of settings with further names and values.
+func WithSettings(settings map[string]string, pairs ...string) map[string]string {
 	out := map[string]string{}
 	maps.Copy(out, settings)
 	for pair := range slices.Chunk(pairs, 2) {
@@ -125,8 +125,8 @@ func withSettings(settings map[string]string, pairs ...string) map[string]string
 	return out
 }
 
-// address returns the address of the i-th node of a cluster.
-func address(i int) string { return fmt.Sprintf("10.0.%d.%d", (i+1)>>8, (i+1)&255) }
+// NodeAddress returns the address of the i-th node of a cluster.
+func NodeAddress(i int) string { return fmt.Sprintf("10.0.%d.%d", (i+1)>>8, (i+1)&255) }
 
 // Form starts the nodes concurrently and then calls Settle.
 func (s *Sim) Form(nodes []*Node, within time.Duration) error {
@@ -176,7 +176,7 @@ func (s *Sim) unsettled(a *Actor, nodes []*Node) string {
 }
 
 func (s *Sim) peers(a *Actor, n *Node) (int, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), dialTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), DialTimeout)
 	defer cancel()
 	c, err := a.Connect(ctx, n)
 	if err != nil {
@@ -226,7 +226,7 @@ func (s *Sim) Replica(n *Node, table string, keys []string) (Copy, error) {
 // isolatedCopy creates a node from a copy of n's disk. The new node has its own network and runs outside the scheduler;
 // see Options.Unscheduled.
 func (s *Sim) isolatedCopy(n *Node) (*Node, error) {
-	o := n.options
+	o := n.Options
 	o.Name = n.name + " alone"
 	o.Unscheduled = true
 	o.Disk = n.disk.Kill()
@@ -236,7 +236,7 @@ func (s *Sim) isolatedCopy(n *Node) (*Node, error) {
 func (n *Node) readAll(table string, keys []string, into map[string]string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	c, err := n.waitForClient(ctx)
+	c, err := n.WaitForClient(ctx)
 	if err != nil {
 		return err
 	}
@@ -249,14 +249,14 @@ func (n *Node) readAll(table string, keys []string, into map[string]string) erro
 		case err != nil:
 			return fmt.Errorf("%s: read %s: %w", n.name, key, err)
 		default:
-			into[key] = shown(number)
+			into[key] = FormatRegister(number)
 		}
 	}
 	return nil
 }
 
-// waitForClient retries until the node accepts a CQL connection.
-func (n *Node) waitForClient(ctx context.Context) (*client.Conn, error) {
+// WaitForClient retries until the node accepts a CQL connection.
+func (n *Node) WaitForClient(ctx context.Context) (*client.Conn, error) {
 	for {
 		c, err := n.Client(ctx)
 		if err == nil || ctx.Err() != nil {

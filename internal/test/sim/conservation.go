@@ -19,7 +19,7 @@ func isModeled(t *schema.Table) bool {
 }
 
 // ClientWrite implements platform.Observer.
-func (l *incarnation) ClientWrite(s *meta.State, mutation []byte) {
+func (l *Incarnation) ClientWrite(s *meta.State, mutation []byte) {
 	updates, err := row.Updates(mutation)
 	for _, update := range updates {
 		id, _, _ := row.PeekUpdate(update) // Written reports a malformed update
@@ -33,7 +33,7 @@ func (l *incarnation) ClientWrite(s *meta.State, mutation []byte) {
 }
 
 // Applied implements platform.Observer.
-func (l *incarnation) Applied(t *schema.Table, update []byte) {
+func (l *Incarnation) Applied(t *schema.Table, update []byte) {
 	if !isModeled(t) {
 		return
 	}
@@ -44,7 +44,7 @@ func (l *incarnation) Applied(t *schema.Table, update []byte) {
 
 // mustKeep reports whether the cluster must keep an update that this incarnation has applied, even if no other replica
 // has it and its client gets an error.
-func (l *incarnation) mustKeep(t *schema.Table, update []byte) bool {
+func (l *Incarnation) mustKeep(t *schema.Table, update []byte) bool {
 	n := l.node
 	s := n.State()
 	// While data moves, such a write can miss the stream that hands its range over, or be on a node that never gets it.
@@ -62,11 +62,14 @@ func (n *Node) Tamper() {
 	n.sim.Ledger.Forget()
 }
 
-// syncsLate reports whether the node applies writes before they are durable.
-func (n *Node) syncsLate() bool { return n.cfg.CommitLogSync == config.SyncPeriodic }
+// Tampered reports whether Tamper has been called.
+func (n *Node) Tampered() bool { return n.tampered.Load() }
 
-// noteOperation tells the Ledger about the admin operations whose purpose is to add or to destroy data.
-func (s *Sim) noteOperation(path string) {
+// SyncsLate reports whether the node applies writes before they are durable.
+func (n *Node) SyncsLate() bool { return n.cfg.CommitLogSync == config.SyncPeriodic }
+
+// NoteOperation tells the Ledger about the admin operations whose purpose is to add or to destroy data.
+func (s *Sim) NoteOperation(path string) {
 	switch path {
 	case "/import", "/refresh", "/restore", "/restore/start":
 		s.Ledger.Import()

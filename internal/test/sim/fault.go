@@ -103,14 +103,16 @@ func PlanFaults(r *rand.Rand, nodes int, from, to time.Duration, of ...Kind) []F
 		if at >= to {
 			return faults
 		}
-		f := choose(r, nodes, of)
+		f := ChooseFault(r, nodes, of)
 		f.At = at
 		f.For = min(lastsMin+time.Duration(r.Int64N(int64(lastsMax))).Round(time.Millisecond), to-at)
 		faults = append(faults, f)
 	}
 }
 
-func choose(r *rand.Rand, nodes int, of []Kind) Fault {
+// ChooseFault returns a random fault for a cluster of the given size. If of is not empty, the fault has one of those
+// kinds.
+func ChooseFault(r *rand.Rand, nodes int, of []Kind) Fault {
 	var choices []int
 	for i, k := range kinds {
 		wanted := len(of) == 0
@@ -166,17 +168,18 @@ func (f Fault) jump(nodes []*Node, skew time.Duration) {
 func (s *Sim) Inject(nodes []*Node, faults []Fault) {
 	for _, f := range faults {
 		after := f.At - s.Elapsed()
-		s.At(after, "fault "+f.String(), func() { s.startFault(nodes, f) })
-		s.At(after+f.For, "fault over "+f.String(), func() { s.endFault(nodes, f) })
+		s.At(after, "fault "+f.String(), func() { s.StartFault(nodes, f) })
+		s.At(after+f.For, "fault over "+f.String(), func() { s.EndFault(nodes, f) })
 	}
 }
 
-func (s *Sim) startFault(nodes []*Node, f Fault) {
+// StartFault begins a fault now. The numbers in f are indexes of nodes.
+func (s *Sim) StartFault(nodes []*Node, f Fault) {
 	a, b := nodes[f.A], nodes[f.B]
 	n := s.net
 	switch f.Kind {
 	case CutOneWay, CutBoth, Isolate, Split, Mute, Deaf:
-		s.cut(nodes, f, true)
+		s.CutLinks(nodes, f, true)
 	case Slow:
 		n.SetLink(a.host, b.host, &Link{Delay: 20 * time.Millisecond, Jitter: 480 * time.Millisecond})
 	case Lossy:
@@ -192,7 +195,7 @@ func (s *Sim) startFault(nodes []*Node, f Fault) {
 		a.SetDiskFull(true)
 	case LoseNode, LoseDatacenter:
 		for _, x := range nodes {
-			if x == a || (f.Kind == LoseDatacenter && x.options.Datacenter == a.options.Datacenter) {
+			if x == a || (f.Kind == LoseDatacenter && x.Options.Datacenter == a.Options.Datacenter) {
 				x.Lose()
 			}
 		}
@@ -201,16 +204,16 @@ func (s *Sim) startFault(nodes []*Node, f Fault) {
 	case Pause:
 		a.Pause(true)
 	case Kill:
-		s.kill(a)
+		s.Kill(a)
 	case Power:
-		s.power(a)
+		s.CutPower(a)
 	case KillAll:
 		for _, x := range nodes {
-			s.kill(x)
+			s.Kill(x)
 		}
 	case PowerAll:
 		for _, x := range nodes {
-			s.power(x)
+			s.CutPower(x)
 		}
 	case Skew:
 		a.SetSkew(time.Duration(s.rand.Int64N(int64(20*time.Second))) - 10*time.Second)
@@ -220,16 +223,17 @@ func (s *Sim) startFault(nodes []*Node, f Fault) {
 		a.SetDiskDelay(50 * time.Millisecond)
 	case BadDisk:
 		a.FailDisk(1+s.rand.IntN(3),
-			fmt.Errorf("%w: %w", errDisk, []error{syscall.EIO, syscall.ENOSPC}[s.rand.IntN(2)]))
+			fmt.Errorf("%w: %w", ErrInjected, []error{syscall.EIO, syscall.ENOSPC}[s.rand.IntN(2)]))
 	}
 }
 
-func (s *Sim) endFault(nodes []*Node, f Fault) {
+// EndFault undoes StartFault, and restarts the nodes that the fault has stopped.
+func (s *Sim) EndFault(nodes []*Node, f Fault) {
 	a, b := nodes[f.A], nodes[f.B]
 	n := s.net
 	switch f.Kind {
 	case CutOneWay, CutBoth, Isolate, Split, Mute, Deaf:
-		s.cut(nodes, f, false)
+		s.CutLinks(nodes, f, false)
 	case Slow, Lossy, Narrow:
 		n.SetLink(a.host, b.host, nil)
 		n.SetLink(b.host, a.host, nil)
@@ -251,12 +255,13 @@ func (s *Sim) endFault(nodes []*Node, f Fault) {
 		a.SetDiskDelay(0)
 	case BadDisk:
 		a.FailDisk(0, nil)
-		s.kill(a) // a node does not recover from disk errors without a restart
+		s.Kill(a) // a node does not recover from disk errors without a restart
 		s.Restart(a)
 	}
 }
 
-func (s *Sim) cut(nodes []*Node, f Fault, on bool) {
+// CutLinks cuts or restores the links that a partition of the given nodes affects.
+func (s *Sim) CutLinks(nodes []*Node, f Fault, on bool) {
 	for i, a := range nodes {
 		for j, b := range nodes {
 			blocked := false
@@ -281,14 +286,16 @@ func (s *Sim) cut(nodes []*Node, f Fault, on bool) {
 	}
 }
 
-func (s *Sim) kill(n *Node) {
-	if n.alive() {
+// Kill kills the process of a node, if it has one. Its disk keeps all writes, even those that were not synced.
+func (s *Sim) Kill(n *Node) {
+	if n.Alive() {
 		n.Crash(n.disk.Kill())
 	}
 }
 
-func (s *Sim) power(n *Node) {
-	if n.alive() {
+// CutPower cuts the power of a node, if it is running. Its disk loses a random part of what was not synced.
+func (s *Sim) CutPower(n *Node) {
+	if n.Alive() {
 		n.CutPower(n.disk.Crash(s.rand))
 	}
 }
@@ -298,12 +305,12 @@ func (s *Sim) power(n *Node) {
 func (s *Sim) Restart(n *Node) {
 	// Two actors for one incarnation would run at the same time, and could both start an agent.
 	next := len(n.lives) + 1
-	if n.alive() || n.lost || n.requestedLife == next {
+	if n.Alive() || n.lost || n.requestedLife == next {
 		return
 	}
 	n.requestedLife = next
 	s.Go(fmt.Sprintf("start of %s, life %d", n.name, next), func(a *Actor) {
-		for !n.alive() && !n.lost {
+		for !n.Alive() && !n.lost {
 			// Remember the index of this incarnation. If the node is killed while it starts, n.life may already be the
 			// next incarnation when Start returns.
 			life := len(n.lives)
@@ -311,10 +318,10 @@ func (s *Sim) Restart(n *Node) {
 			switch {
 			case err == nil || n.lives[life].dead.Load() || errors.Is(err, metalog.ErrRemoved):
 				return
-			case n.mayBeStale && (agent.IsStale(err) || errors.Is(err, metalog.ErrCloned)):
+			case n.MayBeStale && (agent.IsStale(err) || errors.Is(err, metalog.ErrCloned)):
 				return
-			case !errors.Is(err, errDisk) && !(n.filled && vfs.ResourceExhausted(err)):
-				s.Errorf("start of %s: %v\n%s", n.name, err, tail(n.Log()))
+			case !errors.Is(err, ErrInjected) && !(n.filled && vfs.ResourceExhausted(err)):
+				s.Errorf("start of %s: %v\n%s", n.name, err, Tail(n.Log()))
 				return
 			}
 			a.Turn() // retry until the disk fault is over
@@ -322,8 +329,8 @@ func (s *Sim) Restart(n *Node) {
 	})
 }
 
-// errDisk is wrapped in every error that BadDisk injects.
-var errDisk = errors.New("injected")
+// ErrInjected is wrapped in every error that BadDisk injects.
+var ErrInjected = errors.New("injected")
 
 // Heal ends all faults on the nodes and the links between them, and restarts the nodes that are down.
 func (s *Sim) Heal(nodes []*Node) {
@@ -356,13 +363,13 @@ func (s *Sim) Errorf(format string, args ...any) {
 // Replay returns the command that reproduces this run, followed by the end of the trace.
 func (s *Sim) Replay() string {
 	test, _, _ := strings.Cut(s.t.Name(), "/")
-	return replayPrefix + testenv.ReplayCommand(test, os.Environ()) + "\nthe last events:\n" + tail(s.Trace())
+	return replayPrefix + testenv.ReplayCommand(test, os.Environ()) + "\nthe last events:\n" + Tail(s.Trace())
 }
 
 const replayPrefix = "to reproduce: "
 
-// tail returns the last 4 KiB of text, starting at a line boundary.
-func tail(text string) string {
+// Tail returns the last 4 KiB of text, starting at a line boundary.
+func Tail(text string) string {
 	const bytesMax = 4 << 10
 	if len(text) > bytesMax {
 		text = text[len(text)-bytesMax:]

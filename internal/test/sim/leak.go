@@ -90,14 +90,14 @@ func (s *Sim) Leaks() error {
 			leak("%s waits", e.name)
 		}
 	}
-	for _, g := range goroutines() {
+	for _, g := range Goroutines() {
 		leak("goroutine\n%s", g)
 	}
 	return errors.Join(errs...)
 }
 
-// goroutines returns the stacks of the other goroutines in this synctest bubble.
-func goroutines() (out []string) {
+// Goroutines returns the stacks of the other goroutines in this synctest bubble.
+func Goroutines() (out []string) {
 	buf := make([]byte, 1<<20)
 	for {
 		n := runtime.Stack(buf, true)

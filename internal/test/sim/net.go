@@ -91,6 +91,17 @@ type Host struct {
 
 func (h *Host) String() string { return h.name }
 
+// Addr returns the host's IP address.
+func (h *Host) Addr() netip.Addr { return h.addr }
+
+// Listen opens a port as the host's current process, so the listener is closed if that process crashes.
+func (h *Host) Listen(ctx context.Context, address string) (net.Listener, error) {
+	h.net.mu.Lock()
+	process := &nic{h, h.life}
+	h.net.mu.Unlock()
+	return process.Listen(ctx, address)
+}
+
 // SentBytes returns how much the host has sent so far.
 func (h *Host) SentBytes() int64 {
 	h.net.mu.Lock()
@@ -190,6 +201,16 @@ func (n *Network) Break(a, b *Host) {
 		if p.hosts == [2]*Host{a, b} || p.hosts == [2]*Host{b, a} {
 			p.reset(0, syscall.ECONNRESET)
 			p.reset(1, syscall.ECONNRESET)
+		}
+	}
+}
+
+// DropConnections resets the connections between two hosts immediately and drops the data in flight.
+func (n *Network) DropConnections(a, b *Host) {
+	for _, p := range n.open() {
+		if p.hosts == [2]*Host{a, b} || p.hosts == [2]*Host{b, a} {
+			p.ends[0].fail(syscall.ECONNRESET)
+			p.ends[1].fail(syscall.ECONNRESET)
 		}
 	}
 }
@@ -462,7 +483,7 @@ func (p *nic) Dial(ctx context.Context, address string) (net.Conn, error) {
 func (n *Network) awaitDialTimeout(name string) {
 	given := make(chan struct{})
 	end := func() { close(given) }
-	n.sim.post(&event{name: name, do: end, abandon: end, delay: upTo(time.Microsecond)})
+	n.sim.post(&event{name: name, do: end, abandon: end, delay: UpTo(time.Microsecond)})
 	<-given
 }
 

@@ -28,19 +28,29 @@ import (
 	"helenus/agent/config"
 	"helenus/agent/platform"
 	"helenus/agent/recovery/offline"
+	"helenus/internal/budget"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
+	"helenus/store"
 )
 
 // Node is a simulated machine with a disk and a network host, on which an agent can be started, crashed and restarted.
 type Node struct {
+	// Options may be changed while the node is down. Call Reconfigure after a change of its settings or seeds.
+	Options Options
+	// FailsOnly, if not empty, limits FailDisk to the operations that mention it.
+	FailsOnly string
+	// MayBeStale must be set if the disk was cloned or rolled back, so that the node may refuse to start.
+	MayBeStale bool
+	// OnDiskOp, if not nil, is called by the scheduler before each disk operation.
+	OnDiskOp func(vfstest.Op)
+
 	sim     *Sim
 	name    string
-	options Options
 	cfg     configuration
 	host    *Host
 	disk    *vfstest.Mem
@@ -54,7 +64,6 @@ type Node struct {
 	holdsReads bool     // so do the other operations
 	diskError  error    // returned by the next diskFails mutating operations
 	diskFails  int
-	failsOnly  string // if not empty, only operations that mention it fail
 	// unreadable, if set, is a part of the names of the files whose reads fail; see FailReads.
 	unreadable atomic.Pointer[string]
 	capacity   int64 // capacity before SetDiskFull; 0 if the disk is not full
@@ -62,20 +71,16 @@ type Node struct {
 	lost       bool
 	// requestedLife is the number of the last incarnation that Sim.Restart was asked for.
 	requestedLife int
-	// mayBeStale is set if the disk was cloned or rolled back, so the node may refuse to start.
-	mayBeStale bool
-	tampered   atomic.Bool // see Tamper
-	// onDiskOp, if not nil, is called by the scheduler before each disk operation.
-	onDiskOp func(vfstest.Op)
+	tampered      atomic.Bool // see Tamper
 
 	rand  *lockedRand
 	log   lockedText
-	life  *incarnation // the current incarnation; nil before the first Start
-	lives []*incarnation
+	life  *Incarnation // the current incarnation; nil before the first Start
+	lives []*Incarnation
 }
 
-// incarnation is one run of the agent process on a node, from Start until it stops or crashes.
-type incarnation struct {
+// Incarnation is one run of the agent process on a node, from Start until it stops or crashes.
+type Incarnation struct {
 	node *Node
 	// dead is set when the process has crashed. Its goroutines cannot be killed and keep running, but they can no
 	// longer reach the node's disk or the network.
@@ -109,16 +114,16 @@ type Options struct {
 	// Unscheduled runs the node on a private network without the scheduler. Use it to inspect a disk rather than to
 	// test the node.
 	Unscheduled bool
-	// Thresholds are those of the agent, except that StreamUnitBytes defaults to streamUnitBytes.
+	// Thresholds are those of the agent, except that StreamUnitBytes defaults to DefaultStreamUnitBytes.
 	Thresholds platform.Thresholds
 }
 
-// streamUnitBytes is small, so that the tests of data movement stream in several units.
-const streamUnitBytes = 64 << 10
+// DefaultStreamUnitBytes is small, so that the tests of data movement stream in several units.
+const DefaultStreamUnitBytes = 64 << 10
 
-// settings returns the default settings of a simulated node. The limits are tiny, so that even a short test causes
-// flushes, compactions and cache evictions.
-func settings(address string, seeds []string) map[string]string {
+// DefaultSettings returns the default settings of a simulated node. The limits are tiny, so that even a short test
+// causes flushes, compactions and cache evictions.
+func DefaultSettings(address string, seeds []string) map[string]string {
 	s := map[string]string{
 		"cluster_name":                   "sim",
 		"num_tokens":                     "1",
@@ -167,12 +172,12 @@ func (s *Sim) NewNode(o Options) (*Node, error) {
 	n := &Node{
 		sim:         s,
 		name:        o.Name,
-		options:     o,
+		Options:     o,
 		cfg:         cfg,
 		disk:        o.Disk,
 		unscheduled: o.Unscheduled,
 		diskDelay:   diskDelay,
-		rand:        &lockedRand{r: s.newRand("node " + o.Name)},
+		rand:        &lockedRand{r: SeededRand(s.seed, "node "+o.Name)},
 	}
 	n.SetSkew(o.Skew)
 	network := s.net
@@ -197,7 +202,7 @@ type configuration struct {
 }
 
 func (o *Options) config() (configuration, error) {
-	flags := settings(o.Address, o.Seeds)
+	flags := DefaultSettings(o.Address, o.Seeds)
 	if o.Datacenter != "" {
 		flags["endpoint_snitch"] = "GossipingPropertyFileSnitch"
 	}
@@ -209,6 +214,15 @@ func (o *Options) config() (configuration, error) {
 		return configuration{}, err
 	}
 	return configuration{loaded.Config, loaded.Origins}, nil
+}
+
+// Config returns the configuration with which the node starts.
+func (n *Node) Config() *config.Config { return &n.cfg.Config }
+
+// Reconfigure derives the node's configuration from its Options again. It takes effect at the next start or reload.
+func (n *Node) Reconfigure() (err error) {
+	n.cfg, err = n.Options.config()
+	return err
 }
 
 // Readdress moves stopped nodes to new IP addresses: nodes[i] gets addresses[i]. It also replaces the seeds of each of
@@ -225,9 +239,8 @@ func (s *Sim) Readdress(nodes []*Node, addresses, seeds []string) error {
 			return fmt.Errorf("sim: %s cannot have address %s", n.name, addresses[i])
 		}
 		n.host.addr, s.net.byIP[addr] = addr, n.host
-		n.options.Address, n.options.Seeds = addresses[i], seeds
-		n.cfg, err = n.options.config()
-		if err != nil {
+		n.Options.Address, n.Options.Seeds = addresses[i], seeds
+		if err := n.Reconfigure(); err != nil {
 			return err
 		}
 	}
@@ -287,7 +300,7 @@ func (n *Node) Recover(q offline.Request) (string, error) {
 	var out strings.Builder
 	q.Out = &out
 	q.Command = "helenus-agent recover"
-	if n.alive() {
+	if n.Alive() {
 		return "", agent.Recover(context.Background(), n.cfg.Config, platform.Env{FS: n.disk}, q)
 	}
 	if q.Action != "" {
@@ -302,16 +315,16 @@ func (n *Node) Recover(q offline.Request) (string, error) {
 }
 
 // beginProcess creates the node's next incarnation, and returns its context and its surroundings.
-func (n *Node) beginProcess() (context.Context, *incarnation, platform.Env) {
+func (n *Node) beginProcess() (context.Context, *Incarnation, platform.Env) {
 	n.forgetStoppedAgents()
 	ctx, cancel := context.WithCancel(context.Background())
-	l := &incarnation{node: n, ended: make(chan error, 1), gone: make(chan struct{}), metrics: metrics.New(),
+	l := &Incarnation{node: n, ended: make(chan error, 1), gone: make(chan struct{}), metrics: metrics.New(),
 		cancel: cancel}
 	n.life = l
 	n.lives = append(n.lives, l)
 
-	thresholds := n.options.Thresholds
-	thresholds.StreamUnitBytes = cmp.Or(thresholds.StreamUnitBytes, streamUnitBytes)
+	thresholds := n.Options.Thresholds
+	thresholds.StreamUnitBytes = cmp.Or(thresholds.StreamUnitBytes, DefaultStreamUnitBytes)
 	var observer platform.Observer
 	if !n.unscheduled {
 		observer = l
@@ -324,24 +337,25 @@ func (n *Node) beginProcess() (context.Context, *incarnation, platform.Env) {
 		Net:          n.host.begin(),
 		Now:          n.Now,
 		Rand:         n.rand.fill,
-		FeatureLevel: n.options.FeatureLevel,
+		FeatureLevel: n.Options.FeatureLevel,
 		Thresholds:   thresholds,
 		Observer:     observer,
-		Cloud:        n.options.Cloud,
+		Cloud:        n.Options.Cloud,
 		OpenBucket:   l.openBucket,
 		Log:          slog.New(slog.NewTextHandler(&n.log, nil)),
 		Metrics:      l.metrics,
 		Build:        "sim",
 		ReadFile:     n.readFile,
 		Resolve:      n.sim.resolve,
-		Members:      gossip.NewProbes(n.sim.newRand(fmt.Sprintf("members %s %d", n.name, len(n.lives))).Uint64()),
+		Members: gossip.NewProbes(SeededRand(n.sim.seed,
+			fmt.Sprintf("members %s %d", n.name, len(n.lives))).Uint64()),
 	}
 }
 
 // forgetStoppedAgents lets the memory of earlier incarnations be collected, which matters after a hundred restarts.
 func (n *Node) forgetStoppedAgents() {
 	for _, l := range n.lives {
-		if n.unscheduled || l == n.life || !l.stopped() {
+		if n.unscheduled || l == n.life || !l.Stopped() {
 			continue
 		}
 		l.checkCounters()
@@ -359,13 +373,13 @@ func (n *Node) reload() (*config.Loaded, error) {
 
 // readFile serves the files of the configuration directory.
 func (n *Node) readFile(name string) ([]byte, error) {
-	if text, ok := n.options.Files[name]; ok {
+	if text, ok := n.Options.Files[name]; ok {
 		return []byte(text), nil
 	}
-	if n.options.Datacenter == "" || name != "cassandra-rackdc.properties" {
+	if n.Options.Datacenter == "" || name != "cassandra-rackdc.properties" {
 		return nil, fs.ErrNotExist
 	}
-	return fmt.Appendf(nil, "dc=%s\nrack=%s\n", n.options.Datacenter, n.options.Rack), nil
+	return fmt.Appendf(nil, "dc=%s\nrack=%s\n", n.Options.Datacenter, n.Options.Rack), nil
 }
 
 // State returns the node's cluster metadata, or nil if it is down.
@@ -378,7 +392,7 @@ func (n *Node) State() *meta.State {
 
 // fs wraps the disk so that each operation blocks until the scheduler runs it as an event. That is also where disk
 // faults are injected.
-func (l *incarnation) fs(disk *vfstest.Mem) vfs.FS {
+func (l *Incarnation) fs(disk *vfstest.Mem) vfs.FS {
 	n := l.node
 	if n.unscheduled {
 		return disk
@@ -393,10 +407,10 @@ func (l *incarnation) fs(disk *vfstest.Mem) vfs.FS {
 		}
 		n.sim.wait(&event{name: n.name + " " + op.String(), owner: l,
 			delay:   func(r *rand.Rand) time.Duration { return 1 + time.Duration(r.Int64N(int64(n.diskDelay))) },
-			blocked: func() bool { return n.paused() || n.holds(op) },
+			blocked: func() bool { return n.Paused() || n.holds(op) },
 			do: func() {
-				if n.onDiskOp != nil {
-					n.onDiskOp(op)
+				if n.OnDiskOp != nil {
+					n.OnDiskOp(op)
 				}
 				fault.Err = n.diskFault(op)
 			},
@@ -406,7 +420,7 @@ func (l *incarnation) fs(disk *vfstest.Mem) vfs.FS {
 }
 
 // stop shuts the agent down and then closes l.gone. Only the first call has an effect.
-func (l *incarnation) stop() error {
+func (l *Incarnation) stop() error {
 	l.mu.Lock()
 	a, over := l.agent, l.over
 	l.over = l.over || a != nil
@@ -437,10 +451,10 @@ func (n *Node) Crash(image *vfstest.Mem) { n.end(image, false) }
 func (n *Node) CutPower(image *vfstest.Mem) { n.end(image, true) }
 
 func (n *Node) end(image *vfstest.Mem, silent bool) {
-	if n.alive() && n.sim.Crashed != nil {
+	if n.Alive() && n.sim.Crashed != nil {
 		n.sim.Crashed(n)
 	}
-	if n.alive() && n.syncsLate() {
+	if n.Alive() && n.SyncsLate() {
 		n.sim.Ledger.Forget()
 	}
 	n.disk = image
@@ -454,10 +468,11 @@ func (n *Node) end(image *vfstest.Mem, silent bool) {
 	synctest.Wait()
 }
 
-// alive reports whether the node's process exists, that is, whether it is starting or running.
-func (n *Node) alive() bool { return n.life != nil && !n.life.dead.Load() && !n.life.stopped() }
+// Alive reports whether the node's process exists, that is, whether it is starting or running.
+func (n *Node) Alive() bool { return n.life != nil && !n.life.dead.Load() && !n.life.Stopped() }
 
-func (l *incarnation) stopped() bool {
+// Stopped reports whether the agent has shut down.
+func (l *Incarnation) Stopped() bool {
 	select {
 	case <-l.gone:
 		return true
@@ -465,6 +480,21 @@ func (l *incarnation) stopped() bool {
 		return false
 	}
 }
+
+// Crashed reports whether the process was killed or has lost power.
+func (l *Incarnation) Crashed() bool { return l.dead.Load() }
+
+// Incarnation returns the node's latest process, or nil before the first Start.
+func (n *Node) Incarnation() *Incarnation { return n.life }
+
+// Starts returns how many processes the node has had.
+func (n *Node) Starts() int { return len(n.lives) }
+
+// Metrics returns the metrics of the node's latest process.
+func (n *Node) Metrics() *metrics.Registry { return n.life.metrics }
+
+// OpenFiles returns the sorted names of the files that the node's latest process has open.
+func (n *Node) OpenFiles() []string { return n.life.files.names() }
 
 // Up reports whether the node has started and has not been stopped or crashed.
 func (n *Node) Up() bool {
@@ -483,23 +513,31 @@ func (n *Node) Exited() bool { return n.Up() && len(n.life.ended) > 0 }
 
 // Pause suspends or resumes the node's network and disk, similar to SIGSTOP. Its timers keep running.
 func (n *Node) Pause(on bool) {
-	if !on && n.paused() {
+	if !on && n.Paused() {
 		n.resumes.Add(1)
 	}
 	n.host.pause(on)
 }
 
-func (n *Node) paused() bool {
+// Paused reports whether Pause has suspended the node.
+func (n *Node) Paused() bool {
 	n.host.net.mu.Lock()
 	defer n.host.net.mu.Unlock()
 	return n.host.paused
 }
+
+// Resumes returns how many of the node's pauses have ended.
+func (n *Node) Resumes() int64 { return n.resumes.Load() }
 
 // SetSkew sets the offset of the node's clock.
 func (n *Node) SetSkew(d time.Duration) {
 	n.skew.Store(int64(d))
 	n.sim.skews.note(d)
 }
+
+// SetSkewOutsideCluster is like SetSkew for a machine that runs no agent. Its clock dates no data, so the skew does not
+// count for ClockSpread and ClockLead, which would loosen the checks.
+func (n *Node) SetSkewOutsideCluster(d time.Duration) { n.skew.Store(int64(d)) }
 
 // Now returns the time on the node's clock, which is the virtual time plus the node's skew.
 func (n *Node) Now() time.Time { return time.Now().Add(time.Duration(n.skew.Load())) }
@@ -519,6 +557,9 @@ func (s *skewRange) note(d time.Duration) {
 func (s *Sim) ClockSpread() time.Duration {
 	return time.Duration(s.skews.most.Load() - s.skews.least.Load())
 }
+
+// ClockLead returns the most by which any node's clock has been ahead of the virtual time.
+func (s *Sim) ClockLead() time.Duration { return time.Duration(s.skews.most.Load()) }
 
 // SetDiskDelay sets the maximum latency of a disk operation; 0 restores the default.
 func (n *Node) SetDiskDelay(d time.Duration) {
@@ -560,6 +601,35 @@ func (n *Node) SetDiskFull(full bool) {
 	}
 }
 
+// CopyDiskFault must follow the creation of a node from a copy of the original's disk. Heal then frees the copy if the
+// disk was full.
+func (n *Node) CopyDiskFault(original *Node) {
+	n.capacity, n.filled = original.capacity, original.filled
+}
+
+// UsedBytes returns the space that is in use on the node's disk.
+func (n *Node) UsedBytes() int64 {
+	u, _ := n.disk.DiskUsage("/") // the root always exists
+	return int64(u.Total - u.Free)
+}
+
+// SetFreeSpace resizes the node's disk so that the given number of bytes is free.
+func (n *Node) SetFreeSpace(free int64) { n.disk.SetCapacity(n.UsedBytes() + free) }
+
+// LimitFreeSpace is like SetFreeSpace, but also takes what the node frees later, such as its spare commit log files.
+func (n *Node) LimitFreeSpace(free int64) (release func()) {
+	n.SetFreeSpace(free)
+	n.OnDiskOp = func(vfstest.Op) {
+		if u, err := n.disk.DiskUsage("/"); err == nil && int64(u.Free) > free {
+			n.SetFreeSpace(free)
+		}
+	}
+	return func() {
+		n.OnDiskOp = nil
+		n.SetFreeSpace(1 << 30)
+	}
+}
+
 // Lose destroys the machine with its disk. Restart and Heal do not start it again.
 func (n *Node) Lose() {
 	n.sim.Note("%s is lost", n.name)
@@ -567,6 +637,9 @@ func (n *Node) Lose() {
 	n.Tamper()
 	n.CutPower(vfstest.NewMem())
 }
+
+// Lost reports whether Lose has destroyed the machine.
+func (n *Node) Lost() bool { return n.lost }
 
 // AllSSTables is a part of the names of all SSTable files.
 const AllSSTables = "-big-"
@@ -580,8 +653,11 @@ func (n *Node) RestoreReads() { n.unreadable.Store(nil) }
 // FailDisk makes the next count operations that change the disk fail.
 func (n *Node) FailDisk(count int, err error) { n.diskFails, n.diskError = count, err }
 
+// IsDiskFailing reports whether some of the failures of FailDisk are still to come.
+func (n *Node) IsDiskFailing() bool { return n.diskFails > 0 }
+
 func (n *Node) diskFault(op vfstest.Op) error {
-	if n.diskFails == 0 || !op.Mutates() || !strings.Contains(op.String(), n.failsOnly) {
+	if n.diskFails == 0 || !op.Mutates() || !strings.Contains(op.String(), n.FailsOnly) {
 		return nil
 	}
 	n.diskFails--
@@ -592,11 +668,34 @@ func (n *Node) diskFault(op vfstest.Op) error {
 // Disk returns the node's disk, for taking crash images.
 func (n *Node) Disk() *vfstest.Mem { return n.disk }
 
+// SetDisk replaces the disk of a node that is down.
+func (n *Node) SetDisk(disk *vfstest.Mem) { n.disk = disk }
+
+// Inspect opens the store on a copy of a node's disk.
+func (n *Node) Inspect(s *meta.State, read func(*store.Store) error) error {
+	disk := n.disk.Kill()
+	disk.SetCapacity(1 << 40) // this store has no disk reserve, and the disk may be full
+	data, err := store.Open(store.Options{FS: disk, DataDir: n.cfg.DataDirectories[0],
+		LogDir:       n.cfg.CommitLogDirectory,
+		MoreDataDirs: n.cfg.DataDirectories[1:], HostID: n.Agent().HostID(), Partitioner: s.Partitioner,
+		Log: slog.New(slog.DiscardHandler),
+		Now: time.Now, Rand: n.rand.fill, Budget: budget.New("copy", 1<<30), MemtableBytes: 64 << 20,
+		CacheBytes:       1 << 20,
+		ManualCompaction: true}, s.Schema, uint64(s.Epoch))
+	if err != nil {
+		return err
+	}
+	return errors.Join(read(data), data.Close())
+}
+
 // Host returns the node's host on the network.
 func (n *Node) Host() *Host { return n.host }
 
 // Name returns the node's name in the trace.
 func (n *Node) Name() string { return n.name }
+
+// Sim returns the node's simulation.
+func (n *Node) Sim() *Sim { return n.sim }
 
 // Log returns the most recent part of the node's log.
 func (n *Node) Log() string { return n.log.String() }
@@ -612,29 +711,29 @@ func (a *Actor) Connect(ctx context.Context, n *Node) (*client.Conn, error) {
 }
 
 func (n *Node) connect(ctx context.Context, from *Host) (*client.Conn, error) {
-	cfg := n.clientConfig(from)
+	cfg := n.ClientConfig(from)
 	cfg.InFlightMax = 8
 	return client.Connect(ctx, n.Address(), cfg)
 }
 
-// clientConfig returns the configuration of a client on a host, with the cluster's password and TLS.
-func (n *Node) clientConfig(from *Host) client.Config {
+// ClientConfig returns the configuration of a client on a host, with the cluster's password and TLS.
+func (n *Node) ClientConfig(from *Host) client.Config {
 	cfg := client.Config{Dial: from.Dial, Version: proto.V5}
-	cfg.Username, cfg.Password = n.sim.credentials()
+	cfg.Username, cfg.Password = n.sim.Credentials()
 	if trusted := n.sim.ClientTrust; trusted != nil {
 		cfg.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 			socket, err := from.Dial(ctx, address)
 			if err != nil {
 				return nil, err
 			}
-			return tls.Client(socket, &tls.Config{RootCAs: trusted, ServerName: n.options.Address, Time: n.Now}), nil
+			return tls.Client(socket, &tls.Config{RootCAs: trusted, ServerName: n.Options.Address, Time: n.Now}), nil
 		}
 	}
 	return cfg
 }
 
-// credentials returns the role and the password with which to log in. Both are empty unless SuperuserPassword is set.
-func (s *Sim) credentials() (role, password string) {
+// Credentials returns the role and the password with which to log in. Both are empty unless SuperuserPassword is set.
+func (s *Sim) Credentials() (role, password string) {
 	if s.SuperuserPassword == "" {
 		return "", ""
 	}
@@ -661,7 +760,7 @@ const responseBytesMax = 1 << 20
 
 // Operate calls the node's admin API, with POST if there is a body and GET otherwise.
 func (n *Node) Operate(ctx context.Context, path, body string) (string, error) {
-	n.sim.noteOperation(path)
+	n.sim.NoteOperation(path)
 	transport := &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
@@ -681,7 +780,7 @@ func (n *Node) Operate(ctx context.Context, path, body string) (string, error) {
 	if body != "" {
 		req.Header.Set("Content-Type", "application/json")
 	}
-	if role, password := n.sim.credentials(); role != "" {
+	if role, password := n.sim.Credentials(); role != "" {
 		req.SetBasicAuth(role, password)
 	}
 	resp, err := (&http.Client{Transport: transport}).Do(req)

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -56,8 +57,44 @@ func (o *ObjectStore) Bucket(u bucket.URL) bucket.Bucket {
 	return &objectBucket{store: o, root: u.String() + "/"}
 }
 
+// Contents returns all objects, by the URL of the bucket, a slash and the name.
+func (o *ObjectStore) Contents() map[string][]byte {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return maps.Clone(o.objects)
+}
+
+// SetContents replaces all objects with a map in the form of Contents.
+func (o *ObjectStore) SetContents(objects map[string][]byte) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.objects = objects
+}
+
+// Copy copies the objects at one URL to another, if their names match.
+func (o *ObjectStore) Copy(from, to string, match func(name string) bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for key, data := range maps.Clone(o.objects) {
+		if name, ok := strings.CutPrefix(key, from+"/"); ok && match(name) {
+			o.objects[to+"/"+name] = data
+		}
+	}
+}
+
+// SizeBytes returns the size of all objects.
+func (o *ObjectStore) SizeBytes() (sum int64) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+
+	for _, data := range o.objects {
+		sum += int64(len(data))
+	}
+	return sum
+}
+
 // openBucket is agent.Env.OpenBucket.
-func (l *incarnation) openBucket(_ context.Context, u bucket.URL) (bucket.Bucket, error) {
+func (l *Incarnation) openBucket(_ context.Context, u bucket.URL) (bucket.Bucket, error) {
 	if l.node.unscheduled {
 		// Such a node often runs on a copy of another node's disk, and must not add to that node's backups.
 		return nil, bucket.ErrUnreachable
@@ -69,7 +106,7 @@ func (l *incarnation) openBucket(_ context.Context, u bucket.URL) (bucket.Bucket
 type objectBucket struct {
 	store *ObjectStore
 	root  string
-	user  *incarnation // nil for the test
+	user  *Incarnation // nil for the test
 }
 
 // request performs a request. It calls apply, with the store locked, if and when the request takes effect.
@@ -130,8 +167,8 @@ func (b *objectBucket) event(r ObjectRequest, kind string, do func() error) erro
 		return err
 	}
 	r.Node.sim.wait(&event{name: fmt.Sprintf("%s bucket %s %s %s", r.Node.name, kind, r.Op, r.Name), owner: b.user,
-		delay:   func(r *rand.Rand) time.Duration { return upTo(cmp.Or(b.store.Latency, objectLatency))(r) },
-		blocked: r.Node.paused,
+		delay:   func(r *rand.Rand) time.Duration { return UpTo(cmp.Or(b.store.Latency, objectLatency))(r) },
+		blocked: r.Node.Paused,
 		do: func() {
 			if !b.user.dead.Load() {
 				err = do()

@@ -39,7 +39,7 @@ func TestObjectStoreFaults(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			n.life = &incarnation{node: n}
+			n.life = &Incarnation{node: n}
 			s.Go("uploader", func(*Actor) {
 				var b bucket.Bucket
 				if b, err = n.life.openBucket(t.Context(), url); err == nil {

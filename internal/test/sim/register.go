@@ -81,6 +81,12 @@ func NewRegisters(replicas map[helenus.Datacenter]int) *Registers {
 	return &Registers{replicas: replicas, keys: map[string]*register{}}
 }
 
+// Replicas returns the replication factors that the checks assume.
+func (r *Registers) Replicas() map[helenus.Datacenter]int { return r.replicas }
+
+// SetReplicas must follow a change of the table's replication factors.
+func (r *Registers) SetReplicas(replicas map[helenus.Datacenter]int) { r.replicas = replicas }
+
 func (r *Registers) register(key string) *register {
 	g := r.keys[key]
 	if g == nil {
@@ -229,6 +235,10 @@ type Read struct {
 	acked, seen guarantee
 }
 
+// Require makes the read expect the write of a number at a level, or a newer one, in place of what Registers has seen
+// acknowledged.
+func (d *Read) Require(number int64, level Level) { d.acked = guarantee{number, level} }
+
 // guarantee is the lowest number that a read may return. level is the consistency level of the earlier write or read
 // that established it, for error messages.
 type guarantee struct {
@@ -286,7 +296,7 @@ func (d *Read) Ended(number int64) error {
 	}{{d.acked, "acknowledged"}, {d.seen, "read"}} {
 		if holds < p.number && !g.mayFollowPurge(g.tried[number], p.number) {
 			return fmt.Errorf("read of %s at %s returned %s, but %d had been %s at %s before", d.Key, d.Level,
-				shown(number), p.number, p.what, p.level)
+				FormatRegister(number), p.number, p.what, p.level)
 		}
 	}
 	g.seen[d.Level] = max(g.seen[d.Level], max(holds, d.acked.number, d.seen.number))
@@ -330,7 +340,8 @@ func (d *Read) explain(g *register, number int64) (int64, error) {
 	return number, nil
 }
 
-func shown(number int64) string {
+// FormatRegister formats the number that a register holds, as in a Copy.
+func FormatRegister(number int64) string {
 	if number == 0 {
 		return "nothing"
 	}
@@ -342,6 +353,34 @@ func (r *Registers) Keys() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Sorted(maps.Keys(r.keys))
+}
+
+// IsAcknowledged reports whether the write of a number to a key was acknowledged.
+func (r *Registers) IsAcknowledged(key string, number int64) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	w := r.register(key).tried[number]
+	return w != nil && w.outcome == Acknowledged
+}
+
+// NewestAcknowledged returns the number of the newest acknowledged write that a read of a key at a level must find, or
+// 0 if there is none.
+func (r *Registers) NewestAcknowledged(key string, level Level) int64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.guaranteed(r.register(key).acked, level).number
+}
+
+// DeletedSince reports whether a delete of a key at or after number was sent, which explains an empty replica.
+func (r *Registers) DeletedSince(key string, number int64) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for n, w := range r.register(key).tried {
+		if w.Delete && n >= number {
+			return true
+		}
+	}
+	return false
 }
 
 // Counts holds the number of requests by outcome.

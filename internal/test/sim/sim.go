@@ -38,10 +38,8 @@ type Sim struct {
 	net   *Network
 	nodes []*Node
 	// failed is set by the first Errorf.
-	failed atomic.Bool
-	// instantReads lets the disk operations that change nothing bypass the scheduler. That halves the cost of a test
-	// that handles many files.
-	instantReads atomic.Bool
+	failed       atomic.Bool
+	instantReads atomic.Bool // see SetInstantReads
 	// After, if set, is called after each event, once all goroutines are blocked. It may inspect any state and may
 	// start unscheduled nodes. It must not call Run or any other method that runs the scheduler.
 	After func(event string)
@@ -93,7 +91,7 @@ type event struct {
 	// blocked, if set, reports whether a fault holds the event back.
 	blocked func() bool
 	// owner is the incarnation that waits for the event, if any. If it crashes, the event runs immediately.
-	owner *incarnation
+	owner *Incarnation
 	// abandon, if set, is called instead of do if the simulation ends first. It must unblock any goroutine that waits
 	// for the event.
 	abandon func()
@@ -160,7 +158,7 @@ func (s *Sim) end() {
 	s.over, s.overAt = true, s.Elapsed()
 	s.mu.Unlock()
 	for _, n := range s.nodes {
-		if n.alive() {
+		if n.Alive() {
 			n.Crash(n.disk)
 		}
 	}
@@ -193,7 +191,7 @@ func (s *Sim) end() {
 func (s *Sim) allStopped() bool {
 	for _, n := range s.nodes {
 		for _, l := range n.lives {
-			if !l.stopped() && s.Elapsed() < s.overAt+endMax {
+			if !l.Stopped() && s.Elapsed() < s.overAt+endMax {
 				return false
 			}
 		}
@@ -221,6 +219,13 @@ func (s *Sim) Elapsed() time.Duration { return time.Since(s.began) }
 
 // Network returns the network shared by all scheduled nodes.
 func (s *Sim) Network() *Network { return s.net }
+
+// AllNodes returns every scheduled node that has been created, including those that are down, lost or removed.
+func (s *Sim) AllNodes() []*Node { return s.nodes }
+
+// SetInstantReads lets the disk operations that change nothing bypass the scheduler. That halves the cost of a test
+// that handles many files.
+func (s *Sim) SetInstantReads(on bool) { s.instantReads.Store(on) }
 
 // Trace returns the log of events, which is the same for the same seed. Only the end of a long trace is kept; Digest
 // covers all of it.
@@ -301,20 +306,22 @@ func (a *Actor) Turn() {
 	if bound <= 0 {
 		bound = turnPause
 	}
-	a.sim.wait(&event{name: fmt.Sprintf("%s turn %d", a.Name, a.turn), delay: upTo(bound)})
+	a.sim.wait(&event{name: fmt.Sprintf("%s turn %d", a.Name, a.turn), delay: UpTo(bound)})
 }
 
-// upTo returns a delay function that is uniform between 1 ns and bound.
-func upTo(bound time.Duration) func(r *rand.Rand) time.Duration {
+// Sim returns the actor's simulation.
+func (a *Actor) Sim() *Sim { return a.sim }
+
+// UpTo returns a delay function that is uniform between 1 ns and bound.
+func UpTo(bound time.Duration) func(r *rand.Rand) time.Duration {
 	return func(r *rand.Rand) time.Duration { return 1 + time.Duration(r.Int64N(int64(bound))) }
 }
 
-// newRand returns a random source derived from the simulation's seed and a name.
-func (s *Sim) newRand(name string) *rand.Rand {
-	return rand.New(rand.NewPCG(s.seed, fnv64(name)))
-}
+// SeededRand returns a random source derived from a seed and a name.
+func SeededRand(seed uint64, name string) *rand.Rand { return rand.New(rand.NewPCG(seed, Hash(name))) }
 
-func fnv64(text string) uint64 {
+// Hash returns the 64-bit FNV-1a hash of a text.
+func Hash(text string) uint64 {
 	h := uint64(14695981039346656037)
 	for i := range len(text) {
 		h = (h ^ uint64(text[i])) * 1099511628211
@@ -324,7 +331,7 @@ func fnv64(text string) uint64 {
 
 // Go starts an actor. It has its own host on the network, and a random source derived from the seed and its name.
 func (s *Sim) Go(name string, script func(a *Actor)) {
-	a := &Actor{Name: name, Rand: s.newRand(name), sim: s}
+	a := &Actor{Name: name, Rand: SeededRand(s.seed, name), sim: s}
 	s.mu.Lock()
 	s.actors++
 	s.mu.Unlock()
@@ -455,7 +462,7 @@ func (s *Sim) admit() {
 // between runs when several goroutines wake at the same instant.
 func (s *Sim) schedule(e *event) {
 	now := time.Now()
-	s.delaySource.Seed(s.seed, fnv64(e.name)^uint64(now.Sub(s.began)))
+	s.delaySource.Seed(s.seed, Hash(e.name)^uint64(now.Sub(s.began)))
 	e.at = now.Add(e.delay(s.delayRand))
 	s.queue.count++
 	e.order = s.queue.count
@@ -499,7 +506,7 @@ func (s *Sim) unhold() {
 }
 
 // release immediately runs all events that a crashed incarnation is waiting for, so that its goroutines can exit.
-func (s *Sim) release(of *incarnation) {
+func (s *Sim) release(of *Incarnation) {
 	s.mu.Lock()
 	posted := s.posted
 	s.posted = nil
@@ -545,4 +552,17 @@ func (t *trace) add(at time.Duration, line string) {
 	for _, b := range t.text[from:] {
 		t.hash = (t.hash ^ uint64(b)) * 1099511628211
 	}
+}
+
+// TraceDifference shows the first line in which two traces differ, with its context.
+func TraceDifference(first, second string) string {
+	a, b := strings.Split(first, "\n"), strings.Split(second, "\n")
+	for i := range a {
+		if i >= len(b) || a[i] != b[i] {
+			return fmt.Sprintf("line %d of %d:\n%s\nand then\n%s", i, len(a),
+				strings.Join(a[max(0, i-5):min(len(a), i+5)], "\n"),
+				strings.Join(b[max(0, i-5):min(len(b), i+5)], "\n"))
+		}
+	}
+	return "the second is longer"
 }

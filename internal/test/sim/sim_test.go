@@ -142,27 +142,14 @@ func (w *world) recovered(image *vfstest.Mem) error {
 
 // TestSameSeedSameTrace checks that a node's trace depends only on the seed.
 func TestSameSeedSameTrace(t *testing.T) {
-	needDeterminism(t)
+	NeedDeterminism(t)
 	for _, seed := range testenv.SeedList(2) {
 		first := traceOf(t, seed)
 		second := traceOf(t, seed)
 		if first != second {
-			t.Fatalf("seed %d: %s", seed, difference(first, second))
+			t.Fatalf("seed %d: %s", seed, TraceDifference(first, second))
 		}
 	}
-}
-
-// difference shows where two traces diverge.
-func difference(first, second string) string {
-	a, b := strings.Split(first, "\n"), strings.Split(second, "\n")
-	for i := range a {
-		if i >= len(b) || a[i] != b[i] {
-			return fmt.Sprintf("line %d of %d:\n%s\nand then\n%s", i, len(a),
-				strings.Join(a[max(0, i-5):min(len(a), i+5)], "\n"),
-				strings.Join(b[max(0, i-5):min(len(b), i+5)], "\n"))
-		}
-	}
-	return "the second is longer"
 }
 
 func traceOf(t *testing.T, seed uint64) (trace string) {

@@ -51,14 +51,14 @@ type chatter struct {
 }
 
 func newChatter(t *testing.T, s *Sim, i int) *chatter {
-	addr := address(i)
+	addr := NodeAddress(i)
 	host, err := s.net.add(fmt.Sprintf("n%02d", i), addr)
 	if err != nil {
 		t.Fatal(err)
 	}
 	c := &chatter{sim: s, host: host,
 		self: wire.Target{ID: helenus.HostID{15: byte(i + 1)}, Addr: netip.AddrPortFrom(host.addr, 7000)},
-		rand: &lockedRand{r: s.newRand("rand " + host.name)}, r: s.newRand("chatter " + host.name)}
+		rand: &lockedRand{r: SeededRand(s.seed, "rand "+host.name)}, r: SeededRand(s.seed, "chatter "+host.name)}
 	make := func() wire.Message { return new(number) }
 	verb := func(id wire.VerbID, name string, lane wire.Lane) wire.Verb {
 		return wire.Verb{ID: id, Name: name, Lane: lane, Timeout: verbTimeout, NewRequest: make, NewResponse: make,
@@ -158,11 +158,11 @@ func chat(t *testing.T, seed uint64, count int, d time.Duration) (digest, trace 
 // TestWireIsDeterministic checks that internode messaging produces the same trace for the same seed under network
 // faults.
 func TestWireIsDeterministic(t *testing.T) {
-	needDeterminism(t)
+	NeedDeterminism(t)
 	for _, seed := range testenv.SeedList(3) {
 		digest, trace := chat(t, seed, 5, time.Minute)
 		if again, other := chat(t, seed, 5, time.Minute); digest != again {
-			t.Fatalf("seed %d: %s", seed, difference(trace, other))
+			t.Fatalf("seed %d: %s", seed, TraceDifference(trace, other))
 		}
 	}
 }

@@ -35,9 +35,9 @@ type Workload struct {
 	// OnRequest, if set, is called before each request, and the function that it returns after the request.
 	OnRequest func(coordinator *Node, operation report.RequestOperation) (ended func(error))
 
-	// actualWriteLevel, if set, is the consistency level that writes are really sent with, regardless of the level that
+	// ActualWriteLevel, if set, is the consistency level that writes are really sent with, regardless of the level that
 	// is recorded. Tests use it to show that the checker detects violations.
-	actualWriteLevel helenus.Consistency
+	ActualWriteLevel helenus.Consistency
 
 	mu           sync.Mutex // guards the fields below
 	silence      time.Duration
@@ -51,9 +51,10 @@ func (w *Workload) Silence() time.Duration {
 	return w.silence
 }
 
+// The timeouts of simulated clients.
 const (
-	clientTimeout = 12 * time.Second // longer than any server-side timeout
-	dialTimeout   = 2 * time.Second
+	ClientTimeout = 12 * time.Second // longer than any server-side timeout
+	DialTimeout   = 2 * time.Second
 )
 
 // WorkloadTable returns the statement that creates a Workload's table.
@@ -65,23 +66,23 @@ func WorkloadTable(name string) string {
 // Script returns an actor script that sends requests until the given elapsed time.
 func (w *Workload) Script(until time.Duration) func(a *Actor) {
 	if w.Timeout <= 0 {
-		w.Timeout = clientTimeout
+		w.Timeout = ClientTimeout
 	}
 	return func(a *Actor) {
 		a.Pause = w.Pause
 		conns := map[*Node]*client.Conn{}
-		defer a.closeAll(conns)
+		defer a.CloseAll(conns)
 		for {
 			a.Turn()
 			if a.sim.Elapsed() >= until {
 				return
 			}
 			n := w.Nodes[a.Rand.IntN(len(w.Nodes))]
-			c := w.connection(a, conns, n)
+			c := w.Connection(a, conns, n)
 			if c == nil {
 				continue
 			}
-			if err := w.request(a, c, n); err != nil {
+			if err := w.SendRequest(a, c, n); err != nil {
 				a.sim.Errorf("%s at %s: %v", a.Name, n.name, err)
 				return
 			}
@@ -89,8 +90,8 @@ func (w *Workload) Script(until time.Duration) func(a *Actor) {
 	}
 }
 
-// closeAll closes an actor's connections, in a deterministic order.
-func (a *Actor) closeAll(conns map[*Node]*client.Conn) {
+// CloseAll closes an actor's connections, in a deterministic order.
+func (a *Actor) CloseAll(conns map[*Node]*client.Conn) {
 	for _, n := range a.sim.nodes {
 		if c := conns[n]; c != nil {
 			_ = c.Close() // no request is in flight
@@ -98,8 +99,8 @@ func (a *Actor) closeAll(conns map[*Node]*client.Conn) {
 	}
 }
 
-// connection returns the connection to n, reconnecting if necessary. It returns nil on failure.
-func (w *Workload) connection(a *Actor, conns map[*Node]*client.Conn, n *Node) *client.Conn {
+// Connection returns the connection to n, reconnecting if necessary. It returns nil on failure.
+func (w *Workload) Connection(a *Actor, conns map[*Node]*client.Conn, n *Node) *client.Conn {
 	if c := conns[n]; c != nil {
 		if c.Err() == nil {
 			return c
@@ -107,7 +108,7 @@ func (w *Workload) connection(a *Actor, conns map[*Node]*client.Conn, n *Node) *
 		_ = c.Close() // already broken
 		delete(conns, n)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), dialTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), DialTimeout)
 	defer cancel()
 	c, err := a.Connect(ctx, n)
 	if err != nil {
@@ -118,8 +119,8 @@ func (w *Workload) connection(a *Actor, conns map[*Node]*client.Conn, n *Node) *
 	return c
 }
 
-// request sends one random request and checks its result.
-func (w *Workload) request(a *Actor, c *client.Conn, n *Node) error {
+// SendRequest sends one random request and checks its result.
+func (w *Workload) SendRequest(a *Actor, c *client.Conn, n *Node) error {
 	ctx, cancel := context.WithTimeout(context.Background(), w.Timeout)
 	defer cancel()
 	level := func(from []helenus.Consistency) Level {
@@ -135,7 +136,7 @@ func (w *Workload) request(a *Actor, c *client.Conn, n *Node) error {
 	}
 	x := a.Rand.IntN(10)
 	if x < 5 {
-		return w.read(ctx, a, c, n, w.Registers.Read(key(false), level(w.Reads)))
+		return w.SendRead(ctx, a, c, n, w.Registers.Read(key(false), level(w.Reads)))
 	}
 	if !w.Clocks {
 		return w.write(ctx, a, c, n, w.Registers.Write(key(true), x == 9, level(w.Writes)))
@@ -158,8 +159,8 @@ func (w *Workload) write(ctx context.Context, a *Actor, c *client.Conn, n *Node,
 	}
 	req := c.QueryRequest(text)
 	req.Params.Consistency = x.Level.Consistency
-	if w.actualWriteLevel != helenus.Any {
-		req.Params.Consistency = w.actualWriteLevel
+	if w.ActualWriteLevel != helenus.Any {
+		req.Params.Consistency = w.ActualWriteLevel
 	}
 	ended := w.observe(n, report.WriteOperation)
 	_, err := c.Do(ctx, req)
@@ -174,9 +175,10 @@ func (w *Workload) write(ctx context.Context, a *Actor, c *client.Conn, n *Node,
 	return unexpected
 }
 
-func (w *Workload) read(ctx context.Context, a *Actor, c *client.Conn, n *Node, x *Read) error {
+// SendRead sends a read that Registers has recorded, and checks its result.
+func (w *Workload) SendRead(ctx context.Context, a *Actor, c *client.Conn, n *Node, x *Read) error {
 	ended := w.observe(n, report.ReadOperation)
-	number, err := w.readRegister(ctx, c, x.Key, x.Level.Consistency)
+	number, err := w.ReadRegister(ctx, c, x.Key, x.Level.Consistency)
 	ended(err)
 	outcome, unexpected := w.outcome(a, err)
 	if err != nil {
@@ -184,7 +186,7 @@ func (w *Workload) read(ctx context.Context, a *Actor, c *client.Conn, n *Node, 
 		x.Failed()
 		return unexpected
 	}
-	a.sim.Note("%s: read %s at %s: %s", a.Name, x.Key, x.Level, shown(number))
+	a.sim.Note("%s: read %s at %s: %s", a.Name, x.Key, x.Level, FormatRegister(number))
 	return x.Ended(number)
 }
 
@@ -199,10 +201,10 @@ var errContradiction = errors.New("inconsistent result")
 
 var errOnlyMarker = fmt.Errorf("%w: a row without a value", errContradiction)
 
-// readRegister is like ReadRegister for the workload's table, except that with Clocks it treats a row without a value
-// as missing. Such a row is legal: if a write expired while a clock was ahead, its value may be gone for good, but its
-// row marker is live again once the clock is corrected.
-func (w *Workload) readRegister(
+// ReadRegister is like the function ReadRegister for the workload's table, except that with Clocks it treats a row
+// without a value as missing. Such a row is legal: if a write expired while a clock was ahead, its value may be gone
+// for good, but its row marker is live again once the clock is corrected.
+func (w *Workload) ReadRegister(
 	ctx context.Context, c *client.Conn, key string, level helenus.Consistency,
 ) (int64, error) {
 	number, err := ReadRegister(ctx, c, w.Table, key, level)
@@ -231,13 +233,14 @@ func ReadRegister(ctx context.Context, c *client.Conn, table, key string, level 
 	if len(rows) != 1 || len(v) != 8 || len(at) != 8 {
 		return 0, fmt.Errorf("%w: %d rows, value %x, written at %x", errContradiction, len(rows), v, at)
 	}
-	if bigint(v) != bigint(at) {
-		return 0, fmt.Errorf("%w: value %d with timestamp %d", errContradiction, bigint(v), bigint(at))
+	if DecodeBigint(v) != DecodeBigint(at) {
+		return 0, fmt.Errorf("%w: value %d with timestamp %d", errContradiction, DecodeBigint(v), DecodeBigint(at))
 	}
-	return bigint(v), nil
+	return DecodeBigint(v), nil
 }
 
-func bigint(b []byte) int64 { return int64(binary.BigEndian.Uint64(b)) }
+// DecodeBigint decodes a value of the CQL type bigint.
+func DecodeBigint(b []byte) int64 { return int64(binary.BigEndian.Uint64(b)) }
 
 // outcome classifies the result of a request. It also returns an error if err is of a kind that no injected fault can
 // cause, which indicates a bug.

@@ -51,7 +51,7 @@ func ReplayCommand(test string, env []string) string {
 	if testing.Short() {
 		command += " SHORT=1"
 	}
-	if info, ok := debug.ReadBuildInfo(); ok && !strings.HasSuffix(info.Path, "/sim.test") {
+	if info, ok := debug.ReadBuildInfo(); ok && !strings.Contains(info.Path, "/internal/test/sim") {
 		command += " PKG=" + strings.TrimSuffix(info.Path, ".test")
 	}
 	return command + " RUN=" + test

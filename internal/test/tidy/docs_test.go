@@ -105,7 +105,9 @@ func TestGuaranteesNameTheirTests(t *testing.T) {
 		}
 		for _, m := range tests {
 			dir, name := m[1], m[2]
-			if !strings.Contains(dir, "/") {
+			if dir == "sim" {
+				dir = "internal/test/sim/*" // make sim finds the subject by the name of the test
+			} else if !strings.Contains(dir, "/") {
 				dir = "internal/test/" + dir
 			}
 			files, _ := fs.Glob(root, dir+"/*_test.go") // the pattern is valid

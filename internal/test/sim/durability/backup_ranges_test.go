@@ -1,0 +1,150 @@
+package durability
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"helenus/agent/backup/chain"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/bucket"
+	"helenus/internal/test/sim"
+	"helenus/internal/test/sim/harness"
+	"helenus/internal/test/testenv"
+)
+
+// These tests check base backups on a disk that replaces its SSTables faster than they are uploaded.
+
+// churnedTable is large.t on a node whose disk it fills to 70%. Clients overwrite it at half of the upload rate.
+type churnedTable struct {
+	restoring
+	node     *sim.Node
+	capacity int64
+}
+
+const (
+	churnedRows = 10_000
+	// overheadPercent of the disk are not available, as on a small volume with a real file system.
+	overheadPercent = 9
+	// churnedUploadTime is how long the upload of the table would take without any writes.
+	churnedUploadTime = 50 * time.Second
+)
+
+func inChurnedTable(t *testing.T, test func(c churnedTable)) {
+	harness.Run(t, 1, scaledLayout(1), func(cluster *harness.Cluster) {
+		c := churnedTable{restoring: restoring{cluster}, node: cluster.Nodes[0]}
+		c.FillLarge(1, 0)
+		c.Define("ALTER TABLE large.t WITH gc_grace_seconds = 0 AND compaction = " + sizeTiered)
+		c.writeKeys(c.Rand().Perm(churnedRows), c.insertKiB)
+		c.MustCtl(c.node, "flush large")
+		c.RunFor(5 * time.Second)
+
+		bytes := (&costBench{Cluster: cluster}).tableBytes(c.node)
+		c.capacity = bytes * (100 - overheadPercent) / 70
+		c.node.Disk().SetCapacity(c.capacity)
+		c.churnUntil(40*time.Second, func() bool { return false })
+		c.Operate(c.node, "/backup/enable", fmt.Sprintf(`{"url": %q, "archive_seconds": 1, "bytes_per_second": %d}`,
+			harness.RestoreURL, bytes/int64(churnedUploadTime/time.Second)))
+		test(c)
+	})
+}
+
+// churnUntil changes 100 rows per second, and deletes some of them. It reports whether done became true in time.
+func (c churnedTable) churnUntil(limit time.Duration, done func() bool) bool {
+	for range limit / time.Second {
+		c.writeKeys(c.Rand().Perm(churnedRows)[:100], func(k int) string {
+			if c.Rand().IntN(20) == 0 {
+				return fmt.Sprintf("DELETE FROM large.t WHERE k = %d", k)
+			}
+			return c.insertKiB(k)
+		})
+		if done() {
+			return true
+		}
+	}
+	return false
+}
+
+// awaitBases keeps writing until each node has base backups of all ranges.
+func (c churnedTable) awaitBases() {
+	var nodes []report.BackupNode
+	isDone := func() bool {
+		nodes = harness.Admin[report.BackupStatus](c.Cluster, c.node, "/backup", "").Nodes
+		return !slices.ContainsFunc(nodes, func(n report.BackupNode) bool { return n.OldestBase == nil })
+	}
+	if !c.churnUntil(4*churnedUploadTime, isDone) {
+		c.T.Fatalf("the base backup does not end: %+v\n%s", nodes, sim.Tail(c.node.Log()))
+	}
+}
+
+// wantExactRestore checks a restore to the present, which must combine base backups of several ranges.
+func (c churnedTable) wantExactRestore() {
+	q := report.RestoreRequest{Keyspace: "large", Table: "t", As: "restored", Time: c.point()}
+	c.RunFor(5 * time.Second)
+	c.Do("plan", func(*sim.Actor) error {
+		u, _ := bucket.ParseURL(harness.RestoreURL)
+		catalog, err := chain.Open(context.Background(), c.Objects.Bucket(u))
+		if err != nil {
+			return err
+		}
+		if err := catalog.Refresh(context.Background()); err != nil {
+			return err
+		}
+		plan, err := catalog.Plan(context.Background(), chain.Query{Time: q.Time, Keyspace: q.Keyspace})
+		hasRanges := func(p *chain.Part) bool { return len(p.Tables) > 0 && len(p.Tables[0].Starts) > 1 }
+		if err == nil && !slices.ContainsFunc(plan.Parts, hasRanges) {
+			c.Errorf("the restore uses no base backup of a token range")
+		}
+		return err
+	})
+
+	c.node.Disk().SetCapacity(1 << 30)
+	c.restore(q)
+	c.wantRows("SELECT k, writetime(v) FROM large.restored", c.SortedRows("SELECT k, writetime(v) FROM large.t"))
+}
+
+func TestBaseBackupEndsUnderOverwrites(t *testing.T) {
+	testenv.NeedLong(t)
+	never := func() bool { return false }
+
+	t.Run("the first one", func(t *testing.T) {
+		inChurnedTable(t, func(c churnedTable) {
+			began := time.Now()
+			c.awaitBases()
+			t.Logf("took %v, and %v without writes", time.Since(began), churnedUploadTime)
+			c.RunJob(c.node, "/backup/prune", "{}", "")
+			c.wantExactRestore()
+		})
+	})
+
+	t.Run("a kill and a join", func(t *testing.T) {
+		inChurnedTable(t, func(c churnedTable) {
+			c.churnUntil(churnedUploadTime/2, never)
+			c.KillAndWait(c.node)
+			c.RestartAndWait(c.node)
+			c.churnUntil(churnedUploadTime/4, never)
+			c.AddNode()
+			c.AwaitStable(5 * time.Minute)
+			c.awaitBases()
+			c.wantExactRestore()
+		})
+	})
+
+	// The newest base backups of the later ranges are then parts of one of the whole ring, as release 0.6.0 makes them.
+	t.Run("half of the second one", func(t *testing.T) {
+		inChurnedTable(t, func(c churnedTable) {
+			c.node.Disk().SetCapacity(1 << 30)
+			c.RunJob(c.node, "/backup/now", "{}", "")
+			c.node.Disk().SetCapacity(c.capacity)
+			c.churnUntil(churnedUploadTime, never)
+
+			c.Operate(c.node, "/backup/now", "{}")
+			c.churnUntil(churnedUploadTime*3/4, never)
+			c.Operate(c.node, "/backup/enable", `{"bytes_per_second": 1024}`)
+			c.RunJob(c.node, "/backup/prune", "{}", "")
+			c.wantExactRestore()
+		})
+	})
+}

@@ -1,0 +1,9 @@
+package durability
+
+import (
+	"testing"
+
+	"helenus/internal/test/sim"
+)
+
+func TestMain(m *testing.M) { sim.Main(m) }

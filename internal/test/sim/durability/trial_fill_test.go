@@ -1,0 +1,195 @@
+package durability
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"helenus"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/test/sim"
+	"helenus/internal/vfs"
+)
+
+// This file has the last phase of TestLiveness: after any fill, following the doctor's first advice makes the cluster
+// writable.
+
+const (
+	ballastRows = 500
+	foreignFile = "/another-program.log"
+)
+
+// fill is a cause of full disks. Its function runs once the table near.ballast has its rows.
+type fill struct {
+	name  string
+	cause func(o *operator, full []*sim.Node)
+}
+
+func fills() []fill {
+	overwriteAfter := func(command string) func(*operator, []*sim.Node) {
+		return func(o *operator, full []*sim.Node) {
+			for _, n := range full {
+				o.MustCtl(n, command)
+			}
+			writeBallast(o.Cluster, "near", 0, ballastRows)
+		}
+	}
+
+	return []fill{
+		{"inserts", func(*operator, []*sim.Node) {}},
+		{"overwrites after a snapshot", overwriteAfter("snapshot -t before near")},
+		{"overwrites without compaction", overwriteAfter("disableautocompaction near")},
+		{"the snapshot of a TRUNCATE", func(o *operator, _ []*sim.Node) { o.Define("TRUNCATE near.ballast") }},
+		{"another program", func(o *operator, full []*sim.Node) {
+			for _, n := range full {
+				if err := vfs.WriteFile(n.Disk(), foreignFile, make([]byte, diskBytes/2)); err != nil {
+					o.T.Fatal(err)
+				}
+			}
+		}},
+	}
+}
+
+// fillAndGetOut fills one node or all of the first datacenter, while the clients go on.
+func (o *operator) fillAndGetOut() {
+	f, full := fills()[o.draw("fill", len(fills()))], o.nodesIn("dc1")
+	if o.draw("one full node", 2) == 0 {
+		full = []*sim.Node{o.anyOf(full)}
+	}
+	o.T.Logf("at %v: %d disks fill up by %s", o.Elapsed().Round(time.Millisecond), len(full), f.name)
+
+	leaveHeadroom(o.Cluster, o.Nodes...)
+	o.Define(ballastTable("near"))
+	writeBallast(o.Cluster, "near", 0, ballastRows)
+	f.cause(o, full)
+
+	// A node first frees what it can by itself.
+	var findings []report.Finding
+	o.retry("filling the disks", func() error {
+		enterHeadroom(o.Cluster, 16<<10, full...)
+		o.RunFor(5 * time.Second)
+		if findings = fullDiskFindings(o.Cluster); len(findings) == 0 {
+			return fmt.Errorf("the doctor reports none of %d full disks", len(full))
+		}
+		return nil
+	})
+
+	advised := o.followFirstAdvice(findings)
+	o.eventually("the doctor's advice has not helped", func() error {
+		// The clients may fill a disk again, so each node has to resume only once.
+		still := fullDiskFindings(o.Cluster)
+		advised = slices.DeleteFunc(advised, func(n *sim.Node) bool { return findingOf(still, n) == nil })
+		if len(advised) > 0 {
+			n := advised[0]
+			return fmt.Errorf("%+v\n%s\n%s", findingOf(still, n), o.MustCtl(n, "diskusage"), sim.Tail(n.Log()))
+		}
+		return nil
+	})
+
+	leaveHeadroom(o.Cluster, o.Nodes...)
+	o.Must(o.Nodes[0], helenus.All, "INSERT INTO near.ballast (k) VALUES (-1)")
+	o.Define("DROP TABLE near.ballast")
+	o.AwaitStable(5 * time.Minute)
+}
+
+func findingOf(findings []report.Finding, n *sim.Node) *report.Finding {
+	for i := range findings {
+		if slices.Contains(findings[i].Nodes, n.Options.Address) {
+			return &findings[i]
+		}
+	}
+	return nil
+}
+
+var (
+	firstAdvice   = regexp.MustCompile(`\(1\) (.*?)\.( \(2\)|$)`)
+	adviceToRun   = regexp.MustCompile(`^Run ctl (\w+) on the node`)
+	adviceToAdd   = regexp.MustCompile(`^Add (\d+) nodes? to each rack`)
+	adviceToRaise = regexp.MustCompile(`^Enlarge the volume by more than ([\d.]+) ([KM])iB`)
+)
+
+// fixFor returns the part of a finding's fix that is about a node.
+func fixFor(f *report.Finding, n *sim.Node) string {
+	for part := range strings.SplitSeq(f.Fix, " For ") {
+		if nodes, steps, ok := strings.Cut(part, " choose one: "); ok &&
+			strings.Contains(nodes, n.Options.Address+",") {
+			return steps
+		}
+	}
+	return f.Fix
+}
+
+// followFirstAdvice does what the findings say first, and returns their nodes. Advice about the ring is followed once.
+func (o *operator) followFirstAdvice(findings []report.Finding) (advised []*sim.Node) {
+	addedPerRack, mustBalance := 0, false
+	for _, n := range o.Nodes {
+		f := findingOf(findings, n)
+		if f == nil {
+			continue
+		}
+		advised = append(advised, n)
+
+		fix := fixFor(f, n)
+		advice := firstAdvice.FindStringSubmatch(fix)[1]
+		o.T.Logf("doctor about %s: %s %s", n.Name(), f.Problem, advice)
+		if _, err := n.Disk().Stat(foreignFile); err != nil && strings.Contains(fix, "other programs") {
+			o.Errorf("the doctor takes the files of %s for another program's: %s", n.Name(), f.Fix)
+		}
+
+		o.followOnNode(n, advice)
+		if m := adviceToAdd.FindStringSubmatch(advice); m != nil {
+			addedPerRack, _ = strconv.Atoi(m[1])
+		}
+		mustBalance = mustBalance || strings.Contains(advice, "ctl balance run")
+	}
+
+	for range addedPerRack * o.layout.Racks { // new nodes take the racks in turn
+		o.addNode("dc1")
+	}
+	o.AwaitStable(5 * time.Minute)
+	if mustBalance {
+		// The command asks before it runs a plan that leaves some node beyond the tolerance.
+		o.RunUntil(10*time.Minute, o.launch(command{line: "ctl balance run --by bytes --yes"}, o.Nodes[0]).ended.Load)
+	}
+	return advised
+}
+
+func (o *operator) followOnNode(n *sim.Node, advice string) {
+	if strings.Contains(strings.ToLower(advice), "clear the node's snapshots") {
+		o.MustCtl(n, "clearsnapshot --all")
+	}
+	if m := adviceToRun.FindStringSubmatch(advice); m != nil {
+		o.MustCtl(n, m[1])
+	}
+	if strings.HasPrefix(advice, "Remove the files of other programs") {
+		if err := n.Disk().Remove(foreignFile); err != nil {
+			o.Errorf("%s: %v", advice, err)
+		}
+	}
+
+	if m := adviceToRaise.FindStringSubmatch(advice); m != nil {
+		number, _ := strconv.ParseFloat(m[1], 64)
+		u, _ := n.Disk().DiskUsage("/") // the root exists
+		n.Disk().SetCapacity(int64(u.Total) + int64(2*number*map[string]float64{"K": 1 << 10, "M": 1 << 20}[m[2]]))
+	}
+}
+
+// keepFull holds a node just inside its headroom for as long as the outage lasts, whatever the node frees.
+func (x *trial) keepFull(n *sim.Node) {
+	x.Go("keeper of the full disk", func(a *sim.Actor) {
+		for a.Pause = 500 * time.Millisecond; !x.outageEnded.Load() && !x.T.Failed(); a.Turn() {
+			var usage report.Volumes
+			text, err := n.Operate(context.Background(), "/volumes", "")
+			if err == nil &&
+				json.Unmarshal([]byte(text), &usage) == nil { // a transient fault may have stopped the node
+				n.SetFreeSpace(usage.Volumes[0].HeadroomBytes - deleteShareBytes/8)
+			}
+		}
+		n.Disk().SetCapacity(diskBytes)
+	})
+}
