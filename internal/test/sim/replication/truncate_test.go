@@ -122,7 +122,8 @@ func TestNodeDiesDuringTruncate(t *testing.T) {
 				h.Want(n, helenus.Serial, fmt.Sprintf("SELECT v FROM ks.h WHERE k = '%s'", key), "")
 			}
 		}
-		h.Must(h.absent, helenus.Quorum, fmt.Sprintf(conditional, h.keys[51], 2))
+		// A quorum need not include the coordinator, whose own copy the kill below could then lose.
+		h.Must(h.absent, helenus.All, fmt.Sprintf(conditional, h.keys[51], 2))
 		h.Want(h.other, helenus.Serial, fmt.Sprintf("SELECT v FROM ks.h WHERE k = '%s'", h.keys[51]), "'2'")
 		h.KillAndWait(h.absent) // a restart must not truncate again
 		h.RestartAndWait(h.absent)
