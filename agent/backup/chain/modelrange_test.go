@@ -160,7 +160,8 @@ func (m *rangeModel) restore(s *rangeState) (rows rowSet, covered bool) {
 		}
 
 		from := base.from
-		switch first, last := used[0].from, used[len(used)-1].from; m.violation {
+		first, last := used[0].from, used[len(used)-1].from
+		switch m.violation {
 		case oldestPosition:
 			from = min(first, last)
 		case newestPosition:

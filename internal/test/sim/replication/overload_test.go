@@ -313,7 +313,8 @@ func TestSilentReplicaStopsOnlyItsOwnRequests(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			harness.Run(t, 1, sim.Layout{Nodes: 3, Replicas: 1, Settings: overloadSettings}, func(r *harness.Cluster) {
 				r.Define("CREATE TABLE ks.n (k text PRIMARY KEY, n counter)")
-				coordinator, other, paused := r.Nodes[0], r.Nodes[1], r.Nodes[2]
+				coordinator := r.Nodes[0]
+				other, paused := r.Nodes[1], r.Nodes[2]
 				level, burst := helenus.One, 1
 				switch name {
 				case "serial reads":
