@@ -113,6 +113,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is down"
           do: Restart it. If it is permanently lost, replace it (docs/operations/topology.md).
+      # Each restart resets the connections of clients, and HelenusNodeDown begins to wait again.
+      - alert: HelenusNodeRestarting
+        expr: >-
+          helenus:node * on (job, instance) group_right (cluster_name, cluster_id, datacenter, rack)
+          changes(process_start_time_seconds[5m]) >= 3
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has restarted at least three times in five minutes"
+          do: Find the cause in its log, or in the kernel's if it was killed. Stop the node until it is fixed.
       # A node that is cut off considers all others down, so it takes half of the nodes to blame one. A node whose
       # port is blocked only for inbound connections stays up, and shows in helenus_peer_unreachable.
       - alert: HelenusPeerUnreachable
@@ -267,10 +276,19 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is overloaded and is rejecting requests"
           do: Look for hot partitions in the console. If the load is even, add nodes.
+      # This rule does not wait, because a node cannot time the requests that arrive while it is stopped.
+      - alert: HelenusNodeStalls
+        expr: >-
+          helenus:node * on (job, instance) group_right (cluster_name, cluster_id, datacenter, rack)
+          helenus_slow_node{resource="process"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} stalls again and again, which delays the clients that use it"
+          do: ctl doctor has the figures and the remedy.
       - alert: HelenusSlowNode
         expr: >-
           helenus:node * on (job, instance) group_right (cluster_name, cluster_id, datacenter, rack)
-          helenus_slow_node > 0
+          helenus_slow_node{resource!="process"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -27,6 +27,8 @@ tests:
       - {series: 'helenus_disk_unreclaimable_ratio{job="helenus", instance="a", directory="/d"}', values: '0.7x60 0.85x90'}
       - {series: 'helenus_host_disk_total_bytes{job="helenus", instance="a", directory="/d"}', values: '100x150'}
       - {series: 'helenus_corrupt_sstable{job="helenus", instance="a", keyspace="k", table="t", file="f"}', values: '_x61 1x90'}
+      - {series: 'process_start_time_seconds{job="helenus", instance="a"}', values: '1x50 2x9 3+1x90'}
+      - {series: 'helenus_slow_node{job="helenus", instance="b", resource="process"}', values: '_x140 1x10'}
       - {series: 'helenus_slow_node{job="helenus", instance="a", resource="network"}', values: '_x61 1x90'}
       - {series: 'helenus_lost_data{job="helenus", instance="a", keyspace="k", table="t"}', values: '_x61 1x90'}
       - {series: 'helenus_repair_time_left_seconds{job="helenus", instance="a", keyspace="k", table="t"}', values: '200000x60 80000x90'}
@@ -71,6 +73,8 @@ tests:
           - {labels: '{alertname="HelenusRepairLate"}', value: 1}
           - {labels: '{alertname="HelenusHintsRefused"}', value: 1}
           - {labels: '{alertname="HelenusOverloaded"}', value: 1}
+          - {labels: '{alertname="HelenusNodeRestarting"}', value: 1}
+          - {labels: '{alertname="HelenusNodeStalls"}', value: 1}
           - {labels: '{alertname="HelenusSlowNode"}', value: 1}
           - {labels: '{alertname="HelenusSlowReads"}', value: 1}
           - {labels: '{alertname="HelenusPanic"}', value: 1}
