@@ -136,7 +136,21 @@ func TestBaseBackupEndsUnderOverwrites(t *testing.T) {
 	t.Run("half of the second one", func(t *testing.T) {
 		inChurnedTable(t, func(c churnedTable) {
 			c.node.Disk().SetCapacity(1 << 30)
+
+			// One SSTable of the first base backup has these rows all over the ring. They are purged before the
+			// second, and would return in its ranges unless the restore trims that SSTable.
+			var purged []int
+			for k := range 50 {
+				purged = append(purged, churnedRows+k)
+			}
+			c.MustCtl(c.node, "compact large")
+			c.writeKeys(purged, c.insertKiB)
 			c.RunJob(c.node, "/backup/now", "{}", "")
+			c.writeKeys(purged, func(k int) string { return fmt.Sprintf("DELETE FROM large.t WHERE k = %d", k) })
+			c.RunFor(time.Minute)
+			c.MustCtl(c.node, "flush large")
+			c.MustCtl(c.node, "compact large")
+
 			c.node.Disk().SetCapacity(c.capacity)
 			c.churnUntil(churnedUploadTime, never)
 

@@ -411,6 +411,9 @@ var plants = []plant{
 		"internal/test/sim/durability:^TestRestoreSkipsLogBeforeBaseBackup$",
 		`SELECT \* FROM ks\.r\d+ returns`, []edit{
 			{"agent/backup/restore/download.go", " && t.Replays(at, tok)", ""}}},
+	{"a restore uses an SSTable outside the ranges of its base backups", "backup",
+		"internal/test/sim/durability:^TestBaseBackupEndsUnderOverwrites$/half", `FROM large\.restored returns`, []edit{
+			{"agent/backup/restore/download.go", "file.Trim(ctx, f.Restrict(x.ranges))", "file.Trim(ctx, x.ranges)"}}},
 	{"a minority of the replicas is enough for a restore", "backup 12", trials(backedUp),
 		wrongRestore, []edit{
 			{"agent/backup/chain/cover.go", "counted && count <= 0 &&", "counted && count < -1 &&"}}},
