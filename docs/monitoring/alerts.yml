@@ -77,14 +77,25 @@ groups:
           > on (job, instance) group_left () 0.005 * sum by (job, instance) (helenus:requests:increase2m)
       - record: helenus:slow_requests:excess
         expr: helenus:slow_requests:increase2m > 0.005 * helenus:requests:increase2m
-
-      - alert: HelenusRequestsFailing
+      - record: helenus:failed_requests:by_table
         expr: >-
           sum by (job, cluster_name, cluster_id, keyspace, table, operation) (
             helenus:node * on (job, instance) group_right (cluster_name, cluster_id) helenus:failed_requests:excess
-          ) and on (cluster_id) sum by (cluster_id) (
-            helenus:node * on (job, instance) group_right (cluster_id) helenus:failed_requests:excess
-          ) >= 10
+          )
+      - record: helenus:slow_requests:by_table
+        expr: >-
+          sum by (job, cluster_name, cluster_id, keyspace, table, operation) (
+            helenus:node * on (job, instance) group_right (cluster_name, cluster_id) helenus:slow_requests:excess
+          )
+
+      # These two alerts need ten requests in the cluster. Tables with fewer than five are listed only if they have ten
+      # together. Otherwise a single error on one table would fire as soon as another table had an incident.
+      - alert: HelenusRequestsFailing
+        expr: >-
+          helenus:failed_requests:by_table >= 5
+          and on (cluster_id) sum by (cluster_id) (helenus:failed_requests:by_table) >= 10
+          or helenus:failed_requests:by_table
+          and on (cluster_id) sum by (cluster_id) (helenus:failed_requests:by_table < 5) >= 10
         labels: {severity: critical}
         annotations:
           summary: >-
@@ -93,11 +104,10 @@ groups:
           do: ctl doctor names the errors, the roles, and the node that causes them.
       - alert: HelenusRequestsSlow
         expr: >-
-          sum by (job, cluster_name, cluster_id, keyspace, table, operation) (
-            helenus:node * on (job, instance) group_right (cluster_name, cluster_id) helenus:slow_requests:excess
-          ) and on (cluster_id) sum by (cluster_id) (
-            helenus:node * on (job, instance) group_right (cluster_id) helenus:slow_requests:excess
-          ) >= 10
+          helenus:slow_requests:by_table >= 5
+          and on (cluster_id) sum by (cluster_id) (helenus:slow_requests:by_table) >= 10
+          or helenus:slow_requests:by_table
+          and on (cluster_id) sum by (cluster_id) (helenus:slow_requests:by_table < 5) >= 10
         labels: {severity: warning}
         annotations:
           summary: >-
@@ -187,10 +197,11 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} pending compactions"
           do: ctl doctor says whether throttling, the disk or the load is the cause.
+      # The period is that of HelenusRequestsFailing, so that both clear together.
       - alert: HelenusUnavailable
         expr: >-
           helenus:node * on (job, instance) group_right (cluster_name, cluster_id, datacenter, rack)
-          increase(helenus_unavailable_total[5m]) >= 5
+          increase(helenus_unavailable_total[2m]) >= 5
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -276,7 +287,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is overloaded and is rejecting requests"
           do: Look for hot partitions in the console. If the load is even, add nodes.
-      # This rule does not wait, because a node cannot time the requests that arrive while it is stopped.
+      # This rule does not wait, because the node has already stalled several times when it is called slow.
       - alert: HelenusNodeStalls
         expr: >-
           helenus:node * on (job, instance) group_right (cluster_name, cluster_id, datacenter, rack)

@@ -124,3 +124,48 @@ tests:
           - {labels: '{alertname="HelenusRequestsFailing", table="t"}', value: 1}
       - expr: count by (alertname, table) (ALERTS{alertstate="firing"})
         eval_time: 8m
+  - name: a single error before an unrelated incident
+    interval: 15s
+    input_series:
+      - {series: 'helenus_node_info{job="db", instance="a", cluster_id="1"}', values: '1x60'}
+      - {series: 'helenus_requests_total{job="db", instance="a"}', values: '1x60'}
+      - {series: 'helenus_table_requests_total{job="db", instance="a", keyspace="k", table="old", operation="read"}', values: '_x18 1x42'}
+      - {series: 'helenus_table_failed_requests_total{job="db", instance="a", keyspace="k", table="old", operation="read", kind="timeout"}', values: '_x18 1x42'}
+      - {series: 'helenus_table_slow_requests_total{job="db", instance="a", keyspace="k", table="old", operation="read"}', values: '_x18 1x42'}
+      - {series: 'helenus_table_requests_total{job="db", instance="a", keyspace="k", table="t", operation="write"}', values: '0+240x60'}
+      - {series: 'helenus_table_failed_requests_total{job="db", instance="a", keyspace="k", table="t", operation="write", kind="timeout"}', values: '_x21 20+20x39'}
+      - {series: 'helenus_table_slow_requests_total{job="db", instance="a", keyspace="k", table="t", operation="write"}', values: '_x21 20+20x39'}
+    promql_expr_test:
+      - expr: count by (alertname, table) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="HelenusRequestsFailing", table="t"}', value: 1}
+          - {labels: '{alertname="HelenusRequestsSlow", table="t"}', value: 1}
+  - name: a few failures on each of several tables
+    interval: 15s
+    input_series:
+      - {series: 'helenus_node_info{job="db", instance="a", cluster_id="1"}', values: '1x60'}
+      - {series: 'helenus_requests_total{job="db", instance="a"}', values: '1x60'}
+      - {series: 'helenus_table_requests_total{job="db", instance="a", keyspace="k", table="t", operation="read"}', values: '_x21 4x39'}
+      - {series: 'helenus_table_failed_requests_total{job="db", instance="a", keyspace="k", table="t", operation="read", kind="timeout"}', values: '_x21 4x39'}
+      - {series: 'helenus_table_requests_total{job="db", instance="a", keyspace="k", table="u", operation="read"}', values: '_x21 4x39'}
+      - {series: 'helenus_table_failed_requests_total{job="db", instance="a", keyspace="k", table="u", operation="read", kind="timeout"}', values: '_x21 4x39'}
+      - {series: 'helenus_table_requests_total{job="db", instance="a", keyspace="k", table="v", operation="read"}', values: '_x21 4x39'}
+      - {series: 'helenus_table_failed_requests_total{job="db", instance="a", keyspace="k", table="v", operation="read", kind="timeout"}', values: '_x21 4x39'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="HelenusRequestsFailing"}', value: 3}
+  - name: too few replicas for three minutes
+    interval: 15s
+    input_series:
+      - {series: 'helenus_node_info{job="db", instance="a", cluster_id="1"}', values: '1x60'}
+      - {series: 'helenus_unavailable_total{job="db", instance="a"}', values: '0x19 0+20x12 240x27'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="HelenusUnavailable"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 10m
