@@ -31,16 +31,19 @@ type StoredBatches struct {
 // batchSet has some batches, by their IDs for as long as they fit.
 type batchSet struct {
 	byID       map[[16]byte]batchSummary
-	scopeCount int // in byID
+	scopeCount int   // in byID
+	sizeBytes  int64 // of the batches in byID
 	// merged has the earliest start of the other batches. Its size depends on the tables and the ring, and not on the
 	// number of batches.
 	merged      map[batchScope]meta.WriteStart
 	mergedCount int // the batches that were added to merged
+	mergedBytes int64
 }
 
 type batchSummary struct {
-	began  meta.WriteStart
-	scopes []batchScope
+	began     meta.WriteStart
+	scopes    []batchScope
+	sizeBytes int64 // of its mutations
 }
 
 // batchScope is one range of the ring in a table. A batch that waits for replicas that are down can stay for days, and
@@ -85,27 +88,35 @@ func (b *StoredBatches) LowerRepairs(repairs []meta.Repair) []meta.LowerRepair {
 	return changes
 }
 
-// Backlog returns the number of stored batches, and when the oldest began, which is zero if there is none. Beyond
-// batchScopesMax, a batch that has been removed still counts until a scan has completed.
-func (b *StoredBatches) Backlog() (count int, oldest time.Time) {
+// BatchBacklog describes the stored batches.
+type BatchBacklog struct {
+	Count     int
+	SizeBytes int64     // of their mutations
+	Oldest    time.Time // when the oldest began; zero if there is none
+}
+
+// Backlog describes the stored batches. Beyond batchScopesMax, a batch that has been removed still counts until a scan
+// has completed.
+func (b *StoredBatches) Backlog() (out BatchBacklog) {
 	starts, _ := b.earliest()
 	for _, began := range starts {
-		if t := time.UnixMilli(began.Millis); oldest.IsZero() || t.Before(oldest) {
-			oldest = t
+		if t := time.UnixMilli(began.Millis); out.Oldest.IsZero() || t.Before(out.Oldest) {
+			out.Oldest = t
 		}
 	}
 
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	count = b.current.count()
-	if b.previous == nil {
-		return count, oldest
+	previous := b.previous
+	if previous == nil {
+		previous = new(batchSet)
 	}
-	// A scan adds merged batches to the current set, but cannot remove them from the previous one.
-	return len(b.previous.byID) + max(count, len(b.current.byID)+b.previous.mergedCount), oldest
-}
 
-func (s *batchSet) count() int { return len(s.byID) + s.mergedCount }
+	// A scan adds merged batches to the current set, but cannot remove them from the previous one.
+	out.Count = len(previous.byID) + len(b.current.byID) + max(b.current.mergedCount, previous.mergedCount)
+	out.SizeBytes = previous.sizeBytes + b.current.sizeBytes + max(b.current.mergedBytes, previous.mergedBytes)
+	return out
+}
 
 func (s batchScope) isIn(r *meta.Repair) bool {
 	return slices.Contains(r.Tables, s.table) && slices.ContainsFunc(r.Ranges, s.tokens.Intersects)
@@ -153,7 +164,7 @@ func (b *StoredBatches) BeginScan() (complete func()) {
 func (b *StoredBatches) Found(s *meta.State, id [16]byte, began meta.WriteStart, mutations [][]byte) {
 	batch := batchSummary{began: began}
 	for _, mutation := range mutations {
-		batch.addScopes(s, mutation)
+		batch.addMutation(s, mutation)
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -190,7 +201,7 @@ func (b *StoredBatches) noteWrite(s *meta.State, mutation []byte) {
 		var batch batchSummary
 		eachBatchElement(u, func(batched []byte, began meta.Epoch) {
 			batch.began = meta.WriteStart{Millis: types.TimeUUIDMicros(id) / 1000, Epoch: began}
-			batch.addScopes(s, batched)
+			batch.addMutation(s, batched)
 		})
 		if len(batch.scopes) > 0 { // the write that completes a staged batch adds only its version
 			b.add(id, batch)
@@ -218,18 +229,23 @@ func (s *batchSet) add(id [16]byte, batch batchSummary, scopesMax int) {
 	if s.scopeCount+len(batch.scopes) > scopesMax {
 		batch.mergeInto(s.merged)
 		s.mergedCount++
+		s.mergedBytes += batch.sizeBytes
 		return
 	}
 	s.byID[id] = batch
 	s.scopeCount += len(batch.scopes)
+	s.sizeBytes += batch.sizeBytes
 }
 
 func (s *batchSet) remove(id [16]byte) {
-	s.scopeCount -= len(s.byID[id].scopes)
+	batch := s.byID[id]
+	s.scopeCount -= len(batch.scopes)
+	s.sizeBytes -= batch.sizeBytes
 	delete(s.byID, id)
 }
 
-func (b *batchSummary) addScopes(s *meta.State, mutation []byte) {
+func (b *batchSummary) addMutation(s *meta.State, mutation []byte) {
+	b.sizeBytes += int64(len(mutation))
 	eachPartition(mutation, func(table schema.TableID, key []byte) {
 		b.scopes = append(b.scopes, batchScope{table, s.Topology.RangeOf(s.Partitioner.Token(key))})
 	})

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"time"
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
@@ -77,7 +78,7 @@ func (m *batchTable) advance(key byte, step int) {
 		}
 	case !b.isNoted:
 		summary := batchSummary{began: b.began}
-		summary.addScopes(m.state, b.mutation())
+		summary.addMutation(m.state, b.mutation())
 		m.stored.add(b.id, summary)
 		b.isNoted = true
 	default:
@@ -178,12 +179,14 @@ func TestBacklogOfStoredBatches(t *testing.T) {
 
 	for range 2 {
 		scan(all)
-		if count, oldest := m.stored.Backlog(); count != all || oldest.UnixMilli() != 1000 {
-			t.Errorf("%d batches since %v", count, oldest)
+		one := modelBatch{key: []byte{0}}
+		want := BatchBacklog{Count: all, SizeBytes: all * int64(len(one.mutation())), Oldest: time.UnixMilli(1000)}
+		if got := m.stored.Backlog(); got != want {
+			t.Errorf("got %+v, want %+v", got, want)
 		}
 	}
 	scan(0)
-	if count, oldest := m.stored.Backlog(); count != 0 || !oldest.IsZero() {
-		t.Errorf("after the replay, %d batches since %v", count, oldest)
+	if got := m.stored.Backlog(); got != (BatchBacklog{}) {
+		t.Errorf("after the replay, got %+v", got)
 	}
 }

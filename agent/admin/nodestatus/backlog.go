@@ -1,10 +1,12 @@
 package nodestatus
 
 import (
+	"strings"
 	"time"
 
 	"helenus/internal/adminapi/report"
 	"helenus/internal/metrics"
+	"helenus/internal/token"
 )
 
 // backlogs describes each queue of deferred work.
@@ -12,7 +14,6 @@ func (a *Admin) backlogs() []report.Backlog {
 	jobs := a.opts.Jobs.List()
 	indexes := a.buildBacklog(report.IndexBuildsQueue, jobs, report.IndexBuildJob)
 	views := a.buildBacklog(report.ViewBuildsQueue, jobs, report.ViewBuildJob)
-	views.SizeBytes = nil // their progress is not counted in bytes
 	return []report.Backlog{a.hintBacklog(), a.batchBacklog(), indexes, views, a.opts.Backup.Backlog()}
 }
 
@@ -38,9 +39,9 @@ func (a *Admin) hintBacklog() report.Backlog {
 }
 
 func (a *Admin) batchBacklog() report.Backlog {
-	count, oldest := a.opts.Replica.StoredBatches().Backlog()
-	return report.Backlog{Queue: report.BatchlogQueue, Items: int64(count),
-		AgeSeconds: secondsSince(oldest, a.opts.Clock.Now())}
+	stored := a.opts.Replica.StoredBatches().Backlog()
+	return report.Backlog{Queue: report.BatchlogQueue, Items: int64(stored.Count), SizeBytes: &stored.SizeBytes,
+		AgeSeconds: secondsSince(stored.Oldest, a.opts.Clock.Now())}
 }
 
 // buildBacklog describes the unfinished jobs of one kind.
@@ -54,10 +55,25 @@ func (a *Admin) buildBacklog(queue string, jobs []report.Job, kind string) repor
 			continue
 		}
 		b.Items++
-		*b.SizeBytes += max(j.Total-j.Done, 0)
+		*b.SizeBytes += a.remainingBytes(j)
 		b.AgeSeconds = max(b.AgeSeconds, secondsSince(j.Started, a.opts.Now()))
 	}
 	return b
+}
+
+// remainingBytes returns what a build has yet to read. A view build counts partitions, so its bytes are an estimate.
+func (a *Admin) remainingBytes(j report.Job) int64 {
+	remaining := max(j.Total-j.Done, 0)
+	if j.Kind != report.ViewBuildJob {
+		return remaining
+	}
+
+	keyspace, name, _ := strings.Cut(j.Target, ".")
+	view := a.opts.Members.State().Schema.Find(keyspace, name)
+	if view == nil || view.View == nil { // it has been dropped
+		return 0
+	}
+	return remaining * a.opts.Store.Estimates(view.View.Base, []token.Range{token.Whole()})[0].MeanBytes
 }
 
 func (a *Admin) backlogMetrics() []metrics.Metric {
@@ -75,7 +91,7 @@ func (a *Admin) backlogMetrics() []metrics.Metric {
 	return []metrics.Metric{
 		metric("backlog_items", "Deferred work: hint files, batches and view updates in the batchlog, index builds, "+
 			"view builds, and base backups.", metrics.None, func(b report.Backlog) *int64 { return &b.Items }),
-		metric("backlog_size", "Data that hints, index builds and base backups have yet to send or read.",
+		metric("backlog_size", "Data that backlog_items have yet to send or read; an estimate for view builds.",
 			metrics.Bytes, func(b report.Backlog) *int64 { return b.SizeBytes }),
 		metric("backlog_age", "Age of the oldest of backlog_items; 0 if there is none.", metrics.Seconds,
 			func(b report.Backlog) *int64 { return &b.AgeSeconds }),

@@ -80,6 +80,26 @@ func TestIndexBuildBacklogIsShown(t *testing.T) {
 	})
 }
 
+func TestViewBuildBacklogIsShown(t *testing.T) {
+	harness.Run(t, 1, sim.Layout{Nodes: 1, Replicas: 1, Settings: harness.RoomyLog}, func(r *harness.Cluster) {
+		slow := r.Nodes[0]
+		r.Define("CREATE TABLE ks.t (k int PRIMARY KEY, v blob)")
+		r.InsertBlobs("ks.t", 0, 500, 1<<10)
+		r.FlushAll()
+
+		slow.SetDiskDelay(time.Second)
+		r.Go("application", func(a *sim.Actor) {
+			// The statement may time out on the slow disk, and the view is created nevertheless.
+			_, _ = r.QueryAs(a, slow, helenus.One, "CREATE MATERIALIZED VIEW ks.by_v AS SELECT k, v FROM ks.t "+
+				"WHERE k IS NOT NULL AND v IS NOT NULL PRIMARY KEY (v, k)")
+		})
+		awaitBacklog(r, report.ViewBuildsQueue, true, backlogMetrics...)
+
+		slow.SetDiskDelay(0)
+		awaitBacklog(r, report.ViewBuildsQueue, false, backlogMetrics...)
+	})
+}
+
 func TestViewUpdateBacklogIsShown(t *testing.T) {
 	harness.Run(t, 1, sim.Layout{Nodes: 4, Settings: harness.RoomyLog}, func(r *harness.Cluster) {
 		r.Define("CREATE TABLE ks.t (k int PRIMARY KEY, v int)", "CREATE MATERIALIZED VIEW ks.by_v AS SELECT k, v "+
@@ -89,7 +109,7 @@ func TestViewUpdateBacklogIsShown(t *testing.T) {
 		for k := range 20 {
 			r.Must(r.Nodes[0], helenus.One, fmt.Sprintf("INSERT INTO ks.t (k, v) VALUES (%d, %d)", k, 100+k))
 		}
-		awaitBacklog(r, report.BatchlogQueue, true, "backlog_items", "backlog_age") // its bytes are not measured
+		awaitBacklog(r, report.BatchlogQueue, true, backlogMetrics...)
 
 		r.Nodes[3].Pause(false)
 		awaitBacklog(r, report.BatchlogQueue, false, backlogMetrics...)
