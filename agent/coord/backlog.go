@@ -193,13 +193,9 @@ func (r *replicatedWrite) limitCopies(timeout time.Duration) (needsSilent bool, 
 		case !isLimited && !x.condition.isSilent:
 		case r.needs(x):
 			if x.condition.isSilent && isLimited && mayReject {
-				return true, helenus.Errorf(
-					helenus.CodeOverloaded,
-					"Replica %s does not respond, and consistency level "+
-						"%s needs it. The write was not sent.",
-					x.node.Endpoint.Addr(),
-					r.level,
-				)
+				return true, helenus.Errorf(helenus.CodeOverloaded,
+					"Replica %s does not respond, and consistency level %s needs it. The write was not sent.",
+					r.state.NameOf(x.node.Endpoint), r.level)
 			}
 			needsSilent = needsSilent || x.condition.isSilent
 		case !isLimited || !mayHint:

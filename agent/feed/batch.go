@@ -395,7 +395,7 @@ func (b *batch) confirm(ctx context.Context) error {
 			b.opts.Members.Behind(c.to.HostID, c.response.Epoch)
 			return errors.New("the replicas or the publisher have changed during a read")
 		case c.response.Uptime < time.Since(b.began):
-			return fmt.Errorf("node %s has restarted during a read", c.to.Broadcast.Addr())
+			return fmt.Errorf("node %s has restarted during a read", b.opts.Members.Name(c.to.HostID))
 		}
 	}
 	return nil

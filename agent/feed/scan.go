@@ -283,7 +283,7 @@ func (b *batch) allReplicas(t *schema.Table, at token.Token) ([]*ring.Node, erro
 	if n := find(replicas, func(n *ring.Node) bool { return !b.opts.Members.Alive(n.HostID) }); n != nil {
 		return nil, fmt.Errorf(
 			"all replicas must be read, and node %s is down; start, replace or remove it",
-			n.Endpoint.Addr(),
+			b.opts.Members.Name(n.HostID),
 		)
 	}
 	return replicas, nil

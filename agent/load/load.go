@@ -160,7 +160,7 @@ func (loader *Loader) replicas(l loadTarget) (nodes []*meta.Node, ranges [][]tok
 	for _, n := range l.state.Nodes {
 		if owned := movement.Owned(l.placement, n.HostID); len(owned) > 0 {
 			if !loader.opts.Members.Alive(n.HostID) {
-				return nil, nil, errReplicaDown(n)
+				return nil, nil, loader.errReplicaDown(n)
 			}
 			nodes, ranges = append(nodes, n), append(ranges, owned)
 		}
@@ -168,9 +168,9 @@ func (loader *Loader) replicas(l loadTarget) (nodes []*meta.Node, ranges [][]tok
 	return nodes, ranges, nil
 }
 
-func errReplicaDown(n *meta.Node) error {
+func (loader *Loader) errReplicaDown(n *meta.Node) error {
 	return report.Errorf(report.Conflict, "replica %s is down and would miss the rows: start, replace or remove it",
-		n.Broadcast.Addr())
+		loader.opts.Members.Name(n.HostID))
 }
 
 // planLoad makes the checks that need no data, so that a client learns of a problem before it reads any SSTable.
@@ -467,9 +467,9 @@ func (loader *Loader) send(
 	case err == nil:
 		return nil
 	case !loader.opts.Members.Alive(to.HostID):
-		return errReplicaDown(to)
+		return loader.errReplicaDown(to)
 	default:
-		return report.Errorf(report.Conflict, "replica %s: %v", to.Broadcast.Addr(), err)
+		return report.Errorf(report.Conflict, "replica %s: %v", loader.opts.Members.Name(to.HostID), err)
 	}
 }
 

@@ -101,7 +101,7 @@ type Result struct {
 	Complete bool
 	// Unregistered reports whether the session was; see Session.Unregistered.
 	Unregistered bool
-	// DownMember is the address of a member that was down when a complete session began, or "". The session releases
+	// DownMember is the name of a member that was down when a complete session began, or "". The session releases
 	// no tombstones unless that member is back at its end.
 	DownMember string
 }

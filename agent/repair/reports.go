@@ -49,7 +49,7 @@ func (se *session) collectReports(ctx context.Context) error {
 	}
 
 	// Without this change, the success of the repair would discard the silent member's hints and batches.
-	address := failed.member.Broadcast.Addr()
+	address := state.NameOf(failed.member.Broadcast)
 	se.trace("Node %s has not reported, so the repair releases no tombstones", address)
 	if _, err := r.opts.Metadata.Commit(ctx, state.LowerForSilent(se.about.ID, failed.member.HostID)); err != nil {
 		return fmt.Errorf("repair: keep the writes that node %s may hold: %w", address, err)

@@ -243,7 +243,7 @@ func WhileAlive(ctx context.Context, members meta.Liveness, nodes ...wire.Target
 					since[i] = now
 				case now.Sub(since[i]) > goneAfter:
 					cancel(helenus.Invalid("replica %s went down during the repair: repair again when it is back",
-						to.Addr.Addr()))
+						to.Addr))
 				}
 			}
 		}
@@ -318,7 +318,7 @@ func (se *session) begin(ctx context.Context) (complete bool, err error) {
 	// receives nothing, or an open Paxos round, could keep a row whose tombstone the others then purge.
 	complete = all && !se.spec.Preview && !se.spec.SkipRounds && !se.spec.OnlyRounds && se.spec.To == nil
 	if down := se.downMember(state); complete && down != nil {
-		se.result.DownMember = down.Broadcast.Addr().String()
+		se.result.DownMember = state.NameOf(down.Broadcast)
 	}
 
 	// All replicas use this one time to decide what has expired and what is purgeable. With their own clocks, they
@@ -404,7 +404,7 @@ func (r *Repairs) CheckAvailable(state *meta.State, s Session) error {
 	for _, id := range s.Replicas {
 		if n := state.Node(id); n != nil && !r.opts.Members.Alive(id) {
 			return helenus.Invalid("replica %s is down: start it, replace it, or repair without it "+
-				"(--force), which does not mark the ranges as repaired", n.Broadcast.Addr())
+				"(--force), which does not mark the ranges as repaired", state.NameOf(n.Broadcast))
 		}
 	}
 	if s.Preview || s.OnlyRounds {
@@ -455,7 +455,7 @@ func (se *session) checkParticipants(state *meta.State) (all bool, err error) {
 			for i, id := range se.spec.Replicas {
 				if !slices.ContainsFunc(arc.Replicas, func(n *ring.Node) bool { return n.HostID == id }) {
 					return false, helenus.Invalid("node %s does not replicate all ranges of the repair",
-						se.to[i].Addr.Addr())
+						se.nameOf(i))
 				}
 			}
 		}
@@ -565,22 +565,27 @@ func (se *session) sizes(
 	return out, responses, nil
 }
 
-// failed adds the address of replica i and a remedy to err.
+// nameOf returns how a message names replica i.
+func (se *session) nameOf(i int) string {
+	return se.repairs.opts.Metadata.State().NameOf(se.to[i].Addr)
+}
+
+// failed adds the name of replica i and a remedy to err.
 func (se *session) failed(i int, err error) error {
 	switch {
 	case err == nil || errors.Is(err, context.Canceled):
 		return err
 	case se.about.comparesSources():
-		return fmt.Errorf("compare with source %s: %w", se.to[i].Addr.Addr(), err)
+		return fmt.Errorf("compare with source %s: %w", se.nameOf(i), err)
 	case replica.ReasonOf(err) == replica.ReasonOutdated && se.spec.Unregistered:
-		return fmt.Errorf("%w, on replica %s: repair again", ErrEpochChanged, se.to[i].Addr.Addr())
+		return fmt.Errorf("%w, on replica %s: repair again", ErrEpochChanged, se.nameOf(i))
 	case replica.ReasonOf(err) == replica.ReasonOutdated:
 		return helenus.Invalid("the replicas changed during the repair, or it was cancelled: repair again (%s)",
 			err.Error())
 	case wire.KindOf(err) == wire.Unreachable || wire.KindOf(err) == wire.Timeout:
-		return fmt.Errorf("replica %s is not responding: repair again when it is back (%w)", se.to[i].Addr.Addr(), err)
+		return fmt.Errorf("replica %s is not responding: repair again when it is back (%w)", se.nameOf(i), err)
 	}
-	return fmt.Errorf("replica %s: %w", se.to[i].Addr.Addr(), err)
+	return fmt.Errorf("replica %s: %w", se.nameOf(i), err)
 }
 
 // segment compares one segment, given the responses of hashSegments, and repairs its differences. It compares the

@@ -176,12 +176,13 @@ func (r *Relay) run(ctx context.Context, asked *request) (any, error) {
 	return nil, report.Errorf(report.Unsupported, "this node does not support the operation %s", asked.Operation)
 }
 
-// To returns a client for a node, which may be this one.
-func (r *Relay) To(t wire.Target) operation.Node { return &node{r, t} }
+// To returns a client for a node, which may be this one. Its errors call the node by name.
+func (r *Relay) To(t wire.Target, name string) operation.Node { return &node{r, t, name} }
 
 type node struct {
 	relay *Relay
 	to    wire.Target
+	name  string
 }
 
 // Do implements operation.Node.
@@ -201,9 +202,9 @@ func (n *node) Do(ctx context.Context, s *operation.Spec, what any) (any, error)
 	case err != nil && ctx.Err() != nil:
 		return nil, ctx.Err()
 	case wire.KindOf(err) == wire.Timeout:
-		return nil, report.Errorf(report.Timeout, "%s did not respond in time: %s", n.to.Addr.Addr(), s.Name)
+		return nil, report.Errorf(report.Timeout, "%s did not respond in time: %s", n.name, s.Name)
 	case err != nil:
-		return nil, report.Errorf(report.Unreachable, "%s is not responding: %s", n.to.Addr.Addr(), reason(err))
+		return nil, report.Errorf(report.Unreachable, "%s is not responding: %s", n.name, reason(err))
 	case got.Error != nil:
 		return nil, got.Error
 	}

@@ -33,7 +33,7 @@ func oneNode(t *testing.T, table operation.Handlers) (*Relay, operation.Node) {
 		r.Serve(table)
 	}
 	t.Cleanup(r.Close)
-	return r, r.To(self)
+	return r, r.To(self, self.Addr.String())
 }
 
 func TestForwardsOperations(t *testing.T) {
@@ -90,7 +90,8 @@ func TestCancellationAndClose(t *testing.T) {
 		t.Error("Close has not ended what ran")
 	}
 	<-ended
-	if _, err := operation.Info.Ask(t.Context(), n, report.Empty{}); report.KindOf(err) != report.Unreachable {
+	_, err := operation.Info.Ask(t.Context(), n, report.Empty{})
+	if report.KindOf(err) != report.Unreachable || !strings.Contains(err.Error(), "10.0.0.1:7000 is not responding") {
 		t.Errorf("after the end: %v", err)
 	}
 }

@@ -93,7 +93,7 @@ func (a *Admin) previewPlan(ctx context.Context, plan replicationPlan) (report.P
 		}
 	}
 	for _, id := range plan.change.Leaving {
-		out.Notes = append(out.Notes, fmt.Sprintf("Node %s would leave the cluster.", a.opts.Members.Address(id)))
+		out.Notes = append(out.Notes, fmt.Sprintf("Node %s would leave the cluster.", a.opts.Members.Name(id)))
 	}
 	if plan.remark != "" {
 		out.Notes = append(out.Notes, plan.remark)
@@ -385,12 +385,13 @@ func (a *Admin) refuseClients(ctx context.Context, nodes []*meta.Node) error {
 		if err != nil {
 			return report.Errorf(report.Conflict,
 				"cannot check node %s for client connections (%s): try again, or skip the check with --force",
-				n.Broadcast.Addr(), err.Error())
+				a.opts.Members.Name(n.HostID), err.Error())
 		}
 		if connections := stats.Values("connections"); len(connections) > 0 && connections[0].Number > 0 {
 			return report.Errorf(report.Conflict,
 				"clients are connected to node %s (ctl clientstats), and their requests at "+
-					"LOCAL_QUORUM would fail: move them to another datacenter, or use --force", n.Broadcast.Addr())
+					"LOCAL_QUORUM would fail: move them to another datacenter, or use --force",
+				a.opts.Members.Name(n.HostID))
 		}
 	}
 	return nil

@@ -226,7 +226,7 @@ func (a *Admin) previewDatacenterRemoval(ctx context.Context, r report.Datacente
 	}
 	out, err := a.previewRemoval(ctx, removal)
 	for _, n := range nodesIn(a.opts.Members.State(), r.Name) {
-		out.Notes = append(out.Notes, fmt.Sprintf("Node %s would leave the cluster.", n.Broadcast.Addr()))
+		out.Notes = append(out.Notes, fmt.Sprintf("Node %s would leave the cluster.", a.opts.Members.Name(n.HostID)))
 	}
 	return out, err
 }

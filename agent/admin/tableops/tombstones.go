@@ -210,9 +210,9 @@ func (a *Admin) repairHold(state *meta.State, t *schema.Table, wait meta.PurgeWa
 		h.Why += fmt.Sprintf(". That needs every member, and %s is down", down[0])
 		h.Release = fmt.Sprintf("start, replace or remove %s, then %s", strings.Join(down, ", "), h.Release)
 	case wait.Lowered && silent != nil:
-		h.Why += fmt.Sprintf(". That needs every member, and %s did not respond to the last repair",
-			silent.Broadcast.Addr())
-		h.Release = fmt.Sprintf("check that all nodes can reach %s, then %s", silent.Broadcast.Addr(), h.Release)
+		name := state.NameOf(silent.Broadcast)
+		h.Why += fmt.Sprintf(". That needs every member, and %s did not respond to the last repair", name)
+		h.Release = fmt.Sprintf("check that all nodes can reach %s, then %s", name, h.Release)
 	case wait.Lowered:
 		h.Why = "the last repair had to admit hints or batches that some member might hold, and " + h.Why
 	}
@@ -247,12 +247,12 @@ func (a *Admin) baseRepairHold(state *meta.State, view *schema.Table, wait meta.
 	return h
 }
 
-// downMembers returns the addresses of the members that are down. Each keeps all repairs from releasing tombstones; see
+// downMembers returns the names of the members that are down. Each keeps all repairs from releasing tombstones; see
 // meta.State.LowerForSilent.
 func (a *Admin) downMembers(state *meta.State) (out []string) {
 	for _, n := range state.Nodes {
 		if !a.opts.Members.Alive(n.HostID) {
-			out = append(out, n.Broadcast.Addr().String())
+			out = append(out, state.NameOf(n.Broadcast))
 		}
 	}
 	return out

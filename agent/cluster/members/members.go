@@ -51,6 +51,15 @@ func (d *Directory) Impaired(id helenus.HostID) bool {
 	return e != nil && e.Impaired()
 }
 
+// Name returns how a message names a member, or its host ID if it has left; see meta.State.NameOf.
+func (d *Directory) Name(id helenus.HostID) string {
+	s := d.State()
+	if n := s.Node(id); n != nil {
+		return s.NameOf(n.Broadcast)
+	}
+	return id.String()
+}
+
 // Address returns the IP address of a member, or its host ID if it has left.
 func (d *Directory) Address(id helenus.HostID) string {
 	if n := d.State().Node(id); n != nil {
@@ -133,7 +142,7 @@ func (d *Directory) Node(name string) (operation.Node, error) {
 		return nil, report.Errorf(report.NotFound,
 			"no member of the cluster has the address or host id %s; ctl status lists them", name)
 	}
-	return d.opts.Relay.To(wire.Target{ID: n.HostID, Addr: n.Broadcast}), nil
+	return d.opts.Relay.To(wire.Target{ID: n.HostID, Addr: n.Broadcast}, d.State().NameOf(n.Broadcast)), nil
 }
 
 // Direct is like d, but reaches this node's host ID without the wire, so that works when the network is down.

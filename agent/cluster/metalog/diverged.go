@@ -58,7 +58,7 @@ func checkHistory(have, recovered *meta.State, f *fork) error {
 	}
 
 	for _, id := range recovered.Voters {
-		e.voters = append(e.voters, recovered.Node(id).Broadcast.Addr().String())
+		e.voters = append(e.voters, recovered.NameOf(recovered.Node(id).Broadcast))
 	}
 	return e
 }

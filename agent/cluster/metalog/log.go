@@ -613,7 +613,7 @@ func (l *Log) takeCensus(ctx context.Context, s *meta.State) (out census, err er
 		if a.value.Epoch > s.Epoch {
 			l.NotifyEpoch(targetIn(s, n.HostID), a.value.Epoch)
 			return out, helenus.Invalid("node %s has metadata epoch %d, and this node only %d: run the command there, "+
-				"or here again when this node has caught up", n.Broadcast.Addr(), a.value.Epoch, s.Epoch)
+				"or here again when this node has caught up", s.NameOf(n.Broadcast), a.value.Epoch, s.Epoch)
 		}
 		if !a.value.Abstains && !a.value.Halted {
 			out.voting = append(out.voting, n.HostID)

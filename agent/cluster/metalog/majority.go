@@ -99,7 +99,7 @@ func (l *Log) checkMajority(
 	var silent []string
 	for _, id := range s.Voters {
 		if !p.hasResponded(id) {
-			silent = append(silent, targetIn(s, id).Addr.Addr().String())
+			silent = append(silent, s.NameOf(targetIn(s, id).Addr))
 		}
 	}
 	cause := fmt.Sprintf("this node cannot reach %s", strings.Join(silent, ", "))

@@ -84,10 +84,10 @@ func (d *decision) slowWarning(ranges []keyspaceRange, checked []helenus.HostID,
 				why := d.speeds[slow[0]].Slow[0]
 				return fmt.Sprintf(
 					"while %s is stopped, requests at %s in keyspace %s must wait for %s, whose %s is slow: %s",
-					d.address(n.HostID),
+					d.nameOf(n.HostID),
 					d.level,
 					r.keyspace,
-					d.address(slow[0]),
+					d.nameOf(slow[0]),
 					why.Resource,
 					why.Evidence,
 				)
@@ -145,8 +145,8 @@ func worst(verdicts []report.MaintenanceVerdict) report.MaintenanceVerdict {
 	return report.MaintenanceVerdict{}
 }
 
-func (d *decision) address(id helenus.HostID) string {
-	return d.state.Node(id).Broadcast.Addr().String()
+func (d *decision) nameOf(id helenus.HostID) string {
+	return d.state.NameOf(d.state.Node(id).Broadcast)
 }
 
 func obstacle(outlook report.Outlook, format string, args ...any) report.MaintenanceVerdict {
@@ -162,7 +162,7 @@ func (d *decision) checkOtherOwners() report.MaintenanceVerdict {
 	for _, id := range d.stopping {
 		for _, l := range d.leases {
 			if l.Host == id.String() && l.Owner != d.owner {
-				return obstacle(report.OutlookWait, "%s %s", d.address(id), leasedTo(l.Owner))
+				return obstacle(report.OutlookWait, "%s %s", d.nameOf(id), leasedTo(l.Owner))
 			}
 		}
 	}
@@ -222,7 +222,7 @@ func (d *decision) absentReplicas() absences {
 			for _, host := range hosts {
 				n := serving[host]
 				if n != nil && (!d.level.IsLocal() || n.Datacenter == coordinator.Datacenter) {
-					out[n.HostID] = absence{why + d.address(coordinator.HostID), outlook}
+					out[n.HostID] = absence{why + d.nameOf(coordinator.HostID), outlook}
 				}
 			}
 		}
@@ -243,7 +243,7 @@ func (d *decision) shortfall(hosts []helenus.HostID, need int, absent absences) 
 		for _, id := range hosts {
 			if a := absent[id]; a.outlook == outlook {
 				left--
-				reasons = append(reasons, d.address(id)+" "+a.why)
+				reasons = append(reasons, d.nameOf(id)+" "+a.why)
 			}
 		}
 		if left < need && result == "" {
@@ -402,7 +402,7 @@ func (d *decision) checkHints(
 			isDeliverable := serves && !isCutOff
 			if isDeliverable && (isFellow[target] || losesHints) {
 				return obstacle(report.OutlookWait, "%s has hints for %s (see ctl listpendinghints)",
-					d.address(holder.HostID), d.address(target))
+					d.nameOf(holder.HostID), d.nameOf(target))
 			}
 		}
 	}

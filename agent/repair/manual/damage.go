@@ -72,7 +72,7 @@ func (a *Admin) withoutDamage(ctx context.Context, s repair.Session) (intact []r
 			if t := state.Schema.Table(s.Tables[i]); t != nil && len(token.Intersection(l.Missing, s.Ranges)) > 0 {
 				damaged[t.ID] = append(damaged[t.ID], ringRangesAround(state, t, l.Missing)...)
 				damage = fmt.Errorf("replica %s has lost data of %s: repair again when ctl recover there reports none",
-					n.Broadcast.Addr(), t.QualifiedName())
+					state.NameOf(n.Broadcast), t.QualifiedName())
 			}
 		}
 	}

@@ -197,7 +197,7 @@ func (a *Admin) cancelRepair(ctx context.Context, r report.RepairCancel) (report
 	case running.Host != a.opts.Members.Self() && !r.Force:
 		return report.Empty{}, report.Errorf(report.Conflict,
 			"repair %s is coordinated by %s: cancel it there, or add --force", r.ID,
-			a.opts.Members.Address(running.Host))
+			a.opts.Members.Name(running.Host))
 	}
 	_, err = a.opts.Metadata.Commit(ctx, meta.EndRepair{ID: running.ID})
 	return report.Empty{}, report.AsConflict(err)
