@@ -90,6 +90,7 @@ func newClientPath(r *platform.Resources, c *cluster.Cluster, d *dataPath) *clie
 		Tracer:          d.tracer,
 		Log:             log,
 		Panics:          r.Panics,
+		Stalls:          r.Stalls,
 		Budget:          p.memory,
 		Responses:       r.NewResponsePool("responses to clients"),
 		Statements:      p.engine,

@@ -123,6 +123,7 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, clie
 			Wire:   c.Wire,
 			Store:  d.store,
 			Host:   r.Pressure,
+			Stalls: r.Stalls,
 		}),
 		Log: r.Log,
 	})

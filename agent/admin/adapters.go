@@ -8,6 +8,7 @@ import (
 	"helenus"
 	"helenus/agent/admin/tableops"
 	"helenus/agent/cluster"
+	"helenus/agent/cluster/gossip"
 	"helenus/agent/config/liveconfig"
 	"helenus/agent/hint"
 	"helenus/agent/network/wire"
@@ -153,6 +154,11 @@ func (d *diagnosed) Blocked(ctx context.Context) ([]helenus.HostID, error) {
 // RequestTroubles implements diagnose.Subsystems.
 func (d *diagnosed) RequestTroubles() []report.RequestTrouble {
 	return d.subsystems.Statements.Troubles()
+}
+
+// Outages implements diagnose.Subsystems.
+func (d *diagnosed) Outages(period time.Duration) []gossip.Outages {
+	return d.cluster.Gossip.Outages(period)
 }
 
 // AWS implements diagnose.Subsystems.

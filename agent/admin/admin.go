@@ -185,6 +185,7 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 		Members: c.Members.Direct()}
 	status := newStatus(r, c, s, a.Ring, scheduler, statements)
 	a.diagnose = diagnose.New(diagnose.Options{
+		Stalls:      r.Stalls,
 		Config:      &r.Config,
 		System:      r.System,
 		FS:          r.PlainFS,

@@ -40,6 +40,7 @@ import (
 	"helenus/internal/elastic"
 	"helenus/internal/escape"
 	"helenus/internal/metrics"
+	"helenus/internal/stall"
 	"helenus/internal/textfile"
 	"helenus/internal/vfs"
 )
@@ -192,6 +193,7 @@ func (p Program) environment(file string, loaded *config.Loaded, log *slog.Logge
 
 // runAgent creates an agent, runs it until it stops, and closes it.
 func runAgent(ctx context.Context, cfg config.Config, env platform.Env) error {
+	env.Stalls = stall.NewMeter()
 	a, err := agent.New(cfg, env)
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) {
 		return helenus.Misconfigured(err)
@@ -201,6 +203,7 @@ func runAgent(ctx context.Context, cfg config.Config, env platform.Env) error {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	go env.Stalls.Run(ctx)
 	go func() {
 		if err := notifyReady(ctx, a); err != nil {
 			env.Log.Warn("cannot notify systemd of readiness", "error", err)

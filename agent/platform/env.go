@@ -23,6 +23,7 @@ import (
 	"helenus/internal/elastic"
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
+	"helenus/internal/stall"
 	"helenus/internal/vfs"
 	"helenus/store"
 )
@@ -78,6 +79,8 @@ type Env struct {
 	Host func(address netip.Addr) history.Host
 	// Pressure measures what the machine withholds from the node. It may be nil.
 	Pressure func() slowness.HostCounters
+	// Stalls has the times in which the process did not run. It may be nil.
+	Stalls *stall.Meter
 	// OpenFilesMax is the process's limit on file descriptors, or 0 if unknown.
 	OpenFilesMax int
 	// System inspects the operating system for ctl doctor. nil skips the checks that need it.

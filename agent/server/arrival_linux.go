@@ -16,7 +16,7 @@ import (
 // of a read. If data was already waiting, the first bytes arrived at any time after the last ones of the previous read.
 //
 // Kernel timestamps cost several microseconds per read, so they are used only when at least awayMin has passed since
-// the socket was last empty. Otherwise nothing can have waited long.
+// the socket was last empty. Otherwise nothing can have waited long, unless the process stalled; see stalled.go.
 type timedConn struct {
 	*net.TCPConn
 	raw     syscall.RawConn
@@ -152,6 +152,16 @@ func (t *timedConn) waited(now time.Time) (first, last time.Duration) {
 }
 
 func (t *timedConn) discount(d time.Duration) { t.discountedSince += d }
+
+// SinceLastData implements dataTimer. Unlike a timestamp, it need not be enabled before the data arrives.
+func (t *timedConn) SinceLastData() (age time.Duration) {
+	_ = t.raw.Control(func(fd uintptr) { // fails when the connection is gone
+		if info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
+			age = time.Duration(info.Last_data_recv) * time.Millisecond
+		}
+	})
+	return age
+}
 
 // receive makes one non-blocking read. It returns false if no data is available.
 func (t *timedConn) receive(fd uintptr) bool {

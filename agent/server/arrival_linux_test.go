@@ -8,6 +8,8 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"helenus/internal/pause"
 )
 
 func TestTimeArrivals(t *testing.T) {
@@ -64,6 +66,26 @@ func TestTimeArrivals(t *testing.T) {
 	}
 	if _, err := io.Copy(io.Discard, nc); err != nil {
 		t.Errorf("at the end: %v", err)
+	}
+}
+
+func TestKernelDatesLastData(t *testing.T) {
+	const idle, tick = 200 * time.Millisecond, 20 * time.Millisecond // the kernel counts in ticks
+	client, accepted := connected(t)
+	nc, _ := timeArrivals(accepted)
+	pause.For(t.Context(), idle)
+
+	sent := time.Now()
+	if _, err := client.Write([]byte("a")); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := nc.Read(make([]byte, 1)); err != nil {
+		t.Fatal(err)
+	}
+	pause.For(t.Context(), idle)
+
+	if got := nc.(dataTimer).SinceLastData(); got < idle-tick || got > time.Since(sent)+tick {
+		t.Errorf("got %v for data that was sent %v ago", got, time.Since(sent))
 	}
 }
 

@@ -61,6 +61,9 @@ type conn struct {
 	starting        []*query.Request // the requests that batch starts
 	batch           workers.Batch
 	socket          socketTimer // nil if the platform cannot time the socket
+	data            dataTimer   // likewise
+	emptied         time.Time   // when a read has last left the socket empty
+	inStall         *arrivals   // set if the last read has followed a stall of the process
 
 	driver    atomic.Pointer[proto.Startup]
 	keyspace  atomic.Pointer[string]         // copy of the session's keyspace, for Clients
@@ -183,6 +186,9 @@ func (c *conn) readLoop(ctx context.Context) {
 		}
 
 		c.arrive(c.server.now(), n)
+		if n < len(room) {
+			c.emptied = c.begins
+		}
 		c.decoder.Fill(n)
 		c.activity.Add(1)
 		c.setDraining()
@@ -267,6 +273,7 @@ func (c *conn) arrive(now time.Time, sizeBytes int) {
 		first, last = c.socket.waited(now)
 	}
 	c.arrivals = arrivals{first: now.Add(-first), spread: first - last, sizeBytes: sizeBytes}
+	c.inStall = c.arrivalsInStall(now)
 	c.begins, c.sinceRead = now, 0
 	c.slice.begin()
 }

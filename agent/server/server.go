@@ -26,6 +26,7 @@ import (
 	"helenus/internal/budget"
 	"helenus/internal/checked"
 	"helenus/internal/meta"
+	"helenus/internal/stall"
 	"helenus/internal/workers"
 )
 
@@ -78,6 +79,7 @@ type Options struct {
 	// Workers is the number of goroutines that help busy connections to start their requests; less than 2 means none.
 	Workers int
 	Log     *slog.Logger
+	Stalls  *stall.Meter   // dates the requests that arrive while the process does not run; may be nil
 	Panics  *assert.Panics // counts and logs panics in requests; may be nil
 	Budget  *budget.Budget // memory for the requests and responses of all connections
 	// Responses pays for large results from their first row until they have been written. It may be nil.
@@ -242,6 +244,7 @@ func (s *Server) accept(ctx context.Context, nc net.Conn) {
 	nc, timer := timeArrivals(nc)
 	c := newConn(s, s.secure(nc))
 	c.socket = timer
+	c.data, _ = nc.(dataTimer)
 	c.decoder.AtRest = restBytes
 	c.running, c.cancel = context.WithCancel(ctx)
 	if !s.add(c) {

@@ -83,9 +83,11 @@ func movementBlocked(c *Cluster) (out []report.Finding) {
 
 func connectivity(c *Cluster) (out []report.Finding) {
 	// A node that is halted or has just started disagrees with its peers about who is up, without a network fault.
-	// One with a hung disk does not respond to their probes.
-	nodes := slices.DeleteFunc(c.responding(),
-		func(n *Node) bool { return n.halted() || settling(&n.Host) || n.diskHung() })
+	// One that stalls or has a hung disk does not respond to their probes, and its own probes time out too.
+	nodes := slices.DeleteFunc(c.responding(), func(n *Node) bool {
+		missesProbes := n.diskHung() || n.stalls() || n.resuming()
+		return n.halted() || settling(&n.Host) || missesProbes
+	})
 	observers := map[string][]string{}
 	for _, n := range nodes {
 		for _, id := range slices.Concat(n.SeesDown, n.Host.Blocked) {

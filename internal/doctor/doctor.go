@@ -73,6 +73,17 @@ func (n *Node) drained() bool { return n.Host.Mode == report.Draining || n.Host.
 
 func (n *Node) diskHung() bool { return strings.HasPrefix(n.Trouble, report.DiskHung) }
 
+// stalls reports whether the node stalls again and again.
+func (n *Node) stalls() bool {
+	return slices.ContainsFunc(n.Slow, func(s report.Slowness) bool { return s.Resource == report.SlowProcess })
+}
+
+// resumeMillis is how long after a stall probes may still fail, and nodes may still consider each other down.
+const resumeMillis = 10_000
+
+// resuming reports whether the node's process has just stalled.
+func (n *Node) resuming() bool { return n.Host.Stalls != nil && n.Host.Stalls.AgeMillis < resumeMillis }
+
 // halted reports whether the node has stopped gossiping and serving clients until it is restarted.
 func (n *Node) halted() bool { return n.drained() || n.Host.Mode == report.Stopped }
 
@@ -101,7 +112,7 @@ func rules() []rule {
 		{name: "disk-full", check: diskFull},
 		{name: "node-trouble", check: eachNode(nodeTrouble)},
 		{name: "failing-disk", check: eachNode(failingDisk)},
-		{name: "slow-node", check: eachNode(slowNode)},
+		{name: "slow-node", check: slowNodes},
 		{name: "failing-requests", check: failingRequests},
 		{name: "slow-requests", check: slowRequests},
 		{name: "stale-ranges", check: staleRanges},
@@ -249,7 +260,7 @@ func (c *Cluster) lab() bool {
 	return !slices.ContainsFunc(c.Nodes, func(n Node) bool { return !isLoopback(n.Address) })
 }
 
-// UnavailableRule is the name of the rule that reports nodes which could not be queried.
+// UnavailableRule is the name of the rule that reports nodes which could not be queried, or keep crashing.
 const UnavailableRule = "node-unavailable"
 
 // Unavailable returns the finding about a node that could not be queried.

@@ -164,6 +164,16 @@ func TestRules(t *testing.T) {
 			}
 		}
 	}
+	stallsRepeatedly := func(n *Node) {
+		n.Slow = []report.Slowness{{Resource: report.SlowProcess, Evidence: "it stalls"}}
+		n.Host.Stalls = &report.Stalls{Count: 10, TotalMillis: 30_000}
+	}
+	// saw makes the first nodes remember an outage of another one.
+	saw := func(c *Cluster, witnesses int, o report.Outage) {
+		for i := range witnesses {
+			c.Nodes[i].Host.Outages = append(c.Nodes[i].Host.Outages, o)
+		}
+	}
 	triggered := map[string]bool{}
 	for i, tt := range []struct {
 		change func(c *Cluster, n *Node)
@@ -218,6 +228,84 @@ func TestRules(t *testing.T) {
 			suffers(n, 100, 0, report.TimeoutFailure, 20)
 			stall(c, len(c.Nodes))
 		}, "critical failing-requests []", "add nodes"},
+
+		// A node that stalls gets one finding.
+		{func(c *Cluster, n *Node) {
+			stallsRepeatedly(n)
+			c.Nodes[0].Host.Blocked = []string{n.HostID}
+			n.Host.Blocked = []string{"id3"}
+		}, "warning slow-node [10.0.0.2]", "it stalls"},
+		{func(_ *Cluster, n *Node) {
+			stallsRepeatedly(n)
+			*n = Node{Member: n.Member, Error: "it did not respond in time"}
+		}, "warning slow-node [10.0.0.2]", "it stalls"},
+		{func(c *Cluster, n *Node) {
+			stallsRepeatedly(n)
+			stallsRepeatedly(&c.Nodes[2])
+			c.Nodes[0].Host.Blocked = []string{"id2", "id3"}
+			suffers(&c.Nodes[0], 100, 30, report.TimeoutFailure, 20)
+		}, "critical failing-requests [10.0.0.2 10.0.0.3]", "10.0.0.3 stalls again and again. On the node: vmstat"},
+		{func(c *Cluster, n *Node) {
+			c.Nodes = c.Nodes[:3]
+			suffers(n, 100, 0, report.TimeoutFailure, 20)
+			for _, i := range []int{0, 2} {
+				stallsRepeatedly(&c.Nodes[i])
+				c.Nodes[i] = Node{Member: c.Nodes[i].Member, Error: "it did not respond in time"}
+			}
+		}, "critical failing-requests [10.0.0.1 10.0.0.3]", "10.0.0.1 stalls again and again"},
+		{func(_ *Cluster, n *Node) {
+			stallsRepeatedly(n)
+			suffers(n, 100, 30, report.TimeoutFailure, 0)
+		}, "warning slow-requests [10.0.0.2]", "10.0.0.2 stalls again and again"},
+		{func(_ *Cluster, n *Node) {
+			stallsRepeatedly(n)
+			suffers(n, 100, 0, report.TombstonesFailure, 20)
+		}, "critical failing-requests []; warning slow-node [10.0.0.2]", "purge the tombstones"},
+		{func(c *Cluster, n *Node) {
+			n.Host.Stalls = &report.Stalls{Count: 1, TotalMillis: 3000, AgeMillis: 2000}
+			c.Nodes[0].Host.Blocked = []string{n.HostID}
+		}, "", ""},
+		{func(c *Cluster, n *Node) {
+			n.Host.Stalls = &report.Stalls{Count: 1, TotalMillis: 3000, AgeMillis: 30_000}
+			c.Nodes[0].Host.Blocked = []string{n.HostID}
+		}, "critical connectivity [10.0.0.2]", "TCP and UDP"},
+
+		// A node that crashes has the same finding while it is up and while it is down.
+		{func(c *Cluster, _ *Node) { saw(c, 1, report.Outage{HostID: "id6", WasDown: true, Crashes: 2}) }, "", ""},
+		{func(c *Cluster, _ *Node) { saw(c, 1, report.Outage{HostID: "id6", WasDown: true, Crashes: 3}) },
+			"critical node-unavailable [10.0.0.6]", "crashed 3 times in five minutes"},
+		{func(c *Cluster, _ *Node) {
+			saw(c, 5, report.Outage{HostID: "id6", WasDown: true, Crashes: 4})
+			c.Nodes[5] = Node{Member: c.Nodes[5].Member, Error: "refused"}
+		}, "critical node-unavailable [10.0.0.6]", "crashed 4 times in five minutes"},
+
+		// The cause of failed requests is remembered.
+		{func(c *Cluster, n *Node) {
+			suffers(n, 100, 0, report.UnavailableFailure, 20)
+			saw(c, 3, report.Outage{HostID: "id6", WasDown: true})
+			c.Nodes[0].Host.UptimeSeconds = 3600
+			c.Nodes[5].Host.Outages = []report.Outage{{HostID: "id1", WasDown: true}} // it was cut off
+		}, "critical failing-requests [10.0.0.6]", "10.0.0.6 was down or unreachable. That has ended"},
+		{func(c *Cluster, n *Node) {
+			suffers(n, 100, 0, report.UnavailableFailure, 20)
+			for i := 2; i < len(c.Nodes); i++ { // most nodes have restarted, and remember nothing
+				c.Nodes[i].Host.UptimeSeconds = 60
+				saw(c, 2, report.Outage{HostID: c.Nodes[i].HostID, WasDown: true})
+			}
+		}, "critical failing-requests [10.0.0.3 10.0.0.4 10.0.0.5 10.0.0.6]", "10.0.0.3 was down"},
+		{func(c *Cluster, n *Node) {
+			suffers(n, 100, 0, report.TimeoutFailure, 20)
+			saw(c, 5, report.Outage{HostID: "id6", WasImpaired: true})
+		}, "critical failing-requests [10.0.0.6]", "10.0.0.6 reported trouble"},
+		{func(_ *Cluster, n *Node) {
+			suffers(n, 100, 30, report.TimeoutFailure, 0)
+			n.Host.Stalls = &report.Stalls{Count: 2, TotalMillis: 6200, AgeMillis: 90_000}
+		}, "warning slow-requests [10.0.0.2]", "10.0.0.2 did not run for 6s, in 2 stalls"},
+		{func(c *Cluster, n *Node) {
+			suffers(n, 100, 0, report.OverloadedFailure, 20)
+			saw(c, 5, report.Outage{HostID: "id6", WasDown: true})
+		}, "critical failing-requests []", "overload.md"},
+
 		{func(_ *Cluster, n *Node) { n.Trouble = "rejects writes" },
 			"critical node-trouble [10.0.0.2]", "rejects writes"},
 		{func(c *Cluster, n *Node) {

@@ -31,9 +31,17 @@ const (
 func nodeUnavailable(c *Cluster) (out []report.Finding) {
 	for i := range c.Nodes {
 		n := &c.Nodes[i]
-		if n.Error == "" || (n.diskHung() && n.Liveness == report.Up) { // diskHung names the cause
+		// The finding is the same between two crashes, so that the periodic doctor confirms it, and it does not flap.
+		if crashes := c.outagesOf(n).crashes; crashes >= crashLoopMin {
+			out = append(out, crashLoop(n, crashes))
 			continue
 		}
+
+		hasOwnFinding := n.diskHung() || n.stalls()
+		if n.Error == "" || (hasOwnFinding && n.Liveness == report.Up) {
+			continue
+		}
+
 		f := Unavailable(n.Name(), n.Error)
 		if n.Error == Down {
 			f.Problem = "The node is down."
@@ -43,6 +51,26 @@ func nodeUnavailable(c *Cluster) (out []report.Finding) {
 		out = append(out, f)
 	}
 	return out
+}
+
+// crashLoopMin is how many crashes in five minutes make a loop. The alert HelenusNodeRestarting has the same threshold.
+const crashLoopMin = 3
+
+func crashLoop(n *Node, crashes int) report.Finding {
+	f := report.Finding{
+		Severity: report.Critical,
+		Nodes:    []string{n.Name()},
+		Problem:  fmt.Sprintf("The node has crashed %d times in five minutes.", crashes),
+		Why: "Each crash fails the requests that the node coordinates, and erases its counts of them. Its ranges have " +
+			"fewer replicas until it is back.",
+		Fix: "On the node: journalctl -u helenus, and dmesg. Look for a panic, the kernel's OOM killer, and a " +
+			"supervisor or liveness probe that kills the process. Stop the node until the cause is fixed.",
+	}
+	if n.Error != "" {
+		f.Problem += " It could not be checked: " + n.Error
+		f.Fix += " If it is running, run ctl doctor there."
+	}
+	return f
 }
 
 func diskHung(n *Node) []report.Finding {
@@ -102,6 +130,21 @@ var slowNodeFixes = map[report.Resource]string{
 		"stops the process, and a virtual machine that is paused for snapshots or migrations.",
 	report.SlowCPU: "On the node: systemctl show helenus -p CPUQuotaPerSecUSec, the container's CPU limit, and the " +
 		"column st of top. Raise the limit, or use a host without CPU steal or burst credits.",
+}
+
+// slowNodes leaves out a node that stalls if the finding about requests names it, because that has the same remedy.
+func slowNodes(c *Cluster) []report.Finding {
+	var blamed []string
+	for _, f := range slices.Concat(failingRequests(c), slowRequests(c)) {
+		blamed = append(blamed, f.Nodes...)
+	}
+
+	return eachNode(func(n *Node) []report.Finding {
+		if n.stalls() && slices.Contains(blamed, n.Name()) {
+			return nil
+		}
+		return slowNode(n)
+	})(c)
 }
 
 func slowNode(n *Node) (out []report.Finding) {

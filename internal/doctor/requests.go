@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"helenus/internal/adminapi/report"
 )
@@ -85,120 +84,6 @@ func (s *suffering) describe() string {
 	return listFirst(groups, requestGroupsMax) + ". They were sent to " + list(largestFirst(s.byNode)) + "."
 }
 
-// suspects returns the nodes that would explain failing or slow requests, and advice that names them.
-func (c *Cluster) suspects() (names []string, advice string) {
-	// Blaming all others would hide the one node that is cut off.
-	if reached := c.responding(); len(reached) == 1 && len(c.Nodes) > 2 {
-		name := reached[0].Name()
-		return []string{name}, "The likely cause: " + name + " reaches no other node. If ctl status on another node " +
-			"responds, fix the network of " + name + ". Otherwise start the other nodes."
-	}
-
-	var causes []string
-	remedy := "On those nodes: vmstat 1, iostat -x 5, dmesg and ctl profileload. Look for a process that is paused or " +
-		"swapped out, a slow disk, and hot partitions."
-	timesOut := c.timingOut()
-	for i := range c.Nodes {
-		n := &c.Nodes[i]
-		cause := c.impairment(n)
-		switch {
-		case cause != "":
-			remedy = "Follow the finding about that first."
-		case timesOut[n.HostID]:
-			cause = "lets requests of its peers time out"
-		default:
-			continue
-		}
-		names = append(names, n.Name())
-		causes = append(causes, n.Name()+" "+cause)
-	}
-	if len(causes) == 0 {
-		return nil, ""
-	}
-	return names, "The likely cause: " + list(causes) + ". " + remedy
-}
-
-// A node's requests to a peer count as timing out from this share, and say nothing if they are fewer than this.
-const (
-	peerTimeoutShareMin = 0.05
-	peerRequestsMin     = 10
-)
-
-// testimony is what the peers of a node report about their requests to it.
-type testimony struct {
-	accusers, defenders int
-	timeouts            int64
-}
-
-// testimonies returns the testimony about each node, by host ID. It leaves out what suspects say, and what is said
-// about them.
-func (c *Cluster) testimonies(isSuspect map[string]bool) map[string]testimony {
-	out := map[string]testimony{}
-	for _, n := range c.responding() {
-		for _, p := range n.Peers {
-			requests := p.Responses + p.Timeouts
-			if isSuspect[n.HostID] || isSuspect[p.HostID] || requests < peerRequestsMin {
-				continue
-			}
-
-			t := out[p.HostID]
-			if float64(p.Timeouts) >= peerTimeoutShareMin*float64(requests) {
-				t.accusers++
-				t.timeouts += p.Timeouts
-			} else {
-				t.defenders++
-			}
-			out[p.HostID] = t
-		}
-	}
-	return out
-}
-
-// timingOut returns the host IDs of the nodes at which the requests of most peers time out. Unlike slow-node, it finds
-// several nodes that stall together. Such a node may have timeouts with all its peers, so the worst one is taken first,
-// and is no longer believed.
-func (c *Cluster) timingOut() map[string]bool {
-	isSuspect := map[string]bool{}
-	for {
-		about := c.testimonies(isSuspect)
-		timeouts := map[string]int64{}
-		for id, t := range about {
-			if t.accusers > t.defenders {
-				timeouts[id] = t.timeouts
-			}
-		}
-
-		switch {
-		case len(about) == 0: // no two nodes work well together, so the cause is not a node
-			return nil
-		case len(timeouts) == 0:
-			return isSuspect
-		}
-		isSuspect[largestFirst(timeouts)[0]] = true
-	}
-}
-
-// impairment says why a node serves its ranges badly or not at all. It returns "" for a healthy node.
-func (c *Cluster) impairment(n *Node) string {
-	switch {
-	case n.Error != "":
-		return "does not respond"
-	case n.halted():
-		return "is " + strings.ToLower(string(n.Host.Mode))
-	case n.diskHung():
-		return "has a hung disk"
-	case n.Host.Shortage != nil:
-		return "has a full disk"
-	case n.Trouble != "":
-		return "reports trouble"
-	case len(n.Slow) > 0:
-		return "is slow"
-	case slices.ContainsFunc(c.Nodes, func(other Node) bool { return slices.Contains(other.SeesDown, n.HostID) }):
-		return "is considered down by other nodes"
-	}
-	return ""
-}
-
 const slowRequestsFix = "Find the costly statements with ctl statements --sort p99, hot partitions with " +
 	"ctl profileload, and busy nodes with ctl top. If the load is even, add nodes."
 
@@ -234,7 +119,7 @@ func failingRequests(c *Cluster) []report.Finding {
 	if slow := findSlow(c); slow.total >= sufferingMin {
 		f.Problem += " Others took over a second: " + slow.describe()
 	}
-	if nodes, cause := c.suspects(); nodes != nil && kinds[0] != report.TombstonesFailure {
+	if nodes, cause := c.blame(kinds[0]); nodes != nil {
 		f.Nodes, f.Fix = nodes, cause
 	}
 	return []report.Finding{f}
@@ -251,7 +136,7 @@ func slowRequests(c *Cluster) []report.Finding {
 		return nil
 	}
 
-	nodes, cause := c.suspects()
+	nodes, cause := c.blame(report.TimeoutFailure) // what makes requests slow also makes them time out
 	return []report.Finding{{
 		Severity: report.Warning,
 		Nodes:    nodes,

@@ -13,11 +13,13 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/cluster/gossip"
 	"helenus/agent/config"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/checked"
 	"helenus/internal/doctor"
+	"helenus/internal/stall"
 	"helenus/internal/vfs"
 )
 
@@ -41,7 +43,8 @@ type Subsystems interface {
 	FilterBytes() int64         // the size of the Bloom filters of all SSTables
 	LargestSSTable() (table string, bytes int64)
 	Certificates() []report.HostCertificate
-	RequestTroubles() []report.RequestTrouble          // see stats.Registry.Troubles
+	RequestTroubles() []report.RequestTrouble // see stats.Registry.Troubles
+	Outages(period time.Duration) []gossip.Outages
 	AWS() *report.AWS                                  // nil unless the node runs the automation for EC2
 	Blocked(context.Context) ([]helenus.HostID, error) // see members.Directory.Blocked
 }
@@ -50,6 +53,7 @@ type Subsystems interface {
 type Options struct {
 	Config      *config.Config // with its automatic values resolved
 	System      System         // may be nil
+	Stalls      *stall.Meter   // may be nil
 	FS          vfs.FS
 	MemoryBytes int64
 	Resolve     func(ctx context.Context, host string) (netip.Addr, error)
@@ -160,11 +164,42 @@ func (a *Admin) host(ctx context.Context, _ report.Empty) (report.Host, error) {
 		out.Blocked = append(out.Blocked, id.String())
 	}
 
+	// This follows the probes, so that it includes a stall which has made them fail.
+	out.Stalls = a.stalls()
+	out.Outages = a.outages()
+
 	if s := a.opts.System; s != nil {
 		out.System = s.Describe()
 	}
 	out.Data = a.dataSpace(out.Volumes)
 	return out, nil
+}
+
+const (
+	// causeMemory is as long as failed requests are reported, so that their cause is known for as long as they are.
+	causeMemory = 2 * time.Minute
+	// crashMemory is the period of report.Outage.Crashes, and of the alert HelenusNodeRestarting.
+	crashMemory = 5 * time.Minute
+)
+
+func (a *Admin) stalls() *report.Stalls {
+	sum := a.opts.Stalls.Within(causeMemory)
+	if sum.Count == 0 {
+		return nil
+	}
+
+	now := time.Now()
+	age := now.Sub(a.opts.Stalls.Latest(now).Ended)
+	return &report.Stalls{Count: sum.Count, TotalMillis: sum.Total.Milliseconds(), AgeMillis: age.Milliseconds()}
+}
+
+func (a *Admin) outages() (out []report.Outage) {
+	for _, o := range a.opts.Subsystems.Outages(causeMemory) {
+		crashes := slices.DeleteFunc(o.CrashAges, func(age time.Duration) bool { return age > crashMemory })
+		out = append(out, report.Outage{HostID: o.Host.String(), WasDown: o.WasDown, WasImpaired: o.WasImpaired,
+			Crashes: len(crashes)})
+	}
+	return out
 }
 
 // streamedPercent is the space that a receiver needs at its peak, relative to its final data.

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/cluster/gossip"
 	"helenus/agent/config"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/vfs/vfstest"
@@ -116,6 +117,7 @@ func (failingFlushes) Certificates() []report.HostCertificate            { retur
 func (failingFlushes) FilterBytes() int64                                { return 0 }
 func (failingFlushes) AWS() *report.AWS                                  { return nil }
 func (failingFlushes) RequestTroubles() []report.RequestTrouble          { return nil }
+func (failingFlushes) Outages(time.Duration) []gossip.Outages            { return nil }
 func (failingFlushes) Blocked(context.Context) ([]helenus.HostID, error) { return nil, nil }
 
 func (failingFlushes) LargestSSTable() (table string, bytes int64) { return "ks.t", 7 }

@@ -38,6 +38,7 @@ type node struct {
 	since     time.Duration // when liveness last changed
 	failed    bool          // the node does not respond to the probes of Members
 	roundTrip time.Duration // round-trip time of the last probe, or zero
+	outages   outages
 
 	published *Endpoint // the Endpoint in the last Snapshot; nil if the state has changed since
 }
@@ -272,6 +273,8 @@ func (c *core) apply(n *node, d *delta, direct bool, at time.Duration) {
 		return
 	}
 
+	n.noteOutages(d.generation, at)
+
 	// A new generation means that the node has restarted, possibly at another address.
 	located := d.generation > n.generation
 	restartedUnnoticed := located && n.liveness == Up
@@ -321,6 +324,9 @@ func (c *core) mark(n *node, l Liveness, reason string, at time.Duration) {
 		return
 	}
 	c.events = append(c.events, event{n.target, l, reason, n.liveness == Unknown})
+	if n.liveness == Down {
+		n.outages.downUntil = at
+	}
 	n.liveness = l
 	n.reason = reason
 	n.since = at

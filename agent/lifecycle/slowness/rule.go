@@ -27,6 +27,12 @@ const (
 
 	// witnessesMin is how many peers must find the same node the slowest. One could be at the other end of a bad link.
 	witnessesMin = 2
+
+	// A node stalls repeatedly if stallsMin stalls take stalledMin of a minute. Of long stalls only two fit into a
+	// minute, so two are enough if they take longStalledMin. A single stall, as in a live migration, never is.
+	stallsMin      = 3
+	stalledMin     = 5 * time.Second
+	longStalledMin = 30 * time.Second
 )
 
 // datacenter has the vitals of the live members of one datacenter.
@@ -44,7 +50,7 @@ func newDatacenter(members map[helenus.HostID]*vitals) *datacenter {
 				d.levels[q] = append(d.levels[q], s.level())
 			}
 		}
-		if v.slowestMicros > 0 {
+		if v.slowestMicros > 0 && !v.stallsRepeatedly() { // a node that stalls finds all its peers slow
 			d.reports[v.slowestPeer] = append(d.reports[v.slowestPeer], v.slowestMicros)
 		}
 	}
@@ -102,6 +108,15 @@ func (d *datacenter) witnessedMicros(id helenus.HostID) float64 {
 	return reports[len(reports)-witnessesMin]
 }
 
+// stallsRepeatedly reports whether a node has measured enough stalls of its own. That needs no comparison, so it also
+// finds nodes that stall together, and leave no healthy majority to be compared with.
+func (v *vitals) stallsRepeatedly() bool {
+	if v.stalls.Count >= stallsMin {
+		return v.stalls.Total >= stalledMin
+	}
+	return v.stalls.Count > 1 && v.stalls.Total >= longStalledMin
+}
+
 // stalls reports whether messages wait long for a member, although it is not busy and its network works.
 func (d *datacenter) stalls(v *vitals, witnessedMicros float64) bool {
 	isBusy := v.of[cpuUsed].mean > max(loadRatioMax*d.usual(cpuUsed, v), 0)
@@ -131,7 +146,16 @@ func (d *datacenter) judge(id helenus.HostID) (found []report.Slowness) {
 		return nil
 	}
 
-	// The same holds for a node that stalls. Its own measurements include the stalls, so only its peers are believed.
+	// The same holds for a node that stalls. A tight quota also causes stalls, before it has lasted long enough to be
+	// named above.
+	lost := time.Duration(v.of[cpuLost].mean * float64(windows*Window))
+	if v.stallsRepeatedly() && 2*lost < v.stalls.Total {
+		add(report.SlowProcess, "it stalls again and again, and did not run for %v of the last minute, in %d stalls",
+			v.stalls.Total, v.stalls.Count)
+		return found
+	}
+
+	// Stalls that are too short for the node to measure show in its round trips. Only its peers are believed then.
 	witnessed := d.witnessedMicros(id)
 	if d.stalls(v, witnessed) {
 		add(report.SlowProcess, "it stalls again and again, so that its peers wait %v for it on average, and %v for "+

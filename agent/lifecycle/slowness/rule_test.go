@@ -10,6 +10,7 @@ import (
 	"helenus"
 	"helenus/agent/network/wire"
 	"helenus/internal/metrics"
+	"helenus/internal/stall"
 )
 
 // node is what a node measures in each window.
@@ -17,6 +18,7 @@ type node struct {
 	values [quantities]float64
 	// network and fastest are the mean and the least network time to each peer.
 	network, fastest []time.Duration
+	stalls           stall.Summary // of the last minute
 }
 
 func healthyNodes(count int) []node {
@@ -45,8 +47,9 @@ func findings(count, faultyWindows int, fault func([]node)) string {
 	id := func(i int) helenus.HostID { return helenus.HostID{byte(i), 1} }
 	recent := make([][]window, count)
 	neighbors := make([][]helenus.HostID, count)
+	var nodes []node
 	for w := range windows {
-		nodes := healthyNodes(count)
+		nodes = healthyNodes(count)
 		if w >= windows-faultyWindows {
 			fault(nodes)
 		}
@@ -71,7 +74,9 @@ func findings(count, faultyWindows int, fault func([]node)) string {
 
 	members := map[helenus.HostID]*vitals{}
 	for i := range count {
-		members[id(i)] = parseVitals(vitalsOf(recent[i], neighbors[i]).text())
+		v := vitalsOf(recent[i], neighbors[i])
+		v.stalls = nodes[i].stalls
+		members[id(i)] = parseVitals(v.text())
 	}
 	d, found := newDatacenter(members), ""
 	for i := range count {
@@ -94,6 +99,37 @@ func TestBeginningOfQuotaIsNoStall(t *testing.T) {
 	})
 	if got != "" {
 		t.Errorf("got %s, want no finding yet", got)
+	}
+}
+
+func TestStallsAtBeginningOfQuotaAreNotNamed(t *testing.T) {
+	got := findings(3, 1, func(n []node) {
+		n[0].values[cpuLost] = 0.6
+		n[0].stalls = stall.Summary{Count: 5, Total: 8 * time.Second}
+	})
+	if got != "" {
+		t.Errorf("got %s, want no finding yet", got)
+	}
+}
+
+func TestNodesThatStallTogether(t *testing.T) {
+	for stalls, want := range map[stall.Summary]string{
+		{Count: 10, Total: 30 * time.Second}: "[1 process][2 process]",
+		{Count: 3, Total: 5 * time.Second}:   "[1 process][2 process]",
+		{Count: 2, Total: 54 * time.Second}:  "[1 process][2 process]",
+		{Count: 3, Total: 4 * time.Second}:   "",
+		{Count: 2, Total: 20 * time.Second}:  "",
+		{Count: 1, Total: time.Minute}:       "",
+	} {
+		got := findings(3, windows, func(n []node) {
+			if want != "" { // both see the healthy node as the slow one
+				setLinks(n, 2, 700*time.Millisecond, time.Millisecond/5)
+			}
+			n[1].stalls, n[2].stalls = stalls, stalls
+		})
+		if got != want {
+			t.Errorf("%+v: got %q, want %q", stalls, got, want)
+		}
 	}
 }
 
@@ -204,7 +240,8 @@ func TestUsualIsMedianOfPeers(t *testing.T) {
 
 func TestInvalidVitalsAreIgnored(t *testing.T) {
 	valid := new(vitals).text()
-	for _, text := range []string{"", "1,2", valid + ",1", valid + ",1,ab", "NaN" + valid[1:], "1e99" + valid[1:]} {
+	for _, text := range []string{"", "1,2", valid + ",1", valid + ",1,ab", "NaN" + valid[1:], "1e99" + valid[1:],
+		valid + ";", valid + ";3", valid + ";3,-1"} {
 		if parseVitals(text) != nil {
 			t.Errorf("%q is accepted", text)
 		}

@@ -11,8 +11,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"helenus"
+	"helenus/internal/stall"
 )
 
 // quantity is something that a node measures.
@@ -76,6 +78,8 @@ type vitals struct {
 	// time. Both are zero unless it stands out.
 	slowestPeer   helenus.HostID
 	slowestMicros float64
+	// stalls are those that the node has measured itself in the last windows.
+	stalls stall.Summary
 }
 
 // text returns the value for gossip. It has only two significant digits, so that it changes less often.
@@ -94,12 +98,30 @@ func (v *vitals) text() string {
 		add(v.slowestMicros)
 		fields = append(fields, hex.EncodeToString(v.slowestPeer[:]))
 	}
-	return strings.Join(fields, ",")
+
+	// Release 0.6 ignores vitals that have stalls, so they are left out unless the rule needs them.
+	text := strings.Join(fields, ",")
+	if v.stallsRepeatedly() {
+		text += ";" + fmt.Sprintf(stallsFormat, v.stalls.Count, v.stalls.Total.Round(time.Second)/time.Second)
+	}
+	return text
 }
+
+// stallsFormat has the number of stalls, and their total in seconds.
+const stallsFormat = "%d,%d"
 
 // parseVitals is the inverse of text. It returns nil for anything invalid.
 func parseVitals(text string) *vitals {
 	v := new(vitals)
+	text, stalls, hasStalls := strings.Cut(text, ";")
+	if hasStalls {
+		var seconds uint16
+		if _, err := fmt.Sscanf(stalls, stallsFormat, &v.stalls.Count, &seconds); err != nil {
+			return nil
+		}
+		v.stalls.Total = time.Duration(seconds) * time.Second
+	}
+
 	var numbers []*float64
 	for i := range v.of {
 		numbers = append(numbers, &v.of[i].sustained, &v.of[i].mean)

@@ -13,6 +13,7 @@ import (
 	"helenus/internal/checked"
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
+	"helenus/internal/stall"
 	"helenus/store"
 )
 
@@ -41,6 +42,7 @@ type Options struct {
 	Wire   *wire.Wire
 	Store  *store.Store
 	Host   func() HostCounters // may be nil
+	Stalls *stall.Meter        // may be nil
 }
 
 // Watcher measures this node, and judges all members. It is safe for concurrent use.
@@ -112,7 +114,9 @@ func (w *Watcher) Sample() {
 		w.byPlace[place] = sum
 	}
 	w.recent = append(w.recent[max(0, len(w.recent)-windows+1):], next)
-	w.text = vitalsOf(w.recent, neighbors).text()
+	v := vitalsOf(w.recent, neighbors)
+	v.stalls = w.opts.Stalls.Within(windows * Window)
+	w.text = v.text()
 }
 
 // neighbors returns the other members of this node's datacenter.

@@ -57,6 +57,25 @@ type Host struct {
 	AWS        *AWS           `json:"aws,omitempty"` // only if ec2_bucket is set
 	// Requests has the client requests of which some have recently failed or been slow, at most 200 groups.
 	Requests []RequestTrouble `json:"requests,omitempty"`
+	Stalls   *Stalls          `json:"stalls,omitempty"` // omitted if there was none
+	// Outages has the other members that were out of service in the last two minutes, and may be back.
+	Outages []Outage `json:"outages,omitempty"`
+}
+
+// Stalls describes the times of a second or more in which a node's process did not run, in the last two minutes.
+type Stalls struct {
+	Count       int   `json:"count"`
+	TotalMillis int64 `json:"total_millis"`
+	AgeMillis   int64 `json:"age_millis"` // since the end of the last one
+}
+
+// Outage is what a node has seen of another member in the last two minutes.
+type Outage struct {
+	HostID      string `json:"host_id"`
+	WasDown     bool   `json:"was_down,omitempty"`     // it has restarted, or come back after it was marked down
+	WasImpaired bool   `json:"was_impaired,omitempty"` // it has announced that it does not work as a replica
+	// Crashes is how often it has restarted in the last five minutes without having announced a shutdown.
+	Crashes int `json:"crashes,omitempty"`
 }
 
 // DataSpace describes the volumes of a node's data directories together. Its sizes are 0 if they are unknown.

@@ -57,6 +57,7 @@ type stream struct {
 	readErr  error
 	writeErr error
 	last     time.Time // arrival time of the newest segment; keeps segments in order
+	lastSent time.Time // when the newest bytes in ready were sent
 	readBy   deadline
 	writeBy  deadline
 }
@@ -64,6 +65,7 @@ type stream struct {
 type segment struct {
 	data []byte
 	fin  bool
+	sent time.Time
 }
 
 type deadline struct {
@@ -223,6 +225,17 @@ func (c *conn) Read(b []byte) (int, error) {
 	}
 }
 
+// SinceLastData stands for the kernel's time since data has last arrived. It counts from when the data was sent,
+// because the network holds back what the kernel of a paused process would receive.
+func (c *conn) SinceLastData() time.Duration {
+	c.pair.mu.Lock()
+	defer c.pair.mu.Unlock()
+	if c.in.lastSent.IsZero() {
+		return 0
+	}
+	return time.Since(c.in.lastSent)
+}
+
 func (c *conn) Write(b []byte) (int, error) {
 	c.pair.mu.Lock()
 	defer c.pair.mu.Unlock()
@@ -280,7 +293,7 @@ func (c *conn) postLocked() {
 			defer p.mu.Unlock()
 			s.posted = false
 			size = len(s.fresh)
-			s.segments = append(s.segments, segment{s.fresh, s.finished})
+			s.segments = append(s.segments, segment{s.fresh, s.finished, time.Now()})
 			s.fresh = nil
 			return name
 		},
@@ -337,6 +350,9 @@ func (p *pair) deliverLocked(s *stream, reader *conn, seg segment) {
 		return
 	}
 	s.ready = append(s.ready, seg.data...)
+	if len(seg.data) > 0 {
+		s.lastSent = seg.sent
+	}
 	s.changed.Broadcast()
 	if seg.fin {
 		s.eof = true

@@ -85,6 +85,7 @@ type Host struct {
 	nextPort  uint16
 	down      bool // the power is off
 	paused    bool
+	pausedAt  time.Time
 	noDials   bool // see RejectDials
 	sentBytes int64
 }
@@ -306,9 +307,22 @@ func (h *Host) end(silent bool) {
 // pause suspends or resumes all traffic of a host.
 func (h *Host) pause(on bool) {
 	h.net.mu.Lock()
+	if on && !h.paused {
+		h.pausedAt = time.Now()
+	}
 	h.paused = on
 	h.net.mu.Unlock()
 	h.net.sim.unhold()
+}
+
+// pausedSince returns when the host was paused, or the zero time if it runs.
+func (h *Host) pausedSince() time.Time {
+	h.net.mu.Lock()
+	defer h.net.mu.Unlock()
+	if !h.paused {
+		return time.Time{}
+	}
+	return h.pausedAt
 }
 
 // nic is a host's network interface as seen by one incarnation of its node. It implements platform.Net, and stops

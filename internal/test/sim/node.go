@@ -33,6 +33,7 @@ import (
 	"helenus/internal/cql/proto"
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
+	"helenus/internal/stall"
 	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
 	"helenus/store"
@@ -49,13 +50,13 @@ type Node struct {
 	// OnDiskOp, if not nil, is called by the scheduler before each disk operation.
 	OnDiskOp func(vfstest.Op)
 
-	sim     *Sim
-	name    string
-	cfg     configuration
-	host    *Host
-	disk    *vfstest.Mem
-	skew    atomic.Int64 // offset of the clock for write timestamps, as a time.Duration
-	resumes atomic.Int64 // how many pauses have ended
+	sim    *Sim
+	name   string
+	cfg    configuration
+	host   *Host
+	disk   *vfstest.Mem
+	skew   atomic.Int64                // offset of the clock for write timestamps, as a time.Duration
+	stalls atomic.Pointer[stall.Meter] // of the current incarnation
 	// unscheduled is Options.Unscheduled.
 	unscheduled bool
 	// The following fields describe disk faults. Only the scheduler uses them.
@@ -322,6 +323,7 @@ func (n *Node) beginProcess() (context.Context, *Incarnation, platform.Env) {
 		cancel: cancel}
 	n.life = l
 	n.lives = append(n.lives, l)
+	n.stalls.Store(stall.NewMeter())
 
 	thresholds := n.Options.Thresholds
 	thresholds.StreamUnitBytes = cmp.Or(thresholds.StreamUnitBytes, DefaultStreamUnitBytes)
@@ -344,6 +346,7 @@ func (n *Node) beginProcess() (context.Context, *Incarnation, platform.Env) {
 		OpenBucket:   l.openBucket,
 		Log:          slog.New(slog.NewTextHandler(&n.log, nil)),
 		Metrics:      l.metrics,
+		Stalls:       n.stalls.Load(),
 		Build:        "sim",
 		ReadFile:     n.readFile,
 		Resolve:      n.sim.resolve,
@@ -511,23 +514,18 @@ func (n *Node) Up() bool {
 // error that it stopped with.
 func (n *Node) Exited() bool { return n.Up() && len(n.life.ended) > 0 }
 
-// Pause suspends or resumes the node's network and disk, similar to SIGSTOP. Its timers keep running.
+// Pause suspends or resumes the node's network and disk, similar to SIGSTOP. Its timers keep running, so the
+// node cannot measure the pause, and gets it as a recorded stall.
 func (n *Node) Pause(on bool) {
-	if !on && n.Paused() {
-		n.resumes.Add(1)
+	since := n.host.pausedSince()
+	if stalls := n.stalls.Load(); stalls != nil && !on && !since.IsZero() {
+		stalls.Record(stall.Stall{Began: since, Ended: time.Now()})
 	}
 	n.host.pause(on)
 }
 
 // Paused reports whether Pause has suspended the node.
-func (n *Node) Paused() bool {
-	n.host.net.mu.Lock()
-	defer n.host.net.mu.Unlock()
-	return n.host.paused
-}
-
-// Resumes returns how many of the node's pauses have ended.
-func (n *Node) Resumes() int64 { return n.resumes.Load() }
+func (n *Node) Paused() bool { return !n.host.pausedSince().IsZero() }
 
 // SetSkew sets the offset of the node's clock.
 func (n *Node) SetSkew(d time.Duration) {

@@ -227,13 +227,10 @@ func (w *witness) blame(culprits []*sim.Node) (noticed int64) {
 func (w *witness) observe(n *sim.Node, operation report.RequestOperation) func(error) {
 	began := w.Elapsed()
 	coordinator := n.Incarnation()
-	resumes := n.Resumes()
 	return func(err error) {
 		_, isFailure := errors.AsType[*helenus.Error](err)
 		isBroken := err != nil && !isFailure && !errors.Is(err, context.DeadlineExceeded)
-		// A simulated pause holds packets back in the network. A real node measures their wait in its socket.
-		wasHeldBack := n.Paused() || n.Resumes() != resumes
-		if !isFailure && (isBroken || wasHeldBack) { // a fault between the client and its node
+		if isBroken { // a fault between the client and its node
 			return
 		}
 

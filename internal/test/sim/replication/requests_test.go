@@ -37,8 +37,51 @@ func TestFailingRequestsAreReported(t *testing.T) {
 			r.Errorf("%d failures count as fast reads", got)
 		}
 
+		r.RestartAndWait(r.Nodes[2])
+		r.RunFor(10 * time.Second)
+		r.WantAdvice(r.Finding(r.Nodes[0], "failing-requests"), "10.0.0.3 was down")
+
 		r.RunFor(2 * time.Minute)
 		r.WantRequestFinding("")
+	})
+}
+
+func TestStallingCoordinatorCountsSlowRequests(t *testing.T) {
+	harness.Run(t, 1, sim.Layout{Nodes: 3, Settings: harness.RoomyLog}, func(r *harness.Cluster) {
+		defer stallRepeatedly(r, r.Nodes[2])()
+		load := &traffic{statement: "SELECT v FROM ks.r WHERE k = '%d'", level: helenus.One, through: r.Nodes[2:]}
+		_, total := offer(r, load, 10, time.Minute)
+
+		// The requests that arrive in the first two seconds of a stall wait for over a second.
+		want := total.succeeded / 3
+		if got := r.SumMetric("table_slow_requests"); got < want*8/10 || got > want*12/10 {
+			r.Errorf("%d of %d requests count as slow, want about %d", got, total.succeeded, want)
+		}
+		wantFindings(r, "slow-requests[10.0.0.3]")
+	})
+}
+
+func TestCrashLoopIsReported(t *testing.T) {
+	harness.Run(t, 1, sim.Layout{Nodes: 3, Settings: harness.RoomyLog}, func(r *harness.Cluster) {
+		n := r.Nodes[1]
+		for range 3 {
+			r.StopAndWait(n)
+			r.RestartAndWait(n)
+			r.RunFor(10 * time.Second)
+		}
+		wantFindings(r, "")
+
+		for range 3 {
+			r.Kill(n)
+			r.RestartAndWait(n)
+			r.RunFor(10 * time.Second)
+		}
+		r.RunFor(time.Minute)
+		wantFindings(r, "node-unavailable[10.0.0.2]")
+		r.WantAdvice(r.Finding(r.Nodes[0], "node-unavailable"), "crashed 3 times")
+
+		r.RunFor(time.Minute)
+		wantFindings(r, "")
 	})
 }
 

@@ -119,3 +119,65 @@ func TestStallingNodeIsNamed(t *testing.T) {
 		r.AdminContains(stalling, "/events", "", "The process of 10.0.0.3 is slow", "10.0.0.3 is no longer slow")
 	})
 }
+
+// stallRepeatedly pauses some nodes for three seconds of every six, until stop is called.
+func stallRepeatedly(r *harness.Cluster, nodes ...*sim.Node) (stop func()) {
+	isOver := false
+	var set func(on bool)
+	set = func(on bool) {
+		for _, n := range nodes {
+			n.Pause(on && !isOver)
+		}
+		if !isOver {
+			r.At(3*time.Second, "stall", func() { set(!on) })
+		}
+	}
+
+	r.At(time.Second, "stall", func() { set(true) })
+	return func() {
+		isOver = true
+		set(false)
+	}
+}
+
+// wantFindings checks the rules and nodes of all findings, except that the cluster is not secured.
+func wantFindings(r *harness.Cluster, want string) {
+	var got []string
+	findings := harness.Admin[report.Diagnosis](r, r.Nodes[0], "/doctor", "").Findings
+	for _, f := range findings {
+		if f.Rule != "open-port" {
+			got = append(got, fmt.Sprint(f.Rule, f.Nodes))
+		}
+	}
+	if strings.Join(got, " ") != want {
+		r.Errorf("the doctor reports %v, want %s\n%+v", got, want, findings)
+	}
+}
+
+func TestTwoStallingNodesAreNamed(t *testing.T) {
+	harness.Run(t, 1, sim.Layout{Nodes: 3, Racks: 3, Settings: harness.RoomyLog}, func(r *harness.Cluster) {
+		stop := stallRepeatedly(r, r.Nodes[1:]...)
+		r.RunFor(45 * time.Second)
+		for range 6 { // in each phase of a stall
+			found := r.SlowNodes()
+			for _, n := range r.Nodes {
+				if isNamed := strings.Contains(found, n.Options.Address); isNamed != (n != r.Nodes[0]) {
+					r.Errorf("the doctor reports: %s", found)
+				}
+			}
+			r.RunFor(time.Second)
+		}
+
+		load := &traffic{statement: "INSERT INTO ks.r (k, v) VALUES ('%d', 1)", level: helenus.Quorum,
+			through: r.Nodes[:1]}
+		offer(r, load, 10, 30*time.Second)
+		for range 6 {
+			wantFindings(r, "failing-requests[10.0.0.2 10.0.0.3]")
+			r.RunFor(time.Second)
+		}
+
+		stop()
+		r.RunFor(2*time.Minute + 10*time.Second)
+		wantFindings(r, "")
+	})
+}
