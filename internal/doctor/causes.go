@@ -167,8 +167,8 @@ func (c *Cluster) formerSuspects() (names []string, advice string) {
 	if len(causes) == 0 {
 		return nil, ""
 	}
-	return names, "The likely cause: " + list(causes) + ". That has ended, and this finding clears within two minutes " +
-		"unless it happens again. To find out why it happened, on those nodes: journalctl -u helenus, and dmesg."
+	return names, "The likely cause: " + list(causes) + ". That has ended, and this finding clears within two " +
+		"minutes unless it happens again. To find out why, on those nodes: journalctl -u helenus, and dmesg."
 }
 
 // outageSeconds is the period that a report.Outage covers.
