@@ -1,19 +1,3 @@
-// Package agent assembles a node from its subsystems. New opens the node's data and wires the subsystems together, Run
-// serves until the context is done, and Close releases everything.
-//
-// The package contains only wiring and the order of startup and shutdown. A node reaches the outside world only through
-// platform.Env, so that agent/daemon can run one on a real machine and internal/test/sim can run many in one process.
-//
-// A node has these parts. assemble.go creates them in this order, and each depends only on those before it:
-//
-//   - platform.Resources: the configuration, loggers and memory budget
-//   - cluster.Member: credentials (package security), the metadata log, and the means to dial peers (package network)
-//   - storage (store.go): the store and the job journal
-//   - cluster.Cluster: gossip and the wire
-//   - dataPath (datapath.go): replica, Paxos acceptor, hints and coordinator
-//   - clientPath (clientpath.go): the query engine and the CQL server
-//   - maintenance (maintenance.go): streaming, movements, repair, view builds, backup, restore and changefeeds
-//   - admin.Admin: the admin API and the console
 package agent
 
 import (

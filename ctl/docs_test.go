@@ -16,7 +16,7 @@ import (
 	"helenus/stress/classic"
 )
 
-// pages returns the contents of README.md and every page under docs, by path.
+// pages returns the contents of README.md, every page under docs and every FORMAT.md, by path.
 func pages(t *testing.T) map[string]string {
 	t.Helper()
 	out := map[string]string{}
@@ -36,6 +36,13 @@ func pages(t *testing.T) map[string]string {
 	})
 	if err != nil || len(out) < 30 {
 		t.Fatalf("%d pages, %v", len(out), err)
+	}
+
+	// tidy.TestReferencesToPackageDocs checks that this index lists every FORMAT.md.
+	for _, m := range links.FindAllStringSubmatch(out["../docs/format/README.md"], -1) {
+		if filepath.Base(m[1]) == "FORMAT.md" {
+			read(filepath.Join("../docs/format", m[1]))
+		}
 	}
 	return out
 }

@@ -13,7 +13,7 @@ import (
 // leaves a record that the log holds nothing, and the next Open then accepts an empty directory.
 //
 // Open removes the record as its last step, before the first write is accepted, so a start that fails or crashes
-// changes nothing for the next one. See docs/format/directories.md.
+// changes nothing for the next one. See FORMAT.md.
 const drainedName = "drained"
 
 var drainedEnvelope = vfs.Envelope{Kind: "drained", Version: 1, MaxBytes: 1 << 10}

@@ -24,7 +24,7 @@ import (
 // dropRecord is a file that holds the definitions of the tables that one schema change has dropped. It exists until
 // their snapshots have been taken and their files removed. If the node crashes before that, the schema no longer has
 // the tables, and the next start uses the definitions in this file to complete the drop. See
-// docs/format/directories.md.
+// FORMAT.md.
 type dropRecord struct {
 	path string         // empty if the tables were found by openTruncated
 	from *schema.Schema // a schema that still contains the dropped tables

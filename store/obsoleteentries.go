@@ -12,7 +12,7 @@ import (
 
 // This file lets reads that follow obsolete index entries cause the flush or the rewrite that removes them. Each stale
 // entry has cost the lookup of a row, which is about what it costs to write and index a row again. So a memtable or
-// SSTable is due once reads have wasted as many lookups on it as it has rows. See docs/design/indexes.md.
+// SSTable is due once reads have wasted as many lookups on it as it has rows. See store/index/doc.go.
 
 // rewriteOverheadRows is the fixed cost of a flush or a rewrite, in rows. It stands for the files, the syncs, and the
 // later compaction of one more SSTable.

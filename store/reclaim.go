@@ -9,7 +9,7 @@ import (
 )
 
 // reclaimer keeps the garbage of each table and each volume within its budget. Compactor.run asks it for compactions,
-// as it does the strategies. See docs/design/garbage.md.
+// as it does the strategies. See store/garbage/doc.go.
 type reclaimer struct {
 	store *Store
 	// overBudget has the volumes that were over their budget at the last survey.

@@ -12,7 +12,7 @@ import (
 	"helenus/store/sstable"
 )
 
-// This file has the store's checks before it destroys data; see docs/design/safety.md.
+// This file has the store's checks before it destroys data; see internal/assert/doc.go.
 
 func isRefused(err error) bool {
 	_, refused := errors.AsType[*assert.RefusedError](err)

@@ -12,7 +12,7 @@ import (
 )
 
 // This file measures the data volumes. Package diskbudget has the rules, admission.go applies them to writes, and
-// compactionspace.go to compactions. See docs/design/space.md.
+// compactionspace.go to compactions. See internal/diskbudget/doc.go.
 
 const (
 	// sstableOverheadBytes is about the size of an SSTable with one small row.

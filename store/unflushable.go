@@ -18,7 +18,7 @@ import (
 // A table is unflushable if its rows cannot be written to an SSTable although the disk works. That takes a bug, but it
 // must not stop the other tables. The table therefore refuses writes, its memtables stop counting towards the memory
 // limit, and its rows move forward in the commit log so that old segments can be recycled. It still serves reads. A
-// successful flush, TRUNCATE or DROP ends that state. See docs/design/writes.md.
+// successful flush, TRUNCATE or DROP ends that state. See doc.go.
 //
 // A table that awaits all its directories is unflushable too; see tableHealth.awaitedDirs.
 

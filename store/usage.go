@@ -12,7 +12,7 @@ import (
 	"helenus/store/usage"
 )
 
-// UsageMeter measures where on the ring a Store's bytes and requests are; see docs/design/balance.md.
+// UsageMeter measures where on the ring a Store's bytes and requests are; see balance/measured/doc.go.
 type UsageMeter struct {
 	store   *Store
 	traffic usage.Traffic // it samples nothing during commit log replay

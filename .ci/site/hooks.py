@@ -8,7 +8,7 @@ from mkdocs.utils import get_relative_url
 
 INDEX = "docs/README.md"
 LINK = re.compile(r"\[([^\]]+)\]\(([^)#:]+\.md)\)")
-ANCHORED_LINK = re.compile(r"\[([^\]]+)\]\(([^)#:]+\.md)(?:#[^)]*)?\)")
+ANCHORED_LINK = re.compile(r"\[([^\]]+)\]\(([^)#:]+\.(?:md|go))(?:#[^)]*)?\)")
 
 # The browser refuses to load anything from another host.
 POLICY = """<meta http-equiv="Content-Security-Policy" content="default-src 'self' 'unsafe-inline' data:">"""
@@ -21,8 +21,8 @@ def links(page, text):
 
 
 def is_off_site(path):
-    """Reports whether the build script leaves a page out. The compatibility policy stays, because operators need it."""
-    return path.startswith("docs/format/") and path != "docs/format/README.md"
+    """Reports whether a path is in the source tree, like a doc comment or a FORMAT.md, and so not on the site."""
+    return path.endswith((".go", "/FORMAT.md"))
 
 
 def on_config(config):
@@ -78,7 +78,11 @@ def convert_links(page, markdown):
 
     def convert(link):
         path = posixpath.normpath(posixpath.join(posixpath.dirname(page), link[2]))
-        return f"{link[1]} (`{path}`)" if is_off_site(path) else link[0]
+        if not is_off_site(path):
+            return link[0]
+        if link[1] == f"`{posixpath.dirname(path)}`":  # the text is the package's path already
+            return link[1]
+        return f"{link[1]} (`{path}`)"
 
     return ANCHORED_LINK.sub(convert, markdown)
 

@@ -1,13 +1,3 @@
-// Package clock generates a node's write timestamps and the times of its Paxos ballots.
-//
-// Both are microseconds since 1970, and an upper bound of each is stored on disk, so they keep increasing across
-// restarts. Ballots never go back. Timestamps go back only when they are far ahead of a trusted time: one on which most
-// members' clocks agree or, in a cluster of one, the machine's time at the start and after a forward jump is undone. If
-// the machine's clock is far from the majority's, a Clock follows the majority instead; it never sets the machine's
-// clock. See docs/design/clocks.md.
-//
-// agent/query, agent/coord and agent/paxos take timestamps and ballots from a Clock; the store, hints and repairs take
-// the time.
 package clock
 
 import (

@@ -10,7 +10,7 @@ import (
 
 // This file is an exhaustive model of one TRUNCATE beside one write, on three replicas and a coordinator that is no
 // replica. Every node applies the TRUNCATE at any time after its commit, and messages are delayed for any time. See
-// docs/design/truncate.md.
+// agent/cluster/catalog/doc.go.
 
 // truncateRule is a rule that the model can leave out.
 type truncateRule string

@@ -19,7 +19,7 @@ import (
 	"helenus/internal/vfs"
 )
 
-// This file implements --volume; docs/design/ec2.md explains the order of its steps.
+// This file implements --volume; agent/cluster/ec2/doc.go explains the order of its steps.
 
 const (
 	// volumeDir is where the node's EBS volume is mounted.

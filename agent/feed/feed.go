@@ -1,15 +1,3 @@
-// Package feed implements changefeeds, which publish every change of some tables, with its whole row, to a sink.
-// docs/design/changefeeds.md has the rules that the comments here refer to by number, and model_test.go checks them.
-//
-// # The life of a change
-//
-// Each replica's reporter finds the write in its commit log, and sends it to the publisher of the token's lane
-// (reporter.go). The lane (lane.go) splits it into changes and drops the changes that it has already published
-// (change.go). It reads the rows from a majority (read.go), encodes events (event.go), and passes them to package sink.
-// Only then does it respond, and the reporter moves its cursor. Whatever bypasses the log leads to a scan (scan.go).
-//
-// The definitions, the publishers and the scans that are due are in the metadata (record.go). Its leader assigns the
-// lanes and computes the resolved time (lead.go). Writes never wait for any of this.
 package feed
 
 import (

@@ -12,7 +12,7 @@ import (
 )
 
 // TestModel tries every order of events for one row of a table with a changefeed. The consumer must end with the
-// table's row under all rules, and must not if any one is left out. The numbers are those of docs/design/changefeeds.md.
+// table's row under all rules, and must not if any one is left out. The numbers are those of doc.go.
 func TestModel(t *testing.T) {
 	statesMax := 500_000
 	if testenv.Soak() > 0 {

@@ -12,7 +12,7 @@ import (
 )
 
 // checkDropped verifies that there is a reason to drop each update of a hint that is missing from kept, the part that
-// will be delivered. kept may be nil. See docs/design/safety.md.
+// will be delivered. kept may be nil. See internal/assert/doc.go.
 func (d *delivery) checkDropped(s *meta.State, rec record, kept []byte, now time.Time) error {
 	if bytes.Equal(kept, rec.mutation) {
 		return nil

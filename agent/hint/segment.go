@@ -14,7 +14,7 @@ import (
 	"helenus/internal/vfs"
 )
 
-// The files are described in docs/format/hints.md.
+// The files are described in FORMAT.md.
 const (
 	segmentMagic   = "HELT"
 	segmentVersion = 1

@@ -10,7 +10,7 @@ import (
 )
 
 // This file serves ctl migrate, which loads some tables into staged copies while clients still write to the live ones,
-// and then replaces the live ones. See docs/design/migration.md.
+// and then replaces the live ones. See ctl/migrate/doc.go.
 
 // stageJob is the kind of job that owns the copies. ctl drives it, so its record is empty.
 const stageJob = "migrate"

@@ -154,7 +154,7 @@ func (m *Mover) removeUnowned(
 }
 
 // checkKept verifies that a node is neither a current nor a pending replica of any token outside the ranges that its
-// cleanup keeps. It looks the tokens up as a request does; see docs/design/safety.md.
+// cleanup keeps. It looks the tokens up as a request does; see internal/assert/doc.go.
 func checkKept(p *ring.Placement, id helenus.HostID, kept []token.Range) error {
 	removed := token.Complement(kept)
 	for _, in := range []*ring.Placement{p, p.OtherRing()} {

@@ -16,7 +16,7 @@ import (
 )
 
 // cursor records which ranges this node has copied for one movement or rebuild, so that it can resume after a restart.
-// docs/format/files.md lists its files. Only add may be called concurrently.
+// agent/FORMAT.md lists its files. Only add may be called concurrently.
 type cursor struct {
 	fs   vfs.FS
 	name string // if empty, progress is not saved

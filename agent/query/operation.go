@@ -297,7 +297,7 @@ func errHiddenByDrop(t *schema.Table, col *schema.Column, timestamp int64) error
 }
 
 // deleteUndeclared deletes the values that the vanishing columns may have had before they were declared. Those are
-// hidden rows of the table, which Thrift clients would see again; see docs/design/thrift.md.
+// hidden rows of the table, which Thrift clients would see again; see agent/thrift/doc.go.
 func (m *modifyRun) deleteUndeclared() {
 	t := m.plan.table
 	for _, col := range m.vanishing {

@@ -59,7 +59,7 @@ func (s *segment) appendRanges(dst []token.Range) []token.Range {
 }
 
 // checkCoverage verifies that the session has done all that its success would record. The repair time would otherwise
-// let the replicas purge tombstones that one of them lacks. See docs/design/safety.md.
+// let the replicas purge tombstones that one of them lacks. See internal/assert/doc.go.
 func (se *session) checkCoverage() error {
 	state := se.repairs.opts.Metadata.State()
 	// A repair that is still in the State has had the same replicas since it began. One that is not records nothing.

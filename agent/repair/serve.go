@@ -24,7 +24,7 @@ import (
 	"helenus/store/row"
 )
 
-// The verbs of this package. Their requests begin with an about. docs/format/hashes.md defines the hashes.
+// The verbs of this package. Their requests begin with an about. store/repairhash/FORMAT.md defines the hashes.
 const (
 	verbSize   wire.VerbID = 70
 	verbHash   wire.VerbID = 71

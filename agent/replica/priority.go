@@ -6,7 +6,7 @@ import (
 	"helenus/store/row"
 )
 
-// priorityOf returns how much of a full disk's headroom a write may use; see docs/design/space.md. Deletes are
+// priorityOf returns how much of a full disk's headroom a write may use; see internal/diskbudget/doc.go. Deletes are
 // recognized by their contents, so they count as such on every path: as hints, batches, repairs and Paxos commits.
 func (r *Replica) priorityOf(w *LocalWrite) store.WritePriority {
 	if w.Priority >= store.Deletes || !r.opts.Store.IsShortOfSpace() {

@@ -1,11 +1,3 @@
-// Package replica reads and writes the data of this node. This node's coordinator calls it directly, and the
-// coordinators of other nodes send it messages.
-//
-// The main types are Replica, the service; LocalWrite, a mutation to apply; ReadOwner, which consumes the rows of a
-// read; and Mutation and Ack, the messages between a write's coordinator and its replicas.
-//
-// Package agent creates the Replica, and package coord uses it through an interface. This package never chooses the
-// replicas of a request or counts responses: that is the coordinator's work.
 package replica
 
 import (

@@ -9,7 +9,7 @@ import (
 
 // A request that names a dropped or truncated table is stale: its sender has older metadata. With the newer metadata
 // the sender drops the update, or sends it to the table's next generation. The store rejects such a request too, and
-// ReasonOf gives that the same meaning, because the store learns of the change first. See docs/design/truncate.md.
+// ReasonOf gives that the same meaning, because the store learns of the change first. See agent/cluster/catalog/doc.go.
 
 // checkTable returns an error if a request names a table that has been retired.
 func checkTable(s *meta.State, planned meta.Epoch, id schema.TableID) error {

@@ -17,7 +17,7 @@ import (
 	"helenus/store/row"
 )
 
-// This file keeps materialized views consistent while their base rows move; see docs/design/views.md.
+// This file keeps materialized views consistent while their base rows move; see store/matview/doc.go.
 
 // viewsToUpdate returns the views to which this node sends the changes of a partition.
 //

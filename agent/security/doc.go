@@ -1,5 +1,5 @@
 // Package security assembles what protects a node: its keys and certificates, the authentication of clients, and the
-// audit log. docs/SECURITY.md has the threat model, and docs/design/security.md the design.
+// audit log. docs/SECURITY.md has the threat model, and agent/security/ca/doc.go the design.
 //
 // # Packages
 //

@@ -8,11 +8,39 @@
 //
 // Memory is bounded by backpressure. The server stops reading from a connection that has InFlightBytes or inFlightMax
 // requests outstanding, or when the limit for its address or for all clients is reached (overload.go). It sheds load
-// when requests miss their deadline in its queues (queue.go), or while they wait to be started by the coordinator
-// (places.go). It first rejects requests for hot partitions (hot.go) and from the roles that send the most (shares.go).
-// A watchdog closes connections whose client stops reading responses, or leaves a request incomplete, for writeTimeout.
+// when requests miss their deadline in its queues (queue.go), or while they wait for a place in a window of package
+// admission (places.go). It first rejects requests for hot partitions (hot.go) and from the roles that send the most
+// (shares.go). A watchdog closes connections whose client stops reading responses, or leaves a request incomplete, for
+// writeTimeout.
+//
+// # Shedding load
+//
+//  1. A node rejects only what misses its deadline. A batch job with a fixed number of requests in flight slows down
+//     when they wait. Rejections would make it send the next requests at once, and most of the job would fail. A client
+//     that sends at a fixed rate does not slow down, so its requests wait longer and longer. A connection therefore
+//     starts to shed requests when their wait, in the socket buffer and for a place, reaches the shorter of
+//     read_request_timeout and write_request_timeout, by default 2 s. Shedding stops after 5 s without a rejection, and
+//     pauses now and then to test whether the client would slow down. Meanwhile, a request may wait for a quarter of
+//     that time, and one that would only lengthen the queue is rejected before it is planned.
+//  2. A read that waits for the disk is rejected early, if the reads ahead of it would take more than three quarters of
+//     its remaining time. Otherwise an overloaded disk would spend its time on reads that end just too late.
+//  3. While any connection sheds, all connections take turns in time slices. Each role gets the same time, so a role
+//     gains nothing from more connections. A connection that sheds rejects what it cannot start in its slice, and any
+//     other connection waits for its next slice. The slices divide the work that takes no place, such as cached local
+//     reads.
+//  4. Hot partitions give way first, because a flood on one key usually shares its connections with the application's
+//     other requests. Only the coordinator rejects them, because a replica that rejected writes would cause hints and
+//     partial writes.
+//
+// Shedding has two costs. A connection that rejects requests before they are planned reads its socket only every 50 ms,
+// so that a driver's retries are rejected in batches. That also delays its other requests. Latency also rises to 2 s
+// before each period of shedding.
+//
+// # Thrift
 //
 // A second Server can carry another protocol, Thrift, under the same limits, logins and draining (framed.go).
+//
+// # Locks
 //
 // Server.mu and conn.mu are never held together, and neither is held during socket I/O.
 package server

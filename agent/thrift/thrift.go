@@ -1,10 +1,3 @@
-// Package thrift serves Cassandra's Thrift API, version 20.1.0, by translating its calls into requests for agent/query.
-// It stores nothing. Package server owns the connections, so that logins, TLS, limits and draining work as they do for
-// CQL.
-//
-// Schema calls become CQL statements (define.go). Data calls become query.Cells requests (read.go, scan.go, write.go)
-// on the table that holds the column family (family.go). Thrift's "row" is a partition, and its "column" is a cell.
-// See docs/design/thrift.md.
 package thrift
 
 import (

@@ -1,11 +1,3 @@
-// Package tracing records the steps of traced requests in the tables of system_traces.
-//
-// A Tracer decides which requests are traced, and a Trace collects the events of one. Replicas report their work in
-// their responses, so the coordinator has the whole trace and stores it with a single write. The tables are replicated
-// and expire by TTL like any others. See docs/design/tracing.md.
-//
-// Package server and manual repairs begin traces, package coord adds events, and package query uses OwnedBy to decide
-// who may read them.
 package tracing
 
 import (

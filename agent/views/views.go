@@ -1,8 +1,3 @@
-// Package views builds new materialized views from the existing rows of their base tables. Later writes reach the views
-// through agent/replica.
-//
-// The metadata lists the nodes that still have to build a view (meta.ViewBuild), and each of them adds the rows that it
-// stores. The Builder also verifies views against their base tables, on request and after repairs.
 package views
 
 import (

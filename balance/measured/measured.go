@@ -1,11 +1,3 @@
-// Package measured plans for rings whose load has been measured (balance.Ring.Loads), with any number of tokens per
-// node.
-//
-// The other planners derive a balanced ring from the width of its ranges. That fails if a whole node's load lies within
-// one token, or if each replication setting has its own density. This one searches instead: search.go looks for the
-// target ring that is within the tolerance and differs least from the current one, and order.go for the order of the
-// moves. If no ring is within the tolerance, the plan gets as close as it can, provided that this relieves the busiest
-// node. See docs/design/balance.md.
 package measured
 
 import (

@@ -1,9 +1,3 @@
-// Package cli is the framework shared by all ctl commands: global flags, defaults from ctl.yaml and the environment,
-// running a command on several nodes, output formats and exit codes.
-//
-// A family of commands implements a Module, and Run executes one command line with a set of modules. Commands receive
-// a Context, and return an error that determines the exit code (see errors.go). This package defines no commands of
-// its own, apart from cobra's help and completion and the far end of its ssh tunnel.
 package cli
 
 import (

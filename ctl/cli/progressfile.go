@@ -11,7 +11,7 @@ import (
 )
 
 // ProgressFile is a JSON file in which a long command records its progress, so that it can continue after ctl was
-// killed. Its top-level object has the field "format". See docs/format/files.md.
+// killed. Its top-level object has the field "format". See ctl/FORMAT.md.
 type ProgressFile struct {
 	FS     vfs.FS
 	Path   string

@@ -1,9 +1,3 @@
-// Package migrate implements ctl migrate, which moves a Cassandra cluster's schema, roles and data to Helenus.
-//
-// A Migration has three steps. Check reports what will not carry over. Load copies SSTables from snapshots while the
-// clients write to both clusters. Verify compares the clusters over CQL. Both clusters are reached only through
-// operation.Node and CQL, so the source may also be a Helenus cluster. docs/design/migration.md explains why no write
-// is lost and no deleted row returns.
 package migrate
 
 import (

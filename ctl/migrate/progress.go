@@ -15,7 +15,7 @@ import (
 )
 
 // progress is what Verify must remember in order to resume. Its size does not depend on the size of the tables.
-// The file's name has a digest of the tables and flags; see docs/format/files.md.
+// The file's name has a digest of the tables and flags; see ctl/FORMAT.md.
 type progress struct {
 	Format int                       `json:"format"`
 	Began  time.Time                 `json:"began"`

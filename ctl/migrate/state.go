@@ -11,7 +11,7 @@ import (
 )
 
 // state is what a migration must remember between runs. It is saved before each change that would otherwise be
-// forgotten if ctl were killed. See docs/format/files.md.
+// forgotten if ctl were killed. See ctl/FORMAT.md.
 //
 // Its directory also has a load.Journal for each version of a table, the SSTables in transit in downloads/, and a lock.
 type state struct {

@@ -1,7 +1,7 @@
 // Package rolling implements ctl rolling, which takes nodes out of service in turn while the cluster keeps serving
 // clients, and ctl maintenance, which lets other tools do the same.
 //
-// The cluster decides whether nodes may stop, and grants a lease for each; see docs/design/maintenance.md. The loop
+// The cluster decides whether nodes may stop, and grants a lease for each; see agent/lifecycle/lease/doc.go. The loop
 // runs in ctl, because it executes the operator's commands and must outlive the restart of every node. A journal on the
 // operator's machine lets an interrupted run continue.
 package rolling

@@ -14,7 +14,7 @@ import (
 )
 
 // journal is the progress of a rolling command. There is one for each cluster, action and selection. See
-// docs/format/files.md.
+// ctl/FORMAT.md.
 //
 // Its lock proves that the earlier run has ended, which makes it safe to take over that run's leases.
 type journal struct {

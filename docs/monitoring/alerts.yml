@@ -337,7 +337,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} refused a step that could destroy data: {{ $labels.step }}"
-          do: This is a bug in Helenus. Please report it with the node's error log. See docs/design/safety.md for the effects.
+          do: This is a bug in Helenus. Please report it with the node's error log. The node has not taken the step, and keeps serving.
       - alert: HelenusAuditLogFailing
         expr: >-
           helenus:node * on (job, instance) group_right (cluster_name, cluster_id, datacenter, rack)
@@ -372,7 +372,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Write timestamps of {{ $labels.instance }} are {{ $value | humanizeDuration }} ahead of its clock
-          do: A clock was set back, and no majority of nodes confirms the time. Check the clock, and restart the node if it is the only one. See docs/design/clocks.md.
+          do: A clock was set back, and no majority of nodes confirms the time. Check the clock, and restart the node if it is the only one.
       - alert: HelenusCertificateExpiring
         expr: >-
           helenus:node * on (job, instance) group_right (cluster_name, cluster_id, datacenter, rack)

@@ -1,10 +1,3 @@
-// Package assert checks conditions that only a programming error can violate.
-//
-// That always checks; Invariant checks only under the invariants build tag. Recover and Caught convert a panic to an
-// error, and Panics counts and logs panics in requests so that they do not crash the node. Refusals counts and
-// logs the failed checks of steps that could destroy data; those return an error instead of panicking.
-//
-// Invalid input from a disk, the network or a user must produce an error, not a failed assertion.
 package assert
 
 import "fmt"

@@ -8,7 +8,7 @@ import (
 )
 
 // Step is an operation that can destroy data. Each verifies its precondition just before it acts, with code that is
-// separate from the code that made the decision. See docs/design/safety.md.
+// separate from the code that made the decision. See doc.go.
 type Step uint8
 
 // The steps.

@@ -1,10 +1,3 @@
-// Package budget accounts for memory and enforces limits on it.
-//
-// Budgets form a tree whose root is limited by the memory_limit setting. Code charges its Budget before a large
-// allocation: agent/server and agent/network/wire before they decode a frame, the store for memtables and caches. The
-// caller must handle a rejected charge, for example with an Overloaded error. A Budget never blocks. Responses, whose
-// size is not known in advance, grow a Claim on a Pool instead, and can wait for it. The package does not allocate the
-// memory it accounts for.
 package budget
 
 import (

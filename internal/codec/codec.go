@@ -9,7 +9,7 @@
 // UTF-8. Nil and empty slices and maps stay distinct, but a pointer to a nil slice decodes as a nil pointer.
 //
 // Decoding is bounded, never panics and copies what it keeps. It checks only the encoding: the caller must
-// validate the value, in which any pointer may be nil. See docs/format/cbor.md.
+// validate the value, in which any pointer may be nil. See FORMAT.md.
 package codec
 
 import (

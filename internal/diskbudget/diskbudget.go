@@ -1,10 +1,3 @@
-// Package diskbudget has the rules by which a node divides its disk, as pure functions of plain values. Package store
-// measures its volumes and carries the decisions out, and ctl size plans with the same rules.
-//
-// A Space is a measurement of one volume, with the Headroom that the volume keeps free. State says how full the node
-// is, Space.SpareBytesFor how much a write may add, and Fits whether a compaction may go on.
-//
-// All sizes are in bytes. See docs/design/space.md and docs/design/garbage.md.
 package diskbudget
 
 // A shard is the largest SSTable that a compaction aims to write. Smaller ones free disk space sooner, spread over more

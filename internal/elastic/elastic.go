@@ -1,13 +1,3 @@
-// Package elastic schedules the work that can wait, so that it uses the CPU time that short requests leave free.
-// docs/design/elastic.md explains the design.
-//
-// A short request can be delayed at two levels. The Go runtime notices it only if it has an idle processor (P), so a
-// node has more processors than cores, and the Scheduler keeps elastic work within the extra ones. The kernel must then
-// give the request's thread a core, which needs one of two things:
-//
-//   - Maintenance goes through Scheduler.Run, and has a thread of low priority that the kernel preempts.
-//   - A read turns out to be long only after it has started, and cannot change threads then. Its Task yields the core
-//     every fraction of a millisecond, and takes turns with the other long reads.
 package elastic
 
 import (

@@ -2,7 +2,7 @@
 // the read and write paths, gossip and repair hashes. Metadata and control messages use internal/codec instead.
 //
 // Fixed-width integers are big-endian. A vint is the variable-length integer of Cassandra's SSTables, and a block
-// is an unsigned vint length followed by that many bytes. docs/format lists the fields of each stored format.
+// is an unsigned vint length followed by that many bytes. docs/format/README.md lists the stored formats.
 package field
 
 import (

@@ -9,7 +9,7 @@ import (
 )
 
 // A statement is authorized on its coordinator's State, but refers to objects by name, and is applied to the leader's
-// State. This file refuses it if the check may have another result there. See docs/design/security.md.
+// State. This file refuses it if the check may have another result there. See doc.go.
 
 // Authorized returns c as a change whose permissions were checked on s. It fails if that check may be out of date; see
 // AccessChanged.

@@ -9,7 +9,7 @@ import (
 
 // BaseRepair limits the purging of a materialized view. A replica of the base table that has missed a write can send
 // the replaced row to the view at any time, until the table is repaired. The view must keep its tombstone until then,
-// and until those updates have arrived. See docs/design/views.md.
+// and until those updates have arrived. See store/matview/doc.go.
 //
 // All times are in seconds since 1970.
 type BaseRepair struct {

@@ -17,9 +17,9 @@ import (
 	"helenus/internal/token"
 )
 
-// Changes and States are encoded as CBOR, with a layout that is derived from the Go types; see docs/format/metadata.md.
-// Decoding is strict: an unknown kind of change or an unknown field is an error. A node that ignored them would compute
-// a different State than the other nodes, so it stops applying the log instead.
+// Changes and States are encoded as CBOR, with a layout that is derived from the Go types; see
+// agent/cluster/metalog/FORMAT.md. Decoding is strict: an unknown kind of change or an unknown field is an error. A
+// node that ignored them would compute a different State than the other nodes, so it stops applying the log instead.
 
 // changeTypes maps the Kind of each Change to its Go type. Creation and Proposal are not listed, because they are
 // encoded as the change that they wrap plus fields of encodedChange.

@@ -10,7 +10,7 @@ import (
 // A successful repair records a time before which all replicas are known to have all writes. If clocks were ahead during
 // the repair, that time is in the future, and the record makes a claim about writes that have not happened yet. Nodes
 // cannot simply ignore such a time, because it would look valid once the clock has caught up with it.
-// DiscardRepairTimes therefore removes it from the metadata. See docs/design/clocks.md.
+// DiscardRepairTimes therefore removes it from the metadata. See agent/clock/doc.go.
 
 // latestPlausible returns the latest time that another node's clock may show while this node's shows now.
 func latestPlausible(now int64) int64 { return now + PurgeMargin }

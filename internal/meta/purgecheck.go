@@ -7,7 +7,7 @@ import (
 	"helenus/internal/token"
 )
 
-// The checks in this file share no logic with the decisions that they verify, on purpose; see docs/design/safety.md.
+// The checks in this file share no logic with the decisions that they verify, on purpose; see internal/assert/doc.go.
 
 // CheckHorizon verifies that a purge horizon, as returned by Horizon for the same time, allows no more than the table's
 // options, loads and repair times do.

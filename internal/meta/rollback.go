@@ -8,7 +8,7 @@ import (
 
 // RecordRollback records that all nodes were restored from snapshots of different moments. The metadata comes from the
 // latest one, so it may record a repair whose data an earlier snapshot lacks. The change therefore takes back the
-// tombstones that repairs have released, until later repairs release them again. See docs/design/lineage.md.
+// tombstones that repairs have released, until later repairs release them again. See agent/cluster/lineage/doc.go.
 type RecordRollback struct {
 	// Restored is the epoch with which the proposer has started. Every node proposes the change, and it has no effect
 	// if a rollback was recorded after that epoch.

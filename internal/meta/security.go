@@ -8,7 +8,7 @@ import (
 )
 
 // Security holds the credentials of a cluster that manages its own certificates. Package agent/security/ca interprets
-// it; see docs/design/security.md. It contains no secret in plaintext.
+// it; see agent/security/ca/doc.go. It contains no secret in plaintext.
 type Security struct {
 	// Version counts the changes of this struct.
 	Version uint64
@@ -34,7 +34,7 @@ type Security struct {
 	Tokens  []JoinToken
 	Clients []ClientCertificate
 	// InstanceToken is the public key of the standing join token of EC2 instances, or nil. That token neither expires
-	// nor is used up, but it admits only a caller that EC2 vouches for; see docs/design/ec2.md.
+	// nor is used up, but it admits only a caller that EC2 vouches for; see agent/cluster/ec2/doc.go.
 	InstanceToken []byte `cbor:",omitzero"`
 }
 

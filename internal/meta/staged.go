@@ -13,7 +13,7 @@ import (
 
 // A job that loads whole tables, such as a restore, fills staged tables and then publishes them in one change. A staged
 // table has its final name and a new ID. Every node stores it, and Schema.Table finds it, but no keyspace lists it, so
-// clients, repair, movements, snapshots and backups do not see it. See docs/design/restore.md.
+// clients, repair, movements, snapshots and backups do not see it. See agent/backup/restore/doc.go.
 //
 // Both changes also update the job's record, by compare-and-set. The record therefore always describes the staged
 // tables, and a former leader cannot stage or publish anything.

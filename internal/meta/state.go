@@ -1,12 +1,3 @@
-// Package meta defines the metadata that the whole cluster agrees on (schema, members, roles, data movements and
-// repairs) and every way in which it can change.
-//
-// A State is all metadata at one epoch. A Change is one entry of the cluster's metadata log. The pure function Apply
-// takes a State and a Change and returns the next State. The rules of schema changes are in package ddl.
-//
-// Package agent/cluster/metalog commits Changes, stores them and publishes the latest State. All other packages read a
-// State and keep it for the duration of one request. This package does no I/O and uses neither the clock nor random
-// numbers: ids and times are part of the Change, so that every node computes the same State.
 package meta
 
 import (

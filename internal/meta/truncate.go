@@ -12,7 +12,7 @@ import (
 )
 
 // Truncate retires the current generation of a table and of its materialized views, and starts an empty one. To all
-// that refers to a table by its ID, that is a DROP and a CREATE. See docs/design/truncate.md.
+// that refers to a table by its ID, that is a DROP and a CREATE. See agent/cluster/catalog/doc.go.
 type Truncate struct {
 	// Table is the table's FirstID, so that a TRUNCATE does not fail because another one was committed first.
 	Table schema.TableID

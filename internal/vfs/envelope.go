@@ -16,7 +16,7 @@ import (
 //
 // The checksum is the CRC-32C of everything before the last tab, as 8 hexadecimal digits. The body may
 // be any bytes. The envelope itself is text, so a file with a text body stays readable for operators.
-// See docs/format/envelope.md.
+// See FORMAT.md.
 type Envelope struct {
 	Kind     string // what the file holds, so that a misplaced file is not misread
 	Version  int    // of the body's format

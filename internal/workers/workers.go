@@ -1,8 +1,3 @@
-// Package workers spreads a batch of work over several cores.
-//
-// Requests reach a node in batches: the requests of one socket read, or the writes of one commit log sync. The
-// goroutine that receives a small batch handles it alone, which is cheapest. It divides a large batch among the
-// goroutines of a Pool and waits for them, so that batches still follow each other in order.
 package workers
 
 import "sync"

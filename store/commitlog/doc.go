@@ -5,6 +5,10 @@
 // share one fsync. After a flush, the store appends a marker (Discard), which says that a table's records up to a
 // Position are no longer needed.
 //
+// Segments are recycled strictly oldest first, because replaying an old segment after a newer one is gone could
+// resurrect deleted rows. One unflushed write to a rarely used table therefore holds back all later segments, until the
+// log reaches its size limit and forces a flush.
+//
 // Append copies the record into a buffer and returns. Three goroutines do the rest: the syncer writes and syncs groups,
 // the completer notifies their waiters, and the preparer zero-fills the next segment file. The only lock is Log.mu,
 // which is never held during I/O or while calling a Waiter.
@@ -14,7 +18,7 @@
 //
 // For continuous backups, the log can date its records and retain its segments until Read has copied them; see archive.
 //
-// docs/format/commitlog.md describes the format and how replay distinguishes a torn tail from corruption.
+// FORMAT.md describes the format and how replay distinguishes a torn tail from corruption.
 package commitlog
 
 import (

@@ -6,7 +6,7 @@ import (
 	"hash/crc32"
 )
 
-// See docs/format/commitlog.md for the segment format. All integers are little-endian.
+// See FORMAT.md for the segment format. All integers are little-endian.
 const (
 	formatVersion = 1
 	magic         = "HLog"

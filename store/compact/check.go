@@ -14,7 +14,7 @@ import (
 )
 
 // This file verifies what a compaction is about to destroy. It shares no code with the decisions, on purpose; see
-// docs/design/safety.md.
+// internal/assert/doc.go.
 
 // purgeCheck is the input of a Purger. Whenever the Purger asks for another partition, purgeCheck verifies what it has
 // purged from the previous one. An error aborts the compaction, so the inputs stay.

@@ -1,12 +1,3 @@
-// Package compact implements compaction: choosing SSTables to merge, and merging them.
-//
-// Pick is a pure function that applies a table's strategy (size-tiered, leveled, time-window or unified) to the Info of
-// its SSTables and returns a Task. The store calls it when its SSTables change, turns the Task into a Job, and calls
-// Run. The strategies limit how many SSTables a read needs. PickReclaim limits the disk space instead, for all
-// strategies alike. It chooses by the Estimate that Measure has taken of each SSTable.
-//
-// A compaction never changes what a read returns. It purges a tombstone only if the tombstone cannot shadow any data
-// outside the compaction's inputs (see Outside).
 package compact
 
 import (

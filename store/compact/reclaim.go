@@ -8,7 +8,7 @@ import (
 )
 
 // This file chooses the compactions that free disk space. There are two kinds of step, and neither needs to split a
-// wide SSTable for the sake of a narrow one. See docs/design/garbage.md.
+// wide SSTable for the sake of a narrow one. See store/garbage/doc.go.
 //
 //   - A rewrite compacts one SSTable, or a few small neighbors, and removes the data that the others shadow.
 //   - A merge compacts an SSTable with all that overlap it. It frees what a rewrite cannot: tombstones whose partitions

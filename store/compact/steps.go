@@ -11,7 +11,7 @@ import (
 
 // A large compaction cuts its output into shards, and runs as a series of steps. A step merges inputs that overlap no
 // other input, and is an ordinary compaction with its own transaction. It therefore frees its inputs, and needs no
-// rules of its own for crashes or for purging tombstones. See docs/design/files.md.
+// rules of its own for crashes or for purging tombstones. See doc.go.
 
 // span is a range of token prefixes that includes both ends.
 type span struct{ first, last uint64 }

@@ -1,6 +1,3 @@
-// Package garbage keeps the estimates of how much of each SSTable a compaction could free, and decides when they must
-// be measured again. It does no I/O and reads no clock. Package store describes SSTables to it as plain values, takes
-// the samples with compact.Measure, and passes the estimates to compact.PickReclaim. See docs/design/garbage.md.
 package garbage
 
 import (

@@ -1,29 +1,3 @@
-// Package index stores and searches secondary indexes.
-//
-// An entry maps a term (a column value, encoded so that its bytes sort like the values) to a partition and a row.
-// Entries are rows of a hidden table whose partition key is the term. Each memtable of rows has a memtable of entries
-// per index, and each SSTable has an SSTable of the same name in indexes/<index>/. Entries can always be rebuilt from
-// the rows: where they are missing or corrupt, reads scan the rows until Set.Build has replaced them. Entries can be
-// stale and long terms are truncated, so readers must check the row itself.
-//
-// The main types are Index (one indexed column), Set (the indexes of a table), Storage (what all tables share) and
-// Cursor (a search). Package store calls them as it writes, flushes, compacts and reads. This package never modifies
-// rows.
-//
-// # Files
-//
-// An SSTable of entries is an ordinary SSTable whose partitions are in byte order. Its directory is named Index.Name,
-// and stampOf ties it to the SSTable of rows. An entry is:
-//
-//	partition key  term   the byte-comparable value, up to termMax bytes; for a map entry, its key and value
-//	clustering     token  u64, the first 8 bytes by which partitions are ordered
-//	               key    the partition key
-//	               row    the row's byte-comparable clustering; empty for the only row, or for the whole partition
-//	row            a marker, whose timestamp is 1 plus the rank of the term's first entry
-//
-// The rank of an entry is the number of entries before it in the file. The terms placeholderTerm, deletedTerm, longTerm
-// and endTerm are reserved. Buckets follow the terms: see bucketShape and bucketKey, and rankedEntry.pack for their
-// blocks. A vector index has the blocks of its segments instead; see blockKey and package vector.
 package index
 
 import (

@@ -1,7 +1,3 @@
-// Package matview computes the materialized view updates that result from a base table update.
-//
-// agent/replica uses a Feed for each update of a table with views. Every replica computes the view updates from its own
-// data; docs/design/views.md explains why the views converge.
 package matview
 
 import (

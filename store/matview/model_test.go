@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// This file model-checks the protocol of docs/design/views.md. The model has one base row on three replicas, with
+// This file model-checks the protocol of doc.go. The model has one base row on three replicas, with
 // updates of the view's key column, updates of another column, and deletes. An update may arrive long after its
 // timestamp, and the base table may purge tombstones, which the view never does. Whenever the replicas agree and no
 // view update is pending, the view must have exactly the row that the base row implies.

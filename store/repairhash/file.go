@@ -20,7 +20,7 @@ import (
 // An entry is:
 //
 //	u64       the token's prefix
-//	u64       the sum of the hashes of the token's partitions; docs/format/hashes.md defines them
+//	u64       the sum of the hashes of the token's partitions; FORMAT.md defines them
 //	u16, u16  for a plain entry, its size in bytes and its sources; if both are 0, the fields below follow
 //	uv        the sources: bit 0 is a memtable, bit n the n-th SSTable of the header, bit 63 all from the 63rd on
 //	uv, uv    the number of partitions, and their size in bytes

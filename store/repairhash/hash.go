@@ -1,11 +1,3 @@
-// Package repairhash computes the hashes by which repair compares replicas.
-//
-// A Grid divides a token range into leaves, and Hasher.Hash returns one hash per leaf. Replicas with the same rows have
-// the same hashes, however the rows are spread over memtables and SSTables. For large ranges the hash of each partition
-// is saved to disk, so that the next repair reads only the partitions that may have changed; see savedHashes and
-// docs/design/repair.md.
-//
-// Package store calls it and supplies the data as a Version. It never modifies rows.
 package repairhash
 
 import (

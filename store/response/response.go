@@ -3,7 +3,7 @@
 //
 // Data is a series of partitions. Each has its flags, key and bases (see Response.header), its deletion and static row
 // if the flags say so, its rows and markers in the order of the read, and an end byte. Rows and markers are encoded as
-// in docs/format/mutation.md.
+// in store/row/FORMAT.md.
 //
 // The package does no I/O, and its types are not safe for concurrent use.
 package response

@@ -11,7 +11,7 @@ import (
 	"helenus/internal/field"
 )
 
-// Flags of a row or marker. See docs/format/mutation.md.
+// Flags of a row or marker. See FORMAT.md.
 const (
 	flagMarker       = 0x01
 	flagLiveness     = 0x02

@@ -1,13 +1,3 @@
-// Package row is the data model of the storage engine: cells, rows, tombstones and partitions. It defines which write
-// wins (Merge), when tombstones may be dropped (Purger) and what a read returns (VisibleRows). It also encodes
-// mutations and read commands.
-//
-// The main types are Cell, Row, Marker (a range tombstone boundary), Partition (an iterator over the rows of one
-// partition), Update (the changes to one partition) and Command (a read).
-//
-// Packages memtable, sstable and compact produce Partitions, store and agent/coord merge them, and agent/query turns
-// live rows into results. Iterators reuse their buffers, so a caller that retains a row must copy it (see Arena). The
-// package does no I/O and never reads the clock. Its types are not safe for concurrent use.
 package row
 
 import (

@@ -9,7 +9,7 @@ import (
 
 // undeclaredGuard finds the tombstones of a sparse table that a Purger must keep. Thrift sees a static column and the
 // row that has its name as one column, so that row's tombstones also hide the static cell. Merge does not know that,
-// and leaves the cell in place. See docs/design/thrift.md.
+// and leaves the cell in place. See agent/thrift/doc.go.
 type undeclaredGuard struct {
 	columns []*schema.Column // the static columns that have a value in the partition
 	names   []Clustering     // their rows in ascending order; nil until the partition turns out to have rows

@@ -12,7 +12,7 @@ import (
 	"helenus/internal/token"
 )
 
-// UpdateVersion is the first byte of every encoded update. See docs/format/mutation.md.
+// UpdateVersion is the first byte of every encoded update. See FORMAT.md.
 const UpdateVersion = 1
 
 // KeySizeMax is the maximum size of a partition key in bytes. SSTables store the length in 16 bits.

@@ -167,7 +167,7 @@ func (s *blockSums) checkAll(name string, r io.ReaderAt, size int64) error {
 }
 
 // checksums holds the block checksums of each component, as stored in Checksums.db, a component specific to Helenus.
-// See docs/format/checksums.md.
+// See FORMAT.md.
 type checksums map[Component]blockSums
 
 // componentCopies holds the contents of the small components without which Data cannot be read. Checksums.db stores

@@ -10,7 +10,7 @@ import (
 	"helenus/internal/test/testenv"
 )
 
-// TestChecksumsGolden pins the format of Checksums.db (docs/format/checksums.md). Use -rewrite only for a new version.
+// TestChecksumsGolden pins the format of Checksums.db (FORMAT.md). Use -rewrite only for a new version.
 func TestChecksumsGolden(t *testing.T) {
 	data := bytes.Repeat([]byte("0123456789abcdef"), 2000)
 	sums := checksums{}

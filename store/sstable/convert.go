@@ -59,7 +59,7 @@ func readStatistics(fsys vfs.FS, dir string, d Descriptor, limits Limits) (*Meta
 }
 
 // Converter rewrites SSTables of any readable version in a native one, for a given table. It keeps every timestamp, TTL
-// and tombstone, and omits only dropped columns. Data that the table cannot hold is an error. docs/format/sstable.md
+// and tombstone, and omits only dropped columns. Data that the table cannot hold is an error. FORMAT.md
 // lists what changes on the way.
 //
 // Call Add for each source, then Write until it returns false, and Close.

@@ -12,7 +12,7 @@ import (
 )
 
 // ID distinguishes the SSTables of one table. It is a decimal sequence number, or has Cassandra's 28-character UUID
-// form; see docs/format/sstable.md.
+// form; see FORMAT.md.
 type ID string
 
 // SequenceID returns the ID with sequence number n.
@@ -106,7 +106,7 @@ func (d Descriptor) File(c Component) string { return d.String() + "-" + string(
 // Component identifies one file of an SSTable by the suffix of its name.
 type Component string
 
-// The SSTable components. Checksums is specific to Helenus; see docs/format/checksums.md.
+// The SSTable components. Checksums is specific to Helenus; see FORMAT.md.
 const (
 	Data            Component = "Data.db"
 	Index           Component = "Index.db"

@@ -18,7 +18,7 @@ import (
 )
 
 // Excerpt is the streaming form of an SSTable: the partitions in a set of token ranges, as a byte stream from which an
-// ExcerptWriter, on this node or another, builds a new SSTable. docs/format/backup.md has the header, and the body
+// ExcerptWriter, on this node or another, builds a new SSTable. FORMAT.md has the header, and the body
 // for a whole SSTable. initPartial and sectionHeader encode the other kind.
 //
 // Data blocks are sent as they are stored, without decompression. If the ranges cover the whole SSTable, all its

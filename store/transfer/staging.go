@@ -1,9 +1,3 @@
-// Package transfer moves SSTables out of and into a table.
-//
-// An Export is the sending side of streaming. A Staging is the receiving side: it collects streamed SSTables, or those
-// that an operator imports, and validates them outside the table's directory.
-//
-// Package store creates both, and makes staged SSTables visible. This package never changes the set of live SSTables.
 package transfer
 
 import (

@@ -1,6 +1,6 @@
 // Package usage measures what a node's tables are used for: where on the ring the requests are (Traffic), which
 // partitions are hot (Profile), and how much the directories take on the disk. Package store feeds it, and it knows
-// nothing of memtables or versions. See docs/design/balance.md.
+// nothing of memtables or versions. See balance/measured/doc.go.
 package usage
 
 import (

@@ -5,6 +5,18 @@
 // estimate. This is RaBitQ (Gao and Long, SIGMOD 2024). A search reads the centroids, then the lists that may hold a
 // result, then the full vectors of the few members that may be one.
 //
+// Cassandra uses a proximity graph for "ORDER BY v ANN OF ? LIMIT n" instead, which must either fit in memory or be
+// walked with one dependent disk read per step. A graph also takes ten times as long to build, which every compaction
+// repeats.
+//
+//   - Each segment is calibrated when it is built, so data without structure costs more reads rather than recall.
+//     Recall of the ten nearest is at least 95%.
+//   - The index only supplies candidates. Each is read like any other row and ranked by its current vector, which
+//     excludes deleted and overwritten values. Vectors that have no index yet are searched by brute force.
+//   - The coordinator queries one replica per range, as in Cassandra, and merges the best results.
+//
+// # Blocks
+//
 // A Builder turns vectors into numbered blocks, and a Search reads them through the interface Blocks; this package does
 // no I/O. The blocks of a segment are little-endian, and are, in this order:
 //
@@ -15,6 +27,12 @@
 //
 // A member is a u64 (tag << 16, duplicate << 15, and the upper bits of the f32 scale), the f32 base, and one sign bit
 // per coordinate. Centroids and signs refer to points, which are padded to a multiple of 64 coordinates; see space.
+//
+// # Limitations
+//
+//   - The vector options maximum_node_connections and construction_beam_width are validated but have no effect.
+//   - A vector search reads all centroids, so a part of its cost grows with the index. If the index is over about 30
+//     times as large as the cache, the centroids come from disk.
 package vector
 
 import (

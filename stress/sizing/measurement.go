@@ -1,9 +1,3 @@
-// Package sizing answers how many machines of which type a load needs; see docs/design/sizing.md.
-//
-// Measure runs a scale model of a stress profile on a cluster, and returns what an operation and a row cost there.
-// Solve is a pure function from a Need, which has a Measurement for each table, and a Catalog of machines to the
-// cheapest candidates. Verify tries a candidate on a few real nodes. Assess is the counterpart of Solve for a running
-// cluster, and uses the nodes' own history.
 package sizing
 
 import (
@@ -26,7 +20,7 @@ const measurementVersion = 3
 const timeWindowStrategy = "TimeWindowCompactionStrategy"
 
 // Measurement is the cost of a profile's operations and rows. Figures per operation are means over the mix, summed
-// over all nodes, and figures per row are for one replica. docs/design/sizing.md explains them. A reader of the saved
+// over all nodes, and figures per row are for one replica. doc.go explains them. A reader of the saved
 // JSON ignores unknown fields, and refuses another version. testdata/v3.json is an example.
 type Measurement struct {
 	Version      int                  `json:"version"`

@@ -21,7 +21,7 @@ const (
 	garbageErrorDivisor = 5
 )
 
-// trendsFile is in the first data directory; see docs/format/files.md. Its body maps the first directory on each
+// trendsFile is in the first data directory; see agent/FORMAT.md. Its body maps the first directory on each
 // volume to its trend. It is written with each sample, and not at shutdown.
 const trendsFile = "volumes.history"
 

@@ -16,7 +16,7 @@ import (
 	"helenus/internal/vfs"
 )
 
-// The files of an Archive; see docs/format/files.md.
+// The files of an Archive; see agent/FORMAT.md.
 const (
 	nodeFile   = "node.history"
 	tablesFile = "tables.history"

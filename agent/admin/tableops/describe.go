@@ -10,7 +10,7 @@ import (
 	"helenus/store/snapshot"
 )
 
-// savedRing is the content of a snapshot's ring.json. See docs/format/directories.md.
+// savedRing is the content of a snapshot's ring.json. See store/FORMAT.md.
 type savedRing struct {
 	ClusterName string      `json:"cluster_name"`
 	Partitioner string      `json:"partitioner"`

@@ -1,12 +1,3 @@
-// Package chain defines what a backup consists of, and decides which times it can restore.
-//
-// Each node uploads its own chain: base backups of its tables, and its commit log without end. Nodes do not coordinate.
-// A restore to time T takes what each chain had before T, as if all nodes had lost power then, and merges a majority of
-// the replicas of every token.
-//
-// A Writer appends to one chain and prunes it. A Catalog reads all chains of a History: it lists the restore window,
-// plans a restore, and reads the objects that the plan names. docs/design/backup.md explains the rules, and
-// docs/format/backup.md the objects.
 package chain
 
 import (

@@ -10,8 +10,8 @@ import (
 	"helenus/internal/test/testenv"
 )
 
-// The model checks the rules of docs/design/backup.md in every order of events around one second, T. It has four
-// parts.
+// The model checks the rules of doc.go and agent/backup/doc.go in every order of events around one second, T. It has
+// four parts.
 //
 // modelnode_test.go shows that a chain which covers T gives what its node had at T, and that pruning keeps it so.
 // modelrange_test.go shows the same for base backups that each cover a part of the ring.

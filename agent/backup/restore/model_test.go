@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// The model checks the conditions of docs/design/restore.md in every order of the nodes' work, with any number of
+// The model checks the conditions of doc.go in every order of the nodes' work, with any number of
 // crashes. It has one range, which three chains have rows of. A and B are its replicas, so A takes two chains. C is no
 // replica, and is the reader of the third chain. The model of package chain shows that merging the chains is right.
 //

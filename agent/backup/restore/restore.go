@@ -1,10 +1,3 @@
-// Package restore restores tables from a backup, and runs restore drills.
-//
-// A restore is a cluster job. The metadata leader stages new tables (see meta.Stage) and takes the nodes through a list
-// of steps: each replica of a range downloads a different copy of it, and the replicas then repair each other. One
-// change of the metadata publishes the tables. A drill is the same job on a sample, and publishes nothing.
-//
-// Package chain decides which objects a restore needs. See docs/design/restore.md.
 package restore
 
 import (

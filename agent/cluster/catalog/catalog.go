@@ -1,9 +1,3 @@
-// Package catalog applies the cluster metadata to this node's store, and publishes what it has applied.
-//
-// The newest metadata from agent/cluster/metalog can name tables that the store does not have yet. Statements, client
-// events and system tables therefore read the metadata from Published, which lags slightly behind. A version of the
-// metadata is published only after the store has adopted its schema. That waits for no request and for no other
-// node.
 package catalog
 
 import (

@@ -14,7 +14,7 @@ import (
 	"helenus/internal/meta"
 )
 
-// A table gets a successor only when every member has retired it; see meta.Retirement and docs/design/truncate.md.
+// A table gets a successor only when every member has retired it; see meta.Retirement and doc.go.
 
 // checkSuccessors refuses a change that would replace a live table while a member is down.
 func (c *Catalog) checkSuccessors(ctx context.Context, change meta.Change) error {

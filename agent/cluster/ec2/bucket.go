@@ -15,7 +15,7 @@ import (
 	"helenus/internal/ring"
 )
 
-// entry is the cluster's object in the bucket; see docs/format/security.md. It is first a founder's claim, and becomes
+// entry is the cluster's object in the bucket; see FORMAT.md. It is first a founder's claim, and becomes
 // open when the cluster exists. Every write is conditional, and an open entry never becomes a claim again.
 type entry struct {
 	Version int `json:"version"`

@@ -1,8 +1,3 @@
-// Package ec2 keeps a cluster in step with the EC2 instances that it runs on. docs/design/ec2.md explains the design.
-//
-// A Newcomer runs in "helenus-agent init --ec2", and founds the cluster or joins it. A Fleet runs in each agent. It
-// vouches for newcomers, keeps the cluster's object in S3 current, and reacts to EC2's notices about its own instance.
-// The decisions of both are pure functions, in decide.go. None of them leads to a forced command.
 package ec2
 
 import (

@@ -11,7 +11,7 @@ import (
 	"helenus/internal/vfs"
 )
 
-// generationEnvelope is the format of the file; see docs/format/directories.md.
+// generationEnvelope is the format of the file; see store/FORMAT.md.
 var generationEnvelope = vfs.Envelope{Kind: "generation", Version: 1, MaxBytes: 1 << 10}
 
 // NextGeneration stores and returns the generation number for the process that is now starting: the time in seconds, or

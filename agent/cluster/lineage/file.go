@@ -14,7 +14,7 @@ import (
 	"helenus/internal/vfs"
 )
 
-// envelope is the format of the file; see docs/format/lineage.md. The size limit allows for peersMax marks.
+// envelope is the format of the file; see FORMAT.md. The size limit allows for peersMax marks.
 var envelope = vfs.Envelope{Kind: "lineage", Version: 1, MaxBytes: 1 << 20}
 
 // load reads the file. If it is missing or corrupt, the node starts a new history, which its peers

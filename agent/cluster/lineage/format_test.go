@@ -9,7 +9,7 @@ import (
 	"helenus"
 )
 
-// TestGolden keeps the bytes of docs/format/lineage.md.
+// TestGolden keeps the bytes of FORMAT.md.
 func TestGolden(t *testing.T) {
 	l := &Lineage{opts: Options{Self: helenus.HostID{1}}, begun: true, own: history{{1, 1 << 60, 300}, {2, 5, 0}},
 		staleBy: helenus.HostID{3}, peers: map[helenus.HostID]*peer{{2}: {mark: mark{7, 8, 9}}}}

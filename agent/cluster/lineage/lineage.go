@@ -1,13 +1,3 @@
-// Package lineage makes sure that one process serves as each member, and that it runs on the
-// member's newest data. It detects cloned nodes and nodes that were restored from a VM snapshot.
-//
-// The main type is Lineage. Each process start is a new generation of the node's directories, and a
-// running process writes a checkpoint every second in which its data changed. Peers remember the last
-// generation and checkpoint that they saw of each node. A process whose history lacks what a peer
-// remembers is stale: the peer refuses its connections, and the process stops serving and exits.
-//
-// agent opens it before the store, and agent/network/wire consults it in every handshake. It uses no leases,
-// and never waits for a majority. docs/design/lineage.md has the design and its limits.
 package lineage
 
 import (

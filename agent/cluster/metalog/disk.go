@@ -19,7 +19,7 @@ import (
 	"helenus/internal/vfs"
 )
 
-// The files are described in docs/format/metadata.md.
+// The files are described in FORMAT.md.
 const (
 	identityName  = "identity"
 	snapshotName  = "snapshot"

@@ -10,7 +10,7 @@ import (
 	"helenus/internal/meta"
 )
 
-// The messages of this package are CBOR; see docs/format/cbor.md.
+// The messages of this package are CBOR; see internal/codec/FORMAT.md.
 
 const (
 	seedsMax       = 256

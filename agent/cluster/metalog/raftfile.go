@@ -19,7 +19,7 @@ import (
 )
 
 // raftFile is the durable state of one raft group: term and vote, the snapshot position, and the entries after it. See
-// docs/format/metadata.md.
+// FORMAT.md.
 type raftFile struct {
 	log    *Log
 	name   string

@@ -1,11 +1,3 @@
-// Package batchlog makes logged batches atomic.
-//
-// Before the coordinator writes a batch that spans several partitions, two nodes store it in their table
-// system.batches. The entry is removed once every replica has its part or a hint. If the coordinator dies first, the
-// nodes that store the entry replay it. Pending updates of materialized views use the same table and the same replay.
-//
-// Package coord creates the Log and performs the writes. This package never counts responses against a consistency
-// level.
 package batchlog
 
 import (

@@ -1,10 +1,3 @@
-// Package lease decides whether nodes may stop, and keeps the maintenance leases of the nodes that were allowed to
-// stop.
-//
-// It is the only place that makes this decision: ctl rolling, ctl maintenance, disruptive commands on several nodes and
-// the automation for EC2 all ask here. The leases are a record in the metadata, and its compare-and-set makes the check
-// and the claim one step. A leased node counts as down in all later checks. Leases never expire, and never keep a node
-// from stopping. docs/design/maintenance.md has the reasons.
 package lease
 
 import (

@@ -1,7 +1,3 @@
-// Package slowness finds nodes that are much slower than the others of their datacenter, and says why.
-//
-// Each node measures itself in windows of 15 seconds (watcher.go), and gossips a summary of constant size (vitals.go).
-// Any node can then apply the rule (rule.go) to all members, without a request. See docs/design/slowness.md.
 package slowness
 
 import (

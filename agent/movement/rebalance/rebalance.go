@@ -1,8 +1,3 @@
-// Package rebalance balances the ring of a running cluster. It plans, moves one token, and measures again. The old
-// replicas clean up at the end of the run, or when they must. See docs/design/balance.md.
-//
-// A run is a cluster job: its request and progress are in the metadata, and the leader advances it, so it survives the
-// loss of any node. Package balance computes the plans, and agent/movement moves the data.
 package rebalance
 
 import (

@@ -1,6 +1,3 @@
-// Package internode decides how this node reaches other nodes. Seeds resolves the seed list. Dialer chooses between a
-// peer's broadcast and local address, and encrypts connections as server_encryption_options requires. Gate
-// authenticates peers. Package wire runs the protocol on the resulting connections.
 package internode
 
 import (

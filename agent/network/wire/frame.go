@@ -19,7 +19,7 @@ const (
 	kindPong
 )
 
-// header is the header of a frame; docs/format/wire.md describes it.
+// header is the header of a frame; FORMAT.md describes it.
 type header struct {
 	length uint32 // length of the body as it is sent
 	kind   kind

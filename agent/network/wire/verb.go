@@ -57,7 +57,7 @@ type Message interface {
 // request before CallDone. Both rules cover everything that the message points to.
 //
 // A mistake here mixes up the data of two requests, so only plain reads and writes borrow, where it saves measurable
-// time; see docs/design/requests.md.
+// time; see doc.go.
 type Borrowed interface {
 	Message
 	Borrowed()

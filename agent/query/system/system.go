@@ -1,8 +1,3 @@
-// Package system implements DESCRIBE and the tables of system, system_schema, system_virtual_schema, system_views and
-// system_auth.
-//
-// Tables computes the rows on demand, as Records, from meta.State and the other sources in Env. agent/query reads
-// these tables through the coordinator, like any other table.
 package system
 
 import (

@@ -154,7 +154,7 @@ func summary(v *version, c *plan.Cluster, reviews []plan.Review) string {
 	case repaired.IsZero() && never == 0:
 		return "" // nothing has two replicas
 	case repaired.IsZero() && len(v.state.Repairs) > 0:
-		// A repair is recorded some time after ctl repair has returned; see "Finish" in docs/design/repair.md.
+		// A repair is recorded some time after ctl repair has returned; see "Finish" in agent/repair/doc.go.
 		text = "the first repair is running, or is about to be recorded"
 	case repaired.IsZero():
 		text = "none has run yet; repairs start automatically"

@@ -1,15 +1,3 @@
-// Package ca manages the credentials of a cluster that is its own certificate authority (certificates: managed): the
-// node keys, the CA, the gossip key, join tokens and client certificates. docs/design/security.md explains the design.
-//
-// Each node has one private key, which never leaves it. The metadata binds the key's fingerprint to the node's host id,
-// and nodes recognize each other by that binding alone. Removing a node deletes the binding in the same metadata
-// change, which is how its certificate is revoked.
-//
-// The CA serves clients, which know nothing about the metadata. Its private key is in the metadata, encrypted for each
-// node's key, so every node renews its own certificate without needing a quorum or any other node.
-//
-// Found and Join prepare a new node's Store before its first start. Open loads it as an Identity, which then follows
-// the metadata. A Keeper changes the cluster's credentials.
 package ca
 
 import (

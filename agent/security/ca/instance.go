@@ -9,7 +9,7 @@ import (
 	"helenus/internal/pki"
 )
 
-// This file has what package fleet needs to let EC2 instances join; see docs/design/ec2.md.
+// This file has what package ec2 needs to let EC2 instances join; see agent/cluster/ec2/doc.go.
 
 // Admission decides whether an instance that EC2 has vouched for may join now, and sets key.Instance and key.Replaces.
 // It runs inside the compare-and-set that registers key in s, so that two instances cannot be given the same place. It

@@ -23,7 +23,7 @@ import (
 
 // The join protocol is one request and one response on a connection to the storage port. The client connects with
 // TLS 1.3, presents a self-signed certificate of its node key, and sends the byte C3. Each message is a length (u32,
-// big-endian) and CBOR. docs/design/security.md explains the steps, and docs/format/security.md the token.
+// big-endian) and CBOR. doc.go explains the steps, and FORMAT.md the token.
 const (
 	requestBytesMax  = 1 << 10
 	securityBytesMax = 16 << 20

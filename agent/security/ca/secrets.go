@@ -17,7 +17,7 @@ import (
 )
 
 // The secrets are protected by envelope encryption. AES-GCM with a random data key encrypts them once, and HPKE (RFC
-// 9180) encrypts the data key for each node. docs/format/security.md has the details.
+// 9180) encrypts the data key for each node. FORMAT.md has the details.
 const (
 	keyBytes    = 32 // of the data key and the gossip key
 	dataKeyInfo = "helenus data key"

@@ -2,7 +2,7 @@
 // (agent/movement/rebalance and agent/repair/schedule). Cassandra cannot, so ctl drives them with the same planners.
 //
 // ctl may be killed at any time, and Cassandra then carries on with what it was asked to do. Each job therefore records
-// in a journal what the next run must know, and reads everything else from the cluster. docs/format/files.md lists
+// in a journal what the next run must know, and reads everything else from the cluster. ctl/FORMAT.md lists
 // the journal's files. Their directory is named after the host ID of any member.
 package orchestrate
 

@@ -2,7 +2,8 @@ package report
 
 import "time"
 
-// MaintenanceRequest asks whether some nodes may stop, or for their maintenance leases. See docs/design/maintenance.md.
+// MaintenanceRequest asks whether some nodes may stop, or for their maintenance leases. See
+// agent/lifecycle/lease/doc.go.
 type MaintenanceRequest struct {
 	Members []string `json:"members"` // addresses or host IDs
 	// Owner names the tool or the run that holds the leases. A request takes over the leases of its own owner.

@@ -4,7 +4,7 @@ import "cmp"
 
 // A generation is one life of a table's data. CREATE starts the first, and each TRUNCATE retires one and starts the
 // next. Table.ID names the generation, so nothing that was written, read or agreed for one generation can reach
-// another. Clients and operators see Table.PublicID, which stays the same. See docs/design/truncate.md.
+// another. Clients and operators see Table.PublicID, which stays the same. See agent/cluster/catalog/doc.go.
 
 // FirstID returns the ID of the table's first generation. Tables with the same FirstID have the same column IDs, and no
 // statement can give a new table the FirstID of a dropped one.

@@ -69,8 +69,12 @@ type orders struct {
 func newOrders(t *testing.T) *orders {
 	o := &orders{Rand: rand.New(rand.NewPCG(1, 2))}
 	word := regexp.MustCompile(`[A-Za-z]+`)
-	for _, page := range must(filepath.Glob("../../../docs/*/*.md")) {
-		o.words = append(o.words, word.FindAllString(string(must(os.ReadFile(page))), -1)...)
+	for _, pattern := range []string{
+		"docs/*.md", "docs/*/*.md", "*/doc.go", "*/*/doc.go", "*/*/*/doc.go", "*/*/FORMAT.md", "*/*/*/FORMAT.md",
+	} {
+		for _, page := range must(filepath.Glob("../../../" + pattern)) {
+			o.words = append(o.words, word.FindAllString(string(must(os.ReadFile(page))), -1)...)
+		}
 	}
 	if len(o.words) < 100_000 {
 		t.Fatalf("the documentation has only %d words, so the rows would repeat themselves", len(o.words))

@@ -308,7 +308,7 @@ func checkProposals(p *process) {
 	}
 }
 
-// updateOf returns the update in the column proposal of system.paxos; see docs/format/paxos.md.
+// updateOf returns the update in the column proposal of system.paxos; see agent/paxos/FORMAT.md.
 func updateOf(proposal []byte) []byte {
 	c := field.Read(proposal)
 	c.Flags(0)

@@ -18,7 +18,7 @@ import (
 )
 
 // Timeline records when writes began and when they were acknowledged, and checks a live or restored keyspace against
-// the guarantees in docs/design. The test tells it of the faults that may lose writes. It is safe for concurrent use.
+// the documented guarantees. The test tells it of the faults that may lose writes. It is safe for concurrent use.
 //
 // Each partition has one writer, and each write has a greater number than those before it. The number is the value,
 // and also the timestamp where the client may choose one, so a restore that went by timestamps would fail.

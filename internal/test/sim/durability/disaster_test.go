@@ -103,12 +103,13 @@ func (x *trial) sufferDisaster() {
 		d.checkHistory(hasDiverged(d.Cluster))
 	}
 	d.timeline.LoseDisk(d.began)
-	// A replay is content with one of two replicas if the other has failed and gets no hint (docs/design/writes.md).
+	// A replay is content with one of two replicas if the other has failed and gets no hint
+	// (agent/coord/batchlog/doc.go).
 	if d.shrinks && !d.has("hints") {
 		d.timeline.LoseFailedBatches(d.began)
 	}
 	d.timeline.Lose(d.began, func(p history.Place, k history.Kind) bool {
-		// A stale process is detected only once it reaches a peer that knows better (docs/design/lineage.md).
+		// A stale process is detected only once it reaches a peer that knows better (agent/cluster/lineage/doc.go).
 		unsafe := d.staleProcessRan && (k == history.Increment || k == history.Conditional)
 		return unsafe || d.isAtRisk(binary.BigEndian.AppendUint32(nil, uint32(p.Key)))
 	})

@@ -20,7 +20,7 @@ import (
 
 // plant is a deliberate bug that removes one rule of a protocol from the code.
 type plant struct {
-	name, rule string // rule is its number or topic in docs/design
+	name, rule string // rule is its number or topic in its design
 	found      string // the test that must fail: a subtest of TestMovementRules, "directory:pattern", or trials
 	want       string // a regular expression for the failure, so that an unrelated panic is not taken for a detection
 	edits      []edit

@@ -18,7 +18,7 @@ import (
 	"helenus/internal/test/sim/harness"
 )
 
-// This file has the backup of a trial, and the restores that check it against docs/design/backup.md.
+// This file has the backup of a trial, and the restores that check it against agent/backup/chain/doc.go.
 
 // backups is the state of a trial's backup.
 type backups struct {

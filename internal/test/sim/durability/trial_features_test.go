@@ -97,7 +97,7 @@ func (x *trial) addDatacenter() {
 
 const syncPeriod = 2 * time.Second
 
-// noteCrash tells the checkers which statements a crash ends, and which writes it may lose; see docs/design/writes.md.
+// noteCrash tells the checkers which statements a crash ends, and which writes it may lose; see store/doc.go.
 func (x *trial) noteCrash(n *sim.Node) {
 	x.timeline.Died(n.Address())
 	if x.ddl != nil && x.ddl.contended != nil {
@@ -212,7 +212,7 @@ func (x *trial) createView() {
 }
 
 // checkView compares the view with its table. They may differ in a partition whose write can have reached the view and
-// then been lost with its only base replica (docs/design/views.md), and wherever replicas of the view were given up.
+// then been lost with its only base replica (agent/views/doc.go), and wherever replicas of the view were given up.
 func (x *trial) checkView(found map[history.Place]history.Value) error {
 	if x.mayHaveLostAll() || x.has(wrongClocks) {
 		return nil

@@ -345,7 +345,7 @@ func (x *trial) awaitPurging() {
 		policy := s.PurgePolicy(t)
 		// The cap of a load that has ended is lifted by a repair of the whole table, which an outage prevents.
 		isCapped := policy.Wait(written, x.now().Unix()).LoadUntil > 0 && !x.outage.Load().spares(x.Nodes)
-		// A view takes up to six rounds even in a healthy cluster; see docs/design/views.md.
+		// A view takes up to six rounds even in a healthy cluster; see store/matview/doc.go.
 		if t.View != nil || len(policy.RunningLoads()) > 0 || isCapped || !x.allMembersReport() {
 			return 0
 		}

@@ -10,7 +10,7 @@ import (
 	"helenus/internal/test/sim/harness"
 )
 
-// These tests check what survives a kill with commitlog_sync: periodic; see docs/design/writes.md.
+// These tests check what survives a kill with commitlog_sync: periodic; see store/doc.go.
 
 // neverSynced returns a layout whose commit logs are synced only when a write asks for it.
 func neverSynced(nodes, replicas int) sim.Layout {
