@@ -12,7 +12,7 @@ func FuzzValidate(f *testing.F) {
 		f.Add(class, []byte{}, []byte{0, 0, 0, 1, 0, 0, 0, 0})
 		f.Add(class, []byte{0, 0, 0, 1, 0, 0, 0, 4, 1, 2, 3, 4}, []byte{0xff, 0xff, 0xff, 0xff})
 	}
-	// regression: looped over the whole dimension
+	// Validation must not loop over the whole dimension.
 	f.Add("VectorType(EmptyType,2000000000)", []byte{1}, []byte{})
 	f.Fuzz(func(t *testing.T, class string, a, b []byte) {
 		typ, reversed, err := ParseClass(class)
@@ -46,7 +46,7 @@ func FuzzParseClass(f *testing.F) {
 	)
 	f.Add("UserType(ks,61646472,6e756d:Int32Type)")
 	f.Add("VectorType(FloatType , 3)")
-	f.Add("UserType\f") // regression: the last byte was dropped, giving another class
+	f.Add("UserType\f") // dropping the last byte would give another class
 	f.Add("DynamicCompositeType(a=>BytesType,b=>(x))")
 	f.Add("TupleType(ListType(Int32Type),org.example.Strange)")
 	f.Fuzz(func(t *testing.T, s string) {
