@@ -87,7 +87,7 @@
 //
 //  15. A topic has one owner, a partitioner and a fixed number of partitions, so that a key stays in its partition.
 //     They are stored in the metadata, and compared with the brokers' before each batch. Each lane has a transactional
-//     ID, by which a new publisher fences the former one.
+//     ID, by which a new publisher fences the former one, that is, makes the sink reject it.
 //  16. A control event, such as scan_end, comes after the rows that it covers. Kafka orders nothing between topics, so
 //     the event carries the end offsets of the covered topics. Writing the event to every partition instead would break
 //     the sinks that expect only rows.

@@ -4,8 +4,8 @@
 // Suppose that node C is started from yesterday's VM snapshot. Its peers remember a later state of C, so it exits
 // before it serves old data.
 //
-// The main type is Lineage. Package agent opens it before the store, and agent/network/wire consults it in every
-// handshake. FORMAT.md describes its file, and its part of the handshake.
+// The main type is Lineage, the record of a node's process starts. Package agent opens it before the store, and
+// agent/network/wire consults it in every handshake. FORMAT.md describes its file, and its part of the handshake.
 //
 // # Invariant
 //
