@@ -39,12 +39,16 @@
 //   - A node that lacks CPU time finds all its resources slow, so only the CPU is named. The same holds for a process
 //     that stalls again and again, as when it swaps or its virtual machine is paused.
 //
+// A node also measures the stalls of its own process (see internal/stall). It is reported if three stalls take 5 s of a
+// minute, or two take 30 s. That needs no comparison with its peers, so it also finds nodes that stall together. A
+// single stall, as in a live migration, is never reported.
+//
 // A slow node records an event when the episode begins, and another when it ends.
 //
 // # Limitations
 //
-//   - A datacenter needs two live nodes, and three for the network and for stalls. If half of a node's peers are slow
-//     too, it is not reported.
+//   - A datacenter needs two live nodes, and three for the network and for stalls that are too short for a node to
+//     measure itself. If half of a node's peers are slow too, it is not reported.
 //   - The finding about a data disk clears only when the node gets reads again. A slow disk is not reported while its
 //     node compacts far more than its peers.
 //   - A finding can return for some seconds while it clears.
