@@ -212,7 +212,7 @@ func (p *rolePair) compare(user, text string) bool {
 	return true
 }
 
-// isDeliberate reports whether the node's result is one of the differences in docs/operations/roles.md. Such a
+// isDeliberate reports whether the node's result is one of the differences in docs/applications/cql.md. Such a
 // statement has changed nothing, and is not sent to Cassandra.
 func isDeliberate(text, ours string) bool {
 	words := strings.Fields(text)

@@ -3,6 +3,8 @@ package ctl
 import (
 	"fmt"
 	"os"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -19,7 +21,8 @@ const referenceHeader = `# Command reference
     ctl help backup enable      # what one command and its flags do, with an example
 
 This page lists every command of [ctl](ctl.md) with its arguments and flags. Those marked * also
-[run on several nodes](ctl.md#run-a-command-on-several-nodes), with the flags named there.
+[run on several nodes](ctl.md#run-a-command-on-several-nodes), with the flags named there. A command's name links to
+its special cases and refusals, if it has any.
 
 <!-- Generated from the commands' help by: go test ./ctl -run TestCommandReference -rewrite -->
 `
@@ -58,7 +61,44 @@ func reference(root *cobra.Command) string {
 			eachCommand(top, func(cmd *cobra.Command) { out.WriteString(referenceEntry(cmd)) })
 		}
 	}
+
+	out.WriteString("\n## Details\n")
+	eachCommand(root, func(cmd *cobra.Command) {
+		if cli.Details(cmd) != "" {
+			fmt.Fprintf(&out, "\n### %s\n\n%s\n", cmd.CommandPath(), detailsInMarkdown(cmd))
+		}
+	})
 	return out.String()
+}
+
+// heading matches a heading in a command's details.
+var heading = regexp.MustCompile(`(?m)^== (.*) ==$`)
+
+// detailsInMarkdown returns the whole description in a command's help, because the details continue it.
+func detailsInMarkdown(cmd *cobra.Command) string {
+	details := cli.Details(cmd)
+	description := strings.TrimSpace(strings.TrimSuffix(cmd.Long, details))
+	description = strings.NewReplacer("<", "&lt;", "\n  ", "\n    ").Replace(description)
+	return description + "\n\n" + heading.ReplaceAllString(details, "#### $1")
+}
+
+// TestDetailsBelongToCommands checks that no file of details is left behind when its command is renamed.
+func TestDetailsBelongToCommands(t *testing.T) {
+	files, err := filepath.Glob("cli/help/*.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	root, _ := cli.Build(Env{}, modules()...)
+	used := 0
+	eachCommand(root, func(cmd *cobra.Command) {
+		if details := cli.Details(cmd); details != "" && strings.HasSuffix(cmd.Long, details) {
+			used++
+		}
+	})
+	if used != len(files) {
+		t.Errorf("cli/help has %d files, but %d commands have details", len(files), used)
+	}
 }
 
 // selectsNodes reports whether a flag is one of those that many commands have to run on several nodes.
@@ -86,7 +126,11 @@ func referenceEntry(cmd *cobra.Command) string {
 		}
 	})
 	synopsis := strings.TrimPrefix(cmd.Parent().CommandPath()+" "+cmd.Use, "ctl ")
-	entry := fmt.Sprintf("- **`%s`**%s %s.", synopsis, mark, cmd.Short)
+	name := "`" + synopsis + "`"
+	if cli.Details(cmd) != "" {
+		name = "[" + name + "](#" + strings.ReplaceAll(cmd.CommandPath(), " ", "-") + ")"
+	}
+	entry := fmt.Sprintf("- **%s**%s %s.", name, mark, cmd.Short)
 	if len(flags) > 0 {
 		entry += "<br>" + strings.Join(flags, " ")
 	}

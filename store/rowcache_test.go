@@ -119,7 +119,7 @@ func TestSequentialReadBypassesRowCache(t *testing.T) {
 	}
 }
 
-// TestRowCacheForgetsTombstoneFromFuture undoes a delete as docs/applications/writes.md advises. If the cache kept the
+// TestRowCacheForgetsTombstoneFromFuture undoes a delete as docs/applications/modeling.md says. If the cache kept the
 // tombstone, read repair would write it back to the other replicas.
 func TestRowCacheForgetsTombstoneFromFuture(t *testing.T) {
 	s, def := openCached(t)

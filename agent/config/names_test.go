@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write "+namesPage)
+var rewrite = flag.Bool("rewrite", false, "write the reference pages of the settings")
 
 const namesPage = "../../docs/operations/cassandra-settings.md"
 

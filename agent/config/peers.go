@@ -26,7 +26,7 @@ func (c *Config) CheckJoin() error {
 		return errors.New(
 			"a node with an authenticator joins other nodes only with a secret, and this node has none. " +
 				"Give all nodes the same cluster_secret (HELENUS_CLUSTER_SECRET), or see " +
-				"docs/operations/encryption.md#close-the-storage-port",
+				"docs/operations/security.md#close-the-storage-port",
 		)
 	}
 	return nil

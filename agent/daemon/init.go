@@ -99,7 +99,7 @@ func (s *setup) initialize(ctx context.Context, args []string) error {
 		if n.used {
 			return fmt.Errorf("%s has the data of an earlier node, so no cluster was created. If that node "+
 				"has lost its key, use `helenus-agent join`; if it is in an open cluster, see "+
-				"docs/operations/encryption.md; otherwise see `helenus-agent recover`, or give another --data",
+				"docs/operations/security.md; otherwise see `helenus-agent recover`, or give another --data",
 				n.store.DataDir)
 		}
 		if err := s.checkSeeds(ctx, c); err != nil {

@@ -269,7 +269,7 @@ func comparable(text string) string {
 	return otherIDs.ReplaceAllString(javaWords.ReplaceAllString(text, "..."), "")
 }
 
-// unequal matches responses that differ on purpose; docs/applications/cql-differences.md lists most.
+// unequal matches responses that differ on purpose; docs/applications/cql.md lists most.
 var unequal = regexp.MustCompile(strings.Join([]string{
 	`error 0x0000`,
 	`error 0x000a`,
@@ -333,7 +333,7 @@ var (
 )
 
 // differsByTable reports whether the responses differ on purpose for this kind of table;
-// docs/applications/cql-differences.md lists most.
+// docs/applications/cql.md lists most.
 func (c *requestGenerator) differsByTable(text, ours, real string) bool {
 	switch {
 	case c.Compact && strings.Contains(ours, "Some clustering keys are missing"):

@@ -149,7 +149,7 @@ func (c *Credentials) Start(log *metalog.Log) error {
 	cfg := &c.resources.Config
 	if !cfg.Secured() && !cfg.RefusesAllPeers(max(1, len(log.State().Nodes))) {
 		c.resources.Log.Warn("this node is not secured: hosts that reach its storage port can read "+
-			"all data; see docs/operations/encryption.md", "storage_port", cfg.StoragePort)
+			"all data; see docs/operations/security.md", "storage_port", cfg.StoragePort)
 	}
 	if c.Identity == nil {
 		return nil

@@ -1,5 +1,5 @@
 // Command feed-to-postgres keeps an exact copy of a changefeed's tables in PostgreSQL. It is the reference consumer for
-// docs/applications/changefeed-events.md, and no part of a release. Package mirror has its decisions. Create
+// docs/operations/changefeeds.md#events, and no part of a release. Package mirror has its decisions. Create
 // its feed with --consumer full.
 //
 // It stores its offsets with the rows, so it can be killed at any time. It exits after any error of PostgreSQL.

@@ -91,6 +91,7 @@ func (c *Context) finishHelp(root *cobra.Command) {
 			}
 		}
 	}
+	addDetails(root)
 }
 
 // Parent returns a command that only groups subcommands. Run by itself, it prints its help.

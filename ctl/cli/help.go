@@ -1,12 +1,37 @@
 package cli
 
 import (
+	"embed"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 )
+
+// details has the special cases, refusals and remedies of some commands, which continue their help. The file of
+// "ctl backup status" is help/backup-status.txt. The command reference includes the files, so they are valid Markdown,
+// except that a heading is written "== Heading ==".
+//
+//go:embed help/*.txt
+var details embed.FS
+
+// Details returns the last part of a command's help, or "" if the command has no file in the directory help.
+func Details(cmd *cobra.Command) string {
+	name := strings.Join(strings.Fields(cmd.CommandPath())[1:], "-")
+	text, _ := details.ReadFile("help/" + name + ".txt") // most commands have no file
+	return strings.TrimRight(string(text), "\n")
+}
+
+// addDetails appends the details of cmd and of all its subcommands to their help.
+func addDetails(cmd *cobra.Command) {
+	if text := Details(cmd); text != "" {
+		cmd.Long = strings.TrimSpace(cmd.Long) + "\n\n" + text
+	}
+	for _, sub := range cmd.Commands() {
+		addDetails(sub)
+	}
+}
 
 // everyday lists the commands that ctl --help shows. It must fit on a screen; ctl help all shows the others.
 var everyday = []struct{ heading, commands string }{

@@ -345,7 +345,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot write its audit log {{ $labels.log }}"
-          do: Check the free space and health of the disk that ctl getauditlog names. See docs/operations/audit.md.
+          do: Check the free space and health of the disk that ctl getauditlog names. See docs/operations/security.md.
       - alert: HelenusFailedLogins
         expr: >-
           helenus:node * on (job, instance) group_right (cluster_name, cluster_id, datacenter, rack)

@@ -1,6 +1,21 @@
 # Recording rules that provide the metric names of Instaclustr's cassandra-exporter, for existing dashboards and alerts.
-# Load them with rule_files: [alerts.yml, cassandra-names.yml]. README.md lists the labels that they need.
-# Metrics that Helenus does not measure are omitted.
+# Load them with rule_files: [alerts.yml, cassandra-names.yml]. Metrics that Helenus does not measure are omitted.
+# docs/operations/nodetool.md#reuse-cassandra-dashboards lists the labels that the rules need.
+#
+# The 12 alerts for this exporter in https://github.com/samber/awesome-prometheus-alerts work, with these differences:
+#
+# - CassandraNodeIsUnavailable names the node by its internode address and port.
+# - CassandraStorageExceptions counts logged errors.
+# - CassandraClientRequestReadFailure and WriteFailure also fire on timeouts and unavailable errors.
+# - CassandraConnectionTimeoutsTotal counts the timeouts of client requests.
+# - CassandraClientRequestUnavailableWrite includes lightweight transactions.
+# - CassandraCompactionExecutorBlockedTasks and CassandraFlushWriterBlockedTasks cannot apply: those pools never block,
+#   so the series are always 0. Writes that wait for a flush are blocked tasks of the pool MutationStage.
+# - CassandraCommitlogPendingTasks cannot apply: many writes share each sync of the commit log, so a queue is normal.
+#   HelenusSlowNode reports a slow commit log disk.
+#
+# The alerts for Criteo's exporter, which select cassandra_stats, and those for the JMX exporter select nothing. Use
+# alerts.yml instead.
 groups:
   - name: cassandra-names
     rules:

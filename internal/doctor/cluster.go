@@ -41,11 +41,11 @@ func metadataQuorum(c *Cluster) []report.Finding {
 		Problem:  "A majority of the metadata voters is not up.",
 		Why: "Schema, roles and the ring cannot change, so failed nodes cannot be replaced. Automatic repair " +
 			"has stopped, and with it the purging of tombstones.",
-		Fix: "Start these nodes. If they are lost for good, follow docs/operations/recovery.md.",
+		Fix: "Start these nodes. If they are lost for good, follow docs/operations/runbook.md.",
 	}
 	if awaitsRecovery {
 		f.Problem = fmt.Sprintf("The metadata has not recovered yet: %s.", c.Metadata.Waiting)
-		f.Fix = "Follow that advice, or docs/operations/recovery.md."
+		f.Fix = "Follow that advice, or docs/operations/runbook.md."
 	}
 	for _, v := range c.Metadata.Voters {
 		if v.Liveness != report.Up {

@@ -4,7 +4,7 @@
 // function of the Cluster, and finds nothing in a report that is missing, so a Cluster may also be built from another
 // source. Collect records every request that failed, and the rules "node-unavailable" and "incomplete" report those.
 //
-// To add a rule, list it in rules, and add a case to TestRules and a row to docs/operations/doctor.md.
+// To add a rule, list it in rules, and add a case to TestRules and an entry to rules.txt.
 package doctor
 
 import (

@@ -84,12 +84,12 @@ func withStuckGarbage(n *Node) *report.Volume {
 
 func TestDiskLimitIsDocumented(t *testing.T) {
 	const limit = report.DiskPercentMax
-	for file, want := range map[string]string{
-		"monitoring/alerts.yml": fmt.Sprintf("helenus_disk_unreclaimable_ratio > %v\n", limit/100.0),
-		"operations/doctor.md":  fmt.Sprintf("the commit log or hints is %d%% full", limit),
-		"operations/limits.md": fmt.Sprintf("overwritten, deleted or expire | %d%% |\n| only grow, or expire by time "+
-			"window | %d%% |", report.ChangingDiskPercentMax, limit),
-		"operations/sizing.md": fmt.Sprintf("Disks are planned to be at most %d%% full", limit),
+	for want, file := range map[string]string{
+		fmt.Sprintf("helenus_disk_unreclaimable_ratio > %v\n", limit/100.0): "monitoring/alerts.yml",
+		fmt.Sprintf("the commit log or hints is %d%% full", limit):          "operations/doctor.md",
+		fmt.Sprintf("overwritten, deleted or expire | %d%% |\n| only grow, or expire by time window | %d%% |",
+			report.ChangingDiskPercentMax, limit): "operations/limits.md",
+		fmt.Sprintf("Disks are planned to be at most %d%% full", limit): "operations/limits.md",
 	} {
 		text, err := os.ReadFile("../../docs/" + file)
 		if err != nil || !strings.Contains(string(text), want) {
@@ -304,7 +304,7 @@ func TestRules(t *testing.T) {
 		{func(c *Cluster, n *Node) {
 			suffers(n, 100, 0, report.OverloadedFailure, 20)
 			saw(c, 5, report.Outage{HostID: "id6", WasDown: true})
-		}, "critical failing-requests []", "overload.md"},
+		}, "critical failing-requests []", "runbook.md#overload"},
 
 		{func(_ *Cluster, n *Node) { n.Trouble = "rejects writes" },
 			"critical node-trouble [10.0.0.2]", "rejects writes"},
@@ -319,11 +319,11 @@ func TestRules(t *testing.T) {
 			"warning incomplete []", "Cannot read the repair status: busy"},
 		{func(c *Cluster, _ *Node) {
 			c.Metadata = &report.Metadata{Voters: []report.Voter{{Address: "a", Liveness: report.Up}, {Address: "b"}}}
-		}, "critical metadata-quorum [b]", "recovery.md"},
+		}, "critical metadata-quorum [b]", "runbook.md"},
 		{func(c *Cluster, _ *Node) {
 			c.Metadata.Member = true
 			c.Metadata.Waiting = "the recovery is waiting for 10.0.0.2"
-		}, "critical metadata-quorum []", "recovery.md"},
+		}, "critical metadata-quorum []", "runbook.md"},
 		{func(c *Cluster, _ *Node) {
 			c.Metadata.Orphans = []report.Creation{{Kind: report.FeedCreation, Name: "leak", Creator: "role ann"}}
 		}, "warning dropped-creator []", "ctl feed drop leak"},
@@ -446,7 +446,7 @@ func TestRules(t *testing.T) {
 			"warning cql-port [10.0.0.2]", "rpc_address"},
 		{func(c *Cluster, n *Node) {
 			n.Host.Listeners[0].Authenticated, c.Nodes[3].Host.Listeners[0].Authenticated = false, false
-		}, "critical open-port [10.0.0.2 10.0.0.4]", "encryption.md"},
+		}, "critical open-port [10.0.0.2 10.0.0.4]", "security.md"},
 		{func(_ *Cluster, n *Node) { n.Host.Listeners[1].Authenticated = false },
 			"critical open-port [10.0.0.2]", "PasswordAuthenticator"},
 		{func(_ *Cluster, n *Node) { n.Host.Listeners[1].Encrypted = false },
@@ -645,7 +645,7 @@ func TestRules(t *testing.T) {
 			"Statement 01234567 on shop.orders by role app was parsed 3000 times"},
 		{runs(read(counts{Calls: 2999, Parsed: 2999})), "", ""},
 		{runs(read(counts{Calls: 3000, Parsed: 3000}), read(counts{Calls: 60_000})), "", ""},
-		{runs(write(counts{Calls: 5000, Nulls: 10_000})), "warning bound-nulls []", "modeling.md#bound-nulls"},
+		{runs(write(counts{Calls: 5000, Nulls: 10_000})), "warning bound-nulls []", "doctor.md#bound-nulls"},
 		{func(_ *Cluster, n *Node) { suffers(n, 1974, 500, report.TimeoutFailure, 280) },
 			"critical failing-requests []", "(timeout: 280): 280 of 1974 writes on shop.orders by role app"},
 		{func(_ *Cluster, n *Node) { suffers(n, 1, 0, report.TimeoutFailure, 1) }, "", ""},
@@ -654,7 +654,7 @@ func TestRules(t *testing.T) {
 			for i := range c.Nodes {
 				suffers(&c.Nodes[i], 300, 0, report.OverloadedFailure, 4)
 			}
-		}, "critical failing-requests []", "overload.md"},
+		}, "critical failing-requests []", "runbook.md#overload"},
 		{func(c *Cluster, n *Node) {
 			suffers(n, 100, 0, report.UnavailableFailure, 20)
 			c.Nodes[2] = Node{Member: c.Nodes[2].Member, Error: Down}
@@ -699,16 +699,12 @@ func TestRules(t *testing.T) {
 			t.Errorf("case %d: got %q, want %q with %q:\n%s", i, got, tt.want, tt.text, text)
 		}
 	}
-	page, err := os.ReadFile("../../docs/operations/doctor.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	modeling, err := os.ReadFile("../../" + guide)
+	page, err := os.ReadFile("../../" + guide)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range Rules() {
-		if IsAboutStatements(name) && !strings.Contains(string(modeling), "### `"+name+"`") {
+		if IsAboutStatements(name) && !strings.Contains(string(page), "### `"+name+"`") {
 			t.Errorf("rule %s has no section in %s", name, guide)
 		}
 		if documented := strings.Contains(string(page), "| `"+name+"`"); !triggered[name] || !documented {

@@ -15,7 +15,7 @@ import (
 
 // This file has the rules that look at one node at a time.
 
-// The thresholds of the rules. docs/operations/doctor.md repeats them.
+// The thresholds of the rules. rules.txt repeats them.
 const (
 	limitCriticalPercent = 80
 	openFilesMin         = 65536
@@ -111,7 +111,7 @@ func failingDisk(n *Node) (out []report.Finding) {
 				Why: "The disk or the machine's memory is probably failing. Each healing drops the writes that only " +
 					"this node had, and the node heals more slowly if this goes on.",
 				Fix: "On the node: dmesg, and smartctl -a. Then replace the disk or the node " +
-					"(docs/operations/recovery.md).",
+					"(docs/operations/runbook.md).",
 			})
 		}
 	}
@@ -230,7 +230,7 @@ func openPort(n *Node) (out []report.Finding) {
 			Severity: report.Critical,
 			Problem:  fmt.Sprintf("The %s port %d accepts other hosts without authentication.", l.Kind, l.Port),
 			Why:      "Anyone who can reach the port can read, change and delete all data.",
-			Fix: "Set authenticator: PasswordAuthenticator in helenus.yaml as docs/operations/roles.md describes, " +
+			Fix: "Set authenticator: PasswordAuthenticator in helenus.yaml as docs/operations/configuration.md says, " +
 				"then: ctl rolling restart --all",
 		}
 		switch {
@@ -239,11 +239,11 @@ func openPort(n *Node) (out []report.Finding) {
 		case l.Kind == report.StorageListener && hasLogins:
 			// On loopback too, because the logins are then meant to keep local users out.
 			f.Why = "Anyone who can reach the port can read, change and delete all data without a login."
-			f.Fix = "Follow docs/operations/encryption.md#close-the-storage-port. No node can be added until then."
+			f.Fix = "Follow docs/operations/security.md#close-the-storage-port. No node can be added until then."
 		case isLoopback(l.Address), l.Authenticated && l.Encrypted:
 			continue
 		case l.Kind == report.StorageListener:
-			f.Fix = "Require TLS and certificates between nodes as docs/operations/encryption.md describes."
+			f.Fix = "Require TLS and certificates between nodes as docs/operations/security.md describes."
 		case l.Authenticated:
 			f = report.Finding{
 				Severity: report.Warning,

@@ -92,7 +92,7 @@ var failureFixes = map[report.FailureKind]string{
 	report.UnavailableFailure: "Start the nodes that ctl status shows as down. If there are none, check that the " +
 		"keyspace has enough replicas for the consistency level.",
 	report.OverloadedFailure: "Reduce the load of the clients that are rejected most, raise their rate limit if " +
-		"they have one, or add nodes; see docs/operations/overload.md.",
+		"they have one, or add nodes; see docs/operations/runbook.md#overload.",
 	report.TombstonesFailure: "Read fewer deleted rows, or purge the tombstones; see docs/operations/sick-tables.md.",
 	report.ReplicaFailure:    "The clients' errors name the replicas that failed. Read the logs of those nodes.",
 	report.ServerFailure:     "Search the coordinators' logs for \"request failed\" and for panics.",

@@ -14,7 +14,7 @@ import (
 // This file has the rules on how full the volumes are. Garbage may take half of the space that everything else leaves
 // free, so the rules judge report.Volume.UnreclaimableBytes instead of the used space.
 
-// The thresholds of the rules. docs/operations/doctor.md repeats them.
+// The thresholds of the rules. rules.txt repeats them.
 const (
 	diskWarnPercent, diskCriticalPercent = report.DiskPercentMax, 90
 	// usedCriticalPercent is how full a volume at diskCriticalPercent gets by design.

@@ -17,7 +17,7 @@ import (
 
 const (
 	// guide has a section for each of these rules, under the rule's name.
-	guide = "docs/applications/modeling.md"
+	guide = "docs/operations/doctor.md"
 	// findingsMax is how many statements a rule names. They are the ones that take the most time.
 	findingsMax = 3
 

@@ -106,9 +106,9 @@ func (a *Admin) securityWarning() string {
 	)
 	if cfg.Authenticator != config.AllowAllAuthenticator {
 		return "CRITICAL: " + problem + ", so other hosts can read all data without a login; see " +
-			"docs/operations/encryption.md#close-the-storage-port"
+			"docs/operations/security.md#close-the-storage-port"
 	}
-	return problem + ", so other hosts can join it and read all data; see docs/operations/encryption.md"
+	return problem + ", so other hosts can join it and read all data; see docs/operations/security.md"
 }
 
 func (a *Admin) ring(_ context.Context, r report.KeyspaceRequest) (report.Ring, error) {

@@ -60,7 +60,7 @@ func (g Gate) Admit(p wire.Peer) (wire.Access, error) {
 }
 
 var errNeedsSecret = errors.New("this node has an authenticator, so it admits no node without a secret. To add " +
-	"one, first give all nodes the same cluster_secret, or see docs/operations/encryption.md#close-the-storage-port")
+	"one, first give all nodes the same cluster_secret, or see docs/operations/security.md#close-the-storage-port")
 
 // passesOpenPort reports whether a node that authenticates its clients, but not all of its peers, accepts a peer.
 // Without this check, any host could join the cluster and serve its rows without a login.

@@ -3,7 +3,7 @@
 //
 // The query engine finds a statement's Entry in the Registry, and records each call there without taking a lock. Admin
 // reports the entries of this node and of the whole cluster. No value of a client is kept; see
-// docs/operations/statements.md. The Registry also counts failed and slow requests for the alerts and the doctor.
+// "ctl help statements". The Registry also counts failed and slow requests for the alerts and the doctor.
 package stats
 
 import (

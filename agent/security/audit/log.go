@@ -11,7 +11,7 @@
 // directory of its own.
 //
 // The package bounds and escapes what it is given, but it does not know what is secret. Callers must keep passwords,
-// hashes, tokens and keys out of a Record. See docs/operations/audit.md and docs/format/audit.md.
+// hashes, tokens and keys out of a Record. See docs/operations/security.md and docs/format/audit.md.
 package audit
 
 import (

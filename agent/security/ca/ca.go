@@ -91,7 +91,7 @@ func (id *Identity) newVersion(s *meta.Security, epoch meta.Epoch) *version {
 // ErrNotJoined means that neither init nor join has prepared the node's data directory.
 var ErrNotJoined = errors.New("this node has no key, so it does not belong to a cluster. Add it to one with " +
 	"`helenus-agent join ADDRESS TOKEN` (`ctl join-token create` on a member prints that command), or create a new " +
-	"cluster with `helenus-agent init`. To secure a running open cluster, see docs/operations/encryption.md")
+	"cluster with `helenus-agent init`. To secure a running open cluster, see docs/operations/security.md")
 
 // Prepared reports whether init or join has completed on this node.
 func (id *Identity) Prepared() bool { return id.key != nil && id.saved.Security != nil }

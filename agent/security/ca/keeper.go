@@ -56,7 +56,7 @@ func NewKeeper(id *Identity, opts KeeperOptions) *Keeper {
 }
 
 var errNotManaged = report.Errorf(report.Unsupported, "this cluster does not manage its own certificates; "+
-	"docs/operations/encryption.md explains how to secure it")
+	"docs/operations/security.md explains how to secure it")
 
 const (
 	// conflictWait is how long a node waits after its change has lost to a concurrent one. It must see the other change

@@ -13,7 +13,7 @@ import (
 // Level is invalid: a caller with it may do nothing, and a node does not start with an operation that has it.
 type Level uint8
 
-// The levels. docs/operations/access.md says how a role gets one.
+// The levels. docs/operations/ctl.md says how a role gets one.
 const (
 	// Known is the level of a caller who has been identified but was granted nothing.
 	Known Level = iota + 1

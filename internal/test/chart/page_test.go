@@ -112,7 +112,8 @@ func parseFigures(t *testing.T, text string) (run string, all map[string]*figure
 			f = &figure{title: cells[2], series: cells[3:]}
 			all[cells[1]] = f
 		case cells[0] == "run" && len(cells) == 4:
-			run = fmt.Sprintf("This run measured commit %s on %s, with %s CPUs.", cells[1], cells[2], cells[3])
+			run = fmt.Sprintf("The figures were measured on %s, with %s CPUs; `docs/benchmarks.txt` names the build.",
+				cells[2], cells[3])
 		case f != nil && len(cells) == 1+len(f.series):
 			g := Group{Label: cells[0]}
 			for _, cell := range cells[1:] {

@@ -10,13 +10,13 @@ import (
 	"testing"
 )
 
-// fenced matches a code block in docs/applications/quickstart.md, with its file name if it has one.
+// fenced matches a code block in docs/applications/drivers.md, with its file name if it has one.
 var fenced = regexp.MustCompile("(?s)(?:`([^`\n]+)`:\n\n)?```(\\w+)\n(.*?)```")
 
-// quickstart runs the programs of docs/applications/quickstart.md in each language. It changes only the node's address,
+// quickstart runs the programs of docs/applications/drivers.md in each language. It changes only the node's address,
 // the replication factor (there is one node), and the drivers' timeouts (the machine may be busy).
 func (n *node) quickstart(t *testing.T, python string) {
-	text, err := os.ReadFile("../../../docs/applications/quickstart.md")
+	text, err := os.ReadFile("../../../docs/applications/drivers.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,7 +31,9 @@ func (n *node) quickstart(t *testing.T, python string) {
 		".build().await", ".connection_timeout(std::time::Duration::from_secs(60)).build().await",
 		"'replication_factor': 3", "'replication_factor': 1")
 	languages := 0
-	for _, section := range strings.Split(string(text), "\n## ")[1:] {
+	_, programs, _ := strings.Cut(string(text), "\n## Write a first program\n")
+	programs, _, _ = strings.Cut(programs, "\n## ")
+	for _, section := range strings.Split(programs, "\n### ")[1:] {
 		blocks := fenced.FindAllStringSubmatch(section, -1)
 		if len(blocks) == 0 {
 			continue
@@ -76,6 +78,6 @@ func (n *node) quickstart(t *testing.T, python string) {
 		})
 	}
 	if languages != 5 {
-		t.Errorf("docs/applications/quickstart.md has programs in %d languages", languages)
+		t.Errorf("docs/applications/drivers.md has programs in %d languages", languages)
 	}
 }

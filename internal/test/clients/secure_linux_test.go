@@ -47,13 +47,13 @@ func parseExample(t *testing.T, section string) (password, certificate example) 
 }
 
 // TestSecuredCluster runs the examples of docs/applications/drivers.md against a cluster that is installed as the
-// README says, before and during a rotation of its CA. It changes only the drivers' timeouts, and makes every Python
+// guide says, before and during a rotation of its CA. It changes only the drivers' timeouts, and makes every Python
 // as strict about certificates as version 3.13 is.
 func TestSecuredCluster(t *testing.T) {
 	testenv.Need(t, testenv.Clients)
 	python := pythonOf(t)
 	servers, desk := machine.New(t, 3)
-	machine.Install(t, "../../../README.md", servers, "")
+	machine.Install(t, "../../../docs/operations/install.md", servers, "")
 	first := servers[0]
 	first.Password()
 	first.Run("ctl cert ca > ca.pem; ctl cql --certfile ca.pem -u cassandra " +

@@ -47,7 +47,7 @@ func TestThreeNodes(t *testing.T) {
 		{"routing", c.routing},
 		{"peers", func(t *testing.T) { c.peers(t) }},
 		{"cqlsh", c.cqlsh},
-		{"README", c.readme},
+		{"tour", c.tour},
 		{"one contact point", c.contact},
 		{"kill", c.kill},
 		{"quick restart", c.quickRestart},

@@ -265,7 +265,7 @@ func (s *site) startApplication(m *machine.Machine) (connections, writes *atomic
 }
 
 // TestOpenPortOfPreviousReleaseIsClosed upgrades a cluster of the previous release that has passwords and an open
-// storage port, and follows the upgrade step in docs/operations/encryption.md. Its clients never use TLS.
+// storage port, and follows the upgrade step in docs/operations/security.md. Its clients never use TLS.
 func TestOpenPortOfPreviousReleaseIsClosed(t *testing.T) {
 	testenv.NeedLong(t)
 	previous := peer.PreviousRelease.Programs(t)
@@ -273,7 +273,7 @@ func TestOpenPortOfPreviousReleaseIsClosed(t *testing.T) {
 	nodes := s.servers[:3]
 	first := s.servers[0]
 	late := s.servers[3]
-	steps := machine.Blocks(machine.Section(t, "../../../docs/operations/encryption.md", "Close the storage port"))
+	steps := machine.Blocks(machine.Section(t, "../../../docs/operations/security.md", "Close the storage port"))
 	if len(steps) != 4 {
 		t.Fatalf("the procedure has %d code blocks; update this test", len(steps))
 	}

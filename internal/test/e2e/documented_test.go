@@ -84,9 +84,13 @@ func documentedInRow(keys, defaults []string, description string) (out []string)
 func documentedInText(page string) (out []string) {
 	const stores = "keystore: node.pem, truststore: trusted.pem"
 	nested := []string{"require_endpoint_verification", "internode_encryption", "optional", "require_client_auth"}
+	parents := map[string]string{"block": "audit_logging_options", "detailed_messages": "password_policy"}
 	for _, m := range inlineSetting.FindAllStringSubmatch(page, -1) {
 		if slices.Contains(nested, m[1]) {
 			m[1], m[2] = "server_encryption_options", fmt.Sprintf("{%s: %s, %s}", m[1], m[2], stores)
+		}
+		if parent := parents[m[1]]; parent != "" {
+			m[1], m[2] = parent, fmt.Sprintf("{%s: %s}", m[1], m[2])
 		}
 		if m[2] != "managed" { // needs server_encryption_options too; TestInit covers it
 			out = append(out, m[1]+"="+m[2])
@@ -155,7 +159,7 @@ func filesOfSettings(t *testing.T) map[string]string {
 func TestDocumentedSettings(t *testing.T) {
 	testenv.Slow(t)
 	var page []byte
-	for _, name := range []string{"configuration.md", "encryption.md", "guardrails.md"} {
+	for _, name := range []string{"configuration.md", "security.md", "guardrails.md"} {
 		text, err := os.ReadFile("../../../docs/operations/" + name)
 		if err != nil {
 			t.Fatal(err)

@@ -13,7 +13,7 @@ import (
 // and decommissioned, and after the CA has been rotated.
 func TestLoginSurvivesItsNode(t *testing.T) {
 	s := newSite(t, 4)
-	machine.Install(t, readmeFile, s.servers[:3], "")
+	machine.Install(t, installFile, s.servers[:3], "")
 	first := s.servers[0]
 	second := s.servers[1]
 	fourth := s.servers[3]

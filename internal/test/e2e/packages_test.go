@@ -18,7 +18,7 @@ import (
 	"helenus/internal/test/testenv"
 )
 
-// TestPackages follows the README and the installation guide on three hosts and an operator's machine.
+// TestPackages follows the guides to installation and upgrades on three hosts and an operator's machine.
 func TestPackages(t *testing.T) {
 	all := systemd.New(t, 4)
 	c := &packaged{T: t, nodes: all[:3], laptop: all[3]}
@@ -132,25 +132,25 @@ func (c *packaged) boot() {
 	}
 }
 
-// install runs the README's commands. The third node keeps its data on two disks.
+// install runs the guide's commands. The third node keeps its data on two disks.
 func (c *packaged) install() {
 	deb := onlyFile(c.T, c.old, "*.deb")
 	for _, h := range c.nodes {
 		h.Copy(deb, "/root/dist/"+filepath.Base(deb))
 	}
-	readme := c.commands("README.md", "Install on real machines", 5)
+	guide := c.commands(installGuide, "Create the cluster", 5)
 	first := c.nodes[0]
 	second := c.nodes[1]
 	third := c.nodes[2]
-	first.Run(readme[0])
+	first.Run(guide[0])
 	c.staysDown(first, "helenus-agent init")
-	first.Fail(readme[1]+" --data /home/helenus", "helenus.service has no access to /home")
-	first.Run(readme[1], "Created cluster")
-	first.Run(readme[1], "already belongs")
-	join := strings.Replace(readme[4], "TOKEN", regexp.MustCompile(`helenus1-\S+`).FindString(first.Run(readme[2])), 1)
-	second.Run(readme[3])
+	first.Fail(guide[1]+" --data /home/helenus", "helenus.service has no access to /home")
+	first.Run(guide[1], "Created cluster")
+	first.Run(guide[1], "already belongs")
+	join := strings.Replace(guide[4], "TOKEN", regexp.MustCompile(`helenus1-\S+`).FindString(first.Run(guide[2])), 1)
+	second.Run(guide[3])
 	second.Run(join)
-	third.Run(readme[3])
+	third.Run(guide[3])
 	third.Run(`for n in 1 2; do mkdir -p /srv/disk$n/lost+found /mnt/disk$n
 		echo "/srv/disk$n /mnt/disk$n none bind,noauto" >>/etc/fstab; mount /mnt/disk$n; done`)
 	third.Run("umask 077; " + join + " --address port --data /mnt/disk1 --data /mnt/disk2")
@@ -182,7 +182,7 @@ func (c *packaged) administer() {
 }
 
 func (c *packaged) upgrade() {
-	commands := c.commands("docs/operations/install.md", "Upgrade", 3)
+	commands := c.commands("docs/operations/maintenance.md", "Upgrade", 3)
 	upgrade, rollBack := commands[0], strings.Replace(commands[2], "BUILD", "old", 1)
 	c.laptop.Fail("ctl rolling upgrade --all", "already runs the installed build old")
 	for _, to := range [][3]string{{c.next, "next", upgrade}, {c.old, "old", rollBack}} {
@@ -242,12 +242,12 @@ func (c *packaged) loseDisk() {
 	h := c.nodes[0]
 	h.Run("systemctl stop helenus; rm -r /var/lib/helenus/*")
 	c.staysDown(h, "this node has no key")
-	h.Fail(c.commands("README.md", "Install on real machines", 5)[1], "already belongs to a cluster")
+	h.Fail(c.commands(installGuide, "Create the cluster", 5)[1], "already belongs to a cluster")
 }
 
 func (c *packaged) purge() {
 	h := c.nodes[2]
-	h.Run(c.commands("docs/operations/install.md", "Uninstall", 1)[0] + " --yes")
+	h.Run(c.commands(installGuide, "Uninstall", 1)[0] + " --yes")
 	h.Fail("systemctl is-active helenus", "inactive")
 	if left := h.Run("find /etc /usr /run -name '*helenus*' ! -path '/run/systemd/*'"); left != "" {
 		c.Errorf("the purge has left\n%s", left)

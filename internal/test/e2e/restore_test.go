@@ -139,7 +139,7 @@ func forward(in net.Conn, address string) {
 // install creates a cluster of three nodes.
 func (s *backupSite) install() {
 	s.members = slices.Clone(s.servers[:3])
-	machine.Install(s.t, readmeFile, s.members, "")
+	machine.Install(s.t, installFile, s.members, "")
 	s.logIn()
 	s.awaitRing(s.members...)
 }

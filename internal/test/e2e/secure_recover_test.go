@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	recoveryGuide = "../../../docs/operations/recovery.md"
+	recoveryGuide = "../../../docs/operations/runbook.md"
 	startAsUser   = "setpriv --reuid=helenus --regid=helenus --clear-groups helenus-agent"
 )
 
@@ -39,7 +39,7 @@ func restoreVolume(m *machine.Machine) {
 // then for a restore of all nodes.
 func TestSecureClusterIsRecovered(t *testing.T) {
 	s := newSite(t, 3)
-	machine.Install(t, readmeFile, s.servers, "")
+	machine.Install(t, installFile, s.servers, "")
 	s.logIn()
 	s.createOrders("'datacenter1': 3", s.servers)
 	victim := s.servers[2]

@@ -39,9 +39,10 @@ type site struct {
 }
 
 const (
-	readmeFile = "../../../README.md"
-	configFile = "/etc/helenus/helenus.yaml"
-	keyFile    = "/var/lib/helenus/data/node-identity/node.key"
+	installGuide = "docs/operations/install.md"
+	installFile  = "../../../" + installGuide
+	configFile   = "/etc/helenus/helenus.yaml"
+	keyFile      = "/var/lib/helenus/data/node-identity/node.key"
 
 	cqlPort        = 9042 // each host has its own network
 	ordersPassword = "tea for two"
@@ -209,11 +210,11 @@ func (s *site) refused(m *machine.Machine, command string, want ...string) {
 	s.unchanged(m, func() { m.Fail(command, want...) })
 }
 
-// TestSecureClusterGrowsAndShrinks installs three nodes as the README says, and adds two in another datacenter. With
+// TestSecureClusterGrowsAndShrinks installs three nodes as the guide says, and adds two in another datacenter. With
 // three replicas on these five hosts, it then decommissions one node and replaces the first, under load.
 func TestSecureClusterGrowsAndShrinks(t *testing.T) {
 	s := newSite(t, 5)
-	setup := machine.Install(t, readmeFile, s.servers[:3], "")
+	setup := machine.Install(t, installFile, s.servers[:3], "")
 	first := s.servers[0]
 	second := s.servers[1]
 	east := s.servers[3:]
@@ -268,7 +269,7 @@ func TestSecureClusterGrowsAndShrinks(t *testing.T) {
 // nothing, and that repeating them changes nothing either.
 func TestSecureClusterSetupErrors(t *testing.T) {
 	s := newSite(t, 4)
-	setup := machine.Install(t, readmeFile, s.servers[:3], "")
+	setup := machine.Install(t, installFile, s.servers[:3], "")
 	fresh := s.servers[3]
 	const join, newToken = "helenus-agent join 10.0.0.2 ", "create a new one with `ctl join-token create`"
 	expiring, valid := s.token("--ttl 1s"), s.token("")
@@ -304,7 +305,7 @@ func TestSecureClusterSetupErrors(t *testing.T) {
 // TestSecureClusterFromAnotherHost uses ctl and the console with each kind of credential.
 func TestSecureClusterFromAnotherHost(t *testing.T) {
 	s := newSite(t, 3)
-	machine.Install(t, readmeFile, s.servers, "")
+	machine.Install(t, installFile, s.servers, "")
 	s.logIn()
 	s.awaitRing(s.servers...)
 	desk := s.desk
@@ -430,7 +431,7 @@ func (s *site) checkConsole(username, password string) {
 // No connection attempt or request may fail, and no node may be marked down.
 func TestSecureClusterRotatesUnderLoad(t *testing.T) {
 	s := newSite(t, 3)
-	machine.Install(t, readmeFile, s.servers, "--set certificate_lifetime=10s")
+	machine.Install(t, installFile, s.servers, "--set certificate_lifetime=10s")
 	s.logIn()
 	s.awaitRing(s.servers...)
 	s.createOrders("'datacenter1': 3", s.servers)
@@ -493,14 +494,14 @@ func configureAll(servers []*machine.Machine, settings string) {
 	}
 }
 
-// TestOpenClusterIsSecuredUnderLoad follows the procedure in docs/operations/encryption.md, with its settings and
+// TestOpenClusterIsSecuredUnderLoad follows the procedure in docs/operations/security.md, with its settings and
 // commands.
 func TestOpenClusterIsSecuredUnderLoad(t *testing.T) {
 	s := newSite(t, 4)
 	nodes := s.servers[:3]
 	first := s.servers[0]
 	late := s.servers[3]
-	steps := machine.Blocks(machine.Section(t, "../../../docs/operations/encryption.md",
+	steps := machine.Blocks(machine.Section(t, "../../../docs/operations/security.md",
 		"Secure a running open cluster"))
 	if len(steps) != 7 {
 		t.Fatalf("the procedure has %d code blocks; update this test", len(steps))

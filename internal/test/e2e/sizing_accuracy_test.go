@@ -22,7 +22,7 @@ import (
 	"helenus/stress/sizing"
 )
 
-// The tests in this file log the tables of docs/tool-measurements.md. They report their figures, and assert only that
+// The tests in this file log the tables of docs/benchmarks.md. They report their figures, and assert only that
 // no verification passes at a rate that the cluster cannot sustain.
 
 var (

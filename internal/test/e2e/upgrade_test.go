@@ -25,7 +25,7 @@ import (
 	"helenus/internal/test/testenv"
 )
 
-// TestUpgradeFromPreviousRelease runs the commands of docs/operations/install.md on five nodes of the previous release,
+// TestUpgradeFromPreviousRelease runs docs/operations/maintenance.md on five nodes of the previous release,
 // with passwords, TLS, backup, a changefeed, a view and an index. The load includes lightweight transactions, counters
 // and logged batches. The test upgrades four nodes, rolls them back, and upgrades all five. If that has not raised the
 // feature level, it rolls back all five too.
@@ -35,7 +35,7 @@ import (
 func TestUpgradeFromPreviousRelease(t *testing.T) {
 	testenv.NeedLong(t)
 	from := peer.PreviousRelease
-	steps := machine.Blocks(machine.Section(t, "../../../docs/operations/install.md", "Upgrade"))
+	steps := machine.Blocks(machine.Section(t, "../../../docs/operations/maintenance.md", "Upgrade"))
 	if len(steps) != 3 {
 		t.Fatalf("the procedure has %d code blocks; update this test", len(steps))
 	}

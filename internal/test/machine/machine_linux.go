@@ -295,13 +295,13 @@ func Blocks(text string) (blocks []string) {
 	return blocks
 }
 
-// Install creates a cluster on three servers with the commands of the file readme, and starts its agents. It skips
+// Install creates a cluster on three servers with the commands of the file guide, and starts its agents. It skips
 // those that install the package, and appends initFlags to init. It returns the commands that each server has run.
-func Install(t *testing.T, readme string, servers []*Machine, initFlags string) (setup []string) {
+func Install(t *testing.T, guide string, servers []*Machine, initFlags string) (setup []string) {
 	t.Helper()
-	blocks := Blocks(Section(t, readme, "Install on real machines"))
+	blocks := Blocks(Section(t, guide, "Create the cluster"))
 	if len(blocks) < 2 {
-		t.Fatalf("%s lacks the commands for the first host or for the others", readme)
+		t.Fatalf("%s lacks the commands for the first host or for the others", guide)
 	}
 	token := "TOKEN"
 	for i, m := range servers {

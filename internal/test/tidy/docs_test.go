@@ -10,12 +10,13 @@ import (
 	"testing"
 )
 
-// TestDocReferences checks that every page named by its path in code, scripts or configuration exists. Links between
-// pages are checked by TestLinksInDocs.
+// TestDocReferences checks that every page named by its path in code, messages, help, alerts, scripts or configuration
+// exists, and has the section that the path names. Links between pages are checked by TestLinksInDocs.
 func TestDocReferences(t *testing.T) {
 	root := os.DirFS("../../..")
-	reference := regexp.MustCompile(`\bdocs/[\w/-]+\.md\b`)
-	extensions := []string{"", ".go", ".md", ".yml", ".yaml", ".tmpl", ".sh", ".js", ".py", ".service"}
+	reference := regexp.MustCompile(`\b(docs/[\w/-]+\.md)\b(?:#([\w-]+))?`)
+	extensions := []string{"", ".go", ".md", ".yml", ".yaml", ".tmpl", ".sh", ".js", ".py", ".service",
+		".txt", ".html", ".tf", ".tftpl", ".j2"}
 	checked := 0
 	err := fs.WalkDir(root, ".", func(name string, entry fs.DirEntry, err error) error {
 		switch {
@@ -33,10 +34,11 @@ func TestDocReferences(t *testing.T) {
 		if err != nil || !strings.Contains(string(text), "docs/") {
 			return err
 		}
-		for _, page := range reference.FindAllString(string(text), -1) {
+		for _, m := range reference.FindAllStringSubmatch(string(text), -1) {
 			checked++
-			if _, err := fs.Stat(root, page); err != nil {
-				t.Errorf("%s refers to %s, which does not exist", name, page)
+			page, err := fs.ReadFile(root, m[1])
+			if err != nil || !hasSection(string(page), m[2]) {
+				t.Errorf("%s refers to %s, which does not exist", name, m[0])
 			}
 		}
 		return nil
@@ -44,6 +46,18 @@ func TestDocReferences(t *testing.T) {
 	if err != nil || checked == 0 {
 		t.Fatalf("checked %d references: %v", checked, err)
 	}
+}
+
+var (
+	heading     = regexp.MustCompile(`(?m)^#+ (.*)$`)
+	punctuation = regexp.MustCompile(`[^\w -]`)
+)
+
+// hasSection reports whether a page has a heading with this anchor. The empty anchor stands for the whole page.
+func hasSection(page, anchor string) bool {
+	return anchor == "" || slices.ContainsFunc(heading.FindAllStringSubmatch(page, -1), func(m []string) bool {
+		return strings.ReplaceAll(punctuation.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-") == anchor
+	})
 }
 
 func readText(t *testing.T, root fs.FS, name string) string {
@@ -87,7 +101,8 @@ func TestIndexListsEveryPage(t *testing.T) {
 	}
 }
 
-// TestGuaranteesNameTheirTests checks that each guarantee names a test, and that the test is in the package named.
+// TestGuaranteesNameTheirTests checks that testdata/guarantees.txt names a test for each guarantee, and that the test
+// is in the package named.
 func TestGuaranteesNameTheirTests(t *testing.T) {
 	root := os.DirFS("../../..")
 	_, text, _ := strings.Cut(readText(t, root, "docs/operations/guarantees.md"), "\n## What Helenus guarantees\n")
@@ -96,12 +111,20 @@ func TestGuaranteesNameTheirTests(t *testing.T) {
 	if len(guarantees) == 0 {
 		t.Fatal("docs/operations/guarantees.md lists no guarantees")
 	}
-	named := regexp.MustCompile("`([\\w/]+)\\.(Test\\w+)`")
-	for _, guarantee := range guarantees {
-		title, _, _ := strings.Cut(guarantee, "\n")
+	lists := strings.Split(readText(t, root, "internal/test/tidy/testdata/guarantees.txt"), "\n\n")[1:]
+	if len(lists) != len(guarantees) {
+		t.Fatalf("testdata/guarantees.txt has %d lists for %d guarantees", len(lists), len(guarantees))
+	}
+
+	named := regexp.MustCompile(`(?m)^\t([\w/]+)\.(Test\w+)$`)
+	for i, guarantee := range lists {
+		title, _, _ := strings.Cut(guarantees[i], "\n")
+		if !strings.HasPrefix(guarantee, title+"\n") {
+			t.Errorf("list %d of testdata/guarantees.txt does not begin with %q", i+1, title)
+		}
 		tests := named.FindAllStringSubmatch(guarantee, -1)
 		if len(tests) == 0 || len(tests) != len(regexp.MustCompile(`\bTest[A-Z]`).FindAllString(guarantee, -1)) {
-			t.Errorf("%s: name its tests as `package.TestName`", title)
+			t.Errorf("%s: name its tests as package.TestName, one on each line", title)
 		}
 		for _, m := range tests {
 			dir, name := m[1], m[2]

@@ -22,7 +22,7 @@ import (
 )
 
 // These tests measure what each kind of movement costs on disks that are 85% full. All sizes are scaled down, so that
-// a node of a few megabytes has the 100 SSTables of a node of 100 GB. docs/tool-measurements.md has the results.
+// a node of a few megabytes has the 100 SSTables of a node of 100 GB. docs/benchmarks.md has the results.
 
 const (
 	costRowBytes   = 18_000
@@ -423,7 +423,7 @@ func TestMovementCost(t *testing.T) {
 	testenv.NeedLong(t)
 	for _, c := range []struct {
 		name, compaction string
-		rewritten        float64 // by receivers that have other data; see docs/tool-measurements.md
+		rewritten        float64 // by receivers that have other data; see docs/benchmarks.md
 	}{
 		{"size-tiered", sizeTiered, 0},
 		{"leveled", "{'class': 'LeveledCompactionStrategy'}", 0.75},

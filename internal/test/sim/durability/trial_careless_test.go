@@ -516,7 +516,7 @@ func (o *carelessOperator) followAdvice() {
 			o.Ledger.Forget()
 			o.loseWeakWrites(began)
 		case strings.Contains(advice, "ctl repair"):
-			o.RunFor(15 * time.Second) // as docs/operations/recovery.md says
+			o.RunFor(15 * time.Second) // as docs/operations/runbook.md says
 			outcome, _ = o.ctl("repair")
 			o.RunFor(15 * time.Second)
 		default:

@@ -102,7 +102,7 @@ func TestRenewalAndRotation(t *testing.T) {
 	})
 }
 
-// A running open cluster is secured by the two rolling restarts of docs/operations/encryption.md.
+// A running open cluster is secured by the two rolling restarts of docs/operations/security.md.
 func TestSecureOpenCluster(t *testing.T) {
 	testenv.Slow(t)
 	harness.Run(t, 1, sim.Layout{Nodes: 4, Racks: 2}, func(r *harness.Cluster) {

@@ -26,7 +26,7 @@ const (
 	sharedScript     = "testdata/nodetool/cassandra/script.txt"
 	recordedResults  = "testdata/nodetool/cassandra/recorded.txt"    // of Cassandra
 	knownDifferences = "testdata/nodetool/cassandra/differences.txt" // golden
-	differencesPage  = "../../../../docs/operations/ctl.md"
+	differencesPage  = "../../../../docs/operations/nodetool.md"
 )
 
 // TestNodetoolMatchesCassandra compares the exit code of each command, and the shape of its output, with the recording.
@@ -41,6 +41,7 @@ func TestNodetoolMatchesCassandra(t *testing.T) {
 	}
 
 	_, documented, _ := strings.Cut(readText(t, differencesPage), "\n## Differences from nodetool\n")
+	documented, _, _ = strings.Cut(documented, "\n## ")
 	var got strings.Builder
 	got.WriteString("# What only Cassandra's nodetool prints (-), and what only Helenus prints (+).\n")
 	for i, line := range lines {

@@ -18,7 +18,7 @@ import (
 	"helenus/internal/vfs/vfstest"
 )
 
-// The tests in this file run helenus-agent recover on stopped nodes; see docs/operations/recovery.md.
+// The tests in this file run helenus-agent recover on stopped nodes; see docs/operations/runbook.md.
 
 // wantsObstacle checks that an action is refused for a reason.
 func wantsObstacle(r *harness.Cluster, n *sim.Node, flags string, words ...string) {

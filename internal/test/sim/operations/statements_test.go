@@ -106,7 +106,7 @@ func replicaFor(r *harness.Cluster, key []byte) *sim.Node {
 	return r.Nodes[slices.IndexFunc(r.Nodes, func(n *sim.Node) bool { return n.HostID() == id })]
 }
 
-// adviceCase is a mistake and its correction as in docs/applications/modeling.md. The table has the rule's name.
+// adviceCase is a mistake and its correction as in docs/operations/doctor.md. The table has the rule's name.
 type adviceCase struct {
 	rule               string
 	setup              []statementLoad
@@ -190,7 +190,7 @@ func TestAdvice(t *testing.T) {
 					}
 					var got []string
 					for _, f := range harness.Admin[report.Diagnosis](r, r.Nodes[0], "/doctor", "").Findings {
-						if strings.Contains(f.Fix, "modeling.md") {
+						if strings.Contains(f.Fix, "doctor.md#") {
 							got = append(got, f.Rule)
 							t.Log(f.Problem, f.Statement)
 						}

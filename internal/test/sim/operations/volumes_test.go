@@ -134,7 +134,7 @@ func restoreVolumes(r *harness.Cluster, from volumeSnapshots) {
 	}
 }
 
-// confirmRestore follows "Restore all nodes from volume snapshots" in docs/operations/recovery.md, and checks the
+// confirmRestore follows "Restore all nodes from volume snapshots" in docs/operations/runbook.md, and checks the
 // result.
 func confirmRestore(r *harness.Cluster, from volumeSnapshots, newTable string) {
 	startConfirmed(r, r.Nodes...)

@@ -256,7 +256,7 @@ func outcomeOf(err error) string {
 }
 
 // deliberateDifference is a set of cases in which Helenus responds differently on purpose. Each is listed in
-// docs/applications/cql-differences.md.
+// docs/applications/cql.md.
 type deliberateDifference struct {
 	cases *regexp.Regexp // matches "outage kind level"
 	want  string         // the outcomes that are accepted, in the format of the table
