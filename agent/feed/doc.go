@@ -113,4 +113,10 @@
 // # Cost
 //
 // Each changed row costs a read from a majority, and each batch one more round trip to confirm.
+//
+// # Duplicates
+//
+// A lagging replica can cause a duplicate event. For example, a replica misses two writes to a row, the second write
+// overwrites only part of the first, and the feed's own read repairs that replica. A replica that lags by more than
+// gc_grace_seconds can also cause one.
 package feed

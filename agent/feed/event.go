@@ -20,7 +20,7 @@ import (
 )
 
 // event is an event that has no version yet. Exactly one of image, control and mark is set.
-// docs/operations/changefeeds.md#events describes the encoding.
+// docs/format/changefeed-events.md describes the encoding.
 type event struct {
 	image  *image
 	change *change // nil if the row was found by a scan, or has survived a range deletion

@@ -49,4 +49,18 @@
 //     slice is the whole row, the translator therefore scans for keys and then reads those keys.
 //   - A schema call may need several statements. An invalid definition changes nothing, but a timeout, a guardrail or a
 //     missing permission can stop the call half way.
+//
+// # Columns that are declared late
+//
+// Values that a column had before it was declared remain undeclared (see docs/applications/thrift.md#what-cql-sees).
+// That has two effects, which Cassandra 3.11.19 also has in a family that was created with declared columns:
+//
+//   - CQL shows a write that arrives after the declaration even if an undeclared value or deletion has a higher
+//     timestamp. Thrift does not.
+//   - Removing the declaration uncovers the undeclared value or count to Thrift, unless the column was deleted from
+//     that row first. Here "ALTER TABLE … DROP" removes it; Cassandra refuses that statement, and removes a column that
+//     "column_metadata" leaves out.
+//
+// In a family that was created without declared columns, Cassandra keeps all values undeclared, so its CQL shows null
+// for a column that is declared later, and removing the declaration changes no value.
 package thrift

@@ -1,6 +1,6 @@
 // Command feed-to-postgres keeps an exact copy of a changefeed's tables in PostgreSQL. It is the reference consumer for
-// docs/operations/changefeeds.md#events, and no part of a release. Package mirror has its decisions. Create
-// its feed with --consumer full.
+// docs/format/changefeed-events.md, and no part of a release. Package mirror has its decisions. Create its feed
+// with --consumer full.
 //
 // It stores its offsets with the rows, so it can be killed at any time. It exits after any error of PostgreSQL.
 package main

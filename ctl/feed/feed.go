@@ -69,7 +69,7 @@ func oneArg(cmd *cobra.Command, args []string) error {
 const consumerAdvice = `A consumer that only upserts and deletes rows, like Kafka Connect's sinks, keeps the rows that
 a TTL, a range or partition deletion in a table with clustering columns, TRUNCATE or a restore
 removes, and those whose tombstones were purged during an outage. To remove them too, it must
-follow docs/operations/changefeeds.md#events, as cmd/feed-to-postgres does
+follow docs/format/changefeed-events.md, as cmd/feed-to-postgres does
 (--consumer full). With --consumer upsert, the feed's status fails at the first such change.`
 
 func createCmd(c *cli.Context) *cobra.Command {

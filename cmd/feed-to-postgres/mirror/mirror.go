@@ -1,5 +1,5 @@
 // Package mirror decides how the records of a changefeed's Kafka topics change a copy of its tables. It implements the
-// four rules of docs/operations/changefeeds.md#events, and does no I/O of its own, so the simulation runs it too.
+// four rules of docs/format/changefeed-events.md, and does no I/O of its own, so the simulation runs it too.
 package mirror
 
 import (
