@@ -17,6 +17,8 @@ func TestDocReferences(t *testing.T) {
 	reference := regexp.MustCompile(`\b(docs/[\w/-]+\.md)\b(?:#([\w-]+))?`)
 	extensions := []string{"", ".go", ".md", ".yml", ".yaml", ".tmpl", ".sh", ".js", ".py", ".service",
 		".txt", ".html", ".tf", ".tftpl", ".j2"}
+	// These name the pages of their release, and TestReleasedFormats allows no change to them.
+	frozen := []string{"store/row/testdata/stories/encoding.txt", "store/row/testdata/stories/hashes.txt"}
 	checked := 0
 	err := fs.WalkDir(root, ".", func(name string, entry fs.DirEntry, err error) error {
 		switch {
@@ -26,6 +28,8 @@ func TestDocReferences(t *testing.T) {
 			if slices.Contains([]string{".git", ".lab", "bin", "dist", "node_modules", "target"}, entry.Name()) {
 				return fs.SkipDir
 			}
+			return nil
+		case slices.Contains(frozen, name):
 			return nil
 		case !entry.Type().IsRegular() || !slices.Contains(extensions, path.Ext(name)):
 			return nil
