@@ -20,6 +20,7 @@ const (
 	AddsData   = diskbudget.AddsData
 	ServesRead = diskbudget.ServesRead
 	Deletes    = diskbudget.Deletes
+	Replaces   = diskbudget.Replaces
 	Essential  = diskbudget.Essential
 )
 
@@ -36,10 +37,11 @@ const (
 // admission refuses the writes that do not fit into the space budget. It has its own goroutine, because writes
 // could overrun the headroom during one long flush.
 type admission struct {
-	store      *Store
-	current    atomic.Pointer[allowance] // never nil
-	woken      chan struct{}
-	hasRefused atomic.Bool // since the last measurement, although the disk was not full then
+	store         *Store
+	current       atomic.Pointer[allowance] // never nil
+	woken         chan struct{}
+	hasRefused    atomic.Bool  // since the last measurement, although the disk was not full then
+	promisedBytes atomic.Int64 // see Store.PromiseToReplacement
 
 	flushedAt time.Time // when update last asked for a flush
 }
@@ -51,6 +53,8 @@ type allowance struct {
 	// because Archive.trim drops that when a flush needs the space.
 	best  VolumeSpace
 	level diskbudget.Level // of best, at the measurement
+	// promisedBytes is the share of best in the space that a replacement needs for the rest of its copy.
+	promisedBytes int64
 
 	takenBytes atomic.Int64 // by the writes since the measurement
 }
@@ -76,6 +80,10 @@ func (a *admission) admit(p WritePriority, bytes int) error {
 	}
 
 	charge, spare := bytesPerWrittenByte*int64(bytes), now.best.SpareBytesFor(p)
+	if p == AddsData && now.promisedBytes > 0 && now.takenBytes.Load()+charge > spare-now.promisedBytes {
+		return errPromised
+	}
+
 	taken := now.takenBytes.Add(charge)
 	if taken <= spare || p == Essential {
 		if taken > spare/remeasureDivisor {
@@ -87,6 +95,22 @@ func (a *admission) admit(p WritePriority, bytes int) error {
 	now.takenBytes.Add(-charge)
 	a.hasRefused.Store(true)
 	return &fullError{&now.best}
+}
+
+var errPromised = fmt.Errorf("the rest of the disk is kept for the data of the node that this one replaces: %w",
+	syscall.ENOSPC)
+
+// PromiseToReplacement keeps the writes that add data from taking the space for the rest of a replacement's copy. Call
+// it with 0 when the copy ends.
+//
+// A replacement gets all writes to its ranges, also those that the other replicas refuse because they are full. While
+// clients retry, those would take the little space that the copy leaves on an equal disk, and it would never end.
+// Clients lose nothing, because a quorum has to do without the dead node until then anyway.
+func (s *Store) PromiseToReplacement(bytes int64) {
+	bytes = max(bytes, 0)
+	if before := s.admission.promisedBytes.Swap(bytes); (before == 0) != (bytes == 0) {
+		s.admission.wake()
+	}
 }
 
 // fullError is the error of a write that may not use the headroom of a volume.
@@ -197,7 +221,20 @@ func (a *admission) nextAllowance(volumes []VolumeSpace, hasRefused bool) *allow
 
 	best := roomiest(trimmed)
 	mustRecover := hasRefused || a.current.Load().isFull()
-	return &allowance{volumes: volumes, best: *best, level: best.Level(mustRecover)}
+	return &allowance{volumes: volumes, best: *best, level: best.Level(mustRecover),
+		promisedBytes: a.promisedShare(best, len(volumes))}
+}
+
+// promisedShare returns what one of some volumes must keep for the rest of a replacement's copy. That includes the
+// growth of the headroom, which is next to nothing on a node that is still empty.
+func (a *admission) promisedShare(v *VolumeSpace, volumes int) int64 {
+	bytes := a.promisedBytes.Load()
+	if bytes == 0 {
+		return 0
+	}
+
+	growth := max(0, a.store.HeadroomFor(a.store.LoadBytes()+bytes).Bytes()-v.Headroom.Bytes())
+	return bytes/int64(volumes) + growth
 }
 
 func (a *admission) publish(next *allowance) {

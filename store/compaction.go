@@ -208,12 +208,8 @@ func (t *table) chooseCompaction(kind compactionKind, pick picker) (*compaction,
 			break
 		}
 
-		// Exclude the SSTables of this task and pick again, because a smaller task may fit. Expired SSTables do not wait
-		// for a merge that was chosen with them, because dropping them takes no space.
-		markBusy(infos, c.task.Inputs)
-		if len(c.task.Inputs) == 0 {
-			markBusy(infos, c.task.Expired)
-		}
+		// Pick again, because a smaller task may fit.
+		markBusy(infos, c.skipped(err))
 	}
 
 	if err := c.checkChoice(v.files); err != nil {

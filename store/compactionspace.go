@@ -2,6 +2,7 @@ package store
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"path"
 	"slices"
@@ -51,11 +52,18 @@ func (c *compaction) checkFits(inputs []*sstable.Table, task diskbudget.Task) er
 	if err != nil {
 		return err
 	}
-	if v.PinsMatter(task) {
-		for _, f := range inputs {
-			if f.IsPinned() {
-				task.PinnedBytes += f.Bytes()
-			}
+
+	var pinned []*sstable.Table
+	for _, f := range inputs {
+		if f.IsPinned() {
+			pinned = append(pinned, f)
+		}
+	}
+	if len(pinned) > 0 {
+		task.PinnedBytes = compact.Bytes(pinned)
+		v.GarbageBytes, err = c.table.store.unneededBytesIn(dataDirOf(c.dir))
+		if err != nil {
+			return err
 		}
 	}
 
@@ -63,11 +71,15 @@ func (c *compaction) checkFits(inputs []*sstable.Table, task diskbudget.Task) er
 	switch verdict := diskbudget.Fits(v, task); verdict.Obstacle {
 	case diskbudget.NoObstacle:
 		return nil
+	case diskbudget.OverBudget:
+		return &pinnedError{pinned, fmt.Errorf("store: compact %s: a snapshot, backup or stream keeps the inputs on the "+
+			"disk, so their output would add %s; the %s that are free in %s are left for writes; %s",
+			name, bytesize.Format(verdict.NeededBytes), bytesize.Format(v.FreeBytes), c.dir, spaceRemedy)}
 	case diskbudget.Pinned:
-		return fmt.Errorf("store: compact %s: not enough disk space: a snapshot, backup or stream keeps the inputs on "+
+		return &pinnedError{pinned, fmt.Errorf("store: compact %s: not enough disk space: a snapshot, backup or stream keeps the inputs on "+
 			"the disk, so their output would add up to %s; %s are free in %s, and the headroom is %s; %s",
 			name, bytesize.Format(verdict.NeededBytes), bytesize.Format(v.FreeBytes), c.dir,
-			bytesize.Format(v.Headroom.Bytes()), spaceRemedy)
+			bytesize.Format(v.Headroom.Bytes()), spaceRemedy)}
 	case diskbudget.KeptForDeletes:
 		return fmt.Errorf("store: compact %s: the disk of %s is full, and its remaining space is kept for deletes and "+
 			"for reclaiming garbage; ctl doctor lists the ways to free space", name, dataDirOf(c.dir))
@@ -76,6 +88,36 @@ func (c *compaction) checkFits(inputs []*sstable.Table, task diskbudget.Task) er
 			"compactions and flushes, and %s are free in %s; %s", name, len(c.files), bytesize.Format(c.bytes),
 			bytesize.Format(verdict.NeededBytes), bytesize.Format(v.FreeBytes), c.dir, spaceRemedy)
 	}
+}
+
+// pinnedError means that a compaction does not fit because of its pinned inputs.
+type pinnedError struct {
+	pinned []*sstable.Table
+	error
+}
+
+// endsByItself reports whether only backups and streams have the pins. Unlike a snapshot, they need no operator.
+func (e *pinnedError) endsByItself() bool {
+	return !slices.ContainsFunc(e.pinned, (*sstable.Table).IsLinked)
+}
+
+// skipped returns the SSTables that the next choice leaves out, after the task has failed to start with an error that
+// may be nil.
+func (c *compaction) skipped(err error) (ids []sstable.Descriptor) {
+	// The other inputs may still be merged with each other. Otherwise each new flush would join the pinned SSTables of
+	// its tier, and wait with them.
+	if e, ok := errors.AsType[*pinnedError](err); ok {
+		for _, f := range e.pinned {
+			ids = append(ids, f.Descriptor())
+		}
+		return ids
+	}
+
+	// Expired SSTables do not wait for a merge that was chosen with them, because dropping them takes no space.
+	if len(c.task.Inputs) > 0 {
+		return c.task.Inputs
+	}
+	return c.task.Expired
 }
 
 // volume measures the volume to which the compaction writes.
@@ -110,29 +152,14 @@ func (c *Compactor) cancelLargeMerges() {
 	c.mu.Unlock()
 
 	for _, one := range running {
-		task := diskbudget.Task{Work: one.kind.work(), Phase: diskbudget.Running, InputBytes: one.mergedBytes}
+		task := diskbudget.Task{Work: one.kind.work(), Phase: diskbudget.Running, IsMove: one.task.Move,
+			InputBytes: one.mergedBytes}
 		if diskbudget.Fits(v, task).Obstacle != diskbudget.NoObstacle {
 			one.table.mu.Lock()
 			one.cancelLocked()
 			one.table.mu.Unlock()
 		}
 	}
-}
-
-// heldBySenders returns the SSTables that backups and streams are sending, unless the node has space for a second copy
-// of them. The strategy leaves those alone until they have been sent.
-func (t *table) heldBySenders() (held []sstable.Descriptor) {
-	sent, _ := t.acquireFiles((*sstable.Table).IsBeingSent) // a dropped table has none
-	defer t.releaseFiles(sent)
-
-	task := diskbudget.Task{Work: diskbudget.Merge, Phase: diskbudget.Choosing, PinnedBytes: compact.Bytes(sent)}
-	if diskbudget.Fits(t.store.recentVolume(), task).Obstacle == diskbudget.NoObstacle {
-		return nil
-	}
-	for _, f := range sent {
-		held = append(held, f.Descriptor())
-	}
-	return held
 }
 
 // stepBytes returns the size of the steps that merge some inputs.
@@ -170,6 +197,9 @@ func (c *compaction) shrinkSteps(rest []*sstable.Table) error {
 // warnOfSpace logs a warning the first time that a table's compaction is postponed for lack of disk space. Only
 // run calls it.
 func (t *table) warnOfSpace(kind compactionKind, err error) {
+	if e, ok := errors.AsType[*pinnedError](err); ok && e.endsByItself() {
+		return
+	}
 	if err != nil && !t.waitsForSpace {
 		t.store.opts.Log.Warn("compaction postponed: not enough disk space", "error", err)
 	}

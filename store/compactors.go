@@ -208,9 +208,10 @@ func (c *Compactor) run(ctx context.Context) {
 			}
 			running.Go(func() {
 				err := one.run(ctx)
+				_, isPinned := errors.AsType[*pinnedError](err) // a later step waits, as a new compaction would
 				switch {
 				case errors.Is(err, ErrStopped): // stopped by an operator: do not restart it at once
-				case err == nil || errors.Is(err, context.Canceled):
+				case err == nil || errors.Is(err, context.Canceled) || isPinned:
 					c.wake() // a worker is free, and there may be more to do
 				default:
 					s.opts.Log.Error("compaction failed", "table", one.def.QualifiedName(), "error", err)

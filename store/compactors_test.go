@@ -135,6 +135,9 @@ func TestCompactionLeavesSpace(t *testing.T) {
 	if n := strings.Count(log.String(), "compaction postponed"); n != 1 {
 		t.Errorf("logged %d times:\n%s", n, log.String())
 	}
+
+	// An operator's compaction may use all that the flushes do not need.
+	mem.SetCapacity(int64(u.Total-u.Free) + s.LoadBytes() - 1)
 	if err := s.Compact(ctx, def.ID); err == nil || !strings.Contains(err.Error(), "are free in data/ks/") ||
 		!strings.Contains(err.Error(), " KiB") || !strings.Contains(err.Error(), "ctl clearsnapshot") {
 		t.Errorf("a requested one: %v", err)

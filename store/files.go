@@ -582,7 +582,7 @@ func filePosition(p commitlog.Position) sstable.Position {
 	return sstable.Position{Segment: int64(p.Segment), Offset: int32(p.Offset)}
 }
 
-// removeFiles atomically marks SSTables as obsolete. They are deleted once all of them have been released. The caller
+// removeFiles atomically marks SSTables as obsolete. Each is deleted once it has been released. The caller
 // holds filesMutex.
 func (t *table) removeFiles(files []*sstable.Table) error {
 	remove := make([]sstable.Descriptor, len(files))
@@ -601,7 +601,7 @@ func (t *table) removeFiles(files []*sstable.Table) error {
 		}
 		return err
 	}
-	t.retire(files, txn.Retire(slices.Clone(files)))
+	t.retire(files, txn.Retire(files))
 	return nil
 }
 

@@ -268,6 +268,7 @@ func (t *table) flushMemtable(g *tableMemtable) error {
 	)
 
 	s := t.store
+	hasTombstones := g.memtable.Stats().Tombstones > 0
 	var files []*sstable.Table
 	var err error
 	if !g.memtable.IsEmpty() {
@@ -281,6 +282,7 @@ func (t *table) flushMemtable(g *tableMemtable) error {
 		for _, file := range files {
 			s.stats.FlushedBytes.Add(uint64(file.Bytes()))
 			t.noteFlush(float64(file.Bytes()))
+			t.flushRate.Add(float64(file.Bytes()), s.now())
 		}
 		t.adjustFlushParts(g.memtable.Bytes() + g.entries.Bytes())
 	}
@@ -300,6 +302,11 @@ func (t *table) flushMemtable(g *tableMemtable) error {
 	})
 	if len(files) > 0 {
 		t.releaseFiles(files) // the version holds its own reference
+	}
+
+	// This follows the new version. A sample in between would otherwise clear the note without seeing the tombstones.
+	if hasTombstones {
+		t.garbage.NoteTombstones()
 	}
 
 	if err != nil {

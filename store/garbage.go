@@ -2,6 +2,7 @@ package store
 
 import (
 	"path"
+	"slices"
 	"time"
 
 	"helenus/internal/cql/schema"
@@ -80,6 +81,10 @@ type Volume struct {
 	CommitLogBytes int64
 	// ObsoleteBytes is the size of the replaced SSTables that backups, streams or reads still use.
 	ObsoleteBytes int64
+	// SnapshotBytes is the size of the files that only snapshots and incremental backups keep; see Snapshots.Measure.
+	SnapshotBytes int64
+	// MeasuredAt is when the table with the oldest estimate of garbage was last sampled. It is zero if none has been.
+	MeasuredAt time.Time
 	// Measured is set once all tables have been sampled since the store was opened. Until then, garbage is
 	// underestimated.
 	Measured bool
@@ -105,6 +110,7 @@ func (s *Store) Volumes() ([]Volume, error) {
 		}
 		for _, dir := range space.Dirs {
 			volumes[i].ObsoleteBytes += s.obsolete.bytesIn(dir)
+			volumes[i].SnapshotBytes += s.Snapshots.exclusive.bytesIn(dir)
 			indexOf[path.Clean(dir)] = i
 		}
 	}
@@ -112,7 +118,24 @@ func (s *Store) Volumes() ([]Volume, error) {
 	for _, t := range s.sortedTables() {
 		for dir, f := range t.footprints() {
 			volumes[indexOf[dir]].Add(f)
+			volumes[indexOf[dir]].noteSample(t.garbage.Last().At)
 		}
 	}
 	return volumes, nil
+}
+
+func (v *Volume) noteSample(at time.Time) {
+	if !at.IsZero() && (v.MeasuredAt.IsZero() || at.Before(v.MeasuredAt)) {
+		v.MeasuredAt = at
+	}
+}
+
+// unneededBytesIn returns the diskbudget.Volume.GarbageBytes of the volume of a data directory.
+func (s *Store) unneededBytesIn(dataDir string) (int64, error) {
+	volumes, err := s.Volumes()
+	if err != nil {
+		return 0, err
+	}
+	v := volumes[slices.IndexFunc(volumes, func(v Volume) bool { return v.has(dataDir) })]
+	return v.GarbageBytes + v.ObsoleteBytes + v.SnapshotBytes, nil
 }

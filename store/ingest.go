@@ -19,73 +19,6 @@ import (
 	"helenus/store/transfer"
 )
 
-// Export returns all of a table's data in the given ranges at once. It flushes first, so the result contains every
-// write that completed before the call. The caller must close it.
-func (s *Store) Export(ctx context.Context, id schema.TableID, ranges []token.Range) (*transfer.Export, error) {
-	if err := s.Flush(ctx, id); err != nil {
-		return nil, err
-	}
-	return s.ExportUnit(ctx, id, ranges, nil, 0)
-}
-
-// ExportUnit is like Export, but does not flush. If unitBytes is not 0, it exports only one unit from the start of the
-// ranges, and Export.Through says how far it got. A unit has about unitBytes, or up to unitStretch times as much if it
-// can then end between SSTables. It is smaller if the disk is nearly full. later are further ranges that only count
-// towards Export.RestBytes.
-//
-// A receiver must take all data of a token from one Export. If it mixed two, it could keep a row from the first and
-// miss its tombstone, which a compaction has purged in between.
-func (s *Store) ExportUnit(
-	ctx context.Context, id schema.TableID, ranges, later []token.Range, unitBytes int64,
-) (*transfer.Export, error) {
-	t := s.table(id)
-	if t == nil {
-		return nil, errDropped(id)
-	}
-	v := t.acquireVersion()
-	if v == nil {
-		return nil, errDropped(id)
-	}
-
-	// The receiver would assume that the data includes every write that this replica has acknowledged.
-	if v.loss.RefusesRanges(ranges) {
-		v.release()
-		return nil, &LossError{t.def.Load()}
-	}
-	files := v.acquireFiles(anyFile)
-	v.release()
-
-	var through token.Token
-	var restBytes int64
-	if unitBytes > 0 {
-		mostBytes := s.pinnableBytes(unitBytes)
-		leastBytes := max(1, min(unitBytes, mostBytes/2))
-		through = sstable.Cut(files, s.opts.Partitioner, token.Normalize(ranges), leastBytes, mostBytes)
-	}
-	rest := token.Subtract(ranges, []token.Range{{Right: through}})
-	for _, r := range slices.Concat(rest, later) {
-		restBytes += sstable.EstimateBytes(files, r)
-	}
-
-	e, err := transfer.NewExport(ctx, t.forTransfer(), files, token.Subtract(ranges, rest))
-	if err != nil {
-		return nil, err
-	}
-	e.Through, e.RestBytes = through, restBytes
-	return e, nil
-}
-
-// unitStretch is the ratio between the largest and the usual size of a unit.
-const unitStretch = 4
-
-// pinnableBytes returns the largest size of a unit. A compaction cannot free the SSTables of a unit while it is being
-// sent, so a unit takes at most half of the free space. Even a full disk allows an eighth of unitBytes, because
-// smaller units would consist of fragments of SSTables.
-func (s *Store) pinnableBytes(unitBytes int64) int64 {
-	free, reserve, _ := s.Space() // a disk that cannot be examined counts as full
-	return min(unitStretch*unitBytes, max((free-reserve)/2, unitBytes/8))
-}
-
 // transferTable implements transfer.Table.
 type transferTable struct{ t *table }
 
@@ -250,6 +183,9 @@ func (s *Store) Ingest(ctx context.Context, in *Incoming) error {
 		s.opts.Log.Warn("cannot remove the staging directory of ingested SSTables, will retry at the next start",
 			"dirs", in.table.dirs, "error", err)
 	}
+
+	// Until now the SSTables had a second link, and a compaction would have taken them for a snapshot's.
+	s.Compactor.wake()
 	return nil
 }
 
@@ -314,7 +250,6 @@ func (t *table) ingest(ctx context.Context, in *Incoming, sets []transfer.Locati
 
 	// Cached partitions lack the new rows and tombstones, and would keep serving the old data.
 	s.Caches.rows.clear(t)
-	s.Compactor.wake()
 	return nil
 }
 

@@ -10,13 +10,13 @@ import (
 	"helenus/store/sstable"
 )
 
-// obsoleteBytes counts the replaced SSTables that are still open, including those of dropped tables.
-type obsoleteBytes struct {
+// dirBytes counts some files of each data directory.
+type dirBytes struct {
 	mu    checked.Mutex
 	byDir map[string]int64 // by data directory
 }
 
-func (o *obsoleteBytes) add(dir string, bytes int64) {
+func (o *dirBytes) add(dir string, bytes int64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.byDir == nil {
@@ -25,7 +25,13 @@ func (o *obsoleteBytes) add(dir string, bytes int64) {
 	o.byDir[dir] += bytes
 }
 
-func (o *obsoleteBytes) bytesIn(dir string) int64 {
+func (o *dirBytes) set(byDir map[string]int64) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.byDir = byDir
+}
+
+func (o *dirBytes) bytesIn(dir string) int64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.byDir[path.Clean(dir)]
@@ -37,6 +43,11 @@ func (t *table) retire(files []*sstable.Table, removal *sstable.Removal) {
 	for _, f := range files {
 		t.obsoleteBytes.Add(f.Bytes())
 		t.store.obsolete.add(dataDirOf(f.Dir()), f.Bytes())
+
+		// Waiting for the next measurement would let many merges in a row each take the same part of the budget.
+		if f.IsLinked() {
+			t.store.Snapshots.exclusive.add(dataDirOf(f.Dir()), f.Bytes())
+		}
 	}
 	t.removals = append(slices.DeleteFunc(t.removals, (*sstable.Removal).IsDone), removal)
 }

@@ -67,10 +67,7 @@ func (t *table) wastesIndexReads(g *tableMemtable) bool {
 // output gets new entries.
 func (t *table) backgroundPicker() picker {
 	due := t.indexes.Wasteful(t.fileCost)
-	held := t.heldBySenders()
 	return func(tables []compact.Info, s compact.State, o compact.Options) *compact.Task {
-		markBusy(tables, held)
-
 		i := slices.IndexFunc(tables, func(info compact.Info) bool { return !info.Busy && due[info.ID] })
 		if i < 0 || !o.Enabled {
 			return compact.Pick(tables, s, o)

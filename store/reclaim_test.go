@@ -405,8 +405,7 @@ func TestPinnedGarbage(t *testing.T) {
 	}
 }
 
-// TestMergesLeaveSpaceForBaseBackup has a merge that would fit beside its pinned inputs, on a disk that may lack the space
-// for a copy of the whole backup.
+// TestMergesLeaveSpaceForBaseBackup has a merge that would fit beside its pinned inputs, on a disk that may be tight.
 func TestMergesLeaveSpaceForBaseBackup(t *testing.T) {
 	for _, isRoomy := range []bool{false, true} {
 		inGarbageLab(t, func(x *garbageLab) {
@@ -424,12 +423,7 @@ func TestMergesLeaveSpaceForBaseBackup(t *testing.T) {
 			must(t, err)
 
 			if !isRoomy {
-				u, err := x.disk.DiskUsage("/")
-				must(t, err)
-				_, headroom, err := x.Space()
-				must(t, err)
-				x.disk.SetCapacity(int64(u.Total-u.Free) + headroom + x.LoadBytes()/2)
-				time.Sleep(2 * time.Second) // the store measures its volumes again
+				x.leaveSpare(x.LoadBytes() / 8)
 			}
 
 			before := x.Stats().Compactions.Load()

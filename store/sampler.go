@@ -14,10 +14,11 @@ import (
 	"helenus/store/sstable"
 )
 
-// samplerTick is how often the sampler looks for tables that are due. It differs from the store's other periods, and
-// samplerPause from its other pauses, to fix the order of goroutines in simulations.
+// samplerTick is how often the sampler looks for tables that are due, so an estimate follows a flush of tombstones
+// within a minute. It differs from the store's other periods, and samplerPause from its other pauses, to fix the order
+// of goroutines in simulations.
 const (
-	samplerTick  = 61_003 * time.Millisecond
+	samplerTick  = 53_003 * time.Millisecond
 	samplerPause = 7 * time.Millisecond
 )
 
@@ -70,10 +71,10 @@ func (sa *sampler) sampleDue(ctx context.Context, byTime bool) {
 		switch {
 		case ctx.Err() != nil:
 			return
-		case t.hasGrownMuch(node):
-			sa.sample(ctx, t, 0)
 		case byTime && t.isSampleOutdated(node):
 			sa.sample(ctx, t, node.SignificantShare()/2)
+		case t.hasGrownMuch(node):
+			sa.sampleGrown(ctx, t, node)
 		default:
 			continue
 		}
@@ -175,17 +176,8 @@ func (t *table) deadCounter() garbage.DeadCounter {
 // free their inputs.
 func (sa *sampler) sample(ctx context.Context, t *table, tolerance float64) {
 	s := sa.store
-	v := t.acquireVersion()
-	if v == nil {
-		return
-	}
-	files, described := v.files, garbageFiles(v.files)
-	dead := t.deadCounter()
-	for i, f := range files {
-		described[i].DeadSteps = dead.Steps(f.Meta())
-	}
-	due, others := t.garbage.BeginSample(s.opts.Now(), v.conditions(), described)
-	v.release()
+	files, described, conditions := t.describeForSample()
+	due, others := t.garbage.BeginSample(s.opts.Now(), conditions, described)
 
 	s.opts.Scheduler.Run(elastic.Compaction, func() {
 		maySkipOthers := tolerance > 0 && len(others) > garbage.SpotChecks
@@ -197,6 +189,42 @@ func (sa *sampler) sample(ctx context.Context, t *table, tolerance float64) {
 		}
 	})
 	t.garbage.EndSample(s.opts.Now())
+}
+
+// sampleGrown updates the estimates of a table that has grown by much.
+func (sa *sampler) sampleGrown(ctx context.Context, t *table, node garbage.Node) {
+	s := sa.store
+	files, described, conditions := t.describeForSample()
+	if !t.garbage.TakesTurns(len(files), node) {
+		sa.sample(ctx, t, 0)
+		return
+	}
+
+	var growth garbage.Growth
+	chosen := t.garbage.BeginTurn(s.opts.Now(), conditions, described)
+	s.opts.Scheduler.Run(elastic.Compaction, func() {
+		for _, c := range chosen {
+			growth.Add(c, sa.update(ctx, t, files[c.Index], c, sa.nextSeed()))
+		}
+	})
+	t.garbage.EndTurn(growth)
+	t.garbage.EndSample(s.opts.Now())
+}
+
+// describeForSample returns the table's SSTables without references, and describes them. A dropped table has none.
+func (t *table) describeForSample() (files []*sstable.Table, described []garbage.File, _ garbage.Conditions) {
+	v := t.acquireVersion()
+	if v == nil {
+		return nil, nil, garbage.Conditions{}
+	}
+	defer v.release()
+
+	described = garbageFiles(v.files)
+	dead := t.deadCounter()
+	for i, f := range v.files {
+		described[i].DeadSteps = dead.Steps(f.Meta())
+	}
+	return v.files, described, v.conditions()
 }
 
 // spotCheck measures some of the candidates, and returns by what share of all their bytes the estimates are off.

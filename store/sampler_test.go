@@ -12,6 +12,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testenv"
 	"helenus/internal/vfs/vfstest"
+	"helenus/store/compact"
 	"helenus/store/garbage"
 )
 
@@ -154,4 +155,78 @@ func TestCostOfSamplingIdleTables(t *testing.T) {
 			x.t.Errorf("the daily sample of %d tables takes %v", len(defs), daily)
 		}
 	})
+}
+
+// TestEstimateFollowsTombstones deletes three quarters of a table just after a sample, with few bytes of tombstones.
+func TestEstimateFollowsTombstones(t *testing.T) {
+	inGarbageLab(t, func(x *garbageLab) {
+		x.put(0, labRows, math.MaxInt32, 0)
+		time.Sleep(2 * time.Minute)
+		x.remove(0, labRows*3/4, math.MaxInt32)
+		x.flush()
+		flushed := time.Now()
+
+		time.Sleep(time.Minute)
+		volumes, err := x.Volumes()
+		must(x.t, err)
+		if v := volumes[0]; v.GarbageBytes < v.Footprint.Bytes/2 || v.MeasuredAt.Before(flushed) {
+			x.t.Errorf("a minute after the flush, the estimate is %+v from %v", v.Footprint, v.MeasuredAt)
+		}
+	}, "enabled", "false")
+}
+
+// TestRewriteReadsSequentially compares the reads of removing overwritten cells with those of a merge.
+func TestRewriteReadsSequentially(t *testing.T) {
+	costOf := func(run func(x *garbageLab) error) (cost readCost) {
+		inGarbageLab(t, func(x *garbageLab) {
+			x.reopen(func(o *Options) { o.ShardBytes = 1 << 30 })
+			x.put(0, 4*labRows, math.MaxInt32, 0)
+			x.put(0, 2*labRows, math.MaxInt32, 0)
+
+			during := x.countReads(x.def)
+			during(time.Hour) // the samples
+			var done sync.WaitGroup
+			done.Go(func() {
+				time.Sleep(time.Second)
+				must(x.t, run(x))
+			})
+			cost = during(time.Second + time.Millisecond)
+			done.Wait()
+			x.wantRows(4*labRows, 4*labRows)
+		}, "enabled", "false")
+		return cost
+	}
+
+	merge := costOf(func(x *garbageLab) error { return x.Compact(x.t.Context(), x.def.ID) })
+	rewrite := costOf(func(x *garbageLab) error {
+		return x.Rewrite(x.t.Context(), x.def.ID, RewriteOptions{All: true, Garbage: compact.GarbageCells}, func(int64) {})
+	})
+	t.Logf("a merge takes %v, and a rewrite %v", merge, rewrite)
+	if rewrite.reads > 2*merge.reads {
+		t.Error("the rewrite takes more than twice the reads")
+	}
+}
+
+// TestSamplesOfOverwrittenTableTakeTurns checks the cost and the accuracy of sampling a table under overwrites.
+func TestSamplesOfOverwrittenTableTakeTurns(t *testing.T) {
+	const rows, rounds = 8000, 5
+	inGarbageLab(t, func(x *garbageLab) {
+		x.put(0, rows, math.MaxInt32, 0)
+		x.shard(64 << 10)
+		costOf := x.countReads(x.def)
+		all := costOf(time.Hour)
+
+		for i := range rounds {
+			x.put(i*rows/6, (i+1)*rows/6, math.MaxInt32, 0)
+			if some := costOf(time.Second); len(some.dataFiles) == 0 || len(some.dataFiles) > len(all.dataFiles)/2 {
+				x.t.Errorf("round %d takes %v, and a whole sample %v", i, some, all)
+			}
+		}
+
+		// Without the extrapolation, the estimate would lack the overwrites of one and a half rounds.
+		g := x.Garbage(x.def.ID)
+		if got, want := float64(g.GarbageBytes)/float64(g.Bytes), 5./11; math.Abs(got-want) > 0.045 {
+			x.t.Errorf("%.2f is garbage, want %.2f", got, want)
+		}
+	}, "enabled", "false")
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/diskbudget"
 	"helenus/internal/lock"
 	"helenus/store/snapshot"
 	"helenus/store/sstable"
@@ -19,6 +20,8 @@ type Snapshots struct {
 	backups atomic.Bool // incremental backups are on; see snapshot.BackupsName
 	// taking is held while Take refers to SSTables. It links them by name, so a DROP must not delete them meanwhile.
 	taking lock.Mutex
+	// exclusive is the space that only snapshots and incremental backups take; see Measure.
+	exclusive dirBytes
 }
 
 func newSnapshots(s *Store) *Snapshots {
@@ -92,8 +95,42 @@ func (sn *Snapshots) Take(ctx context.Context, tag string, ids []schema.TableID,
 	return sn.catalog.Take(ctx, tag, tables, o.TTL)
 }
 
-// ExclusiveBytes returns the space that only snapshots take; see snapshot.Catalog.ExclusiveBytes.
-func (sn *Snapshots) ExclusiveBytes() (map[string]int64, error) { return sn.catalog.ExclusiveBytes() }
+// Measure returns the space that only snapshots take (see snapshot.Catalog.ExclusiveBytes), and updates
+// Volume.SnapshotBytes. Call it every few minutes, because snapshots expire, and other programs remove incremental
+// backups.
+func (sn *Snapshots) Measure() (byTableDir map[string]int64, _ error) {
+	byTableDir, err := sn.catalog.ExclusiveBytes()
+	if err != nil {
+		return nil, err
+	}
+
+	byDataDir := map[string]int64{}
+	for dir, bytes := range byTableDir {
+		byDataDir[dataDirOf(dir)] += bytes
+	}
+	sn.exclusive.set(byDataDir)
+	return byTableDir, nil
+}
+
+// TimeUntilFull estimates when a snapshot of some tables that is taken now fills the disk, at their recent rate of
+// writes. It returns false if the disk has space for a second copy of the tables, or if they take no writes.
+func (sn *Snapshots) TimeUntilFull(ids []schema.TableID) (time.Duration, bool) {
+	s := sn.store
+	free, headroom, err := s.Space()
+	if err != nil {
+		return 0, false // writes report the error
+	}
+
+	var pinnedBytes int64
+	var bytesPerSecond float64
+	for _, id := range ids {
+		if t := s.table(id); t != nil {
+			pinnedBytes += s.Garbage(id).Bytes
+			bytesPerSecond += t.flushRate.PerSecond(s.now())
+		}
+	}
+	return diskbudget.TimeUntilFull(free-headroom, pinnedBytes, bytesPerSecond)
+}
 
 // List lists all snapshots, including those of dropped tables.
 func (sn *Snapshots) List() ([]snapshot.Info, error) {
@@ -108,7 +145,12 @@ func (sn *Snapshots) Clear(match func(*snapshot.Info) bool) error {
 	if err := sn.store.AwaitDrops(context.Background()); err != nil {
 		return err
 	}
-	return sn.catalog.Clear(match)
+
+	// The compactions that have waited for the space need not wait for the next measurement.
+	defer sn.store.Compactor.wake()
+	err := sn.catalog.Clear(match)
+	_, _ = sn.Measure() // ctl diskusage reports the error
+	return err
 }
 
 // holdSchema implements snapshot.Options.HoldSchema.

@@ -41,6 +41,7 @@ type spaceNeeds struct {
 	activeBytes     int64 // the rows and index entries in the active memtables
 	flushBytes      int64 // the most that flushing all memtables would write
 	compactionBytes int64 // the shards of the table whose steps are largest
+	stepBytes       int64 // the part of those that one step takes
 }
 
 func (s *Store) spaceNeeds() (needs spaceNeeds) {
@@ -70,9 +71,14 @@ func (n *spaceNeeds) add(v *version) {
 
 	// The shard size comes from the options and not from the SSTables. Otherwise a compaction on a full disk could
 	// raise the headroom, and take the space for deletes.
-	if tableBytes > n.compactionBytes {
-		n.compactionBytes = max(n.compactionBytes, diskbudget.CompactionShare(tableBytes, v.table.shardBytes()))
+	if tableBytes > n.stepBytes {
+		n.addTable(tableBytes, v.table.shardBytes())
 	}
+}
+
+func (n *spaceNeeds) addTable(tableBytes, shardBytes int64) {
+	n.compactionBytes = max(n.compactionBytes, diskbudget.CompactionShare(tableBytes, shardBytes))
+	n.stepBytes = max(n.stepBytes, min(tableBytes, diskbudget.StepBytesMin(shardBytes)))
 }
 
 // shardBytes returns the size of the SSTables that the table's compactions aim to write.
@@ -111,6 +117,7 @@ func (s *Store) measureSpace(needs spaceNeeds) ([]VolumeSpace, error) {
 		h := &volumes[i].Headroom
 		h.FlushBytes = max(0, needs.flushBytes-s.opts.Reserve.ExtraBytes())
 		h.CompactionBytes = needs.compactionBytes
+		h.StepBytes = needs.stepBytes
 		h.DeleteBytes = cmp.Or(s.opts.DeleteBytes, diskbudget.DeleteShare(dataBytes)/int64(len(volumes)))
 		if volumes[i].hasLog {
 			h.LogBytes = s.log.GrowthBytes(min(s.opts.LogBytesMax, dataBytes))
@@ -144,7 +151,10 @@ func (s *Store) announceDiskState(before, after diskbudget.State) {
 
 // Space returns how many bytes are free for the data directories, and how many of them are headroom. Work that adds
 // data may take the difference, which is negative if all volumes are inside their headroom.
-func (s *Store) Space() (free, headroom int64, err error) {
+func (s *Store) Space() (free, headroom int64, err error) { return s.spaceFor(AddsData) }
+
+// spaceFor is like Space, but returns only the part of the headroom that the work of a priority must leave.
+func (s *Store) spaceFor(p WritePriority) (free, kept int64, err error) {
 	volumes, err := s.measureSpace(s.spaceNeeds())
 	if err != nil {
 		return 0, 0, err
@@ -154,8 +164,8 @@ func (s *Store) Space() (free, headroom int64, err error) {
 	for i, v := range volumes {
 		spaces[i] = v.Space
 	}
-	free, headroom = diskbudget.Total(spaces)
-	return free, headroom, nil
+	free, kept = diskbudget.Total(spaces, p)
+	return free, kept, nil
 }
 
 func roomiest(volumes []VolumeSpace) *VolumeSpace {
@@ -166,17 +176,29 @@ func roomiest(volumes []VolumeSpace) *VolumeSpace {
 
 // CheckSpaceFor returns a NoSpaceError if that many bytes of streamed or imported SSTables would not fit outside the
 // headroom, which grows with them. The store then reclaims garbage whatever its budget, so a later call may succeed.
-func (s *Store) CheckSpaceFor(bytes int64) error {
-	free, headroom, err := s.Space()
+func (s *Store) CheckSpaceFor(bytes int64) error { return s.CheckSpaceWith(AddsData, bytes) }
+
+// CheckSpaceWith is like CheckSpaceFor, for SSTables that may use the headroom as far as their priority allows.
+func (s *Store) CheckSpaceWith(p WritePriority, bytes int64) error {
+	free, kept, err := s.spaceFor(p)
 	if err != nil {
 		return err
 	}
 
-	if needed := diskbudget.IngestBytes(bytes, headroom); needed > free {
-		s.Compactor.reclaimer.noteDemand()
-		return &NoSpaceError{Needed: needed, Free: free}
+	needed := bytes + diskbudget.KeptBytes(p, bytes, kept)
+	if needed <= free {
+		return nil
 	}
-	return nil
+
+	s.Compactor.reclaimer.noteDemand()
+	out := &NoSpaceError{Needed: needed, Free: free}
+	if p == Replaces {
+		// The other tables of the copy have to fit too.
+		capacity, _ := s.UsageMeter.Capacity() // the volumes have just been measured
+		rest := max(bytes, s.admission.promisedBytes.Load())
+		out.DiskBytes = diskbudget.AdvisedBytes(capacity-free+rest+kept, s.LoadBytes()+rest)
+	}
+	return out
 }
 
 // RefetchCredit returns how much of the headroom the next slice of a refetch may use.
@@ -190,25 +212,52 @@ func (s *Store) RefetchCredit() int64 {
 
 // HeadroomFor estimates the headroom of an idle node with this one's settings and dataBytes of SSTables in one table.
 // Plans use it for nodes that are still empty, and so have next to no headroom yet.
-func (s *Store) HeadroomFor(dataBytes int64) int64 {
-	shard := cmp.Or(s.opts.ShardBytes, diskbudget.Shard(dataBytes))
+func (s *Store) HeadroomFor(dataBytes int64) diskbudget.Headroom {
+	var needs spaceNeeds
+	needs.addTable(dataBytes, cmp.Or(s.opts.ShardBytes, diskbudget.Shard(dataBytes)))
+
+	// The options of a table may ask for larger shards. They count as far as that table has data here.
+	own := s.spaceNeeds()
 	h := diskbudget.Headroom{
-		CompactionBytes: diskbudget.CompactionShare(dataBytes, shard),
+		CompactionBytes: max(needs.compactionBytes, min(own.compactionBytes, dataBytes)),
+		StepBytes:       max(needs.stepBytes, min(own.stepBytes, dataBytes)),
 		DeleteBytes:     diskbudget.DeleteShare(dataBytes),
 	}
 
-	if slices.ContainsFunc(s.admission.current.Load().volumes, func(v VolumeSpace) bool { return v.hasLog }) {
+	if s.sharesVolumeWithLog() {
 		h.LogBytes = s.log.GrowthBytes(min(s.opts.LogBytesMax, dataBytes))
 	}
-	return h.Bytes()
+	return h
+}
+
+// HeadroomOfOther is like HeadroomFor, for another node whose commit log now has some size. The log of a new node has
+// yet to grow.
+func (s *Store) HeadroomOfOther(dataBytes, logBytes int64) diskbudget.Headroom {
+	h := s.HeadroomFor(dataBytes)
+	if s.sharesVolumeWithLog() {
+		h.LogBytes = max(0, s.log.BytesFor(min(s.opts.LogBytesMax, dataBytes))-logBytes)
+	}
+	return h
+}
+
+func (s *Store) sharesVolumeWithLog() bool {
+	return slices.ContainsFunc(s.admission.current.Load().volumes, func(v VolumeSpace) bool { return v.hasLog })
 }
 
 const spaceRemedy = "delete snapshots (ctl listsnapshots, ctl clearsnapshot) or add disk space"
 
 // NoSpaceError reports that the disk is too full for more SSTables.
-type NoSpaceError struct{ Needed, Free int64 } // bytes
+type NoSpaceError struct {
+	Needed, Free int64 // bytes
+	// DiskBytes is the size of the data volumes with which a replacement would fit. It is 0 for any other work.
+	DiskBytes int64
+}
 
 func (e *NoSpaceError) Error() string {
+	remedy := spaceRemedy
+	if e.DiskBytes > 0 {
+		remedy = "this replacement needs data volumes of at least " + bytesize.Format(e.DiskBytes)
+	}
 	return fmt.Sprintf("store: not enough disk space: need %s, including the headroom, and %s are free; %s",
-		bytesize.Format(e.Needed), bytesize.Format(e.Free), spaceRemedy)
+		bytesize.Format(e.Needed), bytesize.Format(e.Free), remedy)
 }

@@ -19,6 +19,7 @@ import (
 	"helenus/store/memtable"
 	"helenus/store/row"
 	"helenus/store/sstable"
+	"helenus/store/usage"
 )
 
 // table is one table's memtables and SSTables.
@@ -71,6 +72,7 @@ type table struct {
 	flushes    atomic.Uint64
 	// flushBytes is the moving average of flushed SSTable sizes, as float64 bits. It is 0 before the first flush.
 	flushBytes    atomic.Uint64
+	flushRate     usage.Rate  // of the bytes of flushed SSTables, by Store.now
 	flushParts    int         // see adjustFlushParts; filesMutex guards it
 	backgroundOff atomic.Bool // automatic compaction is disabled
 	pending       pendingCount

@@ -198,9 +198,10 @@ func (s *storage) StuckShare() float64 {
 	return float64(stuck) / float64(max(all, 1))
 }
 
-// SnapshotBytes implements diagnose.Storage.
-func (s *storage) SnapshotBytes() (map[string]int64, error) {
-	return s.store.Snapshots.ExclusiveBytes()
+// MeasureSnapshots implements diagnose.Storage.
+func (s *storage) MeasureSnapshots() error {
+	_, err := s.store.Snapshots.Measure()
+	return err
 }
 
 // ReclaimableBytes implements diagnose.Storage.

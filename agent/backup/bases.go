@@ -201,7 +201,7 @@ func (u *uploader) captureChanged(ctx context.Context) {
 
 // mustUnpin reports whether waiting base backups could harm the node.
 func (u *uploader) mustUnpin() bool {
-	pinnable := u.pinLimit().bytes
+	pinnable := u.pinSpace().bytesMax(false) // the pending ones are pinned whole
 	u.mu.Lock()
 	defer u.mu.Unlock()
 

@@ -44,9 +44,9 @@
 // store/garbage). Such a disk also replaces its SSTables faster than they are uploaded, so a base backup that had to
 // capture the whole table at once would never end. It is completed by token range instead.
 //
-// A base backup uploads its SSTables in token order. Once less than one and a half times the volume's headroom is free,
-// it keeps only as many of them as would fit outside the headroom, but at least those at the start of its range and an
-// eighth of the headroom more. Its range then ends where the first released SSTable begins. The node uploads the
+// A base backup uploads its SSTables in token order. Once less than twice the volume's headroom is free, it keeps only
+// as many of them as would fit outside the headroom, but at least those at the start of its range and an eighth of the
+// headroom more. Its range then ends where the first released SSTable begins. The node uploads the
 // manifest of that range, and captures the rest of the ring again, without a flush and with a new log position. After a
 // restart it begins with the range that has waited longest.
 //
@@ -56,9 +56,9 @@
 //     before the second range is captured. Without trimming, the row would return.
 //
 // A range cannot be shortened before the cluster has feature level 5, with ByteOrderedPartitioner, or if the SSTables
-// at its start exceed the headroom. The base backup then releases what does not fit, and repeats. Each such pass
-// uploads at least one SSTable, and skips those that the bucket has, which pruning spares. Only a pass that has all its
-// SSTables in the bucket gets a manifest, so rule 4 holds.
+// at its start exceed the headroom. From one and a half times the headroom, the base backup then releases what does not
+// fit, and repeats. Each such pass uploads at least one SSTable, and skips those that the bucket has, which pruning
+// spares. Only a pass that has all its SSTables in the bucket gets a manifest, so rule 4 holds.
 //
 // # Lost objects
 //

@@ -15,20 +15,32 @@ import (
 	"helenus/store/transfer"
 )
 
-// pinLimit limits the SSTables that base backups keep pinned.
-type pinLimit struct {
-	bytes    int64
-	headroom int64 // of the volumes
+// pinSpace is the disk space that decides how many SSTables a base backup keeps pinned.
+type pinSpace struct {
+	spareBytes int64 // outside the headroom
+	headroom   int64
 }
 
-// pinLimit returns the current limit. Nothing frees the garbage in a pinned SSTable, so pins are limited from half a
-// headroom before the store would refuse writes. That leaves it time to reclaim the garbage.
-func (u *uploader) pinLimit() pinLimit {
+func (u *uploader) pinSpace() pinSpace {
 	free, headroom, err := u.opts.Store.Space()
-	if err != nil || free-headroom >= headroom/2 { // writes report the error
-		return pinLimit{bytes: math.MaxInt64}
+	if err != nil { // writes report the error
+		return pinSpace{spareBytes: math.MaxInt64}
 	}
-	return pinLimit{max(0, free-headroom), headroom}
+	return pinSpace{free - headroom, headroom}
+}
+
+// bytesMax returns how much may stay pinned. Nothing frees the garbage in a pinned SSTable, so the limit begins well
+// before the store would refuse writes, which leaves it time to reclaim that garbage. A base backup that can end with
+// any range loses nothing by that, and is limited as soon as the disk is tight. Any other would have to begin again.
+func (s pinSpace) bytesMax(isDivisible bool) int64 {
+	spareMin := s.headroom / 2
+	if isDivisible {
+		spareMin = s.headroom
+	}
+	if s.spareBytes >= spareMin {
+		return math.MaxInt64
+	}
+	return max(0, s.spareBytes)
 }
 
 // pinCheckInterval is how often the free space is checked during the upload of an SSTable.
@@ -37,13 +49,13 @@ const pinCheckInterval = time.Second / 4
 // watchPins limits the pins of the waiting SSTables of p until stop is called. stop returns the SSTables that are still
 // pinned. watchPins has its own goroutine, because the disk goes on filling while an upload is throttled or stalls.
 func (u *uploader) watchPins(ctx context.Context, p *pendingBase, waiting []int) (stop func() []int) {
-	waiting = p.limitPins(waiting, u.pinLimit())
+	waiting = p.limitPins(waiting, u.pinSpace())
 
 	ctx, cancel := context.WithCancel(ctx)
 	var watcher sync.WaitGroup
 	watcher.Go(func() {
 		for len(waiting) > 0 && pause.For(ctx, pinCheckInterval) {
-			waiting = p.limitPins(waiting, u.pinLimit())
+			waiting = p.limitPins(waiting, u.pinSpace())
 		}
 	})
 
@@ -57,9 +69,9 @@ func (u *uploader) watchPins(ctx context.Context, p *pendingBase, waiting []int)
 // rangeShare divides the headroom into the SSTables that a range may always add to those at its start.
 const rangeShare = 8
 
-// limitPins returns as many of the waiting SSTables as the limit allows, and releases the later ones. The base backup
+// limitPins returns as many of the waiting SSTables as the space allows, and releases the later ones. The base backup
 // then ends where the first of those begins. If that leaves no range, it becomes partial.
-func (p *pendingBase) limitPins(waiting []int, limit pinLimit) []int {
+func (p *pendingBase) limitPins(waiting []int, space pinSpace) []int {
 	var atStart int64 // the bytes that even the shortest range needs
 	for _, i := range waiting {
 		if p.startOf(i) == p.Range.Left {
@@ -69,9 +81,9 @@ func (p *pendingBase) limitPins(waiting []int, limit pinLimit) []int {
 
 	// One small range stays pinned however tight the disk is. Otherwise no range would ever be complete on a disk that
 	// replaces its SSTables faster than they are uploaded.
-	bytesMax := limit.bytes
-	if p.isDivisible && !p.partial && atStart <= limit.headroom {
-		bytesMax = max(bytesMax, atStart+limit.headroom/rangeShare)
+	bytesMax := space.bytesMax(p.isDivisible)
+	if p.isDivisible && !p.partial && atStart <= space.headroom {
+		bytesMax = max(bytesMax, atStart+space.headroom/rangeShare)
 	}
 
 	fitting := 0

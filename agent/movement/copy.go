@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 
@@ -72,6 +73,16 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 		report:    m.setWaiting,
 	}
 
+	if s.IsReplacing(m.opts.Self) {
+		// What the node has stored before a restart needs no space again.
+		bytes := m.space.ReceivedBytes(ctx, s, m.opts.Self) - m.opts.Store.LoadBytes()
+		m.opts.Log.Info("keeping disk space for the copy of a replacement", "bytes", bytes)
+		o.promise = &promise{store: m.opts.Store}
+		o.promise.leftBytes.Store(bytes)
+		m.opts.Store.PromiseToReplacement(bytes)
+		defer m.opts.Store.PromiseToReplacement(0)
+	}
+
 	for ; len(left) > 0 && ctx.Err() == nil; o.attempt++ {
 		var err error
 		known := len(o.damaged)
@@ -105,6 +116,15 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 	}
 	return nil
 }
+
+// promise keeps the disk space for what a replacement has yet to receive.
+type promise struct {
+	store     Store
+	leftBytes atomic.Int64
+}
+
+// fulfill records that some of the promised bytes have arrived.
+func (p *promise) fulfill(bytes int64) { p.store.PromiseToReplacement(p.leftBytes.Add(-bytes)) }
 
 // renewCounterID gives this node new counter shards in the ranges that it gains. It may have owned them before, and its
 // sources need not have the newest versions of its old shards.
@@ -162,6 +182,7 @@ type copyParams struct {
 	// failIfFull and creditBytes are as in stream.Copy.
 	failIfFull  bool
 	creditBytes int64
+	promise     *promise // nil unless this node is a replacement
 	// damaged holds the sources that have had a corrupt SSTable or have lost data. Each attempt asks them where.
 	damaged map[origin]damage
 	// unflushed holds the primary sources that could not flush in the previous attempt.
@@ -492,6 +513,11 @@ func (m *Mover) fetch(ctx context.Context, o copyParams, b *batch, onProgress fu
 			kept = done
 			return o.cursor.add(b.table.ID, ranges)
 		},
+	}
+
+	if o.promise != nil {
+		c.Priority = store.Replaces
+		c.Stored = o.promise.fulfill
 	}
 
 	err := m.transfer(ctx, c, func(n int64) {

@@ -77,6 +77,10 @@ func (l *copyLog) CompareSources(
 // loggedStreams implements Streams.
 type loggedStreams struct{ *copyLog }
 
+func (loggedStreams) Sizes(context.Context, wire.Target, []stream.Selection) ([]int64, error) {
+	return nil, errors.ErrUnsupported
+}
+
 func (l loggedStreams) Losses(_ context.Context, from wire.Target, tables ...schema.TableID) ([]store.Loss, error) {
 	return slices.Repeat([]store.Loss{{Missing: l.missing[from.ID]}}, len(tables)), nil
 }

@@ -29,6 +29,8 @@ func (responsive) Unresponsive(context.Context, []*meta.Node) ([]helenus.HostID,
 // emptyDisks is a SpaceChecker that accepts everything.
 type emptyDisks struct{}
 
+func (emptyDisks) ReceivedBytes(context.Context, *meta.State, helenus.HostID) int64 { return 0 }
+
 func (emptyDisks) CheckSpace(context.Context, *meta.State, ...helenus.HostID) error { return nil }
 
 // slowCopier is a Copier whose copies for one epoch last until the replicas change. All others succeed at once.

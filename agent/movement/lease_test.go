@@ -31,6 +31,8 @@ func (l *leasingLog) renewLease() {
 	l.apply(c)
 }
 
+func (l *leasingLog) ReceivedBytes(context.Context, *meta.State, helenus.HostID) int64 { return 0 }
+
 func (l *leasingLog) CheckSpace(context.Context, *meta.State, ...helenus.HostID) error {
 	l.renewLease()
 	return nil

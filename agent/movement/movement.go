@@ -39,6 +39,8 @@ type Store interface {
 	Space() (free, reserve int64, err error)
 	CheckSpaceFor(bytes int64) error
 	RefetchCredit() int64
+	LoadBytes() int64
+	PromiseToReplacement(bytes int64)
 	MutationBytesMax() int
 }
 
@@ -71,16 +73,19 @@ type Copier interface {
 		ranges []token.Range, unmerged bool, keep func(mutation []byte) error) error
 }
 
-// SpaceChecker returns an error if the movement that has begun in the given state would fill a disk. If hosts
-// are given, it checks only their disks.
+// SpaceChecker estimates the disk space that the movement takes which has begun in the given state.
 type SpaceChecker interface {
+	// CheckSpace returns an error if the movement would fill a disk. If hosts are given, it checks only their disks.
 	CheckSpace(ctx context.Context, begun *meta.State, hosts ...helenus.HostID) error
+	// ReceivedBytes returns about how much a node receives in the whole movement.
+	ReceivedBytes(ctx context.Context, begun *meta.State, host helenus.HostID) int64
 }
 
 // Streams copies SSTables from other nodes.
 type Streams interface {
 	Fetch(ctx context.Context, c stream.Copy, begin, progress func(bytes int64)) error
 	Losses(ctx context.Context, from wire.Target, tables ...schema.TableID) ([]store.Loss, error)
+	Sizes(ctx context.Context, from wire.Target, selections []stream.Selection) ([]int64, error)
 	UnitBytes() int64
 }
 

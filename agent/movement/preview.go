@@ -1,10 +1,12 @@
 package movement
 
 import (
+	"context"
 	"errors"
 	"slices"
 
 	"helenus"
+	"helenus/agent/movement/stream"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
 )
@@ -70,4 +72,9 @@ func (m *Mover) Senders(c *ring.RangeFetch) []*ring.Node {
 	}
 	nodes, _ := sourcesAmong(c, allNodes, m.opts.Members.Alive) // cannot fail when any node may be lost
 	return nearest(nodes, c.To)
+}
+
+// SizesOn returns the disk space that each selection would take here, if a node streamed it now.
+func (m *Mover) SizesOn(ctx context.Context, n *ring.Node, selections []stream.Selection) ([]int64, error) {
+	return m.opts.Streams.Sizes(ctx, targetOf(n), selections)
 }

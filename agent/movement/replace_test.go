@@ -150,6 +150,8 @@ var errDiskFull = errors.New("the data would not fit")
 // fullDisks is a SpaceChecker that refuses everything.
 type fullDisks struct{}
 
+func (fullDisks) ReceivedBytes(context.Context, *meta.State, helenus.HostID) int64 { return 0 }
+
 func (fullDisks) CheckSpace(context.Context, *meta.State, ...helenus.HostID) error {
 	return errDiskFull
 }

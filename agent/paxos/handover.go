@@ -478,7 +478,7 @@ func ask[T any](ctx context.Context, a *Acceptor, from wire.Target, v wire.VerbI
 
 func (a *Acceptor) store(ctx context.Context, epoch meta.Epoch, mutation []byte) error {
 	done := make(chan error, 1)
-	a.persist(replica.LocalWrite{Epoch: epoch, Mutation: mutation}, func(err error) { done <- err })
+	a.persist(replica.LocalWrite{Epoch: epoch, Mutation: mutation, IsCopy: true}, func(err error) { done <- err })
 	select {
 	case err := <-done:
 		return err

@@ -28,6 +28,7 @@ type LocalWrite struct {
 	Repair   meta.RepairID
 	Stamp    Stamp
 	Priority store.WritePriority // the least that the write has; see priorityOf
+	IsCopy   bool                // the write belongs to the copy of a movement, and has the priority of its streams
 	Plain    bool                // see store.PendingWrite; ignored if Began is set
 	// SkipDropped is as in store.PendingWrite. Set it if other replicas get the same mutation, or if it is a hint.
 	// A DROP would otherwise cost this replica the updates for the other tables, which nobody sends again. The write
@@ -116,8 +117,8 @@ func (r *Replica) ApplyHint(w *LocalWrite) {
 // node replicates the rows.
 func (r *Replica) WriteFetched(planned meta.Epoch, mutation []byte, updateViews bool) error {
 	done := make(WriteResult, 1)
-	r.Write(&LocalWrite{Epoch: planned, Mutation: mutation, Owner: done, fetched: true, noViews: !updateViews,
-		Deadline: time.Now().Add(copyWaitMax)})
+	r.Write(&LocalWrite{Epoch: planned, Mutation: mutation, Owner: done, IsCopy: true, fetched: true,
+		noViews: !updateViews, Deadline: time.Now().Add(copyWaitMax)})
 	return <-done
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"time"
 
 	"helenus/ctl/cli"
 	"helenus/internal/adminapi/report"
@@ -41,6 +42,10 @@ func printVolume(w io.Writer, v *report.Volume) {
 	}
 	t.Write(w, "  ")
 
+	if !v.GarbageUnmeasured && !v.GarbageMeasuredAt.IsZero() {
+		fmt.Fprintf(w, "The garbage is estimated from samples, the oldest of them from %s.\n",
+			v.GarbageMeasuredAt.Format(time.RFC3339))
+	}
 	if v.HeadroomBytes > 0 {
 		fmt.Fprintf(
 			w,

@@ -111,7 +111,8 @@ func takeSnapshot(ctx context.Context, c *cli.Context, w *snapshotFlags) error {
 		}
 		w.Tables = []string{w.Keyspaces[0] + "." + w.table}
 	}
-	if _, err := operation.Snapshot.Ask(ctx, c.Node(), w.SnapshotRequest); err != nil {
+	taken, err := operation.Snapshot.Ask(ctx, c.Node(), w.SnapshotRequest)
+	if err != nil {
 		// A conflict means that the name is already in use. Return a plain error, for which ctl exits with the same
 		// code as nodetool.
 		if report.KindOf(err) == report.Conflict {
@@ -119,7 +120,33 @@ func takeSnapshot(ctx context.Context, c *cli.Context, w *snapshotFlags) error {
 		}
 		return err
 	}
-	return c.Print(w.SnapshotRequest, func(out io.Writer) { fmt.Fprintf(out, "Snapshot directory: %s\n", w.Name) })
+
+	// The warning stays out of the standard output, which scripts read as nodetool's.
+	if seconds := taken.DiskFullInSeconds; seconds != nil {
+		fmt.Fprintf(c.Err, "Warning: at the recent rate of writes, this snapshot fills the disk in %s. Copy it to "+
+			"another machine and clear it before then: ctl clearsnapshot -t %s\n",
+			roughly(time.Duration(*seconds)*time.Second), escape.Shell(w.Name))
+	}
+
+	result := struct {
+		report.SnapshotRequest
+		report.SnapshotTaken
+	}{w.SnapshotRequest, taken}
+	return c.Print(result, func(out io.Writer) { fmt.Fprintf(out, "Snapshot directory: %s\n", w.Name) })
+}
+
+// roughly formats an estimate, rounded down to a unit of which it has at least two.
+func roughly(d time.Duration) string {
+	const day = 24 * time.Hour
+	switch {
+	case d >= 2*day:
+		return fmt.Sprintf("about %d days", d/day)
+	case d >= 2*time.Hour:
+		return fmt.Sprintf("about %d hours", d/time.Hour)
+	case d >= 2*time.Minute:
+		return fmt.Sprintf("about %d minutes", d/time.Minute)
+	}
+	return "less than 2 minutes"
 }
 
 func listSnapshotsCmd(c *cli.Context) *cobra.Command {

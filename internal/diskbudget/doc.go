@@ -37,6 +37,7 @@
 //   - Deletes may use the part for deletes.
 //   - Healing and ctl recover, which replace old data slice by slice, may use the part for compaction, while the share
 //     of reads lasts.
+//   - The copy of a replacement may use the part for deletes and half of the part for compaction.
 //   - Flushes, compaction, cleanup, outgoing streams, metadata changes, DROP and TRUNCATE may use all free space.
 //
 // While the node is full, background compactions share the part for compaction, so that several of them cannot take the
@@ -73,6 +74,17 @@
 // the checks before a movement, a balancing run or a restore add the garbage that the node would reclaim for a stream
 // (Store.ReclaimableBytes). They leave out what a snapshot pins.
 //
+// # Receiving data
+//
+// The checks before a movement, its dry run and its streams use one estimate. Each source adds up the share that the
+// ranges have in its SSTables, by their indexes. The bytes on the wire are no measure of that, because they include
+// whole blocks at both ends of each range. Only a movement that an operator can postpone needs a margin; a join, a
+// replacement and the removal of a dead node do not.
+//
+// Suppose that A, B and C are full, and that C dies. No node can join until C is replaced, and its replacement on an
+// equal disk ends up with a little more than C had: the rows that only A or only B has accepted. So it may use most of
+// its headroom, and comes up full. Meanwhile it refuses the writes that would take the space for the rest of its copy.
+//
 // # Reads
 //
 // Disks never fill at the same moment. Suppose that C has refused row 1 and A row 2, and that neither has space left
@@ -106,7 +118,7 @@
 //     transaction. A read at EACH_QUORUM or ALL has no further replicas to ask.
 //   - A refused write may have reached a minority of the replicas. Once the share of reads is used up, a QUORUM scan
 //     that meets that row fails too.
-//   - The check before a movement is an estimate, without a margin. A movement that barely fits may wait for space; ctl
+//   - The sources of a movement go on taking writes after the check. A movement that barely fits may wait for space; ctl
 //     status then names the node.
 //   - The doctor's figures for moving data are low estimates, and not a plan's. With one token per node, data passes
 //     only between neighbors, so a run among full nodes may free less, and have to be repeated.
@@ -116,8 +128,8 @@
 //     deletes too, until the change is undone.
 //   - A flush in progress counts twice. So if the memtables take much of the free space, a load that outruns the
 //     flushes is refused early, for a few seconds.
-//   - The data of a full node may not fit on an equal replacement, nor its base backup on equal machines. ctl doctor
-//     and ctl backup status warn of that. Use a larger machine; for a replacement, deleting data helps too.
+//   - A replacement that has used up its part for deletes refuses them, so only a join or a larger volume relieves it.
+//   - The base backup of a full node may not fit on equal machines. ctl backup status warns of that.
 //   - A volume that holds only the commit log has no headroom. It needs twice commitlog_total_space.
 //   - Cassandra's disk guardrail is separate, and off by default. As in Cassandra, it counts garbage, and refuses
 //     deletes too.

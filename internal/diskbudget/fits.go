@@ -22,8 +22,6 @@ const (
 	Continuing
 	// Running is at any time after the start, because the volume may have become full. The Task is that of the start.
 	Running
-	// Choosing is before a strategy picks. The Task's pinned bytes are all that backups and streams are sending.
-	Choosing
 )
 
 // Task describes a compaction.
@@ -34,8 +32,7 @@ type Task struct {
 
 	InputBytes int64 // of the SSTables that are read, and so without the expired ones
 	StepBytes  int64 // the most input that one step takes; see StepBytes
-	// PinnedBytes is the part of the inputs that a snapshot, backup or stream keeps on the disk. It may be left out
-	// unless Volume.PinsMatter.
+	// PinnedBytes is the part of the inputs that a snapshot, backup or stream keeps on the disk.
 	PinnedBytes int64
 	// EstimatedBytes is the output that a sample predicts. Only Reclaim has one.
 	EstimatedBytes int64
@@ -47,6 +44,9 @@ type Volume struct {
 	State State
 	// OthersBytes is the space that the steps of other compactions have set aside.
 	OthersBytes int64
+	// GarbageBytes is the garbage of the live SSTables, and all replaced SSTables that snapshots, backups and streams
+	// keep. It may be left out for a Task without PinnedBytes.
+	GarbageBytes int64
 }
 
 // Obstacle says why a compaction does not fit.
@@ -57,43 +57,41 @@ const (
 	NoObstacle     Obstacle = iota
 	NoSpace                 // a step needs more than is free
 	Pinned                  // the output of pinned inputs would enter the headroom
+	OverBudget              // the output of pinned inputs would put the volume over its budget for garbage
 	KeptForDeletes          // the volume is full, and the compactions have used up their part of the headroom
 )
 
 // Verdict is the result of Fits.
 type Verdict struct {
 	Obstacle Obstacle
-	// NeededBytes is how much would have to be free, for NoSpace, or the output that would stay, for Pinned.
+	// NeededBytes is how much would have to be free, for NoSpace, or the output that would stay, for Pinned and
+	// OverBudget.
 	NeededBytes int64
 }
 
-// Fits decides whether a compaction may go on. The phases do not all apply the same rules; TestFits has a row for each
-// case in which they disagree.
+// Fits decides whether a compaction may go on. Once it has started, the rules are more lenient, because giving up would
+// waste the work so far.
 func Fits(v Volume, t Task) Verdict {
-	switch t.Phase {
-	case Choosing:
-		// The output would take the space that a base backup needs to keep its SSTables, and the backup would have to
-		// start again with that output.
-		if t.PinnedBytes > v.SpareBytes() {
-			return Verdict{Pinned, t.PinnedBytes}
-		}
+	// Dropping expired SSTables writes nothing, and may be the only way out of a full disk. Nor does a change of level.
+	if t.InputBytes == 0 || t.IsMove {
 		return Verdict{}
-	case Running:
+	}
+
+	if t.Phase == Running {
 		if v.State.IsFull() && t.Work == Merge && t.InputBytes > v.Headroom.CompactionBytes {
 			return Verdict{Obstacle: KeptForDeletes}
 		}
 		return Verdict{}
 	}
 
-	// Dropping expired SSTables writes nothing, and may be the only way out of a full disk.
-	if t.InputBytes == 0 {
-		return Verdict{}
-	}
-
 	// Pinned inputs stay on the disk, so unlike other output theirs is not temporary.
-	if v.PinsMatter(t) && t.PinnedBytes > v.unclaimedBytes() {
+	if added := t.addedBytes(); added > 0 && !v.hasBudgetFor(added) {
+		return Verdict{OverBudget, added}
+	}
+	if t.Work != Healing && t.PinnedBytes > v.unclaimedBytes() {
 		return Verdict{Pinned, t.PinnedBytes}
 	}
+
 	if needed := v.neededBytes(t); needed > v.FreeBytes {
 		return Verdict{NoSpace, needed}
 	}
@@ -103,10 +101,30 @@ func Fits(v Volume, t Task) Verdict {
 	return Verdict{}
 }
 
-// PinsMatter reports whether Fits looks at Task.PinnedBytes before a step. Finding out about pins takes I/O.
-func (v Volume) PinsMatter(t Task) bool {
-	return t.Work != Healing && t.InputBytes > v.unclaimedBytes()
+// addedBytes returns the space that a background compaction takes for good, because its pinned inputs stay beside the
+// output. That second copy counts as garbage. Otherwise merges that free nothing would take the space that is left for
+// writes: at 70% of needed data, they take three quarters of it.
+func (t Task) addedBytes() int64 {
+	switch t.Work {
+	case Merge:
+		return t.PinnedBytes
+	case Reclaim:
+		return max(0, t.EstimatedBytes+t.PinnedBytes-t.InputBytes)
+	default:
+		return 0 // somebody waits for it, so it may take all that is outside the headroom
+	}
 }
+
+// hasBudgetFor reports whether the volume stays within its budget with some more garbage. Only the space that writes can
+// use counts as free here, because unlike other garbage, this cannot be reclaimed when they need it.
+func (v Volume) hasBudgetFor(addedBytes int64) bool {
+	after := v.After(addedBytes + v.unwrittenBytes())
+	garbageBytes := v.GarbageBytes + addedBytes
+	return !after.IsTight() && garbageBytes <= VolumeGarbageMax(garbageBytes+after.SpareBytes())
+}
+
+// unwrittenBytes returns what the steps of other compactions have yet to write.
+func (v Volume) unwrittenBytes() int64 { return max(0, v.OthersBytes-v.TemporaryBytes) }
 
 // unclaimedBytes returns the space outside the headroom that no other compaction has set aside.
 func (v Volume) unclaimedBytes() int64 { return max(0, v.SpareBytes()-v.OthersBytes) }
@@ -121,25 +139,29 @@ func (v Volume) neededBytes(t Task) int64 {
 	}
 
 	// A small step ends before the writes need much, so it leaves no more than its own size.
-	unwritten := max(0, v.OthersBytes-v.TemporaryBytes)
-	return output + unwritten + min(v.bytesToLeave(t.Work), output)
+	return output + v.unwrittenBytes() + min(v.bytesToLeave(t.Work), output)
 }
 
 // bytesToLeave returns the part of the headroom that a step leaves to the writes that arrive meanwhile.
 func (v Volume) bytesToLeave(w Work) int64 {
+	most := v.Headroom.Bytes() - v.Headroom.CompactionBytes
 	switch {
 	case v.State.Fault != NoFault:
 		return 0 // even the flushes may be waiting for this step
-	case v.State.IsFull() && w != Merge:
+	case w == Merge:
+		return most
+	case v.State.IsFull():
 		return v.Headroom.FlushBytes
 	}
-	return v.Headroom.Bytes() - v.Headroom.CompactionBytes
+
+	// Work that fits on a full volume also fits with more space, less what the writes may still take.
+	return min(most, v.Headroom.FlushBytes+max(0, v.SpareBytes()))
 }
 
 // exceedsShare reports whether a background compaction must not begin because the volume is full. The compactions then
 // have only their part of the headroom, and the rest of the free space belongs to the deletes that will end that state.
 func (v Volume) exceedsShare(t Task) bool {
-	if !v.State.IsFull() || t.IsMove {
+	if !v.State.IsFull() {
 		return false
 	}
 

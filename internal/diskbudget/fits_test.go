@@ -17,13 +17,13 @@ type fitCase struct {
 	free      int64
 	others    int64 // set aside for other compactions
 	temporary int64 // the part of that which they have written
+	garbage   int64
 	isFull    bool
 	fault     Fault
 
 	want Obstacle
 }
 
-// The names that begin with "disagree" mark the rows in which two rules judge the same situation differently.
 var fitCases = []fitCase{
 	{name: "a roomy volume", inputs: 100, step: 20, free: 200},
 	{name: "only expired SSTables", isFull: true},
@@ -43,14 +43,14 @@ var fitCases = []fitCase{
 	{name: "requested", work: Requested, inputs: 100, step: 20, free: 21, isFull: true},
 	{name: "requested, less space", work: Requested, inputs: 100, step: 20, free: 20, isFull: true, want: NoSpace},
 	{name: "healing", work: Healing, inputs: 50, step: 50, free: 51, isFull: true},
-	{name: "disagree 1: a step fits on a full volume", work: Requested, inputs: 50, step: 50, free: 60,
-		isFull: true},
-	{name: "disagree 1: and not with more space", work: Requested, inputs: 50, step: 50, free: 70, want: NoSpace},
+	{name: "a large step, full", work: Requested, inputs: 50, step: 50, free: 60, isFull: true},
+	{name: "a large step, more space", work: Requested, inputs: 50, step: 50, free: 70},
+	{name: "a step leaves what writes may take", work: Requested, inputs: 61, step: 61, free: 70, want: NoSpace},
 
 	// Reclaiming writes its estimate, and a tenth of its inputs for the error of that.
-	{name: "disagree 2: the estimate counts at the start", work: Reclaim, inputs: 100, step: 100, estimate: 10,
+	{name: "the estimate counts at the start", work: Reclaim, inputs: 100, step: 100, estimate: 10,
 		free: 21, isFull: true},
-	{name: "disagree 2: and not at a later step", work: Reclaim, phase: Continuing, inputs: 100, step: 100,
+	{name: "a later step has no estimate of its own", work: Reclaim, phase: Continuing, inputs: 100, step: 100,
 		estimate: 10, free: 21, isFull: true, want: NoSpace},
 	{name: "an estimate, less space", work: Reclaim, inputs: 100, step: 100, estimate: 10, free: 20, isFull: true,
 		want: NoSpace},
@@ -67,48 +67,54 @@ var fitCases = []fitCase{
 		isFull: true},
 	{name: "a large step of reclaiming must be alone", work: Reclaim, inputs: 100, step: 100, estimate: 10, free: 50,
 		others: 1, isFull: true, want: KeptForDeletes},
-	{name: "disagree 3: others count at the start", inputs: 10, step: 10, free: 60, others: 31, isFull: true,
+	{name: "others count at the start", inputs: 10, step: 10, free: 60, others: 31, isFull: true,
 		want: KeptForDeletes},
-	{name: "disagree 3: and not while it runs", phase: Running, inputs: 10, step: 10, free: 60, others: 31,
+	{name: "a running merge keeps its share", phase: Running, inputs: 10, step: 10, free: 60, others: 31,
 		isFull: true},
-	{name: "disagree 3: nor at a later step", phase: Continuing, inputs: 10, step: 10, free: 60, others: 31,
+	{name: "a later step keeps its share", phase: Continuing, inputs: 10, step: 10, free: 60, others: 31,
 		isFull: true},
-	{name: "disagree 4: a change of level may start", isMove: true, inputs: 50, step: 20, free: 50, isFull: true},
-	{name: "disagree 4: and is cancelled", phase: Running, isMove: true, inputs: 50, step: 20, free: 50, isFull: true,
-		want: KeptForDeletes},
-	{name: "disagree 4: and needs space that it never writes", isMove: true, inputs: 50, step: 20, free: 39,
-		isFull: true, want: NoSpace},
+	{name: "a change of level needs no space", isMove: true, inputs: 50, step: 20, pinned: 50, isFull: true},
+	{name: "a change of level is not cancelled", phase: Running, isMove: true, inputs: 50, step: 20, isFull: true},
 
 	// While all writes are refused, a step leaves nothing.
 	{name: "out of space", inputs: 20, step: 20, free: 20, isFull: true, fault: OutOfSpace},
 	{name: "stopped", work: Requested, inputs: 100, step: 100, free: 100, fault: Stopped},
 	{name: "not stopped", work: Requested, inputs: 100, step: 100, free: 100, want: NoSpace},
-	{name: "disagree 5: the share applies if full and out of space", inputs: 50, step: 20, free: 50, isFull: true,
+	{name: "the share applies if full and out of space", inputs: 50, step: 20, free: 50, isFull: true,
 		fault: OutOfSpace, want: KeptForDeletes},
-	{name: "disagree 5: and not if only out of space", inputs: 50, step: 20, free: 70, fault: OutOfSpace},
+	{name: "the share is only for a full volume", inputs: 50, step: 20, free: 70, fault: OutOfSpace},
 
-	// The output of pinned inputs must fit outside the headroom.
-	{name: "pinned", inputs: 20, step: 20, pinned: 20, free: 81},
-	{name: "pinned, less space", inputs: 20, step: 20, pinned: 20, free: 80, want: Pinned},
-	{name: "partly pinned", inputs: 40, step: 20, pinned: 10, free: 71},
-	{name: "pinned and requested", work: Requested, inputs: 20, step: 20, pinned: 20, free: 80, want: Pinned},
+	// The second copy of pinned inputs is garbage, which may take as much as is left for writes, and nothing on a
+	// tight volume.
+	{name: "pinned", inputs: 20, step: 20, pinned: 20, free: 142},
+	{name: "pinned, tight afterwards", inputs: 20, step: 20, pinned: 20, free: 141, want: OverBudget},
+	{name: "pinned, at the budget", inputs: 20, step: 20, pinned: 20, free: 500, garbage: 399},
+	{name: "pinned, over the budget", inputs: 20, step: 20, pinned: 20, free: 500, garbage: 400, want: OverBudget},
+	{name: "pinned, beside others", inputs: 20, step: 20, pinned: 20, free: 142, others: 1, want: OverBudget},
+	{name: "partly pinned", inputs: 40, step: 20, pinned: 10, free: 132},
+	{name: "not pinned, over the budget", inputs: 20, step: 20, free: 100, garbage: 500},
+	{name: "the pins of all steps count at the start", inputs: 200, step: 20, pinned: 200, free: 399, want: OverBudget},
+	{name: "a later step counts its own", phase: Continuing, inputs: 20, step: 20, pinned: 20, free: 141,
+		want: OverBudget},
+	{name: "reclaiming that frees more than it copies", work: Reclaim, inputs: 40, step: 40, pinned: 10, estimate: 30,
+		free: 71, garbage: 500},
+	{name: "reclaiming that frees less", work: Reclaim, inputs: 40, step: 40, pinned: 10, estimate: 31, free: 71,
+		garbage: 500, want: OverBudget},
+
+	// For an operator, the copy only has to fit outside the headroom.
+	{name: "pinned and requested", work: Requested, inputs: 20, step: 20, pinned: 20, free: 81, garbage: 500},
+	{name: "pinned and requested, less space", work: Requested, inputs: 20, step: 20, pinned: 20, free: 80, want: Pinned},
 	{name: "pinned and healing", work: Healing, inputs: 20, step: 20, pinned: 20, free: 50, isFull: true},
-	{name: "the pins of all steps count at the start", inputs: 100, step: 20, pinned: 100, free: 100, want: Pinned},
-	{name: "a later step counts its own", phase: Continuing, inputs: 20, step: 20, pinned: 20, free: 80,
-		want: Pinned},
-	{name: "being sent, less space", phase: Choosing, inputs: 20, pinned: 20, free: 80, want: Pinned},
-	{name: "disagree 6: others do not count for the choice", phase: Choosing, inputs: 20, pinned: 20, free: 81,
-		others: 1},
-	{name: "disagree 6: and count at the start", inputs: 20, step: 20, pinned: 20, free: 81, others: 1, want: Pinned},
 }
 
 func TestFits(t *testing.T) {
 	for _, tt := range fitCases {
 		headroom := Headroom{FlushBytes: 1, CompactionBytes: 40, DeleteBytes: 20}
 		v := Volume{
-			Space:       Space{FreeBytes: tt.free, TemporaryBytes: tt.temporary, Headroom: headroom},
-			State:       State{Fault: tt.fault},
-			OthersBytes: tt.others,
+			Space:        Space{FreeBytes: tt.free, TemporaryBytes: tt.temporary, Headroom: headroom},
+			State:        State{Fault: tt.fault},
+			OthersBytes:  tt.others,
+			GarbageBytes: tt.garbage,
 		}
 		if tt.isFull {
 			v.State.Level = Full

@@ -9,6 +9,9 @@ type Headroom struct {
 	LogBytes        int64 // for the growth of the commit log, if that is on the volume
 	CompactionBytes int64 // for the temporary output of compactions and cleanup
 	DeleteBytes     int64 // for deletes; the writes that reads need may take half of it
+
+	// StepBytes is the part of CompactionBytes that one step takes: half of it, unless the tables are small.
+	StepBytes int64
 }
 
 // Bytes returns the size of the whole headroom.
@@ -22,10 +25,27 @@ const (
 	AddsData   Priority = iota // none of it
 	ServesRead                 // half of Headroom.DeleteBytes: a read repair, or a step to finish a Paxos round
 	Deletes                    // all of Headroom.DeleteBytes
+	// Replaces is for the copy of a dead node. If that did not fit on an equal disk, a full cluster could neither
+	// replace the node nor add another. It leaves only the parts for flushes, the commit log and one compaction step.
+	Replaces
 	// Essential is for a small write that removes a stored batch, on which the start of a node can depend. The store
 	// attempts it however full the disk is.
 	Essential
 )
+
+// KeptBy returns the part of the headroom that the writes of a priority must leave.
+func (h Headroom) KeptBy(p Priority) int64 {
+	switch p {
+	case ServesRead:
+		return h.Bytes() - h.DeleteBytes/2
+	case Deletes, Essential:
+		return h.Bytes() - h.DeleteBytes
+	case Replaces:
+		return h.FlushBytes + h.LogBytes + h.StepBytes
+	default:
+		return h.Bytes()
+	}
+}
 
 // Space is a measurement of one volume.
 type Space struct {
@@ -41,13 +61,7 @@ func (s Space) SpareBytes() int64 { return s.SpareBytesFor(AddsData) }
 // SpareBytesFor returns how much the writes of a priority may still add.
 func (s Space) SpareBytesFor(p Priority) int64 {
 	h := s.Headroom
-	spare := s.FreeBytes + s.TemporaryBytes - h.Bytes()
-	switch p {
-	case ServesRead:
-		spare += h.DeleteBytes / 2
-	case Deletes, Essential:
-		spare += h.DeleteBytes
-	}
+	spare := s.FreeBytes + s.TemporaryBytes - h.KeptBy(p)
 
 	// A step may be larger than the headroom, and a flush cannot wait for its end.
 	return min(spare, s.FreeBytes-h.FlushBytes-h.LogBytes)
@@ -135,18 +149,26 @@ func (s Space) Urgency(garbageBytes int64, most int) int {
 }
 
 // Total returns how many bytes are free on some volumes, of which there must be at least one, and how many of those
-// bytes are headroom. Work that adds data may take the difference, which is negative if all are inside their headroom.
-func Total(volumes []Space) (free, headroom int64) {
+// bytes the work of a priority must leave. It may take the difference, which is negative if no volume has any spare.
+func Total(volumes []Space, p Priority) (free, kept int64) {
 	// New SSTables go to the volume with most space, so one full volume takes nothing from the others.
-	most := volumes[0].SpareBytes()
+	most := volumes[0].SpareBytesFor(p)
 	var spare int64
 	for _, s := range volumes {
 		free += s.FreeBytes
-		spare += max(0, s.SpareBytes())
-		most = max(most, s.SpareBytes())
+		spare += max(0, s.SpareBytesFor(p))
+		most = max(most, s.SpareBytesFor(p))
 	}
 	return free, free - spare - min(0, most)
 }
 
-// IngestBytes returns how much must be free to add some bytes of SSTables outside the headroom, which grows with them.
-func IngestBytes(bytes, headroom int64) int64 { return bytes + headroom + DeleteShare(max(bytes, 0)) }
+// TimeUntilFull returns how long the spare space lasts once some bytes of SSTables are pinned. Overwrites then free
+// nothing, so each written byte is added, until all pinned data has been replaced. It returns false if the spare space
+// is enough for that, or lasts for more than a year.
+func TimeUntilFull(spareBytes, pinnedBytes int64, bytesPerSecond float64) (time.Duration, bool) {
+	const year = 365 * 24 * time.Hour
+	if pinnedBytes <= spareBytes || bytesPerSecond*year.Seconds() <= float64(max(spareBytes, 0)) {
+		return 0, false
+	}
+	return time.Duration(float64(max(spareBytes, 0)) / bytesPerSecond * float64(time.Second)), true
+}

@@ -19,9 +19,9 @@ var levelCases = []struct {
 	{name: "not yet recovered", free: 109, mustRecover: true, isFull: true, isTight: true, isShortSoon: true},
 	{name: "recovered", free: 110, mustRecover: true, isTight: true, isShortSoon: true},
 	{name: "an empty node recovers with 64 KiB", free: 1, hasNoHeadroom: true, mustRecover: true},
-	{name: "disagree 7: recent writes count for priorities, and not for garbage", free: 200, taken: 1,
+	{name: "recent writes count for priorities, and not for garbage", free: 200, taken: 1,
 		isShortSoon: true},
-	{name: "disagree 8: full without being tight", hasNoHeadroom: true, mustRecover: true, isFull: true,
+	{name: "an empty node is full without being tight", hasNoHeadroom: true, mustRecover: true, isFull: true,
 		isShortSoon: true},
 }
 
@@ -48,15 +48,15 @@ func TestLevel(t *testing.T) {
 }
 
 func TestSpareBytesFor(t *testing.T) {
-	headroom := Headroom{FlushBytes: 1, LogBytes: 9, CompactionBytes: 50, DeleteBytes: 40}
+	headroom := Headroom{FlushBytes: 1, LogBytes: 9, CompactionBytes: 50, StepBytes: 25, DeleteBytes: 40}
 	for _, tt := range []struct {
 		free, temporary int64
-		want            [4]int64 // by priority
+		want            [5]int64 // by priority
 	}{
-		{100, 0, [4]int64{0, 20, 40, 40}},
-		{70, 0, [4]int64{-30, -10, 10, 10}},
-		{70, 30, [4]int64{0, 20, 40, 40}},
-		{20, 200, [4]int64{10, 10, 10, 10}}, // flushes and the log cannot wait for the end of a step
+		{100, 0, [5]int64{0, 20, 40, 65, 40}},
+		{70, 0, [5]int64{-30, -10, 10, 35, 10}},
+		{70, 30, [5]int64{0, 20, 40, 60, 40}},
+		{20, 200, [5]int64{10, 10, 10, 10, 10}}, // flushes and the log cannot wait for the end of a step
 	} {
 		s := Space{FreeBytes: tt.free, TemporaryBytes: tt.temporary, Headroom: headroom}
 		for p, want := range tt.want {
@@ -136,7 +136,7 @@ func TestTotal(t *testing.T) {
 		{"a full volume takes nothing from the other", 300, 30, 130},
 		{"both are full", 90, 30, 130},
 	} {
-		free, headroom := Total([]Space{spaceWith(tt.a), spaceWith(tt.b)})
+		free, headroom := Total([]Space{spaceWith(tt.a), spaceWith(tt.b)}, AddsData)
 		if free != (tt.a+tt.b)*unit || headroom != tt.wantHeadroom*unit {
 			t.Errorf("%s: %d are free, and %d are headroom", tt.name, free/unit, headroom/unit)
 		}

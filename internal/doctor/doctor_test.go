@@ -58,8 +58,8 @@ func healthy() *Cluster {
 
 // dataSpace describes a disk of 1,000 GiB, of which 400 are free.
 func dataSpace(replaceableGiB, largestSSTableGiB int64) report.DataSpace {
-	return report.DataSpace{TotalBytes: 1000 * gib, FreeBytes: 400 * gib, ReplaceableBytes: replaceableGiB * gib,
-		LargestSSTableBytes: largestSSTableGiB * gib, LargestSSTableOf: "shop.orders", GrowthBytesPerDay: gib}
+	return report.DataSpace{TotalBytes: 1000 * gib, FreeBytes: 400 * gib, NeededBytes: 101 * gib,
+		ReplaceableBytes: replaceableGiB * gib, LargestSSTableBytes: largestSSTableGiB * gib, LargestSSTableOf: "shop.orders", GrowthBytesPerDay: gib}
 }
 
 // fill puts needed data and garbage, in GiB, on the node's disk of 1,000 GiB, and returns its volume.
@@ -512,6 +512,10 @@ func TestRules(t *testing.T) {
 			"warning replacement-space [10.0.0.2]", "cannot replace the node in 10 days"},
 		{func(_ *Cluster, n *Node) { n.Host.Data = dataSpace(100, 1) },
 			"critical replacement-space [10.0.0.2]", "cannot replace the node now"},
+		{func(_ *Cluster, n *Node) {
+			n.Host.Data = dataSpace(100, 1)
+			n.Host.Data.NeededBytes = 80 * gib // the rest of its load is garbage
+		}, "", ""},
 		{func(_ *Cluster, n *Node) { n.Host.Data = dataSpace(900, 99) }, "", ""},
 		{func(_ *Cluster, n *Node) { n.Host.Data = dataSpace(900, 101) },
 			"warning large-sstable [10.0.0.2]", "ctl compact shop orders"},

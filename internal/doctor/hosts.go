@@ -275,15 +275,16 @@ func ephemeralPort(n *Node) (out []report.Finding) {
 	return out
 }
 
-// replacementSpace warns if a node's data does not fit on an empty disk like its own, or soon will not. That happens
-// below report.DiskPercentMax only if the disk is small beside the memtables and the commit log.
+// replacementSpace warns if a node's needed data does not fit on an empty disk like its own, or soon will not. That
+// happens below report.DiskPercentMax only if the disk is small beside the memtables and the commit log. Garbage does
+// not count, because the sources of a replacement keep theirs within the space that they have.
 func replacementSpace(n *Node) []report.Finding {
 	space := n.Host.Data
-	if space.TotalBytes == 0 || n.LoadBytes == nil {
+	if space.TotalBytes == 0 || space.NeededBytes == 0 {
 		return nil
 	}
 	growth := max(space.GrowthBytesPerDay, 0)
-	spare := space.ReplaceableBytes - *n.LoadBytes
+	spare := space.ReplaceableBytes - space.NeededBytes
 	if spare >= growth*int64(fullWarn/day) {
 		return nil
 	}
@@ -293,8 +294,8 @@ func replacementSpace(n *Node) []report.Finding {
 	}
 	return []report.Finding{{
 		Severity: criticalIf(spare < 0),
-		Problem: fmt.Sprintf("A machine with the same disks cannot replace the node %s: it has %s of data, and %s "+
-			"would fit.", when, bytesize.Format(*n.LoadBytes), bytesize.Format(space.ReplaceableBytes)),
+		Problem: fmt.Sprintf("A machine with the same disks cannot replace the node %s: it has %s of needed data, "+
+			"and %s would fit.", when, bytesize.Format(space.NeededBytes), bytesize.Format(space.ReplaceableBytes)),
 		Why: "A replacement also needs space for its commit log, flushes and compactions. It waits until it has that.",
 		Fix: "Enlarge the disks, also those of future machines, or add nodes.",
 	}}

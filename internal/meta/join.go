@@ -34,6 +34,12 @@ func (Withdraw) Kind() string { return "withdraw" }
 // Kind implements Change.
 func (ResumeJoins) Kind() string { return "resume_joins" }
 
+// IsReplacing reports whether a node is the replacement of a dead member, and has not taken its place yet.
+func (s *State) IsReplacing(id helenus.HostID) bool {
+	n := s.Node(id)
+	return n != nil && n.Replaces != helenus.HostID{}
+}
+
 func (j Join) apply(s *State) (*State, error) {
 	node := j.Node
 	node.State = ring.Joining

@@ -128,7 +128,12 @@ func (l *Log) DiskBytes() int64 {
 func (l *Log) GrowthBytes(liveBytes int64) int64 { return max(0, -l.surplusBytes(liveBytes)) }
 
 func (l *Log) surplusBytes(liveBytes int64) int64 {
-	return l.DiskBytes() - l.RetainedBytes() - liveBytes - (1+preparedMin)*int64(l.opts.SegmentSize)
+	return l.DiskBytes() - l.RetainedBytes() - l.BytesFor(liveBytes)
+}
+
+// BytesFor returns the size of the log's files when its live segments hold liveBytes.
+func (l *Log) BytesFor(liveBytes int64) int64 {
+	return liveBytes + (1+preparedMin)*int64(l.opts.SegmentSize)
 }
 
 // Shrink deletes the free files that the log does not need for liveBytes of records. If flushed segments are still

@@ -24,19 +24,18 @@ const (
 // the data that wins stays in its SSTable, and a tombstone there cannot be purged while older data remains here.
 type unshadowed struct {
 	row.Partitions
-	job     *Job
-	filter  row.Filter
-	tables  []*sstable.Table
-	sources []row.Partition
-	merger  row.Merger
-	shadow  row.Shadow
-	other   row.Partition // the version in Others of the current partition; nil if there is none
+	versions versionFinder
+	sources  []row.Partition
+	merger   row.Merger
+	shadow   row.Shadow
+	other    row.Partition // the version in Others of the current partition; nil if there is none
 }
 
 func (j *Job) withoutGarbage(ps row.Partitions) row.Partitions {
 	filter := *j.allRows()
 	filter.Slices = []row.Slice{extentOf(j.Inputs)}
-	return &unshadowed{Partitions: ps, job: j, filter: filter, shadow: row.Shadow{Cells: j.Garbage == GarbageCells}}
+	return &unshadowed{Partitions: ps, versions: versionFinder{job: j, filter: filter},
+		shadow: row.Shadow{Cells: j.Garbage == GarbageCells}}
 }
 
 // MayShadow reports whether an SSTable may delete or overwrite anything in the inputs. The others need not be read,
@@ -75,8 +74,7 @@ func (u *unshadowed) Next() (row.Partition, error) {
 		return nil, err
 	}
 
-	u.tables = u.job.Others.At(u.tables[:0], p.Key())
-	u.sources, err = u.job.appendVersions(u.sources[:0], u.tables, p.Key(), &u.filter)
+	u.sources, err = u.versions.find(u.sources[:0], p.Key())
 	if err != nil {
 		return nil, err
 	}
@@ -119,4 +117,6 @@ func (u *unshadowed) closeOther() (err error) {
 }
 
 // Close implements row.Partitions.
-func (u *unshadowed) Close() error { return errors.Join(u.closeOther(), u.Partitions.Close()) }
+func (u *unshadowed) Close() error {
+	return errors.Join(u.closeOther(), u.versions.close(), u.Partitions.Close())
+}

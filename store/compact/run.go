@@ -105,8 +105,8 @@ type Result struct {
 	txn *sstable.Txn
 }
 
-// Retire marks the inputs obsolete, so that they are deleted once all of them are unreferenced. The caller must take
-// the inputs out of service before calling Retire, and release its references afterwards.
+// Retire marks the inputs obsolete, so that each is deleted once it is unreferenced. The caller must take the
+// inputs out of service before calling Retire, and release its references afterwards.
 func (r *Result) Retire() *sstable.Removal { return r.txn.Retire(r.job.old()) }
 
 func (j *Job) old() []*sstable.Table {
@@ -127,11 +127,7 @@ func Run(ctx context.Context, j *Job) (*Result, error) {
 
 // writeShards merges the inputs, and writes each shard between Borders to its own SSTables.
 func (j *Job) writeShards(ctx context.Context, txn *sstable.Txn) ([]sstable.Descriptor, error) {
-	all := spanOf(j.Inputs[0])
-	for _, t := range j.Inputs {
-		all = span{min(all.first, spanOf(t).first), max(all.last, spanOf(t).last)}
-	}
-	shards := all.cut(j.Borders)
+	shards := spanOfAll(j.Inputs).cut(j.Borders)
 	if len(shards) == 1 {
 		open := row.Bound{Open: true}
 		return j.write(j.writerOptions(ctx, txn), j.merged(ctx, open, open, math.MaxInt64))
@@ -164,6 +160,15 @@ func (j *Job) writeShards(ctx context.Context, txn *sstable.Txn) ([]sstable.Desc
 
 	err := g.Wait()
 	return slices.Concat(outputs...), err
+}
+
+// spanOfAll returns the smallest span that has some SSTables, of which there must be at least one.
+func spanOfAll(tables []*sstable.Table) span {
+	all := spanOf(tables[0])
+	for _, t := range tables {
+		all = span{min(all.first, spanOf(t).first), max(all.last, spanOf(t).last)}
+	}
+	return all
 }
 
 func (j *Job) writeShard(ctx context.Context, o sstable.WriterOptions, s span) ([]sstable.Descriptor, error) {

@@ -290,8 +290,8 @@ func TestInputsDeletedOnLastRelease(t *testing.T) {
 	n.compact(append([]*sstable.Table(nil), n.live...), nil)
 	sets, _, err := sstable.List(n.fs, dir)
 	n.must(err)
-	if len(sets) != 3 {
-		t.Fatalf("%v while one is read", sets)
+	if len(sets) != 2 || sets[0] != reader.Descriptor() {
+		t.Fatalf("%v while one is read, want only that input and the output", sets)
 	}
 	b, err := rowtest.PrintAll(nil, n.table, reader.Scan(&row.Filter{Slices: row.AllRows()}, sstable.ReadOptions{}))
 	if err != nil || !strings.Contains(string(b), "row 1") {

@@ -61,10 +61,10 @@
 // that holds them back, but two live windows never are.
 //
 // Pinned inputs free nothing. An SSTable is pinned while it has another hard link, as from a snapshot, or while a
-// backup or a stream sends it. Reclaiming leaves it alone. Any other compaction of it, also an operator's, runs only if
-// its output fits outside the headroom. Healing is exempt. The strategy also waits for the SSTables that are being
-// sent, unless a second copy of them all would fit. Its merges would otherwise take the space that a base backup needs,
-// and give it ever new SSTables to upload (see agent/backup).
+// backup or a stream sends it. It stays on the disk after its compaction, and so the output is a second copy. A
+// background compaction makes that copy only if the volume stays within its budget, counting as garbage the copy and
+// all that pins keep already, and not counting the headroom as free. Otherwise it goes on without its pinned inputs.
+// An operator's compaction runs if its output fits outside the headroom, and healing is exempt.
 //
 // # Measuring
 //
@@ -72,7 +72,8 @@
 // spread evenly over its bytes. Of a large partition it takes some blocks. The garbage of an SSTable is what it stores,
 // less what it adds to the merge of the newer ones. Appends and tombstones that must be kept therefore measure as
 // exactly no garbage. Nothing is stored, so a node measures again after a restart. This package decides when a table is
-// sampled again, which is at least once a day.
+// sampled again: within a minute of a flush of tombstones, when it has grown by much, and at least once a day. As a
+// table grows, its SSTables take turns; see Estimates.BeginTurn.
 //
 // # When writes outrun reclaiming
 //
@@ -86,8 +87,9 @@
 // # Cost and limitations
 //
 //   - Reclaiming adds to the write amplification, and to the uploads of a backup.
-//   - A rewrite looks up each of its keys in the newer SSTables, through the block cache.
-//   - A sample reads through the block cache too. Its cost on a node with terabytes is extrapolated, not measured.
+//   - A rewrite scans the SSTables that may shadow its input. Only in much larger ones does it look up its keys, through
+//     the block cache.
+//   - A sample reads through the block cache. Its cost on a node with terabytes is extrapolated, not measured.
 //   - Between its daily samples, a table of more than 32 SSTables is only spot-checked. That may miss deletes that
 //     affect less than a 32nd of it.
 //   - Rows that never expire in several time windows hold back the tombstones of their own partitions in later windows.

@@ -60,19 +60,26 @@ type LastSample struct {
 	In Conditions
 	// HasCompacted is set if a compaction has succeeded since. It may have released the tombstones of other SSTables.
 	HasCompacted bool
+	// HasDeleted is set if tombstones have been flushed since. A few of them may have deleted most of the table.
+	HasDeleted bool
+	// IsPartial is set if it has measured only the SSTables whose turn it was.
+	IsPartial bool
 }
 
 // IsRecent reports whether the next sample must wait, unless the table has grown much. tombstoneSeconds is the table's
 // tombstone_compaction_interval.
 func (l LastSample) IsRecent(now time.Time, tombstoneSeconds int64, n Node) bool {
+	if n.IsFull || l.HasDeleted {
+		return false
+	}
 	age := now.Sub(l.At).Abs()
-	return age < SampleInterval && age.Seconds() < float64(tombstoneSeconds) && !n.IsFull
+	return age < SampleInterval && age.Seconds() < float64(tombstoneSeconds)
 }
 
 // IsOutdated reports whether a new sample could have another result.
 func (l LastSample) IsOutdated(now time.Time, in Conditions, addedBytes int64) bool {
-	hasChanged := l.HasCompacted || addedBytes > 0 || in != l.In
-	return hasChanged || now.Sub(l.At).Abs() >= SampleIntervalMax
+	hasChanged := l.HasCompacted || l.HasDeleted || addedBytes > 0 || in != l.In
+	return hasChanged || l.IsPartial || now.Sub(l.At).Abs() >= SampleIntervalMax
 }
 
 // DeadCounter counts the cells of SSTables that have expired or become purgeable, from their statistics.

@@ -17,6 +17,9 @@ type Estimates struct {
 	last      LastSample
 	shortfall float64          // see compact.State.MergeShortfall
 	obstacle  compact.Obstacle // of the last attempt to choose a step
+	// growthRate is the garbage that the SSTables have recently gained, as a multiple of their exposedShare.
+	growthRate float64
+	turn       uint32 // of the last call of BeginTurn
 }
 
 // fileEstimate is the estimate of one SSTable, from its own sample or from the estimates of the SSTables that it
@@ -25,7 +28,10 @@ type fileEstimate struct {
 	compact.Estimate
 	// unsampledBytes is how much flushed or streamed data has gone into the SSTable since the table's last sample.
 	unsampledBytes int64
-	sample         fileSample // zero unless the estimate is from the SSTable's own sample
+	// staleShare is how much was added to the table between the estimate and the table's last sample, as a share of
+	// the table.
+	staleShare float64
+	sample     fileSample // zero unless the estimate is from the SSTable's own sample
 }
 
 // fileSample describes the last sample of an SSTable.
@@ -35,11 +41,11 @@ type fileSample struct {
 	deadSteps int64  // see File.DeadSteps
 }
 
-// Of returns the estimate of an SSTable, or the zero value.
+// Of returns the estimate of an SSTable with its extrapolated garbage, or the zero value.
 func (g *Estimates) Of(id sstable.Descriptor) compact.Estimate {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.byFile[id].Estimate
+	return g.extrapolateLocked(g.byFile[id])
 }
 
 func (g *Estimates) ofLocked(f File) fileEstimate {
@@ -114,13 +120,14 @@ func (g *Estimates) Inherit(old, fresh []File, reclaims bool) {
 
 	written := float64(totalBytes(fresh))
 	freed := max(0, float64(totalBytes(old))-written)
-	var garbage, alone, tombstones, unsampled float64
+	var garbage, alone, tombstones, unsampled, stale float64
 	for _, f := range old {
 		e := g.ofLocked(f)
 		garbage += e.Garbage * float64(f.Bytes)
 		alone += e.Alone * float64(f.Bytes)
 		tombstones += e.Tombstones * float64(f.Bytes)
 		unsampled += float64(e.unsampledBytes)
+		stale += e.staleShare * float64(f.Bytes)
 		delete(g.byFile, f.ID)
 	}
 
@@ -129,6 +136,7 @@ func (g *Estimates) Inherit(old, fresh []File, reclaims bool) {
 		if !reclaims {
 			e.Garbage = min(max(garbage-freed, 0)/written, 1)
 			e.Alone = min(max(alone-freed, 0)/written, e.Garbage)
+			e.staleShare = stale / (written + freed)
 		}
 		e.Tombstones = min(tombstones/written, 1-e.Garbage)
 		g.setLocked(f, e)
@@ -159,6 +167,13 @@ func (g *Estimates) NoteReclaimed(r Reclaimed) {
 	}
 }
 
+// NoteTombstones records that a flush has added tombstones to the table's SSTables.
+func (g *Estimates) NoteTombstones() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.last.HasDeleted = true
+}
+
 // Last describes the table's last sample.
 func (g *Estimates) Last() LastSample {
 	g.mu.Lock()
@@ -172,6 +187,8 @@ type Candidate struct {
 	Index int              // in the argument of BeginSample
 	Last  compact.Estimate // its estimate so far
 	Seed  uint64           // that of its last sample
+
+	staleShare float64 // see fileEstimate
 }
 
 // BeginSample records that a sample covers all SSTables of a table, and forgets the SSTables that have left it. It
@@ -179,7 +196,10 @@ type Candidate struct {
 func (g *Estimates) BeginSample(now time.Time, in Conditions, files []File) (due, others []Candidate) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	return g.beginSampleLocked(now, in, files)
+}
 
+func (g *Estimates) beginSampleLocked(now time.Time, in Conditions, files []File) (due, others []Candidate) {
 	// A merge that has fallen short is worth another attempt as the table is written over, or after a day.
 	rewritten := float64(g.unsampledBytesLocked(files)) / float64(totalBytes(files)+1)
 	days := now.Sub(g.last.At).Abs().Hours() / 24
@@ -187,15 +207,20 @@ func (g *Estimates) BeginSample(now time.Time, in Conditions, files []File) (due
 
 	g.last.In = in
 	g.last.HasCompacted = false
+	g.last.HasDeleted = false
+	g.last.IsPartial = false
 
 	old := g.byFile
 	g.byFile = map[sstable.Descriptor]fileEstimate{}
 	for i, f := range files {
-		e := old[f.ID]
+		e, isKnown := old[f.ID]
 		e.unsampledBytes = 0
+		if isKnown {
+			e.staleShare += rewritten
+		}
 		g.setLocked(f, e)
 
-		c := Candidate{File: f, Index: i, Last: e.Estimate, Seed: e.sample.seed}
+		c := Candidate{File: f, Index: i, Last: e.Estimate, Seed: e.sample.seed, staleShare: e.staleShare}
 		if now.Sub(e.sample.at).Abs() >= SampleIntervalMax || f.DeadSteps != e.sample.deadSteps {
 			due = append(due, c)
 		} else {

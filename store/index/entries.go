@@ -221,8 +221,8 @@ func (se *Set) Closed(f *sstable.Table, obsolete bool) {
 	for _, name := range slices.Sorted(maps.Keys(sets)) {
 		err := sets[name].Unref()
 		if obsolete {
-			err = errors.Join(err, se.removeEntrySets(f.Dir()+"/"+DirName+"/"+name,
-				func(d sstable.Descriptor) bool { return d == f.Descriptor() }))
+			dir := f.Dir() + "/" + DirName + "/" + name
+			err = errors.Join(err, sstable.RemoveComponents(se.storage.opts.FS, dir, f.Descriptor()))
 		}
 		if err != nil { // Recover removes orphaned entries at the next start
 			se.storage.opts.Log.Warn("cannot remove index entries", "index", name, "error", err)

@@ -284,8 +284,10 @@ func (cs *componentSet) sumAll() error {
 	return nil
 }
 
+const tocBytesMax = 1 << 16
+
 func (cs *componentSet) readTOC() (out []Component, err error) {
-	b, err := vfs.ReadFile(cs.opts.FS, cs.path(TOC), 1<<16)
+	b, err := vfs.ReadFile(cs.opts.FS, cs.path(TOC), tocBytesMax)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil // TOC.txt may be missing
 	}

@@ -105,6 +105,26 @@ func (t *Table) Excerpt(ranges []token.Range) (*Excerpt, error) {
 	return e, nil
 }
 
+// StoredBytes estimates the size of the SSTable that the receiver builds. The stream can be much larger, because it has
+// whole blocks at both ends of each token range, and the receiver keeps only a part of those.
+func (e *Excerpt) StoredBytes() int64 { return e.table.shareOfFiles(e.dataBytes) }
+
+// ExcerptBytes returns the sum of Excerpt.StoredBytes for some SSTables and token ranges. It reads only their indexes.
+func ExcerptBytes(tables []*Table, ranges []token.Range) (bytes int64) {
+	for _, t := range tables {
+		// A corrupt SSTable cannot be streamed, which the stream reports.
+		if dataBytes, err := t.BytesInRanges(ranges); err == nil && dataBytes > 0 {
+			bytes += t.shareOfFiles(dataBytes)
+		}
+	}
+	return bytes
+}
+
+// shareOfFiles returns the part of all files that belongs to some uncompressed bytes of Data.db.
+func (t *Table) shareOfFiles(dataBytes int64) int64 {
+	return int64(float64(t.Bytes()) * float64(dataBytes) / float64(t.data.size))
+}
+
 // BytesInRanges returns the uncompressed size of the partitions in the given token ranges.
 func (t *Table) BytesInRanges(ranges []token.Range) (n int64, err error) {
 	spans, err := t.spans(ranges)

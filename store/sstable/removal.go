@@ -3,36 +3,49 @@ package sstable
 import (
 	"errors"
 	"io/fs"
+	"slices"
 	"sync/atomic"
 
 	"helenus/internal/lock"
 	"helenus/internal/vfs"
 )
 
-// Removal deletes the SSTables that a transaction has replaced. It deletes them together, when the last one is closed.
+// Removal deletes the SSTables that a transaction has replaced. Each goes when it is closed, so a backup that still
+// sends one of them keeps only that one on the disk. The transaction log goes last: after a crash in between, it tells
+// recovery that the remaining SSTables are obsolete too.
 type Removal struct {
-	open atomic.Int32 // how many of them are not closed
 	done atomic.Bool
 
-	mu  lock.Mutex // guards the fields below; held while the files are deleted
+	mu  lock.Mutex // guards the fields below; held while files are deleted
 	txn *Txn       // nil once it is released
-	old []*Table
+	old []*Table   // those that are not closed
 }
 
 // Retire marks the SSTables that Commit has removed as obsolete. The caller must hold a reference on each, and take
 // them out of service.
 func (t *Txn) Retire(old []*Table) *Removal {
-	r := &Removal{txn: t, old: old}
-	r.open.Store(int32(len(old)))
+	r := &Removal{txn: t, old: slices.Clone(old)}
 	for _, f := range old {
-		f.MarkObsolete(func() error {
-			if r.open.Add(-1) > 0 {
-				return nil
-			}
-			return r.release()
-		})
+		f.MarkObsolete(func() error { return r.remove(f) })
 	}
 	return r
+}
+
+// remove deletes an SSTable that has been closed.
+func (r *Removal) remove(f *Table) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	// After Finish, the name may belong to an SSTable that an operator has copied in.
+	if r.txn == nil {
+		return nil
+	}
+
+	r.old = slices.DeleteFunc(r.old, func(other *Table) bool { return other == f })
+	if len(r.old) > 0 {
+		return r.txn.releaseOne(f.Descriptor())
+	}
+	return r.releaseLocked()
 }
 
 // IsDone reports whether the Removal will delete nothing more.
@@ -42,7 +55,7 @@ func (r *Removal) IsDone() bool { return r.done.Load() }
 // that is still open stays readable through file descriptors, but can no longer be linked.
 func (r *Removal) Finish() (err error) {
 	r.mu.Lock()
-	old := r.old
+	old := slices.Clone(r.old)
 	r.mu.Unlock()
 	for _, f := range old {
 		if f.Ref() {
@@ -50,12 +63,13 @@ func (r *Removal) Finish() (err error) {
 			err = errors.Join(err, f.Unref())
 		}
 	}
-	return errors.Join(err, r.release())
-}
 
-func (r *Removal) release() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	return errors.Join(err, r.releaseLocked())
+}
+
+func (r *Removal) releaseLocked() error {
 	if r.txn == nil {
 		return nil
 	}

@@ -203,10 +203,10 @@ func (t *Table) IsBeingSent() bool { return t.pins.Load() > 0 }
 
 // IsPinned reports whether the SSTable would stay on the disk if a compaction replaced it, because of Pin, or because a
 // snapshot or an incremental backup has a hard link to it.
-func (t *Table) IsPinned() bool {
-	if t.IsBeingSent() {
-		return true
-	}
+func (t *Table) IsPinned() bool { return t.IsBeingSent() || t.IsLinked() }
+
+// IsLinked reports whether the SSTable has another hard link, as from a snapshot or an incremental backup.
+func (t *Table) IsLinked() bool {
 	info, err := t.opts.FS.Stat(t.Path())
 	return err == nil && info.Linked // a compaction reports the error
 }

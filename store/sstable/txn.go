@@ -194,7 +194,8 @@ func (t *Txn) CommitBy(decide func() error, remove ...Descriptor) error {
 		return t.wrap("commit", err)
 	}
 
-	t.remove, t.ended = remove, true
+	t.remove = slices.Clone(remove)
+	t.ended = true
 	return nil
 }
 
@@ -208,12 +209,8 @@ func (t *Txn) recordRemovals(sets []Descriptor) error {
 		records[i] = txnRecord{kind: txnRemove, path: vfs.Join(t.dirs[0], d.String())}
 	}
 	for _, dir := range t.dirs {
-		names, err := t.fs.List(dir)
-		if err != nil {
-			return err
-		}
 		for i, d := range sets {
-			if err := t.countFiles(&records[i], dir, d, namesOf(d, names)); err != nil {
+			if err := t.countFiles(&records[i], dir, d); err != nil {
 				return err
 			}
 		}
@@ -228,41 +225,51 @@ type modTimer interface {
 }
 
 // countFiles adds the files that an SSTable has in dir to its REMOVE record.
-func (t *Txn) countFiles(r *txnRecord, dir string, d Descriptor, names []string) error {
-	times, _ := t.fs.(modTimer)
-	for _, name := range names {
-		// Do not count temporary files, which a concurrent Relabel may have created.
-		if isTemporary(name) {
+func (t *Txn) countFiles(r *txnRecord, dir string, d Descriptor) error {
+	for _, path := range componentPaths(t.fs, dir, d) {
+		updated, err := t.modifiedMillis(path)
+		if errors.Is(err, iofs.ErrNotExist) {
 			continue
 		}
+		if err != nil {
+			return err
+		}
+
 		r.path = vfs.Join(dir, d.String())
 		r.files++
-		if times != nil {
-			at, err := times.ModTime(vfs.Join(dir, name))
-			if err != nil {
-				return err
-			}
-			r.updated = max(r.updated, at.UnixMilli())
-		}
+		r.updated = max(r.updated, updated)
 	}
 	return nil
 }
 
-// namesOf returns the file names in sorted that belong to the SSTable d. A cleanup or a TRUNCATE can remove thousands
-// of SSTables, so it does not compare each with every name.
-func namesOf(d Descriptor, sorted []string) []string {
-	prefix := d.String() + "-"
-	first, _ := slices.BinarySearch(sorted, prefix)
-	end := first
-	for end < len(sorted) && strings.HasPrefix(sorted[end], prefix) {
-		end++
+// modifiedMillis returns when a file was last modified, or 0 if the file system does not record that.
+func (t *Txn) modifiedMillis(path string) (int64, error) {
+	if times, ok := t.fs.(modTimer); ok {
+		at, err := times.ModTime(path)
+		return at.UnixMilli(), err
 	}
-	return sorted[first:end]
+	_, err := t.fs.Stat(path)
+	return 0, err
 }
 
 // Release deletes the SSTables that Commit removed, and then the log. They must have no readers. If the node stops
 // first, recovery does the same.
-func (t *Txn) Release() error { return t.finish(t.remove) }
+func (t *Txn) Release() error {
+	return t.finish(func(dir string) error { return removeComplete(t.fs, dir, t.remove) })
+}
+
+// releaseOne deletes one of the SSTables that Commit removed, ahead of Release. Release makes that durable.
+func (t *Txn) releaseOne(d Descriptor) error {
+	for _, dir := range t.dirs {
+		if err := RemoveComponents(t.fs, dir, d); err != nil {
+			return t.wrap("finish", err)
+		}
+	}
+
+	// The name is free now, so Release must not delete it again.
+	t.remove = slices.DeleteFunc(t.remove, func(other Descriptor) bool { return other == d })
+	return nil
+}
 
 // Abort removes the new SSTables and the log. It writes nothing, because the disk may be full.
 func (t *Txn) Abort() error {
@@ -270,14 +277,16 @@ func (t *Txn) Abort() error {
 		return t.wrap("abort", errEnded)
 	}
 	t.ended = true
-	return t.finish(t.add)
+	return t.finish(func(dir string) error { return removeSSTables(t.fs, dir, t.add) })
 }
 
-func (t *Txn) finish(gone []Descriptor) error {
+// finish calls removeIn for each directory, and then removes the log. removeIn must make its deletions durable, or the
+// SSTables could return without the log that marks them as obsolete.
+func (t *Txn) finish(removeIn func(dir string) error) error {
 	err := t.close()
 	for _, dir := range t.dirs {
 		if err == nil {
-			err = removeSSTables(t.fs, dir, gone)
+			err = removeIn(dir)
 		}
 	}
 	for _, dir := range t.dirs {
@@ -289,25 +298,6 @@ func (t *Txn) finish(gone []Descriptor) error {
 		return t.wrap("finish", err)
 	}
 	return nil
-}
-
-// removeSSTables durably deletes all files of the given SSTables.
-func removeSSTables(fs vfs.FS, dir string, gone []Descriptor) error {
-	if len(gone) == 0 {
-		return nil
-	}
-	names, err := fs.List(dir)
-	if err != nil {
-		return err
-	}
-	for _, d := range gone {
-		for _, name := range namesOf(d, names) {
-			if err := fs.Remove(vfs.Join(dir, name)); err != nil {
-				return err
-			}
-		}
-	}
-	return fs.SyncDir(dir)
 }
 
 func removeDurably(fs vfs.FS, dir, name string) error {

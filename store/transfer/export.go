@@ -27,8 +27,13 @@ type Export struct {
 // NewExport selects the parts of the SSTables in files that lie in ranges. It takes ownership of the caller's
 // references on files, even if it fails.
 func NewExport(ctx context.Context, t Table, files []*sstable.Table, ranges []token.Range) (*Export, error) {
+	// Reading the indexes of a large table takes long. Without the pins, reclaiming would meanwhile rewrite the SSTables
+	// that are held here, and fill the disk with second copies.
+	for _, f := range files {
+		f.Pin()
+	}
+
 	e := &Export{table: t}
-	var kept []*sstable.Table
 	for i, f := range files {
 		var x *sstable.Excerpt
 		err := ctx.Err()
@@ -39,19 +44,16 @@ func NewExport(ctx context.Context, t Table, files []*sstable.Table, ranges []to
 			}
 		}
 		if err != nil {
-			t.Release(append(kept, files[i:]...))
+			e.Close()
+			e.unpin(files[i:]...)
 			return nil, fmt.Errorf("store: export %s: %w", t.Def().QualifiedName(), err)
 		}
-		if x == nil {
-			t.Release(files[i : i+1])
-			continue
-		}
-		kept = append(kept, f)
-		e.Files = append(e.Files, &ExportFile{x})
-	}
 
-	for _, f := range kept {
-		f.Pin()
+		if x == nil {
+			e.unpin(f)
+		} else {
+			e.Files = append(e.Files, &ExportFile{x})
+		}
 	}
 	return e, nil
 }
@@ -155,8 +157,15 @@ func (e *Export) Close() {
 
 func (e *Export) release(f *ExportFile) {
 	f.Close()
-	f.Table().Unpin()
-	e.table.Release([]*sstable.Table{f.Table()})
+	e.unpin(f.Table())
+}
+
+// unpin gives up the pins and the references of some SSTables.
+func (e *Export) unpin(files ...*sstable.Table) {
+	for _, f := range files {
+		f.Unpin()
+	}
+	e.table.Release(files)
 }
 
 var _ io.ReaderAt = (*ExportFile)(nil)

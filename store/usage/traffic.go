@@ -4,7 +4,6 @@
 package usage
 
 import (
-	"math"
 	"math/rand/v2"
 	"slices"
 	"sync/atomic"
@@ -115,7 +114,7 @@ func (tr *Traffic) secondsLocked(now time.Duration) float64 {
 func (tr *Traffic) Decay(now time.Duration) {
 	tr.mu.Lock()
 	defer tr.mu.Unlock()
-	factor := math.Exp2(-(now - tr.decayed).Hours() / HalfLife.Hours())
+	factor := decay(now - tr.decayed)
 	tr.seconds = tr.secondsLocked(now) * factor
 	tr.decayed = now
 

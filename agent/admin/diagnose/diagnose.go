@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"net/netip"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"helenus"
@@ -71,9 +70,6 @@ type Admin struct {
 	started  time.Time
 	profiler profiler
 
-	// snapshotBytes is the result of the last measureSnapshots, by data directory. It is nil before the first.
-	snapshotBytes atomic.Pointer[map[string]int64]
-
 	// These fields are used only by Tick.
 	ticks     int
 	sampled   time.Time
@@ -108,7 +104,7 @@ const snapshotTicks = 5
 func (a *Admin) Tick() {
 	if a.ticks%snapshotTicks == 0 {
 		// After an error, snapshots keep their previous size. ctl diskusage reports the error.
-		_ = a.measureSnapshots()
+		_ = a.opts.Storage.MeasureSnapshots()
 	}
 	a.ticks++
 
@@ -202,14 +198,12 @@ func (a *Admin) outages() (out []report.Outage) {
 	return out
 }
 
-// streamedPercent is the space that a receiver needs at its peak, relative to its final data.
-const streamedPercent = 110
-
 // dataSpace sums up the volumes that hold data directories.
 func (a *Admin) dataSpace(volumes []report.Volume) (out report.DataSpace) {
 	c := a.opts.Config
-	// An empty disk must also hold the commit log, and keep the headroom.
-	var overhead int64
+	// An empty disk must also hold the commit log, and keep a part of the headroom.
+	var overhead, neededBytes int64
+	isMeasured := true
 	if !slices.ContainsFunc(volumes, func(v report.Volume) bool { return v.Directory == c.CommitLogDirectory }) {
 		overhead += c.CommitLogTotalBytes
 	}
@@ -225,9 +219,15 @@ func (a *Admin) dataSpace(volumes []report.Volume) (out report.DataSpace) {
 		if v.GrowthBytesPerDay != nil {
 			out.GrowthBytesPerDay += *v.GrowthBytesPerDay
 		}
-		overhead += v.RootReservedBytes + c.DiskReserveBytes + v.HeadroomBytes
+		overhead += v.RootReservedBytes + c.DiskReserveBytes + v.ReplacementHeadroomBytes
+		neededBytes += v.NeededBytes
+		isMeasured = isMeasured && !v.GarbageUnmeasured
 	}
-	out.ReplaceableBytes = max(out.TotalBytes-overhead, 0) / streamedPercent * 100
+
+	out.ReplaceableBytes = max(out.TotalBytes-overhead, 0)
+	if isMeasured {
+		out.NeededBytes = neededBytes
+	}
 	out.LargestSSTableOf, out.LargestSSTableBytes = a.opts.Subsystems.LargestSSTable()
 	return out
 }

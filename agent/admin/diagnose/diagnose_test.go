@@ -127,13 +127,15 @@ func TestReplaceableBytes(t *testing.T) {
 		DataDirectories: []string{"/a", "/b"}, CommitLogDirectory: "/log",
 		CommitLogTotalBytes: 1100, DiskReserveBytes: 50}})
 	data := []report.Volume{{Directory: "/a", TotalBytes: 7000, FreeBytes: 1, RootReservedBytes: 900},
-		{Directory: "/b", TotalBytes: 7000, FreeBytes: 2, HeadroomBytes: 2000}}
-	want := report.DataSpace{TotalBytes: 14000, FreeBytes: 3, ReplaceableBytes: 9000, LargestSSTableBytes: 7,
-		LargestSSTableOf: "ks.t"}
+		{Directory: "/b", TotalBytes: 7000, FreeBytes: 2, HeadroomBytes: 5000, ReplacementHeadroomBytes: 2000,
+			NeededBytes: 600, GarbageBytes: 300}}
+	want := report.DataSpace{TotalBytes: 14000, FreeBytes: 3, NeededBytes: 600, ReplaceableBytes: 9900,
+		LargestSSTableBytes: 7,
+		LargestSSTableOf:    "ks.t"}
 	if got := a.dataSpace(data); got != want {
 		t.Errorf("with the commit log on a data volume: got %+v, want %+v", got, want)
 	}
-	want.ReplaceableBytes = 10000
+	want.ReplaceableBytes = 11000
 	log := report.Volume{Directory: "/log", TotalBytes: 5000, GrowthBytesPerDay: new(int64(9))}
 	if got := a.dataSpace(append(data, log)); got != want {
 		t.Errorf("with a volume for the commit log: got %+v, want %+v", got, want)

@@ -3,20 +3,20 @@ package diagnose
 import (
 	"context"
 	"slices"
-	"strings"
 
 	"helenus/internal/adminapi/report"
 	"helenus/internal/metrics"
 	"helenus/store"
 )
 
-// Storage reports what the node keeps on its volumes. Only SnapshotBytes, DataDirBytes and Shortage may read directories.
+// Storage reports what the node keeps on its volumes. Only MeasureSnapshots, DataDirBytes and Shortage may read
+// directories.
 type Storage interface {
 	DataVolumes() ([]store.Volume, error)
 	// StuckShare returns the fraction of the node's garbage that has a compact.Obstacle.
 	StuckShare() float64
-	ReclaimableBytes() int64                  // see store.Store.ReclaimableBytes
-	SnapshotBytes() (map[string]int64, error) // see snapshot.Catalog.ExclusiveBytes
+	ReclaimableBytes() int64 // see store.Store.ReclaimableBytes
+	MeasureSnapshots() error // see store.Snapshots.Measure
 	// Shortage returns nil unless the data volumes are full. It fills in only what the live SSTables show.
 	Shortage() *report.Shortage
 	DataDirBytes(excluded ...string) int64 // see store.UsageMeter.DataDirBytes
@@ -70,7 +70,7 @@ func (a *Admin) Metrics() []metrics.Metric {
 
 // diskUsage measures the snapshots again, so that an operator sees the effect of ctl clearsnapshot at once.
 func (a *Admin) diskUsage(context.Context, report.Empty) (report.Volumes, error) {
-	if err := a.measureSnapshots(); err != nil {
+	if err := a.opts.Storage.MeasureSnapshots(); err != nil {
 		return report.Volumes{}, err
 	}
 	return report.Volumes{Volumes: a.describeVolumes(), ReclaimableBytes: a.opts.Storage.ReclaimableBytes()}, nil
@@ -83,7 +83,7 @@ func (a *Admin) shortage() *report.Shortage {
 		return nil
 	}
 
-	_ = a.measureSnapshots() // the last measurement will do
+	_ = a.opts.Storage.MeasureSnapshots() // the last measurement will do
 
 	c := a.opts.Config
 	var headroomBytes int64
@@ -102,26 +102,6 @@ func (a *Admin) shortage() *report.Shortage {
 		out.ForeignBytes = otherBytes
 	}
 	return out
-}
-
-func (a *Admin) measureSnapshots() error {
-	byTableDir, err := a.opts.Storage.SnapshotBytes()
-	if err != nil {
-		return err
-	}
-
-	byDataDir := map[string]int64{}
-	for dir, bytes := range byTableDir {
-		i := slices.IndexFunc(
-			a.opts.Config.DataDirectories,
-			func(d string) bool { return strings.HasPrefix(dir, d+"/") },
-		)
-		if i >= 0 {
-			byDataDir[a.opts.Config.DataDirectories[i]] += bytes
-		}
-	}
-	a.snapshotBytes.Store(&byDataDir)
-	return nil
 }
 
 // describeVolumes is like volumes, but adds the file systems and the growth.
@@ -144,7 +124,7 @@ func (a *Admin) describeVolumes() []report.Volume {
 }
 
 // volumes divides each volume that the node writes to into its parts. The size of snapshots comes from the last call of
-// measureSnapshots.
+// MeasureSnapshots.
 func (a *Admin) volumes() (out []report.Volume) {
 	c := a.opts.Config
 	data, dataErr := a.opts.Storage.DataVolumes()
@@ -190,11 +170,14 @@ func (a *Admin) volumes() (out []report.Volume) {
 
 func (a *Admin) addSSTables(v *report.Volume, data *store.Volume) {
 	v.HeadroomBytes = data.Headroom.Bytes()
+	v.ReplacementHeadroomBytes = data.Headroom.KeptBy(store.Replaces)
 	v.NeededBytes = data.NeededBytes()
 	v.GarbageBytes = data.GarbageBytes
 	v.TombstoneBytes = data.TombstoneBytes
 	v.PinnedBytes = data.ObsoleteBytes
+	v.SnapshotBytes = data.SnapshotBytes
 	v.GarbageUnmeasured = !data.Measured
+	v.GarbageMeasuredAt = data.MeasuredAt.UTC()
 
 	// Every table is spread over all data directories, so each volume has about the same share of stuck garbage.
 	v.StuckBytes = int64(float64(data.GarbageBytes) * a.opts.Storage.StuckShare())
@@ -202,9 +185,6 @@ func (a *Admin) addSSTables(v *report.Volume, data *store.Volume) {
 
 // addDirectory adds what a directory holds besides SSTables to its volume.
 func (a *Admin) addDirectory(v *report.Volume, dir string) {
-	if snapshots := a.snapshotBytes.Load(); snapshots != nil {
-		v.SnapshotBytes += (*snapshots)[dir]
-	}
 	if dir == a.opts.Config.HintsDir() {
 		v.HintBytes = a.opts.Storage.HintBytes()
 	}

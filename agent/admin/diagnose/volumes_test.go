@@ -31,7 +31,7 @@ type machine struct {
 	freeBytes uint64 // of each volume
 	data      store.Volume
 	snapshots int64
-	walks     int // calls of SnapshotBytes
+	walks     int // calls of MeasureSnapshots
 }
 
 func newMachine(t *testing.T) *machine {
@@ -59,9 +59,10 @@ func (m *machine) StuckShare() float64                     { return 0.25 }
 func (m *machine) HintBytes() int64                        { return 30 }
 func (m *machine) CommitLogBytes() (total, retained int64) { return 70, 20 }
 
-func (m *machine) SnapshotBytes() (map[string]int64, error) {
+func (m *machine) MeasureSnapshots() error {
 	m.walks++
-	return map[string]int64{"/data/ks/a": m.snapshots / 2, "/data/ks/b": m.snapshots / 2}, nil
+	m.data.SnapshotBytes = m.snapshots
+	return nil
 }
 
 // start returns the Admin of a node that starts on the machine.

@@ -99,7 +99,7 @@ func (a *Admin) previewResume(ctx context.Context, r report.ResumeRequest) (repo
 			return report.Preview{}, report.AsConflict(err)
 		}
 	}
-	return a.receivers(ctx, s.Copies()), nil
+	return a.receivers(ctx, s, s.Copies()), nil
 }
 
 // showBootstrap starts a job that shows the progress of this node's bootstrap.

@@ -41,7 +41,7 @@ func execute[R any](a *Admin, planFor planner[R]) func(context.Context, R, *job.
 		}
 		preview, err := a.previewPlan(ctx, plan)
 		if err == nil {
-			err = checkReceivers(preview.Receivers)
+			err = checkReceivers(preview.Receivers, remedyFor(a.opts.Members.State(), a.isAnyDown()))
 		}
 		if err != nil {
 			return err
@@ -85,7 +85,7 @@ func (a *Admin) previewPlan(ctx context.Context, plan replicationPlan) (report.P
 	if s.Movement == nil {
 		copies = begun.Copies()
 	}
-	out := a.receivers(ctx, copies)
+	out := a.receivers(ctx, begun, copies)
 	for _, k := range plan.change.Keyspaces {
 		if was, is := factors(s.Schema.Keyspaces[k.Keyspace].Replication),
 			factors(begun.Schema.Keyspaces[k.Keyspace].Replication); was != is {

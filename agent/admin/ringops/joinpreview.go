@@ -62,7 +62,7 @@ func (a *Admin) previewJoin(ctx context.Context, r report.JoinRequest) (report.P
 		return report.Preview{}, report.AsConflict(err)
 	}
 
-	out := a.receivers(ctx, s.Copies())
+	out := a.receivers(ctx, s, s.Copies())
 	for i := range out.Receivers {
 		if r := &out.Receivers[i]; names[r.HostID] != "" {
 			r.Address, r.HostID = names[r.HostID], ""

@@ -7,11 +7,8 @@ import (
 	"strings"
 
 	"helenus"
-	"helenus/agent/cluster/members"
 	"helenus/agent/job"
-	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
-	"helenus/internal/diskbudget"
 	"helenus/internal/meta"
 )
 
@@ -55,32 +52,7 @@ func (a *Admin) preview(ctx context.Context, r report.PreviewRequest) (report.Pr
 	if err != nil {
 		return report.Preview{}, report.AsConflict(err)
 	}
-	return a.receivers(ctx, next.Copies()), nil
-}
-
-// receivers is like estimate, but also reports the free disk space of each receiver.
-func (a *Admin) receivers(ctx context.Context, copies []meta.KeyspaceCopies) report.Preview {
-	out := a.estimate(ctx, copies)
-	ctx, cancel := context.WithTimeout(ctx, members.QueryTimeout)
-	defer cancel()
-	for i := range out.Receivers {
-		r := &out.Receivers[i]
-		if stats, err := members.Query(ctx, a.opts.Members, r.HostID, operation.Metrics); err == nil {
-			r.FreeBytes, r.ReserveBytes = stats.FreeDisk()
-			r.ReserveBytes = max(r.ReserveBytes+diskbudget.DeleteShare(r.Bytes), a.opts.Store.HeadroomFor(r.Bytes))
-		}
-
-		if !r.Fits() {
-			// A node that does not respond is judged by its free space alone.
-			usage, _ := members.Query(ctx, a.opts.Members, r.HostID, operation.DiskUsage)
-			r.ReclaimableBytes = usage.ReclaimableBytes
-		}
-
-		if !r.Fits() {
-			out.Seconds, out.AssumedBytesPerSec = 0, 0
-		}
-	}
-	return out
+	return a.receivers(ctx, next, next.Copies()), nil
 }
 
 // assumedBytesPerSec is the streaming rate assumed when no throttle is set: about 1 Gbit/s, which is less than
@@ -92,44 +64,38 @@ const assumedBytesPerSec = 100 << 20
 func (a *Admin) estimate(ctx context.Context, copies []meta.KeyspaceCopies) report.Preview {
 	out := report.Preview{Receivers: []report.Receiver{}}
 	at := map[helenus.HostID]int{}
-	s := a.opts.Members.State()
-	var busiest int64 // the most bytes that any node sends or receives
-	sent, sentFar := map[helenus.HostID]int64{}, map[helenus.HostID]int64{}
-	var sizes *rangeSizes
-
 	for _, ks := range copies {
 		if meta.IsSystemKeyspace(ks.Keyspace.Name) {
 			continue // negligible
 		}
-		if sizes == nil {
-			sizes = newRangeSizes(s.Partitioner, Measure(ctx, a.opts.Members))
-		}
-		even := a.extrapolate(ctx, ks.Keyspace.Name)
-
 		for _, c := range ks.Copies {
-			i, known := at[c.To.HostID]
-			if !known {
-				i = len(out.Receivers)
-				at[c.To.HostID] = i
+			if _, known := at[c.To.HostID]; !known {
+				at[c.To.HostID] = len(out.Receivers)
 				out.Receivers = append(out.Receivers,
 					report.Receiver{Address: c.To.Endpoint.Addr().String(), HostID: c.To.HostID.String()})
 			}
-
-			out.Receivers[i].Ranges++
-			senders := a.opts.Mover.Senders(&c)
-			for _, from := range senders {
-				bytes := sizes.bytes(ks.Keyspace.Name, even, from.Datacenter, c.Range) / int64(len(senders))
-				out.Receivers[i].Bytes += bytes
-				out.Bytes += bytes
-				sent[from.HostID] += bytes
-				if from.Datacenter != c.To.Datacenter {
-					sentFar[from.HostID] += bytes
-				}
-				out.Seconds = max(out.Seconds, a.opts.Settings.Streaming.Seconds(sent[from.HostID]),
-					a.opts.Settings.InterDC.Seconds(sentFar[from.HostID]))
-				busiest = max(busiest, sent[from.HostID], out.Receivers[i].Bytes)
-			}
+			out.Receivers[at[c.To.HostID]].Ranges++
 		}
+	}
+
+	shipments := a.shipmentsOf(copies)
+	a.measure(ctx, shipments)
+
+	var busiest int64 // the most bytes that any node sends or receives
+	sent, sentFar := map[helenus.HostID]int64{}, map[helenus.HostID]int64{}
+	for _, x := range shipments {
+		from, to := x.from.HostID, &out.Receivers[at[x.to.HostID]]
+		bytes := x.bytes / int64(x.senders)
+		to.Bytes += bytes
+		out.Bytes += bytes
+		sent[from] += bytes
+		if x.from.Datacenter != x.to.Datacenter {
+			sentFar[from] += bytes
+		}
+
+		out.Seconds = max(out.Seconds, a.opts.Settings.Streaming.Seconds(sent[from]),
+			a.opts.Settings.InterDC.Seconds(sentFar[from]))
+		busiest = max(busiest, sent[from], to.Bytes)
 	}
 
 	if seconds := (busiest + assumedBytesPerSec - 1) / assumedBytesPerSec; seconds > out.Seconds &&

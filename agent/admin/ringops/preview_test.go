@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"helenus/internal/adminapi/report"
+	"helenus/internal/meta"
 )
 
 // A movement that would fill a disk is rejected with the sizes. A node with unknown free space does not block it.
@@ -11,14 +12,16 @@ func TestMovementMustFitOnDisk(t *testing.T) {
 	free := func(n int64) *int64 { return &n }
 	fits := []report.Receiver{{Address: "10.0.0.1", Bytes: 5 << 30, FreeBytes: free(5 << 30)},
 		{Address: "10.0.0.2", Bytes: 5 << 30}}
-	if err := checkReceivers(fits); err != nil {
+	remedy := remedyFor(&meta.State{}, false)
+	if err := checkReceivers(fits, remedy); err != nil {
 		t.Error(err)
 	}
 	const want = "the data would not fit: 10.0.0.3 would receive about 12 GiB and has 12.5 GiB free, but reserves 1 " +
-		"GiB for flushes and compactions. Free some space there, or add nodes first"
+		"GiB for flushes and compactions. Free some space there, give it data volumes of at least 20 GiB, or add " +
+		"nodes first"
 	if err := checkReceivers(append(fits,
 		report.Receiver{Address: "10.0.0.3", Bytes: 12 << 30, ReserveBytes: 1 << 30,
-			FreeBytes: free(25 << 29)})); err == nil || err.Error() != want {
+			FreeBytes: free(25 << 29), NeededDiskBytes: 20 << 30}), remedy); err == nil || err.Error() != want {
 		t.Errorf("got  %v\nwant %s", err, want)
 	}
 }

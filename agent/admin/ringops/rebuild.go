@@ -43,7 +43,7 @@ func (a *Admin) previewRebuild(ctx context.Context, r report.RebuildRequest) (re
 	if err != nil {
 		return report.Preview{}, report.AsConflict(err)
 	}
-	return a.receivers(ctx, copies), nil
+	return a.receivers(ctx, a.opts.Members.State(), copies), nil
 }
 
 // rebuildOf validates a request, with nodetool's error messages.

@@ -1,6 +1,7 @@
 package ringops
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -126,7 +127,7 @@ func (a *Admin) previewRemovalIn(ctx context.Context, s *meta.State, r movement.
 	if plan.Begun != nil {
 		copies = plan.Begun.Copies()
 	}
-	out := a.receivers(ctx, copies)
+	out := a.receivers(ctx, cmp.Or(plan.Begun, s), copies)
 	atRisk := rangesAtRisk{}
 	switch {
 	case plan.Aborts:

@@ -2,13 +2,18 @@ package ringops
 
 import (
 	"context"
-	"slices"
-	"sort"
+
+	"golang.org/x/sync/errgroup"
 
 	"helenus"
 	"helenus/agent/cluster/members"
+	"helenus/agent/movement"
+	"helenus/agent/movement/stream"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+	"helenus/internal/ring"
 	"helenus/internal/token"
 )
 
@@ -25,67 +30,126 @@ func Measure(ctx context.Context, d *members.Directory) report.RingLoad {
 	return report.RingLoad{}
 }
 
-// rangeSizes estimates the bytes in token ranges.
-type rangeSizes struct {
-	partitioner token.Partitioner
-	groups      []groupSizes
-	unflushed   float64 // on all nodes
+// shipment is the ranges of a keyspace that one node may send to another.
+type shipment struct {
+	keyspace *schema.Keyspace
+	from, to *ring.Node
+	ranges   []token.Range
+	// senders is how many nodes could send each of the ranges. Only one of them will.
+	senders int
+
+	bytes      int64 // of all the ranges
+	isMeasured bool
 }
 
-// groupSizes is an indexed report.Density.
-type groupSizes struct {
-	report.Density
-	tokens []token.Token
-	sums   []int64 // sums[i] is the amount of the first i tokens
-	stored int64   // the sum of KeyspaceBytes
-}
-
-func newRangeSizes(p token.Partitioner, load report.RingLoad) *rangeSizes {
-	out := &rangeSizes{partitioner: p}
-	for _, n := range load.Nodes {
-		out.unflushed += float64(n.UnflushedBytes)
+// shipmentsOf groups the copies of the user keyspaces. Those of the system keyspaces are negligible.
+func (a *Admin) shipmentsOf(copies []meta.KeyspaceCopies) (out []*shipment) {
+	type key struct {
+		from, to helenus.HostID
+		senders  int
 	}
-	for _, d := range load.Densities {
-		g := groupSizes{Density: d, sums: []int64{0}}
-		for i, text := range d.Bytes.Tokens {
-			at, err := p.Parse(text)
-			if err != nil {
-				return &rangeSizes{partitioner: p}
+	for _, ks := range copies {
+		if meta.IsSystemKeyspace(ks.Keyspace.Name) {
+			continue
+		}
+
+		byKey := map[key]*shipment{}
+		for _, c := range ks.Copies {
+			senders := a.opts.Mover.Senders(&c)
+			for _, from := range senders {
+				k := key{from.HostID, c.To.HostID, len(senders)}
+				if byKey[k] == nil {
+					byKey[k] = &shipment{keyspace: ks.Keyspace, from: from, to: c.To, senders: len(senders)}
+					out = append(out, byKey[k])
+				}
+				byKey[k].ranges = append(byKey[k].ranges, c.Range.Unwrap()...)
 			}
-			g.tokens, g.sums = append(g.tokens, at), append(g.sums, g.sums[i]+d.Bytes.Amounts[i])
 		}
-		for _, bytes := range d.KeyspaceBytes {
-			g.stored += bytes
-		}
-		out.groups = append(out.groups, g)
 	}
 	return out
 }
 
-// bytes returns the size of a keyspace's range on a replica in dc. What has not been measured is assumed to be spread
-// evenly. Memtables count, because a source flushes them before it streams.
-func (s *rangeSizes) bytes(keyspace string, even replicaSize, dc helenus.Datacenter, r token.Range) int64 {
-	share := s.partitioner.Share(r.Left, r.Right)
-	for i := range s.groups {
-		g := &s.groups[i]
-		if inDC := g.Datacenter == "" || g.Datacenter == string(dc); inDC && slices.Contains(g.Keyspaces, keyspace) {
-			part := float64(g.KeyspaceBytes[keyspace]) / float64(max(1, g.stored))
-			// Extrapolating from a narrow range may give far more than all memtables hold.
-			return int64(part*float64(g.within(r)) + share*min(even.memtables, s.unflushed))
+// measureConcurrency limits how many sources are asked at once.
+const measureConcurrency = 32
+
+// measure sets the sizes of some shipments. Each source measures its own, as it will for the streams, so a check and
+// the streams that follow it agree. The data of a source that does not respond is assumed to be spread evenly.
+func (a *Admin) measure(ctx context.Context, shipments []*shipment) {
+	p := a.opts.Members.State().Partitioner
+	if movement.MayMeasure(ctx, p) {
+		a.askSources(ctx, p, shipments)
+	}
+
+	sizes := map[string]replicaSize{}
+	for _, x := range shipments {
+		if x.isMeasured {
+			continue
+		}
+
+		size, isKnown := sizes[x.keyspace.Name]
+		if !isKnown {
+			size = a.extrapolate(ctx, x.keyspace.Name)
+			sizes[x.keyspace.Name] = size
+		}
+		for _, r := range x.ranges {
+			x.bytes += int64(p.Share(r.Left, r.Right) * (size.files + size.memtables))
 		}
 	}
-	return int64(share * (even.files + even.memtables))
 }
 
-func (g *groupSizes) within(r token.Range) int64 {
-	upTo := func(t token.Token) int64 {
-		return g.sums[sort.Search(len(g.tokens), func(i int) bool { return g.tokens[i].Compare(t) > 0 })]
+func (a *Admin) askSources(ctx context.Context, p token.Partitioner, shipments []*shipment) {
+	ctx, cancel := context.WithTimeout(ctx, members.QueryTimeout)
+	defer cancel()
+
+	var sources []helenus.HostID
+	bySource := map[helenus.HostID][]*shipment{}
+	for _, x := range shipments {
+		if bySource[x.from.HostID] == nil {
+			sources = append(sources, x.from.HostID)
+		}
+		bySource[x.from.HostID] = append(bySource[x.from.HostID], x)
 	}
-	bytes := upTo(r.Right) - upTo(r.Left)
-	if r.Wraps() {
-		bytes += g.sums[len(g.tokens)]
+
+	var asking errgroup.Group
+	asking.SetLimit(measureConcurrency)
+	for _, id := range sources {
+		own := bySource[id]
+		asking.Go(func() error {
+			selections := make([]stream.Selection, len(own))
+			for i, x := range own {
+				selections[i] = x.selection(p)
+			}
+
+			sizes, err := a.opts.Mover.SizesOn(ctx, own[0].from, selections)
+			for i, bytes := range sizes {
+				own[i].bytes = bytes
+				own[i].isMeasured = true
+			}
+			return err
+		})
 	}
-	return bytes
+	_ = asking.Wait() // the caller extrapolates what is missing
+}
+
+// selection returns what a source measures. The ranges are blurred, because the caller of a dry run chooses them, and
+// could otherwise find out whether a partition exists.
+func (x *shipment) selection(p token.Partitioner) (out stream.Selection) {
+	for _, t := range x.keyspace.SortedTables() {
+		out.Tables = append(out.Tables, t.ID)
+	}
+
+	for _, r := range x.ranges {
+		if !r.Left.IsMin() {
+			r.Left = movement.Blur(p, r.Left)
+		}
+		if !r.Right.IsMin() {
+			r.Right = movement.Blur(p, r.Right)
+		}
+		if r.Right.IsMin() || r.Left.Less(r.Right) {
+			out.Ranges = append(out.Ranges, r)
+		}
+	}
+	return out
 }
 
 // replicaSize is the bytes in one full replica of a keyspace.

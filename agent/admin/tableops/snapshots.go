@@ -19,16 +19,16 @@ import (
 // snapshotTTLMin is Cassandra's minimum. Expired snapshots are removed once a minute.
 const snapshotTTLMin = time.Minute
 
-func (a *Admin) takeSnapshot(ctx context.Context, r report.SnapshotRequest) (report.Empty, error) {
+func (a *Admin) takeSnapshot(ctx context.Context, r report.SnapshotRequest) (report.SnapshotTaken, error) {
 	ttl := time.Duration(r.TTLSeconds) * time.Second
 	if r.TTLSeconds != 0 && (ttl < snapshotTTLMin || ttl/time.Second != time.Duration(r.TTLSeconds)) {
-		return report.Empty{}, report.Errorf(report.Invalid, "ttl for snapshot must be at least %d seconds",
+		return report.SnapshotTaken{}, report.Errorf(report.Invalid, "ttl for snapshot must be at least %d seconds",
 			snapshotTTLMin/time.Second)
 	}
 
 	tables, err := a.tablesOfSnapshot(r)
 	if err != nil {
-		return report.Empty{}, err
+		return report.SnapshotTaken{}, err
 	}
 	var ids []schema.TableID
 	for _, t := range tables {
@@ -37,7 +37,7 @@ func (a *Admin) takeSnapshot(ctx context.Context, r report.SnapshotRequest) (rep
 
 	err = a.opts.Store.Snapshots.Take(ctx, r.Name, ids, store.SnapshotOptions{TTL: ttl, SkipFlush: r.SkipFlush})
 	if lost, ok := errors.AsType[*store.LossError](err); ok {
-		return report.Empty{}, report.Errorf(
+		return report.SnapshotTaken{}, report.Errorf(
 			report.Conflict,
 			"this node has lost data of %s, so its snapshot would be "+
 				"incomplete; run ctl recover first, or name only other keyspaces or tables",
@@ -51,10 +51,21 @@ func (a *Admin) takeSnapshot(ctx context.Context, r report.SnapshotRequest) (rep
 		if told.Code == helenus.CodeAlreadyExists {
 			kind = report.Conflict
 		}
-		return report.Empty{}, report.Errorf(kind, "%s", told.Message)
+		return report.SnapshotTaken{}, report.Errorf(kind, "%s", told.Message)
 	}
-	return report.Empty{}, err
+	if err != nil {
+		return report.SnapshotTaken{}, err
+	}
+
+	var out report.SnapshotTaken
+	if left, fills := a.opts.Store.Snapshots.TimeUntilFull(ids); fills && left < diskFullNotice {
+		out.DiskFullInSeconds = new(int64(left / time.Second))
+	}
+	return out, nil
 }
+
+// diskFullNotice is how soon a snapshot must fill the disk for the response to say so.
+const diskFullNotice = 7 * 24 * time.Hour
 
 // tablesOfSnapshot resolves the keyspaces or tables of a request; an empty request selects all tables.
 func (a *Admin) tablesOfSnapshot(r report.SnapshotRequest) (out []*schema.Table, err error) {

@@ -66,7 +66,7 @@ func (a *Admin) tableStats(_ context.Context, r report.TablesRequest) (report.Ta
 	for _, s := range snapshots {
 		kept[[2]string{s.Keyspace, s.Table}] += s.TrueSSTableBytes
 	}
-	exclusive, err := a.opts.Store.Snapshots.ExclusiveBytes()
+	exclusive, err := a.opts.Store.Snapshots.Measure()
 	if err != nil {
 		return report.TableList{}, err
 	}

@@ -34,8 +34,8 @@ const (
 // the settings of this one, and as much data.
 func (r *Restorer) neededBytes(e estimate, host helenus.HostID) int64 {
 	dataBytes := r.opts.Store.LoadBytes()
-	headroom := r.opts.Store.HeadroomFor(dataBytes + e.kept[host])
-	growth := headroom - r.opts.Store.HeadroomFor(dataBytes)
+	headroom := r.opts.Store.HeadroomFor(dataBytes + e.kept[host]).Bytes()
+	growth := headroom - r.opts.Store.HeadroomFor(dataBytes).Bytes()
 	return e.disk(host) + growth + headroom/headroomPerClientShare
 }
 

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"helenus"
+	"helenus/agent/movement"
 	"helenus/agent/query/system"
 	"helenus/balance"
 	"helenus/balance/live"
@@ -95,11 +96,9 @@ func checkFounded(s *meta.State) error {
 	return nil
 }
 
-// checkCaller protects partition keys, which ByteOrdered tokens reveal. blur hides the keys under the other
-// partitioners.
+// checkCaller protects partition keys.
 func checkCaller(ctx context.Context, s *meta.State) error {
-	if _, ordered := s.Partitioner.(token.ByteOrderedPartitioner); ordered &&
-		operation.CallerOf(ctx).Level < operation.Administer {
+	if !movement.MayMeasure(ctx, s.Partitioner) {
 		return report.Errorf(report.Forbidden, "measuring the load needs the administer level, because the tokens of "+
 			"ByteOrderedPartitioner are partition keys")
 	}
@@ -126,7 +125,7 @@ func (re *Rebalancer) measureNode(ctx context.Context, q report.NodeLoadRequest)
 
 	// The headroom grows with what the node receives. A move that took all of the spare space would wait for ever.
 	spare := free + re.opts.Store.ReclaimableBytes() - reserve
-	machine.FreeBytes = spare - diskbudget.DeleteShare(max(spare, 0))
+	machine.FreeBytes = spare - diskbudget.DeleteShare(max(spare, 0)) - diskbudget.MarginBytes(max(spare, 0))
 
 	var actual report.ActualLoad
 	groups := slices.DeleteFunc(groupsOf(s), func(g *group) bool { return !g.includes(me.Datacenter) })
@@ -235,13 +234,9 @@ func encodeFiles(s *meta.State, files []extent) (out []report.Extent) {
 	return out
 }
 
-// blur formats a token for a report. It keeps only 32 bits of a hash, because the hash of a short key can be inverted.
+// blur formats a token for a report.
 func blur(s *meta.State, at token.Token) string {
-	if _, ordered := s.Partitioner.(token.ByteOrderedPartitioner); !ordered {
-		at.Prefix |= math.MaxUint32
-		at.Tail = string(make([]byte, len(at.Tail)))
-	}
-	return s.Partitioner.Format(at)
+	return s.Partitioner.Format(movement.Blur(s.Partitioner, at))
 }
 
 func qualify(keyspace string, samples []token.Sample) []token.Sample {

@@ -37,6 +37,11 @@ type Copy struct {
 	FailIfFull bool
 	// CreditBytes is how much of the headroom the copy may use; see store.Store.RefetchCredit.
 	CreditBytes int64
+	// Priority is store.Replaces for the copy of a replacement, and otherwise zero.
+	Priority store.WritePriority
+	// Stored, if not nil, is called with the disk space of each received file, and with its negative if the file is
+	// discarded. That can be much less than the bytes of the stream; see sstable.Excerpt.StoredBytes.
+	Stored func(bytes int64)
 	// NextReady, if not nil, waits until more of Ranges may be streamed, and returns those. It is called at the start,
 	// and whenever its last result has been ingested. The source flushes after each call.
 	NextReady func() ([]token.Range, error)
@@ -66,8 +71,11 @@ type fetch struct {
 	name                string // the table's qualified name
 	operation           Operation
 	creditBytes         int64 // see Copy
+	priority            store.WritePriority
 	total, bytes, files atomic.Int64
 	begin, progress     func(bytes int64)
+	stored              func(bytes int64)     // see Copy
+	stagedBytes         int64                 // what the current unit has passed to stored
 	left                []token.Range         // the ranges that have not been ingested
 	ready               []token.Range         // the ranges in left that may be streamed
 	kept                int64                 // the bytes of the units that have been ingested
@@ -97,8 +105,10 @@ func (s *Stream) Fetch(ctx context.Context, c Copy, begin, progress func(bytes i
 		name:        c.Table.QualifiedName(),
 		operation:   c.Operation,
 		creditBytes: c.CreditBytes,
+		priority:    c.Priority,
 		begin:       begin,
 		progress:    progress,
+		stored:      c.Stored,
 		left:        token.Normalize(c.Ranges),
 	}
 	// The source flushes only for the first unit, so a later unit may have a row whose tombstone is still in the
@@ -232,7 +242,9 @@ func (f *fetch) unit(ctx context.Context, c Copy) (err error) {
 	defer func() {
 		if !ingested {
 			err = errors.Join(err, in.Discard())
+			f.noteStaged(-f.stagedBytes)
 		}
+		f.stagedBytes = 0
 	}()
 
 	rest, err := f.fill(ctx, in, c)
@@ -300,9 +312,10 @@ func (f *fetch) fill(ctx context.Context, in *store.Incoming, c Copy) (rest []to
 
 // receive fetches all files of a session into in.
 func (f *fetch) receive(ctx context.Context, in *store.Incoming, opened *openResponse) error {
-	total := int64(0)
+	var total, storedBytes int64
 	for _, one := range opened.Files {
 		total += one.Size
+		storedBytes += one.diskBytes()
 	}
 	all := f.kept + total + opened.RestBytes
 	before := f.total.Swap(all)
@@ -313,7 +326,7 @@ func (f *fetch) receive(ctx context.Context, in *store.Incoming, opened *openRes
 	if len(opened.Files) == 0 {
 		return nil
 	}
-	if err := f.admit(ctx, total+opened.RestBytes); err != nil {
+	if err := f.admit(ctx, storedBytes+opened.RestBytes); err != nil {
 		return err
 	}
 	defer f.expect(0)
@@ -322,6 +335,7 @@ func (f *fetch) receive(ctx context.Context, in *store.Incoming, opened *openRes
 		if err := f.stream.opts.Scheduler.Do(elastic.Streaming, receive); err != nil {
 			return f.cause(ctx, opened.Session, uint64(i), err)
 		}
+		f.noteStaged(one.diskBytes())
 	}
 	if received := f.bytes.Load() - f.kept; received != total {
 		assert.That(false, "stream: received %d bytes of %s, expected %d", received, f.name, total)

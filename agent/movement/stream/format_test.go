@@ -23,6 +23,8 @@ func messages() []wire.Message {
 		&readRequest{Session: 9, File: 1, Offset: 1 << 33, Length: 1 << 20},
 		&wire.Block{Bytes: []byte("rows")},
 		&closeRequest{Session: 9},
+		&sizesRequest{[]Selection{{Tables: []schema.TableID{{1}}, Ranges: []token.Range{{}}}}},
+		&sizesResponse{[]int64{1 << 40}},
 	}
 }
 

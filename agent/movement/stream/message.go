@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"time"
@@ -64,7 +65,11 @@ func (r *openRequest) Decode(b []byte) error {
 type file struct {
 	ID   string
 	Size int64
+	// StoredBytes is about the space that the file takes once it is received. Release 0.6.0 does not send it.
+	StoredBytes int64 `cbor:",omitzero"`
 }
+
+func (f file) diskBytes() int64 { return cmp.Or(f.StoredBytes, f.Size) }
 
 // openResponse identifies a new session and lists its files.
 type openResponse struct {
@@ -85,7 +90,8 @@ func (r *openResponse) Decode(b []byte) error {
 	if err := codec.Decode(b, r); err != nil {
 		return err
 	}
-	if r.RestBytes < 0 || slices.ContainsFunc(r.Files, func(f file) bool { return f.Size < 0 }) {
+	isNegative := func(f file) bool { return f.Size < 0 || f.StoredBytes < 0 }
+	if r.RestBytes < 0 || slices.ContainsFunc(r.Files, isNegative) {
 		return errors.New("stream: open response has a negative size")
 	}
 	return nil

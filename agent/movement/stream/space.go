@@ -25,7 +25,7 @@ func isFull(err error) bool {
 }
 
 func (f *fetch) checkSpace(bytes int64) error {
-	return f.stream.opts.Store.CheckSpaceFor(bytes - f.creditBytes)
+	return f.stream.opts.Store.CheckSpaceWith(f.priority, bytes-f.creditBytes)
 }
 
 // admit reserves bytes, if they fit on the disk in addition to what other copies will still write.
@@ -53,7 +53,7 @@ func (f *fetch) expect(bytes int64) {
 func (f *fetch) received(bytes int64) error {
 	all := f.bytes.Add(bytes)
 	f.stream.receivedBytes.Add(bytes)
-	f.expect(f.expected - bytes)
+	f.expect(max(0, f.expected-bytes))
 	if f.progress != nil {
 		f.progress(bytes)
 	}
@@ -61,6 +61,14 @@ func (f *fetch) received(bytes int64) error {
 		return nil
 	}
 	return f.checkSpace(0)
+}
+
+// noteStaged accounts for the disk space of the current unit's files.
+func (f *fetch) noteStaged(bytes int64) {
+	f.stagedBytes += bytes
+	if f.stored != nil {
+		f.stored(bytes)
+	}
 }
 
 // setWaiting records whether the copy is waiting for disk space, and logs each change.

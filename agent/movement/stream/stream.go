@@ -114,6 +114,7 @@ const (
 	verbClose  wire.VerbID = 66
 	verbCheck  wire.VerbID = 67
 	verbLosses wire.VerbID = 68
+	verbSizes  wire.VerbID = 69
 )
 
 const (
@@ -162,6 +163,15 @@ func (s *Stream) Verbs() []wire.Verb {
 			NewRequest:  func() wire.Message { return new(lossesRequest) },
 			NewResponse: func() wire.Message { return new(lossesResponse) },
 			Handle:      s.work(s.losses),
+		},
+		{
+			ID:          verbSizes,
+			Name:        "STREAM_SIZES",
+			Lane:        wire.Bulk,
+			Timeout:     readTimeout,
+			NewRequest:  func() wire.Message { return new(sizesRequest) },
+			NewResponse: func() wire.Message { return new(sizesResponse) },
+			Handle:      s.work(s.sizes),
 		},
 		{
 			ID:         verbClose,
@@ -339,7 +349,7 @@ func (s *Stream) addLocked(one *session) {
 func (s *session) describe() *openResponse {
 	response := &openResponse{Session: s.id, Through: s.export.Through, RestBytes: s.export.RestBytes}
 	for _, f := range s.export.Files {
-		response.Files = append(response.Files, file{ID: f.ID(), Size: f.Size()})
+		response.Files = append(response.Files, file{ID: f.ID(), Size: f.Size(), StoredBytes: f.StoredBytes()})
 	}
 	return response
 }

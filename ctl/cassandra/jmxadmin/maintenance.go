@@ -160,9 +160,9 @@ func (n *Node) decommission(ctx context.Context, r report.LeaveRequest) (report.
 		}), nil
 }
 
-func (n *Node) snapshot(ctx context.Context, r report.SnapshotRequest) (report.Empty, error) {
+func (n *Node) snapshot(ctx context.Context, r report.SnapshotRequest) (report.SnapshotTaken, error) {
 	if err := n.accept(r, "name keyspaces tables skip_flush ttl_seconds"); err != nil {
-		return report.Empty{}, err
+		return report.SnapshotTaken{}, err
 	}
 	options := map[string]string{"skipFlush": strconv.FormatBool(r.SkipFlush)}
 	what := r.Keyspaces
@@ -171,7 +171,7 @@ func (n *Node) snapshot(ctx context.Context, r report.SnapshotRequest) (report.E
 	}
 	if r.TTLSeconds > 0 {
 		if n.version < v4_1 {
-			return report.Empty{}, n.lacks("snapshots with --ttl")
+			return report.SnapshotTaken{}, n.lacks("snapshots with --ttl")
 		}
 		options["ttl"] = fmt.Sprintf("%ds", r.TTLSeconds)
 	}
@@ -179,7 +179,7 @@ func (n *Node) snapshot(ctx context.Context, r report.SnapshotRequest) (report.E
 	if err != nil && strings.Contains(err.Error(), "already exists") { // the exception has no class of its own
 		err = report.Errorf(report.Conflict, "%v", err)
 	}
-	return report.Empty{}, err
+	return report.SnapshotTaken{}, err
 }
 
 func (n *Node) listSnapshots(ctx context.Context, _ report.Empty) (report.SnapshotList, error) {

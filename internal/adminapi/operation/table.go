@@ -349,7 +349,7 @@ var (
 		"/tables/partitions", "List the largest partitions of tables, with their keys.", within(flushDeadline))
 	GetSSTables = query[report.KeyRequest, report.SSTables](Administer, "getsstables", "/sstables",
 		"List the SSTables that may contain a partition.")
-	Snapshot = change[report.SnapshotRequest, report.Empty](Operate, PerNode, "snapshot", "/snapshots",
+	Snapshot = change[report.SnapshotRequest, report.SnapshotTaken](Operate, PerNode, "snapshot", "/snapshots",
 		"Take a snapshot of tables.", within(flushDeadline))
 	ListSnapshots = query[report.Empty, report.SnapshotList](View, "listsnapshots", "/snapshots",
 		"List the snapshots with their sizes.")

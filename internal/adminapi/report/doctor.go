@@ -84,6 +84,8 @@ type DataSpace struct {
 	FreeBytes  int64 `json:"free_bytes"`
 	// GrowthBytesPerDay is the sum of the known Volume.GrowthBytesPerDay.
 	GrowthBytesPerDay int64 `json:"growth_bytes_per_day"`
+	// NeededBytes is the sum of Volume.NeededBytes. It is 0 until the garbage has been measured.
+	NeededBytes int64 `json:"needed_bytes,omitempty"`
 	// ReplaceableBytes is the largest load that a replacement with the same disks and settings could receive.
 	ReplaceableBytes int64 `json:"replaceable_bytes"`
 	// LargestSSTableBytes is the size of the node's largest SSTable, and LargestSSTableOf its keyspace and table.

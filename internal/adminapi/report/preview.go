@@ -44,13 +44,22 @@ type Receiver struct {
 	FreeBytes *int64 `json:"free_bytes"` // free disk space; null if unknown
 	// ReclaimableBytes is the garbage that the node would free for the data. It is 0 if the free space is enough.
 	ReclaimableBytes int64 `json:"reclaimable_bytes,omitempty"`
-	// ReserveBytes is the headroom, which must stay free.
+	// ReserveBytes must stay free. It is the headroom, with a margin if the movement can be postponed. A replacement
+	// keeps only a part of its headroom.
 	ReserveBytes int64 `json:"reserve_bytes,omitempty"`
+	// NeededDiskBytes is a size of the data volumes with which the data would fit. It is 0 if it fits already.
+	NeededDiskBytes int64 `json:"needed_disk_bytes,omitempty"`
 }
 
 // Fits reports whether the data fits on the node's disk. It is true if the free space is unknown.
-func (r Receiver) Fits() bool {
-	return r.FreeBytes == nil || r.Bytes == 0 || r.Bytes+r.ReserveBytes <= *r.FreeBytes+r.ReclaimableBytes
+func (r Receiver) Fits() bool { return r.MissingBytes() == 0 }
+
+// MissingBytes returns how much more space the data needs. It is 0 if the free space is unknown.
+func (r Receiver) MissingBytes() int64 {
+	if r.FreeBytes == nil || r.Bytes == 0 {
+		return 0
+	}
+	return max(0, r.Bytes+r.ReserveBytes-*r.FreeBytes-r.ReclaimableBytes)
 }
 
 // AssassinateRequest removes dead nodes even if data is lost with them.

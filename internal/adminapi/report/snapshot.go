@@ -35,6 +35,13 @@ type SnapshotRequest struct {
 	TTLSeconds int64    `json:"ttl_seconds,omitempty"` // 0: keep until cleared
 }
 
+// SnapshotTaken is the response to a SnapshotRequest.
+type SnapshotTaken struct {
+	// DiskFullInSeconds is how long the disk lasts with the snapshot, at the recent rate of writes to its tables. It is
+	// omitted if that is a week or more, or if the disk has space for a second copy of those tables.
+	DiskFullInSeconds *int64 `json:"disk_full_in_seconds,omitempty"`
+}
+
 // ClearSnapshotsRequest selects the snapshots to delete. All given conditions must match.
 type ClearSnapshotsRequest struct {
 	Name      string     `json:"name,omitempty"` // empty: any name

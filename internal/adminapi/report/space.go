@@ -19,6 +19,16 @@ type Volumes struct {
 	ReclaimableBytes int64 `json:"reclaimable_bytes"`
 }
 
+// DataDiskBytes returns the size of the volumes that hold SSTables.
+func (v Volumes) DataDiskBytes() (bytes int64) {
+	for _, one := range v.Volumes {
+		if one.HeadroomBytes > 0 || one.NeededBytes > 0 {
+			bytes += one.TotalBytes
+		}
+	}
+	return bytes
+}
+
 // Volume is a file system that holds data, the commit log or hints. Its Parts add up to TotalBytes.
 type Volume struct {
 	Directory  string `json:"directory"`             // the first of the node's directories on it
@@ -27,6 +37,8 @@ type Volume struct {
 	FreeBytes  int64  `json:"free_bytes"`
 	// HeadroomBytes is the free space below which only deletes are accepted. It is 0 for a volume without data.
 	HeadroomBytes int64 `json:"headroom_bytes"`
+	// ReplacementHeadroomBytes is the part of the headroom that a replacement of the node would have to leave free.
+	ReplacementHeadroomBytes int64 `json:"replacement_headroom_bytes,omitempty"`
 
 	// NeededBytes and GarbageBytes divide the live SSTables. Garbage is what a compaction could free now.
 	NeededBytes  int64 `json:"needed_bytes"`
@@ -43,6 +55,8 @@ type Volume struct {
 
 	// GarbageUnmeasured is set until all tables have been sampled after a start. Meanwhile NeededBytes includes garbage.
 	GarbageUnmeasured bool `json:"garbage_unmeasured,omitempty"`
+	// GarbageMeasuredAt is when the oldest of the tables' estimates of garbage was taken.
+	GarbageMeasuredAt time.Time `json:"garbage_measured_at,omitzero"`
 	// TombstoneBytes is the part of NeededBytes that consists of tombstones which must be kept.
 	TombstoneBytes int64 `json:"tombstone_bytes"`
 	// StuckBytes is the part of GarbageBytes that is over its budget, but that the node is not reclaiming.

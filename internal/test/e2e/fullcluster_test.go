@@ -30,6 +30,8 @@ func TestFullCluster(t *testing.T) {
 	for _, c := range []fullCase{
 		{name: "join", getOut: (*fullLab).join},
 		{name: "delete", getOut: (*fullLab).deleteHalf},
+		{name: "join after a death", getOut: (*fullLab).join, losesNode: true},
+		{name: "delete after a death", getOut: (*fullLab).deleteHalf, losesNode: true},
 		{name: "expiry", getOut: (*fullLab).expire},
 		{name: "truncate", getOut: func(l *fullLab) { l.removeTable("TRUNCATE k.old") }},
 		{name: "drop", getOut: func(l *fullLab) { l.removeTable("DROP TABLE k.old") }},
@@ -40,6 +42,10 @@ func TestFullCluster(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			l := newFullLab(t, c)
 			stopClients := l.fill()
+
+			if c.losesNode {
+				l.replaceLastNode()
+			}
 
 			began := time.Now()
 			c.getOut(l)
@@ -57,6 +63,8 @@ type fullCase struct {
 	getOut func(*fullLab)
 	// isCrowded enables the backup, and puts the commit log on the data volume.
 	isCrowded bool
+	// losesNode lets a node die while all are full, and replaces it on an equal disk.
+	losesNode bool
 }
 
 const (
@@ -112,7 +120,11 @@ func newFullLab(t *testing.T, c fullCase) *fullLab {
 		l.nodes[0].ctl("backup", "enable", "file://"+bucket)
 	}
 
-	for _, p := range l.nodes {
+	coordinators := l.nodes
+	if c.losesNode {
+		coordinators = l.nodes[:2]
+	}
+	for _, p := range coordinators {
 		l.clients = append(l.clients, newFullClient(p))
 	}
 	return l
@@ -243,6 +255,22 @@ func (l *fullLab) join() {
 	l.configure(p, racks("dc1", 1)[0], l.more)
 	l.nodes = append(l.nodes, p)
 	p.start()
+}
+
+func (l *fullLab) replaceLastNode() {
+	dead := l.nodes[2]
+	usedBytes := func(p *process) uint64 {
+		u := must(vfs.Real{}.DiskUsage(p.dir + "/data"))
+		return u.Total - u.Free
+	}
+	deadBytes := usedBytes(dead)
+	dead.kill()
+
+	p := l.newNode(len(l.nodes) + 1) // the address before it is for a join
+	l.configure(p, racks("dc1", 1)[0], l.more+fmt.Sprintf("replace_address_first_boot: %q\n", dead.storage()))
+	l.nodes[2] = p
+	p.start()
+	l.t.Logf("the replacement uses %d KiB, and the dead node used %d", usedBytes(p)>>10, deadBytes>>10)
 }
 
 func (l *fullLab) deleteHalf() {
