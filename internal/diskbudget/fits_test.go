@@ -103,7 +103,15 @@ var fitCases = []fitCase{
 
 	// For an operator, the copy only has to fit outside the headroom.
 	{name: "pinned and requested", work: Requested, inputs: 20, step: 20, pinned: 20, free: 81, garbage: 500},
-	{name: "pinned and requested, less space", work: Requested, inputs: 20, step: 20, pinned: 20, free: 80, want: Pinned},
+	{
+		name:   "pinned and requested, less space",
+		work:   Requested,
+		inputs: 20,
+		step:   20,
+		pinned: 20,
+		free:   80,
+		want:   Pinned,
+	},
 	{name: "pinned and healing", work: Healing, inputs: 20, step: 20, pinned: 20, free: 50, isFull: true},
 }
 

@@ -58,8 +58,15 @@ func healthy() *Cluster {
 
 // dataSpace describes a disk of 1,000 GiB, of which 400 are free.
 func dataSpace(replaceableGiB, largestSSTableGiB int64) report.DataSpace {
-	return report.DataSpace{TotalBytes: 1000 * gib, FreeBytes: 400 * gib, NeededBytes: 101 * gib,
-		ReplaceableBytes: replaceableGiB * gib, LargestSSTableBytes: largestSSTableGiB * gib, LargestSSTableOf: "shop.orders", GrowthBytesPerDay: gib}
+	return report.DataSpace{
+		TotalBytes:          1000 * gib,
+		FreeBytes:           400 * gib,
+		NeededBytes:         101 * gib,
+		ReplaceableBytes:    replaceableGiB * gib,
+		LargestSSTableBytes: largestSSTableGiB * gib,
+		LargestSSTableOf:    "shop.orders",
+		GrowthBytesPerDay:   gib,
+	}
 }
 
 // fill puts needed data and garbage, in GiB, on the node's disk of 1,000 GiB, and returns its volume.

@@ -103,7 +103,11 @@ func (c *fullCluster) awaitReplacement(n *sim.Node) {
 		for _, n := range c.Nodes {
 			c.T.Log(n.Name(), c.MustCtl(n, "diskusage"))
 		}
-		c.T.Fatalf("the replacement does not end:\n%s%s", c.MustCtl(c.coordinator(), "status"), harness.QuietLog(n.Log()))
+		c.T.Fatalf(
+			"the replacement does not end:\n%s%s",
+			c.MustCtl(c.coordinator(), "status"),
+			harness.QuietLog(n.Log()),
+		)
 	}
 	c.AwaitStable(time.Minute)
 }
