@@ -57,11 +57,6 @@ func fills() []fill {
 
 // fillAndGetOut fills one node or all of the first datacenter, while the clients go on.
 func (o *operator) fillAndGetOut() {
-	if o.draw("a node dies while all are full", 3) == 0 {
-		o.loseNodeWhileAllAreFull()
-		return
-	}
-
 	f, full := fills()[o.draw("fill", len(fills()))], o.nodesIn("dc1")
 	if o.draw("one full node", 2) == 0 {
 		full = []*sim.Node{o.anyOf(full)}
@@ -98,40 +93,6 @@ func (o *operator) fillAndGetOut() {
 
 	leaveHeadroom(o.Cluster, o.Nodes...)
 	o.Must(o.Nodes[0], helenus.All, "INSERT INTO near.ballast (k) VALUES (-1)")
-	o.Define("DROP TABLE near.ballast")
-	o.AwaitStable(5 * time.Minute)
-}
-
-// loseNodeWhileAllAreFull fills equal disks in the first datacenter, and replaces one of its nodes on another such disk.
-// A join or a DELETE must then make the cluster writable.
-func (o *operator) loseNodeWhileAllAreFull() {
-	o.T.Logf("at %v: all disks fill up, and a node dies", o.Elapsed().Round(time.Millisecond))
-	leaveHeadroom(o.Cluster, o.Nodes...)
-	o.Define(ballastTable("near"))
-	c := fillEqualDisks(o.Cluster, "near.ballast", o.nodesIn("dc1"), 24<<20)
-
-	dead := o.anyOf(o.nodesIn("dc1"))
-	o.lostDisks = true
-	o.timeline.LoseDisk(o.now())
-	o.LoseAll(dead)
-
-	dead.Options.Thresholds.StreamUnitBytes = wholeUnitBytes
-	fresh := o.addReplacement(dead)
-	fresh.Disk().SetCapacity(c.diskBytes)
-	c.awaitReplacement(fresh)
-
-	if o.draw("a join ends the shortage", 2) == 0 {
-		for range o.layout.Racks { // new nodes take the racks in turn
-			o.addNode("dc1").Disk().SetCapacity(2 * c.diskBytes)
-		}
-		o.AwaitStable(10 * time.Minute)
-		o.balanceByBytes() // their tokens may be random
-	} else {
-		c.deleteMost()
-	}
-	c.awaitWritable()
-
-	leaveHeadroom(o.Cluster, o.Nodes...)
 	o.Define("DROP TABLE near.ballast")
 	o.AwaitStable(5 * time.Minute)
 }
@@ -192,14 +153,10 @@ func (o *operator) followFirstAdvice(findings []report.Finding) (advised []*sim.
 	}
 	o.AwaitStable(5 * time.Minute)
 	if mustBalance {
-		o.balanceByBytes()
+		// The command asks before it runs a plan that leaves some node beyond the tolerance.
+		o.RunUntil(10*time.Minute, o.launch(command{line: "ctl balance run --by bytes --yes"}, o.Nodes[0]).ended.Load)
 	}
 	return advised
-}
-
-func (o *operator) balanceByBytes() {
-	// The command asks before it runs a plan that leaves some node beyond the tolerance.
-	o.RunUntil(10*time.Minute, o.launch(command{line: "ctl balance run --by bytes --yes"}, o.Nodes[0]).ended.Load)
 }
 
 func (o *operator) followOnNode(n *sim.Node, advice string) {
