@@ -72,8 +72,8 @@ func (c *compaction) checkFits(inputs []*sstable.Table, task diskbudget.Task) er
 	case diskbudget.NoObstacle:
 		return nil
 	case diskbudget.OverBudget:
-		return &pinnedError{pinned, fmt.Errorf("store: compact %s: a snapshot, backup or stream keeps the inputs on the "+
-			"disk, so their output would add %s; the %s that are free in %s are left for writes; %s",
+		return &pinnedError{pinned, fmt.Errorf("store: compact %s: a snapshot, backup or stream keeps the inputs "+
+			"on the disk, so their output would add %s; the %s that are free in %s are left for writes; %s",
 			name, bytesize.Format(verdict.NeededBytes), bytesize.Format(v.FreeBytes), c.dir, spaceRemedy)}
 	case diskbudget.Pinned:
 		return &pinnedError{pinned, fmt.Errorf("store: compact %s: not enough disk space: a snapshot, backup or stream keeps the inputs on "+

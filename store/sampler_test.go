@@ -199,7 +199,8 @@ func TestRewriteReadsSequentially(t *testing.T) {
 
 	merge := costOf(func(x *garbageLab) error { return x.Compact(x.t.Context(), x.def.ID) })
 	rewrite := costOf(func(x *garbageLab) error {
-		return x.Rewrite(x.t.Context(), x.def.ID, RewriteOptions{All: true, Garbage: compact.GarbageCells}, func(int64) {})
+		o := RewriteOptions{All: true, Garbage: compact.GarbageCells}
+		return x.Rewrite(x.t.Context(), x.def.ID, o, func(int64) {})
 	})
 	t.Logf("a merge takes %v, and a rewrite %v", merge, rewrite)
 	if rewrite.reads > 2*merge.reads {

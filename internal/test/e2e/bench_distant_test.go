@@ -108,7 +108,8 @@ func (d *distantLab) checkDelay() {
 		s.saturate(time.Second, 1)
 		s.close()
 
-		if writes := len(s.collect().with(stormSucceeded)); writes == 0 || writes > int(time.Second/distantRoundTrip)+1 {
+		writes := len(s.collect().with(stormSucceeded))
+		if writes == 0 || writes > int(time.Second/distantRoundTrip)+1 {
 			t.Fatalf("%s has made %d writes at ALL in a second, one at a time", address, writes)
 		}
 	}
