@@ -212,8 +212,8 @@ func (p *rolePair) compare(user, text string) bool {
 	return true
 }
 
-// isDeliberate reports whether the node's result is one of the differences in docs/applications/cql.md. Such a
-// statement has changed nothing, and is not sent to Cassandra.
+// isDeliberate reports whether the node's result is one of the differences in docs/applications/cql.md or
+// agent/query/doc.go. Such a statement has changed nothing, and is not sent to Cassandra.
 func isDeliberate(text, ours string) bool {
 	words := strings.Fields(text)
 	revokesItself := words[0] == "REVOKE" && words[1] == words[3] && strings.Contains(ours, "is not a member")

@@ -119,4 +119,9 @@
 // A lagging replica can cause a duplicate event. For example, a replica misses two writes to a row, the second write
 // overwrites only part of the first, and the feed's own read repairs that replica. A replica that lags by more than
 // gc_grace_seconds can also cause one.
+//
+// # Limitations
+//
+//   - The cluster remembers about 700 Kafka topics, fewer if their names are long. At that limit it forgets the topics
+//     of dropped feeds, oldest first.
 package feed

@@ -67,4 +67,41 @@
 //     non-positive number, wrong operands ("m = m + 1") and casts, null or unset values inside tuples and user-defined
 //     types, a WHERE clause with several errors, "!=" and LIKE, malformed bound collections, ANN without an index, a
 //     view's selection, Java function bodies, and DROP FUNCTION on an aggregate.
+//
+// # Corner cases of the limits
+//
+// docs/operations/limits.md#cql has the limits of statements. Few applications meet the following ones.
+//
+//   - A request's now_in_seconds (protocol v5) must not be negative. In a write to a keyspace with several replicas, it
+//     may be at most ten minutes ago, because older tombstones could be purged before all replicas have them. As in
+//     Cassandra, it is meant for tests: a read with a time in the future ignores the tombstones that could be purged by
+//     then.
+//   - A dropped counter column cannot be added again with any type. A constraint cannot compare a column named json.
+//   - CREATE TABLE LIKE does not copy views or system tables, nor a user-defined mask into another keyspace.
+//   - A fan factor of unified compaction is clamped to between 2 and 32,768, and the number of shards to about 4
+//     million. With a base_shard_count above 16, min_sstable_size is at least 1 MiB.
+//   - A page of a SERIAL read ends after half of the limit for one row, per partition. A condition, an aggregate or an
+//     unpaged read that needs more is rejected.
+//
+// # Corner cases of masks
+//
+// If the primary key of a table or view has a masked column, a role without UNMASK gets encrypted paging states. They
+// work on every node and after restarts. A paging state that the role received while it had UNMASK is rejected.
+//
+// If a masking function throws an exception, the client does not get its text. Without a keyspace, the name of a
+// built-in mask always means that mask. As in Cassandra 5, no EXECUTE permission is needed for the functions in a mask
+// or in an aggregate's INITCOND.
+//
+// # Rare refusals that differ from Cassandra
+//
+//   - "c1 IN () AND (c2) <= null" is rejected; Cassandra returns no rows.
+//   - A dropped tuple<int> column cannot be added again as tuple<int, int>; Cassandra accepts that.
+//   - min_compress_ratio must be finite.
+//   - Revoking a role from itself is an error. If a statement has several faults, such as a missing permission and a
+//     missing keyspace, Cassandra may report another one.
+//   - A partition or range deletion with a timestamp below -9151314442816847872 is rejected, because the SSTable
+//     version oa cannot store it. Cassandra accepts it.
+//   - LIST ROLES and LIST PERMISSIONS report that a role does not exist only to a user who may DESCRIBE it. Cassandra
+//     reports that to everyone, which reveals the names of roles.
+//   - A DELETE of static columns, or one with = or IN on all clustering columns, cannot also use "!=" or NOT IN.
 package query

@@ -124,6 +124,11 @@
 //     part of it (see store/row).
 //   - With ByteOrderedPartitioner, the keys that share their first eight bytes cannot be divided, and must be hashed
 //     within ten minutes.
+//   - A session repairs about 1 MiB of differences per round trip, or 13 MB/s at 80 ms. Each distant replica that lacks
+//     rows gets its own copy.
+//   - Tables share their repair times while they are repaired together. Other intervals, tombstone pressure, failures
+//     and ctl repair of single tables separate them. Each table with its own times takes about 0.3 MB of memory on
+//     every node at 4,800 ranges, and adds to the time that the leader needs to plan.
 //
 // # Locks
 //

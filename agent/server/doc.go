@@ -40,6 +40,25 @@
 //
 // A second Server can carry another protocol, Thrift, under the same limits, logins and draining (framed.go).
 //
+// # Limitations of shedding
+//
+// docs/operations/limits.md#overload has the limitations that an operator can work around. These are the corner cases:
+//
+//   - The node sees only the wait in its own socket buffer. If that holds less than 2 s of a connection's requests, the
+//     others wait in the client and time out there, and the connection may never shed requests. With a buffer of 128
+//     KiB, that happens above about 50 KB/s. In a flood of large values or large batches, successful requests can
+//     therefore take tens of seconds.
+//   - The time that a connection waits for a CPU is not counted. With a thousand busy connections per core, shedding
+//     can begin only when requests wait for 15 s.
+//   - While a node is overloaded, each connection's requests are started on a single core.
+//   - While the commit log or the memtables are full, a write holds up the other requests of its connection. So does a
+//     write without a client timestamp, while the data disk takes more than a second to store a small file.
+//   - Partitions are ranked by their number of requests, not by their cost. A flood on more than about six keys has no
+//     hot partition.
+//   - Requests with several partitions, and Thrift writes other than cas, are shed only by role.
+//   - Rejecting takes time too. A flood of very cheap requests, such as reads of one small row, can fill a node with
+//     rejections alone.
+//
 // # Locks
 //
 // Server.mu and conn.mu are never held together, and neither is held during socket I/O.

@@ -9,7 +9,7 @@ variable "cluster" {
 }
 
 variable "package" {
-  description = "Path or https URL of the rpm (for Amazon Linux) or deb (for Debian) that new instances install."
+  description = "Path or https URL of the rpm (for Amazon Linux) or deb (for Debian) that new instances install. For Graviton instances, build it with `make packages ARCH=arm64`."
   type        = string
 
   validation {
@@ -64,13 +64,13 @@ variable "nodes_per_zone" {
 }
 
 variable "instance_type" {
-  description = "Instance type of new instances."
+  description = "Instance type of new instances. It must be a Nitro type, unless instance_store is set."
   type        = string
   default     = "m7i.xlarge"
 }
 
 variable "image_id" {
-  description = "AMI of new instances. The default is the latest Amazon Linux 2023 for an rpm, or Debian 12 for a deb."
+  description = "AMI of new instances, with systemd and cloud-init. The default is the latest Amazon Linux 2023 for an rpm, or Debian 12 for a deb."
   type        = string
   default     = null
 }
@@ -107,6 +107,8 @@ variable "root_volume_gib" {
   default     = 30
 }
 
+# The load generators may reach the nodes' CQL and admin ports and each other's sshd. Their image must have the AWS CLI,
+# as the default ones do.
 variable "load_generators" {
   description = "Instances for `ctl stress --clients`. Their type defaults to instance_type, and must have its architecture."
   type = object({
@@ -121,6 +123,10 @@ variable "load_generators" {
   }
 }
 
+# The module runs bash and the AWS CLI for the groups' retention policy, for the roll, and to delete volumes. The CLI
+# acts as the same user or role as the provider: it starts with the shell's credentials or with aws_profile, and assumes
+# the provider's role if necessary. If that fails, apply stops before it creates a group. A role that needs an external
+# ID or MFA needs a profile.
 variable "aws_profile" {
   description = "The provider's `profile`, if it has one. The module runs the AWS CLI, and cannot read that argument."
   type        = string

@@ -20,4 +20,15 @@
 // last change that may forbid a statement, such as a DROP, REVOKE or ALTER ROLE. The leader refuses a change that was
 // checked before that epoch, and the coordinator catches up and checks again. The leader thus needs no copy of the
 // rules for permissions, and common statements such as CREATE TABLE do not conflict with each other.
+//
+// # The size of the metadata
+//
+// With its user-defined types expanded, the definition of a type, table or function may take 2 MiB: about 50 bytes for
+// each column, field and element, plus twice the length of the names in its types. Dropped columns count.
+//
+// The whole schema and the roles may take 32 MiB, of which 4 MiB are reserved for roles. A keyspace may grow until it
+// is as large as the space that is still free, so a single one gets 14 MiB. The permissions on its objects have a share
+// of their own, by the same rule. What is already larger keeps working and can shrink. ALTER ROLE, REVOKE and DROP are
+// never refused for lack of space. Nor are ALTER KEYSPACE with up to 4 KiB of options, and masking a column with a
+// function that needs no arguments, as in MASKED WITH DEFAULT.
 package meta

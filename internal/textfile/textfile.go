@@ -4,6 +4,17 @@
 // file or a reader removes the mark and converts UTF-16 to UTF-8, so parsers see only UTF-8. Other bytes pass through
 // unchanged. A comment in Latin-1 therefore does no harm, and neither does reading a binary keystore; a parser of data
 // must check that its text is valid.
+//
+// # Limits
+//
+// Input that exceeds a limit is refused before it is parsed.
+//
+//   - Configuration files, profiles, certificates, and anything fetched from a URL may have 4 MiB.
+//   - Rings, plans, rate traces and results of ctl stress may have 256 MiB.
+//   - Scripts and CSV files have no limit, except 256 MiB for one statement or row.
+//   - YAML may have 64 levels of nesting, 5,000 keys in a mapping, 1,024 bytes in a key and the keys above it, and
+//     50,000 punctuation marks.
+//   - JSON may have 10,000 levels of nesting.
 package textfile
 
 import (

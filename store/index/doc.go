@@ -97,4 +97,6 @@
 //     that replicas agree. A character that was added later is not folded, and separates words.
 //   - In a table with static columns, a query at QUORUM or above uses an index on a clustering column only if its most
 //     selective filter is on a regular column. Otherwise it uses another index, or scans the table.
+//   - SASI's StandardAnalyzer has no stemming or stop words: they would require exact copies of Cassandra's stemmers
+//     and word lists, and Cassandra 5 has deprecated SASI.
 package index

@@ -82,7 +82,8 @@
 // # Notices
 //
 // Each node polls the instance metadata service every five seconds. A lifecycle hook makes its group wait before a
-// termination.
+// termination. The groups never rebalance zones, refresh instances, or scale on alarms or schedules, and instances have
+// no maximum lifetime.
 //
 //   - After the notice of a spot interruption, the node drains. It first waits up to a minute if hints are pending, or
 //     if the voters need this node for a majority.
@@ -92,7 +93,8 @@
 //   - If the group terminates the instance for another reason, the node waits for the successor and for a lease,
 //     drains, and completes the hook.
 //   - If the hook has timed out and the group retains the instance, the node keeps serving, because no termination
-//     would follow a drain.
+//     would follow a drain. If the node had already drained, it restarts. A node whose group has shrunk is still
+//     decommissioned.
 //
 // A compare-and-set in the metadata lets only one node at a time complete its hook. The node may never return, so it
 // gets its lease only if it has delivered its hints and is not the only voter.

@@ -57,6 +57,11 @@
 //     record_rollback, and purge nothing in tables that wait for repairs until they have applied it. Reads can return
 //     A's deleted rows until then.
 //
+// Operators therefore pause repairs while they take the snapshots. Suppose that node A is snapshotted, a repair then
+// delivers a tombstone to A, and nodes B and C are snapshotted afterwards. The restored A lacks the tombstone, so the
+// deleted row can be read until schema changes work again. The row returns for good if B and C purged the tombstone
+// before their snapshots, or while they ran without helenus-agent recover --restored.
+//
 // # Cost
 //
 // A busy node syncs two small files and sends three small messages per second. An idle node writes nothing.
