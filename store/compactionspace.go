@@ -76,10 +76,13 @@ func (c *compaction) checkFits(inputs []*sstable.Table, task diskbudget.Task) er
 			"on the disk, so their output would add %s; the %s that are free in %s are left for writes; %s",
 			name, bytesize.Format(verdict.NeededBytes), bytesize.Format(v.FreeBytes), c.dir, spaceRemedy)}
 	case diskbudget.Pinned:
-		return &pinnedError{pinned, fmt.Errorf("store: compact %s: not enough disk space: a snapshot, backup or stream keeps the inputs on "+
-			"the disk, so their output would add up to %s; %s are free in %s, and the headroom is %s; %s",
-			name, bytesize.Format(verdict.NeededBytes), bytesize.Format(v.FreeBytes), c.dir,
-			bytesize.Format(v.Headroom.Bytes()), spaceRemedy)}
+		return &pinnedError{
+			pinned,
+			fmt.Errorf("store: compact %s: not enough disk space: a snapshot, backup or stream keeps the inputs on "+
+				"the disk, so their output would add up to %s; %s are free in %s, and the headroom is %s; %s",
+				name, bytesize.Format(verdict.NeededBytes), bytesize.Format(v.FreeBytes), c.dir,
+				bytesize.Format(v.Headroom.Bytes()), spaceRemedy),
+		}
 	case diskbudget.KeptForDeletes:
 		return fmt.Errorf("store: compact %s: the disk of %s is full, and its remaining space is kept for deletes and "+
 			"for reclaiming garbage; ctl doctor lists the ways to free space", name, dataDirOf(c.dir))
