@@ -193,6 +193,10 @@ func (b *overloadBench) flood(kind stormKind, connections int) {
 	defer b.end(s)
 
 	capacity := s.capacity(cmp.Or(*cellFlag, 6*time.Second))
+	if capacity == 0 { // a rate of 0 would never end
+		b.t.Logf("%s completes no request of the kind %s in time, even without overload", b.s.name, kind.name)
+		return
+	}
 	before := s.offer(stormOnset, 0.6*capacity)
 
 	lasts := cmp.Or(*pacedFlag, time.Minute)

@@ -306,6 +306,11 @@ func (p *process) node() serverNode {
 func (p *process) startTimed() time.Duration {
 	p.t.Helper()
 	began := time.Now()
+	if *passwordsFlag { // no role can log in yet
+		p.start()
+		return time.Since(began)
+	}
+
 	p.launch()
 	for {
 		c, err := p.connect(context.Background())
