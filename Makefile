@@ -108,7 +108,7 @@ bench-store:
 # Compare Helenus with a real Cassandra and write the ratios to bin/bench-peer.md; needs Maven and micromamba. It takes
 # about ten minutes, or 45 with SIZE=full. LOADS=insert,mixed selects loads, NODES=3 compares three nodes with
 # three, and SHAPES=1x64,256x1 sets the concurrency. WHAT=Indexes, Join, Replace, Repair, BulkLoad, Latency,
-# Overload, ColdNeighbors, Cold, Space or Sustained (the last three with ROWS=) measures those instead.
+# Overload, Distant, ColdNeighbors, Cold, Space or Sustained (the last three with ROWS=) measures those instead.
 # FLAGS: see internal/test/e2e/bench_test.go.
 bench-peer:
 	@mkdir -p $(BIN)
