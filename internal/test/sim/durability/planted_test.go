@@ -529,9 +529,11 @@ var plants = []plant{
 	{"a decided round is committed in the next generation", "truncate", trials(schemaChanges),
 		`of ks\.contended: no client wrote`, []edit{
 			{"agent/coord/replan.go", "w.isClientWrite():", "w.isClientWrite(), w.Type == helenus.WriteCAS:"}}},
+	// A build also has all members confirm its epoch, which waits for the same writes, so remove both waits.
 	{"a view is built beside earlier writes", "views", trials(schemaChanges),
 		`has \d+ rows and the table \d+; missing`,
-		[]edit{{"agent/job/job.go", "e.err = r.awaitEarlierWrites(ctx)", ""}}},
+		[]edit{{"agent/job/job.go", "e.err = r.awaitEarlierWrites(ctx)", ""},
+			{"agent/views/build.go", "b.opts.Confirm(ctx, s)", "ctx.Err()"}}},
 	{"a generation adopts old SSTables", "truncate", "store:^TestNextGenerationAdoptsNoSSTables$",
 		`after the TRUNCATE: the table has`,
 		[]edit{{"store/files.go", "isFirstGeneration && !hasManifest && wasInSchema",

@@ -219,6 +219,22 @@ func TestViewWritesWaitForEarlierWrites(t *testing.T) {
 	}
 }
 
+// TestViewBuildWaitsForEarlierWrites: a write from before the view still waits for the commit log when the build begins.
+// It does not update the view, so the build must not pass its row before it is stored.
+func TestViewBuildWaitsForEarlierWrites(t *testing.T) {
+	harness.Run(t, 1, sim.Layout{Nodes: 1, Replicas: 1}, func(r *harness.Cluster) {
+		n := r.Nodes[0]
+		r.Define(harness.CreateBase)
+		r.RunFor(5 * time.Second)
+		n.Hold(harness.CommitLogFiles)
+		startWrite(r, n, harness.SetValues(1, 1))
+		r.Define(harness.CreateView)
+		r.RunFor(time.Second)
+		n.Hold()
+		r.AwaitSameView()
+	})
+}
+
 // startWrite starts a statement that must succeed, and lets it run until it has to wait.
 func startWrite(r *harness.Cluster, n *sim.Node, text string) {
 	r.StartQuery(text, n, text, func(_ string, err error) {
