@@ -162,11 +162,12 @@ func (o *carelessOperator) make(m mistake) {
 	}
 	o.start()
 	o.readRegisters(o.node)
-	if o.keepsData || (m.damage != nil && o.isAboutCarelessness() && o.draw("rejoins another", 5) == 0) {
-		o.rejoinAnother()
-	}
 	if m.inspections != nil {
 		_, _ = o.ctl(harness.Pick(o.Rand(), m.inspections...)) // ctl recover reports what it finds
+	}
+	// This comes after the inspection, because no node can refuse a rejoin for damage that nobody has read yet.
+	if o.keepsData || (m.damage != nil && o.isAboutCarelessness() && o.draw("rejoins another", 5) == 0) {
+		o.rejoinAnother()
 	}
 	for range o.Rand().IntN(7) {
 		o.runAnyCommand()
