@@ -82,10 +82,18 @@ func TestHotViewPartitionRecovers(t *testing.T) {
 		}
 		statement := "BEGIN BATCH UPDATE ks.b SET v = 1 WHERE k = 0 AND c = %d; " +
 			"UPDATE ks.r SET v = 1 WHERE k = '%[1]d'; APPLY BATCH"
+		// The coordinator lets the flood in gradually. A slow replay collects the batches, so that they fill whole pages.
+		setReplayThrottle := func(kibPerSecond string) {
+			for _, n := range r.Nodes {
+				r.MustCtl(n, "setbatchlogreplaythrottle "+kibPerSecond)
+			}
+		}
+		setReplayThrottle("1")
 		if timeouts := flood(r, r.Nodes[0], statement, batches); timeouts < batches/2 {
 			r.Errorf("only %d batches have timed out", timeouts)
 		}
-		wantsShortLockQueues(r) // the replay starts within 15 s
+		setReplayThrottle("1024")
+		wantsShortLockQueues(r) // the replay goes on within that time
 		r.AwaitEmptyQueues(10 * time.Minute)
 		r.T.Logf("the queues are empty at %v", r.Elapsed())
 		r.Must(r.Nodes[0], helenus.All, "UPDATE ks.b SET v = 2 WHERE k = 0 AND c = 0")
