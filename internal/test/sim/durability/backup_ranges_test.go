@@ -152,10 +152,11 @@ func TestBaseBackupEndsUnderOverwrites(t *testing.T) {
 			c.MustCtl(c.node, "compact large")
 
 			c.node.Disk().SetCapacity(c.capacity)
-			c.churnUntil(churnedUploadTime, never)
+			c.churnUntil(churnedUploadTime/5, never)
 
+			// The second one must stop well before the end of the ring, or the restore would not use that SSTable.
 			c.Operate(c.node, "/backup/now", "{}")
-			c.churnUntil(churnedUploadTime*3/4, never)
+			c.churnUntil(churnedUploadTime/3, never)
 			c.Operate(c.node, "/backup/enable", `{"bytes_per_second": 1024}`)
 			c.RunJob(c.node, "/backup/prune", "{}", "")
 			c.wantExactRestore()

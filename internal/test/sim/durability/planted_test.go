@@ -491,9 +491,9 @@ var plants = []plant{
 	{"base writes are not relayed", "15", "internal/test/sim/operations:^TestViewsOfFailedWrites$",
 		wrongView, []edit{
 			{"agent/replica/viewmovement.go", "if to != nil {", "if false {"}}},
-	{"writes wait for a hot partition forever", "views",
-		"internal/test/sim/replication:^TestTruncateBesideHotViewPartition$/2",
-		`TRUNCATE .* deadline exceeded`,
+	// The coordinator's window keeps the queue of a flood short, so this needs a holder that keeps the lock for long.
+	{"writes wait for a hot partition forever", "views", "agent/replica:^TestWaitersLeaveAtTheirDeadline$",
+		`4 waiters are left, want 2`,
 		[]edit{{"agent/replica/partitionturns.go", "time.Until(deadline)", "time.Hour"}}},
 	{"a dropped own copy gets no hint", "views", "internal/test/sim/replication:^TestTruncateBesideHotViewPartition$/2",
 		`count\(\*\) FROM ks\.b .*<nil>; want`,
