@@ -73,6 +73,7 @@ const filledRows = 20_000
 
 // fillTable creates k.t with a replica on each node, and flushes filledRows rows to it.
 func (l *lab) fillTable() {
+	l.awaitUp()
 	first := l.nodes[0]
 	c := first.session()
 	defer c.Close()
