@@ -191,6 +191,10 @@ func (s *realSize) scaledCompaction() string {
 // diskVariable passes realSize.scaleBytes to an agent.
 const diskVariable = "AGENT_DISK_BYTES"
 
+// wholeUnitsVariable leaves the units of an agent's streams at their real size. Scaled units cut SSTables into
+// fragments, and a file system rounds each of their files up to a page, which does not scale with the disk.
+const wholeUnitsVariable = "AGENT_WHOLE_UNITS"
+
 // scaleShards makes the test's own binary the agent of a server, because no setting changes the size of a shard.
 func (s *realSize) scaleShards(m *machine.Machine) {
 	self, err := os.Executable()
@@ -204,8 +208,12 @@ func (s *realSize) scaleShards(m *machine.Machine) {
 // scaledThresholds returns the thresholds of an agent that scaleShards has installed.
 func scaledThresholds() platform.Thresholds {
 	bytes, _ := strconv.ParseInt(os.Getenv(diskVariable), 10, 64) // init and join lack it, and need none
-	return platform.Thresholds{StreamUnitBytes: bytes / streamUnitShare,
+	scaled := platform.Thresholds{
 		Store: store.Thresholds{ShardBytes: bytes / shardShare, FlushPartBytes: bytes / shardShare}}
+	if os.Getenv(wholeUnitsVariable) == "" {
+		scaled.StreamUnitBytes = bytes / streamUnitShare
+	}
+	return scaled
 }
 
 // configure gives a server the settings of a new node.
