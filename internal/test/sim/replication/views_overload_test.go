@@ -82,7 +82,7 @@ func TestHotViewPartitionRecovers(t *testing.T) {
 		}
 		statement := "BEGIN BATCH UPDATE ks.b SET v = 1 WHERE k = 0 AND c = %d; " +
 			"UPDATE ks.r SET v = 1 WHERE k = '%[1]d'; APPLY BATCH"
-		// The coordinator lets the flood in gradually. A slow replay collects the batches, so that they fill whole pages.
+		// The coordinator lets the flood in gradually. With a slow replay, the batches still fill whole pages.
 		setReplayThrottle := func(kibPerSecond string) {
 			for _, n := range r.Nodes {
 				r.MustCtl(n, "setbatchlogreplaythrottle "+kibPerSecond)

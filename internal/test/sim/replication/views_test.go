@@ -219,8 +219,8 @@ func TestViewWritesWaitForEarlierWrites(t *testing.T) {
 	}
 }
 
-// TestViewBuildWaitsForEarlierWrites: a write from before the view still waits for the commit log when the build begins.
-// It does not update the view, so the build must not pass its row before it is stored.
+// TestViewBuildWaitsForEarlierWrites: a write from before the view still waits for the commit log when the build
+// begins. It does not update the view, so the build must not pass its row before it is stored.
 func TestViewBuildWaitsForEarlierWrites(t *testing.T) {
 	harness.Run(t, 1, sim.Layout{Nodes: 1, Replicas: 1}, func(r *harness.Cluster) {
 		n := r.Nodes[0]
