@@ -5,6 +5,7 @@ package e2e
 import (
 	"bytes"
 	"cmp"
+	"fmt"
 	"io"
 	"net"
 	"strings"
@@ -22,8 +23,13 @@ const distantRoundTrip = 80 * time.Millisecond
 // replica in a distant datacenter. It compares them with the build that -baseline names.
 func TestBenchDistant(t *testing.T) {
 	benchWanted(t)
-	const inFlight = 512
-	jobs := newFigure(t, "overload-distant", "512 requests in flight, 80 ms from another datacenter")
+	figure := newFigure(t, "overload-distant", "Jobs 80 ms from another datacenter")
+
+	// 512 batches take longer than the coordinators' windows allow, and 128 do not.
+	jobs := []struct {
+		kind     string
+		inFlight int
+	}{{"plain", 512}, {"batches", 128}, {"batches", 512}}
 
 	all := []*distantLab{newDistantLab(t, "Helenus", "")}
 	if *baselineFlag != "" {
@@ -31,26 +37,23 @@ func TestBenchDistant(t *testing.T) {
 	}
 
 	for range cmp.Or(*roundsFlag, 5) {
-		for _, kind := range distantKinds() {
+		for _, job := range jobs {
+			kind, row := stormKindNamed(job.kind), fmt.Sprintf("%s, %d in flight", job.kind, job.inFlight)
 			for _, l := range all {
 				s := newStorm(t, kind, helenus.LocalQuorum, l.clients)
 				s.next.Store(time.Now().UnixMicro()) // new keys
 				l.setCores(*quotaFlag)
-				p := s.saturate(cmp.Or(*cellFlag, 15*time.Second), inFlight)
+				p := s.saturate(cmp.Or(*cellFlag, 15*time.Second), job.inFlight)
 				s.close()
 				l.setCores(0)
 				l.server.awaitIdle()
 
 				results := s.collect()
-				jobs.add(kind.name, l.server.name+", per second", results.goodput(p, 2*kind.timeout))
-				jobs.add(kind.name, l.server.name+", errors", float64(len(results)-len(results.with(stormSucceeded))))
+				figure.add(row, l.server.name+", per second", results.goodput(p, 2*kind.timeout))
+				figure.add(row, l.server.name+", errors", float64(len(results)-len(results.with(stormSucceeded))))
 			}
 		}
 	}
-}
-
-func distantKinds() []stormKind {
-	return []stormKind{stormKindNamed("plain"), stormKindNamed("batches")}
 }
 
 // distantLab has three nodes in dc1, and one in dc2 that they reach through a delay.
@@ -91,8 +94,8 @@ func newDistantLab(t *testing.T, name, binary string) *distantLab {
 	defer c.Close()
 	l.nodes[0].query(c, "CREATE KEYSPACE storm WITH replication = {'class': 'NetworkTopologyStrategy', 'dc1': 3, "+
 		"'dc2': 1}")
-	for _, kind := range distantKinds() {
-		kind.create(t, d.clients)
+	for _, kind := range []string{"plain", "batches"} {
+		stormKindNamed(kind).create(t, d.clients)
 	}
 	d.checkDelay()
 	return d
