@@ -136,13 +136,14 @@ func (d *datacenter) judge(id helenus.HostID) (found []report.Slowness) {
 	}
 
 	// A node that is suspended finds all its other resources slow too.
+	const lacksCPU = "it loses %.0f%% of the time to a CPU quota or the hypervisor, and its peers %.0f%%"
+	ownLost, usualLost := v.of[cpuLost].level(), d.usual(cpuLost, v)
 	if d.isOutlier(v, cpuLost, cpuLostFloor, cpuUsed) {
-		add(report.SlowCPU, "it loses %.0f%% of the time to a CPU quota or the hypervisor, and its peers %.0f%%",
-			100*v.of[cpuLost].sustained, 100*d.usual(cpuLost, v))
+		add(report.SlowCPU, lacksCPU, 100*v.of[cpuLost].sustained, 100*usualLost)
 		return found
 	}
 	// The mean counts too. The peers' windows may end before this node's, and they would blame its process meanwhile.
-	if d.standsOut(v.of[cpuLost].level(), cpuLost, v, cpuLostFloor) {
+	if d.standsOut(ownLost, cpuLost, v, cpuLostFloor) {
 		return nil
 	}
 
@@ -158,6 +159,11 @@ func (d *datacenter) judge(id helenus.HostID) (found []report.Slowness) {
 	// Stalls that are too short for the node to measure show in its round trips. Only its peers are believed then.
 	witnessed := d.witnessedMicros(id)
 	if d.stalls(v, witnessed) {
+		// If a hypervisor takes time from all nodes, even a tight quota may not stand out. It still explains the stalls.
+		if usualLost >= 0 && ownLost-usualLost >= cpuLostFloor {
+			add(report.SlowCPU, lacksCPU, 100*ownLost, 100*usualLost)
+			return found
+		}
 		add(report.SlowProcess, "it stalls again and again, so that its peers wait %v for it on average, and %v for "+
 			"each other", duration(witnessed), duration(d.usual(roundTripMicros, v)))
 		return found

@@ -87,6 +87,20 @@ func findings(count, faultyWindows int, fault func([]node)) string {
 	return found
 }
 
+// A hypervisor takes some time from all nodes, so the one with a quota does not lose five times as much.
+func TestQuotaBesideStealIsNoStall(t *testing.T) {
+	got := findings(3, sustainedWindows, func(n []node) {
+		setLinks(n, len(n)-1, 400*time.Millisecond, time.Millisecond/5)
+		for i := range n {
+			n[i].values[cpuLost] = 0.15
+		}
+		n[0].values[cpuLost] = 0.6
+	})
+	if got != "[0 CPU]" {
+		t.Errorf("got %s, want the CPU of node 0", got)
+	}
+}
+
 // The node's own windows show the quota one window later than those of its peers show its delays.
 func TestBeginningOfQuotaIsNoStall(t *testing.T) {
 	window := 0
