@@ -36,6 +36,9 @@ type storm struct {
 
 	mu      sync.Mutex
 	results stormResults
+	// earlier has the full pieces of results. To copy millions of results into a larger slice would stop the clients
+	// for seconds, and the server would then reject the burst that follows.
+	earlier []stormResults
 }
 
 // stormKind is a kind of request.
@@ -82,6 +85,9 @@ func (o stormOptions) connect(t *testing.T, address string) *client.Conn {
 	t.Cleanup(func() { _ = c.Close() })
 	return c
 }
+
+// stormPieceResults is the size of a piece of storm.earlier.
+const stormPieceResults = 1 << 14
 
 // javaStreams is the Java driver's limit on the requests in flight on one connection.
 const javaStreams = 1024
@@ -195,7 +201,7 @@ func (s *storm) collect() stormResults {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Clip(s.results)
+	return append(slices.Concat(s.earlier...), s.results...)
 }
 
 func (s *storm) send(due time.Duration) {
@@ -278,6 +284,10 @@ func (r *stormRequest) end(outcome stormOutcome, err error) {
 
 	s.mu.Lock()
 	s.results = append(s.results, r.stormResult)
+	if len(s.results) == stormPieceResults {
+		s.earlier = append(s.earlier, s.results)
+		s.results = make(stormResults, 0, stormPieceResults)
+	}
 	s.mu.Unlock()
 
 	// Without a connection, the next request would fail at once too, and recurse without end.
