@@ -38,6 +38,8 @@
 //     partition or a compaction.
 //   - A node that lacks CPU time finds all its resources slow, so only the CPU is named. The same holds for a process
 //     that stalls again and again, as when it swaps or its virtual machine is paused.
+//   - If the peers find that a node stalls, and it loses 20 percentage points more CPU time than they do, the CPU is
+//     named without the ratio of five. A hypervisor that takes time from all nodes would otherwise hide a quota.
 //
 // A node also measures the stalls of its own process (see internal/stall). It is reported if three stalls take 5 s of a
 // minute, or two take 30 s. That needs no comparison with its peers, so it also finds nodes that stall together. A
