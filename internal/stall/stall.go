@@ -13,8 +13,11 @@ import (
 )
 
 const (
-	// Min is the shortest stall. A shorter one makes no request slow, and a busy machine can cause it.
+	// Min is the shortest stall that counts by itself. A shorter one makes no request slow, and a busy machine can cause
+	// it.
 	Min = time.Second
+	// shortMin is the shortest stall that is recorded. Those below Min count only if the process stalls most of the time.
+	shortMin = 300 * time.Millisecond
 	// Memory is how long a stall is remembered after its end.
 	Memory = 2 * time.Minute
 
@@ -27,10 +30,17 @@ type Stall struct {
 	Began, Ended time.Time
 }
 
+func (s Stall) length() time.Duration { return s.Ended.Sub(s.Began) }
+
 // Summary adds up some stalls.
 type Summary struct {
 	Count int
 	Total time.Duration
+}
+
+func (s *Summary) add(length time.Duration) {
+	s.Count++
+	s.Total += length
 }
 
 // Meter records stalls. It is safe for concurrent use. A nil Meter reports none.
@@ -56,24 +66,24 @@ func (m *Meter) Run(ctx context.Context) {
 
 func (m *Meter) wake(now time.Time) {
 	// The beat moves last. Otherwise Latest could see neither the late beat nor the record.
-	if s, isLate := m.sinceBeat(now); isLate {
+	if s, isLate := m.sinceBeat(now, shortMin); isLate {
 		m.Record(s)
 	}
 	m.beat.Store(int64(now.Sub(m.created)))
 }
 
-// sinceBeat returns the time since Run has last woken up, and reports whether that is a stall.
-func (m *Meter) sinceBeat(now time.Time) (s Stall, isLate bool) {
+// sinceBeat returns the time since Run has last woken up, and reports whether that has reached a length.
+func (m *Meter) sinceBeat(now time.Time, length time.Duration) (s Stall, isLate bool) {
 	beat := time.Duration(m.beat.Load())
-	if beat == 0 || now.Sub(m.created)-beat < Min {
+	if beat == 0 || now.Sub(m.created)-beat < length {
 		return Stall{}, false
 	}
 	return Stall{Began: m.created.Add(beat), Ended: now}, true
 }
 
-// Record adds a stall that has just ended, unless it is shorter than Min. A simulation calls it instead of Run.
+// Record adds a stall that has just ended, unless it is very short. A simulation calls it instead of Run.
 func (m *Meter) Record(s Stall) {
-	if s.Ended.Sub(s.Began) < Min {
+	if s.length() < shortMin {
 		return
 	}
 
@@ -81,16 +91,18 @@ func (m *Meter) Record(s Stall) {
 	defer m.mu.Unlock()
 	m.recent = slices.DeleteFunc(m.recent, func(old Stall) bool { return s.Ended.Sub(old.Ended) > Memory })
 	m.recent = append(m.recent, s)
-	m.latest.Store(new(s))
+	if s.length() >= Min {
+		m.latest.Store(new(s))
+	}
 }
 
-// Latest returns the last stall, or the zero Stall. It takes no lock. All goroutines wake up together after a stall,
-// so it also returns one that Run has yet to record.
+// Latest returns the last stall of at least Min, or the zero Stall. It takes no lock. All goroutines wake up together
+// after a stall, so it also returns one that Run has yet to record.
 func (m *Meter) Latest(now time.Time) Stall {
 	if m == nil {
 		return Stall{}
 	}
-	if s, isLate := m.sinceBeat(now); isLate {
+	if s, isLate := m.sinceBeat(now, Min); isLate {
 		return s
 	}
 	if s := m.latest.Load(); s != nil {
@@ -99,20 +111,31 @@ func (m *Meter) Latest(now time.Time) Stall {
 	return Stall{}
 }
 
-// Within adds up the recorded stalls of a period that ends now, and is no longer than Memory.
-func (m *Meter) Within(period time.Duration) (sum Summary) {
+// Within adds up the recorded stalls of a period that ends now, and is no longer than Memory. It leaves out those below
+// Min, unless all together have taken half of the period.
+func (m *Meter) Within(period time.Duration) Summary {
 	if m == nil {
-		return sum
+		return Summary{}
 	}
 
 	from := time.Now().Add(-period)
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	var all, long Summary
 	for _, s := range m.recent {
-		if s.Ended.After(from) {
-			sum.Count++
-			sum.Total += min(s.Ended.Sub(s.Began), s.Ended.Sub(from))
+		if !s.Ended.After(from) {
+			continue
+		}
+
+		inPeriod := min(s.length(), s.Ended.Sub(from))
+		all.add(inPeriod)
+		if s.length() >= Min {
+			long.add(inPeriod)
 		}
 	}
-	return sum
+
+	if all.Total >= period/2 {
+		return all
+	}
+	return long
 }

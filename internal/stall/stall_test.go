@@ -48,6 +48,37 @@ func TestLateBeatIsStall(t *testing.T) {
 	})
 }
 
+func TestShortStallsCountIfTheyTakeHalfOfTheTime(t *testing.T) {
+	for _, tt := range []struct {
+		stalled, running time.Duration
+		want             Summary
+	}{
+		{900 * time.Millisecond, beatPeriod, Summary{60, 54 * time.Second}},
+		{400 * time.Millisecond, beatPeriod, Summary{120, 48 * time.Second}},
+		{400 * time.Millisecond, 6 * beatPeriod, Summary{}},
+		{2 * beatPeriod, beatPeriod, Summary{}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			m := NewMeter()
+			for began := time.Now(); time.Since(began) < time.Minute; {
+				for range tt.running / beatPeriod {
+					time.Sleep(beatPeriod)
+					m.wake(time.Now())
+				}
+				time.Sleep(tt.stalled)
+				m.wake(time.Now())
+			}
+
+			if got := m.Within(time.Minute); got != tt.want {
+				t.Errorf("%v of stall after %v: got %v, want %v", tt.stalled, tt.running, got, tt.want)
+			}
+			if got := m.Latest(time.Now()); got != (Stall{}) {
+				t.Errorf("%v of stall: the latest long stall is %v", tt.stalled, got)
+			}
+		})
+	}
+}
+
 func TestStoppedMeterReportsNoStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMeter()

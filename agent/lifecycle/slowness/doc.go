@@ -42,8 +42,8 @@
 //     named without the ratio of five. A hypervisor that takes time from all nodes would otherwise hide a quota.
 //
 // A node also measures the stalls of its own process (see internal/stall). It is reported if three stalls take 5 s of a
-// minute, or two take 30 s. That needs no comparison with its peers, so it also finds nodes that stall together. A
-// single stall, as in a live migration, is never reported.
+// minute, or two take 30 s. Stalls of 0.3 to 1 s count only if they take half of the minute. That needs no comparison
+// with its peers, so it also finds nodes that stall together. A single stall, as in a live migration, is never reported.
 //
 // A slow node records an event when the episode begins, and another when it ends.
 //
