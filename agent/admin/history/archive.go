@@ -10,6 +10,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"time"
 
 	"helenus/internal/adminapi/report"
 	"helenus/internal/codec"
@@ -61,6 +62,11 @@ func OpenArchive(disk vfs.FS, dir string, recorder *Recorder, events *Events, lo
 	a.subjectsSaved = recorder.subjects()
 	if !a.load(eventsEnvelope, eventsFile, events.restore) {
 		a.eventsSaved = -1 // replace the file even if nothing happens
+	}
+
+	// Without a file, a node that crashed in its first minute would seem new, and the cluster's totals complete.
+	if _, err := disk.Stat(dir + "/" + nodeFile); errors.Is(err, fs.ErrNotExist) {
+		a.write(seriesEnvelope, nodeFile, recorder.encodeBeginning())
 	}
 	return a
 }
@@ -161,6 +167,16 @@ func (r *Recorder) encode(tables bool) []byte {
 		return strings.Compare(a.Keyspace+"."+a.Table, b.Keyspace+"."+b.Table)
 	})
 	return codec.Append(nil, subjects)
+}
+
+// encodeBeginning returns the body of the file of a node that starts now, with one unknown step.
+func (r *Recorder) encodeBeginning() []byte {
+	now := r.opts.Now()
+	begin := func(step time.Duration) savedTrack {
+		t := track{last: stepAt(now, step) + 1, width: 1, values: []float32{unknown}}
+		return t.saved()
+	}
+	return codec.Append(nil, []savedSubject{{Short: begin(shortStep), Long: begin(longStep)}})
 }
 
 func (t *track) saved() savedTrack {

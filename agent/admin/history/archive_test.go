@@ -90,6 +90,16 @@ func TestCrash(t *testing.T) {
 	}
 }
 
+func TestCrashBeforeFirstSave(t *testing.T) {
+	disk := vfstest.NewMem()
+	startAt(disk, 0).work(0, 3)
+
+	got := startAt(disk, 3).ask(t, report.HistoryRequest{}).Series.Reads
+	if want := []float32{unknown, unknown, unknown}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
 // A corrupt file costs only its own contents, and the node's past is then unknown rather than absent.
 func TestCorruptFile(t *testing.T) {
 	for _, name := range []string{nodeFile, tablesFile, eventsFile} {
