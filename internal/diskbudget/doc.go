@@ -34,10 +34,10 @@
 //     store/garbage) may use nothing of it.
 //   - Read repair, serial reads, and the commits of decided Paxos rounds may use the first half of the part for
 //     deletes. That is the share of reads.
-//   - Deletes may use the part for deletes.
 //   - Healing and ctl recover, which replace old data slice by slice, may use the part for compaction, while the share
 //     of reads lasts.
-//   - The copy of a replacement may use the part for deletes and half of the part for compaction.
+//   - Deletes, and the copy of a replacement, may use the part for deletes and half of the part for compaction. The
+//     other half is enough for one step at a time.
 //   - Flushes, compaction, cleanup, outgoing streams, metadata changes, DROP and TRUNCATE may use all free space.
 //
 // While the node is full, background compactions share the part for compaction, so that several of them cannot take the
@@ -84,6 +84,8 @@
 // Suppose that A, B and C are full, and that C dies. No node can join until C is replaced, and its replacement on an
 // equal disk ends up with a little more than C had: the rows that only A or only B has accepted. So it may use most of
 // its headroom, and comes up full. Meanwhile it refuses the writes that would take the space for the rest of its copy.
+// What is left may hold only some of the tombstones of a large DELETE. They free space for the others, which arrive as
+// hints or by a repair.
 //
 // # Reads
 //
@@ -128,7 +130,7 @@
 //     deletes too, until the change is undone.
 //   - A flush in progress counts twice. So if the memtables take much of the free space, a load that outruns the
 //     flushes is refused early, for a few seconds.
-//   - A replacement that has used up its part for deletes refuses them, so only a join or a larger volume relieves it.
+//   - If a replacement only just fits, it has no space for tombstones, and only a join or a larger volume relieves it.
 //   - The base backup of a full node may not fit on equal machines. ctl backup status warns of that.
 //   - A volume that holds only the commit log has no headroom. It needs twice commitlog_total_space.
 //   - Cassandra's disk guardrail is separate, and off by default. As in Cassandra, it counts garbage, and refuses

@@ -24,7 +24,7 @@ type Priority uint8
 const (
 	AddsData   Priority = iota // none of it
 	ServesRead                 // half of Headroom.DeleteBytes: a read repair, or a step to finish a Paxos round
-	Deletes                    // all of Headroom.DeleteBytes
+	Deletes                    // as much as Replaces, or no DELETE could relieve a replacement that has used its share
 	// Replaces is for the copy of a dead node. If that did not fit on an equal disk, a full cluster could neither
 	// replace the node nor add another. It leaves only the parts for flushes, the commit log and one compaction step.
 	Replaces
@@ -38,9 +38,7 @@ func (h Headroom) KeptBy(p Priority) int64 {
 	switch p {
 	case ServesRead:
 		return h.Bytes() - h.DeleteBytes/2
-	case Deletes, Essential:
-		return h.Bytes() - h.DeleteBytes
-	case Replaces:
+	case Deletes, Replaces, Essential:
 		return h.FlushBytes + h.LogBytes + h.StepBytes
 	default:
 		return h.Bytes()
@@ -119,7 +117,8 @@ func (s Space) ReserveBytes(baseBytes, heldBytes, flushBytes int64) int64 {
 // for backups have to go. They may use the share of deletes, or a backup that keeps up would have gaps for as long as
 // the disk is full.
 func (s Space) ArchiveFreeBytes(retainedBytes, memtableBytesMax int64) int64 {
-	needed := s.FreeBytes - s.SpareBytesFor(Deletes) - s.Headroom.LogBytes // the log adds its next segments
+	h := s.Headroom
+	needed := h.FlushBytes + max(0, h.CompactionBytes-s.TemporaryBytes) // the log adds its next segments
 
 	// Writes count the retained segments as free, and go on until the next measurement.
 	return needed + min(max(s.SpareBytes()+retainedBytes, 0), memtableBytesMax)

@@ -53,9 +53,9 @@ func TestSpareBytesFor(t *testing.T) {
 		free, temporary int64
 		want            [5]int64 // by priority
 	}{
-		{100, 0, [5]int64{0, 20, 40, 65, 40}},
-		{70, 0, [5]int64{-30, -10, 10, 35, 10}},
-		{70, 30, [5]int64{0, 20, 40, 60, 40}},
+		{100, 0, [5]int64{0, 20, 65, 65, 65}},
+		{70, 0, [5]int64{-30, -10, 35, 35, 35}},
+		{70, 30, [5]int64{0, 20, 60, 60, 60}},
 		{20, 200, [5]int64{10, 10, 10, 10, 10}}, // flushes and the log cannot wait for the end of a step
 	} {
 		s := Space{FreeBytes: tt.free, TemporaryBytes: tt.temporary, Headroom: headroom}

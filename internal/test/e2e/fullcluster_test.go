@@ -31,6 +31,7 @@ func TestFullCluster(t *testing.T) {
 		{name: "join", getOut: (*fullLab).join},
 		{name: "delete", getOut: (*fullLab).deleteHalf},
 		{name: "join after a death", getOut: (*fullLab).join, losesNode: true},
+		{name: "delete after a death", getOut: (*fullLab).deleteHalf, losesNode: true},
 		{name: "expiry", getOut: (*fullLab).expire},
 		{name: "truncate", getOut: func(l *fullLab) { l.removeTable("TRUNCATE k.old") }},
 		{name: "drop", getOut: func(l *fullLab) { l.removeTable("DROP TABLE k.old") }},
