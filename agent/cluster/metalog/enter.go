@@ -352,6 +352,10 @@ func (l *Log) meet(ctx context.Context, me *nodeInfo, addresses []helenus.Endpoi
 	}
 	for i, ch := range answers {
 		a := await(ctx, ch)
+		if failure, ok := errors.AsType[*wire.Error](a.err); ok && failure.Cassandra {
+			out[i].reason = wire.CassandraRemedy
+			continue
+		}
 		if a.err != nil {
 			out[i].reason = "does not respond (" + reason(a.err) + ")"
 			continue

@@ -61,6 +61,13 @@ func (d *Dialer) dialSecured(ctx context.Context, at netip.AddrPort) (net.Conn, 
 			To:     wire.Target{Addr: at},
 			Reason: "TLS handshake failed: " + err.Error(),
 		}
+	case !d.opts.Encryption.Optional && d.member(at) == nil && wire.IsCassandra(ctx, d.opts.Dial, at.String()):
+		return nil, &wire.Error{
+			Kind:      wire.Unreachable,
+			To:        wire.Target{Addr: at},
+			Reason:    "it " + wire.CassandraRemedy,
+			Cassandra: true,
+		}
 	case !d.opts.Encryption.Optional:
 		return nil, &wire.Error{
 			Kind: wire.Refused,
@@ -91,9 +98,17 @@ func (d *Dialer) encrypts(at netip.AddrPort) bool {
 	if _, strict := d.strict.Load(at); strict {
 		return true
 	}
+	m := d.member(at)
+	return m == nil || !d.opts.exempt(m)
+}
+
+// member returns the member with a broadcast address, or nil.
+func (d *Dialer) member(at netip.AddrPort) *meta.Node {
 	nodes := d.opts.States.State().Nodes
-	i := slices.IndexFunc(nodes, func(m *meta.Node) bool { return m.Broadcast == at })
-	return i < 0 || !d.opts.exempt(nodes[i])
+	if i := slices.IndexFunc(nodes, func(m *meta.Node) bool { return m.Broadcast == at }); i >= 0 {
+		return nodes[i]
+	}
+	return nil
 }
 
 // exempt reports whether internode_encryption allows plaintext between this node and m.

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"slices"
+	"syscall"
 	"time"
 
 	"helenus"
@@ -93,6 +94,9 @@ func (l *link) greet(nc net.Conn) (frames io.ReadWriter, err error) {
 	if alerted(err) {
 		return nil, &Error{Kind: Refused, To: l.peer.to, Reason: "it rejected this node's certificate: " + err.Error()}
 	}
+	if err != nil && l.reachesCassandra(err) {
+		return nil, &Error{Kind: Unreachable, To: l.peer.to, Cassandra: true, Reason: "it " + CassandraRemedy}
+	}
 	if err != nil {
 		return nil, fmt.Errorf("read hello response: %w", err)
 	}
@@ -109,6 +113,14 @@ func (l *link) greet(nc net.Conn) (frames io.ReadWriter, err error) {
 		return nil, garbagef("the peer accepted a stream that was not offered")
 	}
 	return newStream(nc)
+}
+
+// reachesCassandra reports whether a hello has failed with err because the peer is Apache Cassandra. It asks only a
+// peer that is known by its address alone, such as a seed, and that has closed the connection.
+func (l *link) reachesCassandra(err error) bool {
+	isClosed := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)
+	return isClosed && l.peer.to.ID == helenus.HostID{} &&
+		IsCassandra(context.Background(), l.wire.opts.Net.Dial, l.peer.to.Addr.String())
 }
 
 func (l *link) releaseStream() {

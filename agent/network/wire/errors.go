@@ -47,6 +47,8 @@ type Error struct {
 	By     helenus.HostID    // for Refused: the node at that address
 	Code   helenus.ErrorCode // for Failed and Overloaded
 	Reason string
+	// Cassandra reports that the node at that address is Apache Cassandra.
+	Cassandra bool
 }
 
 func (e *Error) Error() string {

@@ -195,6 +195,9 @@ func (a *Applicant) ask(
 	conn := tls.Client(socket, &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true,
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return own, nil }})
 	if err := conn.HandshakeContext(ctx); err != nil {
+		if wire.IsCassandra(ctx, a.Dial, address) {
+			return response, fmt.Errorf("%s %s", address, wire.CassandraRemedy)
+		}
 		return response, fmt.Errorf("TLS handshake with %s failed: %w; the address must be the storage port of a node "+
 			"with `certificates: managed`", address, err)
 	}
