@@ -142,6 +142,7 @@ func (c *Cluster) Tasks(ports network.Ports) []func(context.Context) error {
 		func(ctx context.Context) error { return c.Clock.Run(ctx, c.Wire, c.Peers) },
 		func(ctx context.Context) error { return c.Snitch.Watch(ctx, c.resources.Log) },
 		c.Seeds.Run,
+		c.Credentials.FollowHostNames,
 		c.allocator.run,
 	}
 }

@@ -58,6 +58,9 @@ type Env struct {
 	Members gossip.Members
 	// Resolve looks up host names. nil uses the system resolver.
 	Resolve internode.Resolver
+	// HostNames returns the DNS names of the host that has the given addresses, for a managed certificate. It may return
+	// some with an error. nil means that the host has none.
+	HostNames func(ctx context.Context, addresses []netip.Addr) ([]string, error)
 	// Cloud is the AWS API. A node needs it only if ec2_bucket is set.
 	Cloud ec2.Cloud
 	// OpenBucket returns the bucket at a URL, for backups. It need not contact the store, and the bucket outlives ctx.

@@ -26,7 +26,8 @@ type Credentials struct {
 	TLS      *tlsconfig.Set
 
 	resources *platform.Resources
-	gossipKey []byte // from gossip_key_file, or nil
+	gossipKey []byte           // from gossip_key_file, or nil
+	hosts     certificateHosts // after LoadCredentials, only FollowHostNames uses it
 }
 
 // LoadCredentials reads the node's key, the gossip key and the certificates, and writes nothing. public is an address
@@ -35,8 +36,10 @@ func LoadCredentials(r *platform.Resources, public netip.Addr) (_ *Credentials, 
 	c := &Credentials{resources: r}
 	var managed tlsconfig.Managed
 	if r.Config.Certificates == config.CertificatesManaged {
+		c.hosts = c.configuredHosts(public)
+		c.lookUpHostNames(context.Background())
 		c.Identity, err = ca.Open(ca.Options{Store: ca.Store{FS: r.FS, DataDir: r.DataDir()},
-			Hosts: c.certificateHosts(public), Lifetime: r.Config.CertificateLifetime, Now: r.Now, Log: r.Log})
+			Hosts: c.hosts.all(), Lifetime: r.Config.CertificateLifetime, Now: r.Now, Log: r.Log})
 		if err != nil {
 			return nil, err
 		}
@@ -47,24 +50,6 @@ func LoadCredentials(r *platform.Resources, public netip.Addr) (_ *Credentials, 
 	}
 	c.TLS, err = tlsconfig.Load(&r.Config, r.ReadFile, managed, r.Log)
 	return c, errors.Join(err, c.loadGossipKey())
-}
-
-// certificateHosts returns the addresses and names at which clients may reach this node.
-func (c *Credentials) certificateHosts(public netip.Addr) []string {
-	hosts := []string{"localhost", "127.0.0.1", "::1"}
-	for host, at := range c.resources.OwnAddresses() {
-		// Drivers connect to the addresses in system.peers, so a name is not enough.
-		hosts = append(hosts, host, at.String())
-	}
-	if public.IsValid() {
-		hosts = append(hosts, public.String())
-	}
-	hosts = append(hosts, c.resources.Config.CertificateNames...)
-	if name := c.resources.Config.EC2ContactName; name != "" {
-		hosts = append(hosts, name)
-	}
-	slices.Sort(hosts)
-	return slices.Compact(hosts)
 }
 
 // loadGossipKey reads gossip_key_file, if it is set.

@@ -22,6 +22,7 @@ import (
 	"helenus/internal/budget"
 	"helenus/internal/checked"
 	"helenus/internal/cql/proto"
+	"helenus/internal/pki"
 	"helenus/internal/workers"
 )
 
@@ -323,7 +324,7 @@ func (c *conn) logError(err error) {
 	// load balancers end their health checks that way.
 	if state, secured := tlsState(c.nc); secured && !state.HandshakeComplete && !errors.Is(err, syscall.ECONNRESET) {
 		c.server.opts.Audit.Record(audit.Record{Type: audit.LoginError, Source: c.session.Client,
-			Operation: "TLS handshake", Error: err.Error()})
+			Operation: "TLS handshake", Error: pki.DescribeHandshakeError(err)})
 	}
 	c.server.opts.Log.Debug("connection lost", "client", c.session.Client, "error", err)
 }

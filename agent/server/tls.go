@@ -5,10 +5,10 @@ import (
 	"crypto/x509"
 	"io"
 	"net"
-	"strings"
 	"sync/atomic"
 
 	"helenus/internal/acceptor"
+	"helenus/internal/pki"
 )
 
 // secure wraps nc in TLS if it is enabled. The handshake runs in the first read, so a slow client does not block the
@@ -96,7 +96,7 @@ func tlsInfo(nc net.Conn) (version, cipher string) {
 	if !ok {
 		return "", ""
 	}
-	return strings.Replace(tls.VersionName(state.Version), " ", "v", 1), tls.CipherSuiteName(state.CipherSuite)
+	return pki.VersionName(state.Version), tls.CipherSuiteName(state.CipherSuite)
 }
 
 // peerCertificate returns the client's certificate, or nil if it presented none; see tlsState. Options.TLS must verify

@@ -15,6 +15,7 @@ import (
 	"helenus/internal/acceptor"
 	"helenus/internal/adminapi/adminsocket"
 	"helenus/internal/adminapi/operation"
+	"helenus/internal/pki"
 )
 
 // tlsHandshake is the first byte of every TLS connection, and of no HTTP request.
@@ -118,7 +119,7 @@ func (c *connection) negotiate() error {
 	if err := secure.Handshake(); err != nil {
 		if !errors.Is(err, io.EOF) && !errors.Is(err, os.ErrDeadlineExceeded) {
 			c.server.opt.Audit.Record(recordOf(audit.AdminRefused, operation.Caller{Address: c.RemoteAddr().String()},
-				"TLS handshake", err.Error()))
+				"TLS handshake", pki.DescribeHandshakeError(err)))
 		}
 		return io.EOF
 	}

@@ -37,6 +37,7 @@ type Identity struct {
 
 	mu     checked.Mutex // guards what follows, and serializes changes of version
 	host   helenus.HostID
+	hosts  []string // see Options.Hosts
 	cert   *tls.Certificate
 	certOf *version // the version that cert was issued under
 }
@@ -52,7 +53,7 @@ type version struct {
 // Open reads a node's Store. It writes nothing, and succeeds if the files are missing; Start decides whether the node
 // can run without them.
 func Open(opts Options) (*Identity, error) {
-	id := &Identity{opts: opts}
+	id := &Identity{hosts: opts.Hosts, opts: opts}
 	var err error
 	id.key, err = opts.Store.readKey()
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -213,7 +214,7 @@ func (id *Identity) Certificate() (*tls.Certificate, error) {
 	if id.key == nil {
 		return nil, ErrNotJoined
 	}
-	subject := pki.Subject{Name: "helenus node", Hosts: id.opts.Hosts,
+	subject := pki.Subject{Name: "helenus node", Hosts: id.hosts,
 		URI:       nodeURI(id.host),
 		NotBefore: now.Add(-backdating), NotAfter: now.Add(id.opts.Lifetime)}
 	cert, err := id.key.certify(subject, v)
@@ -222,6 +223,14 @@ func (id *Identity) Certificate() (*tls.Certificate, error) {
 	}
 	id.cert, id.certOf = cert, v
 	return cert, nil
+}
+
+// SetHosts replaces Options.Hosts. The next call of Certificate issues a certificate for them.
+func (id *Identity) SetHosts(hosts []string) {
+	id.mu.Lock()
+	defer id.mu.Unlock()
+	id.hosts = hosts
+	id.certOf = nil
 }
 
 // certify issues a certificate for the node key k, signed by the cluster's CA. If this node does not have the CA's
