@@ -95,11 +95,13 @@ linters:
           deny: [{pkg: github.com/fxamacker/cbor, desc: use internal/codec}]
         cobra:
           files:
+            - "!${base-path}/agent/daemon/*.go"
+            - "!${base-path}/internal/manual/*.go"
             - "!${base-path}/ctl/*.go"
             - "!${base-path}/ctl/{backup,balance,cli,cql,diagnose,feed,lab,load,migrate}/*.go"
             - "!${base-path}/ctl/{nodetool,rolling,sstabletool,stress,top}/*.go"
             - "!${base-path}/internal/test/sim/operations/*.go"
-          deny: [{pkg: github.com/spf13/cobra, desc: only for the commands of ctl}]
+          deny: [{pkg: github.com/spf13/cobra, desc: only for the commands of ctl and helenus-agent}]
         compress:
           files: ["!${base-path}/internal/compress/*.go"]
           deny:

@@ -15,6 +15,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 
 	"github.com/spf13/cobra"
 
@@ -505,6 +506,50 @@ func TestCompletionUsesTheLogin(t *testing.T) {
 	}
 	if _, out := w.run("ctl __complete flush ''", ""); !strings.HasPrefix(out, "shop\n") {
 		t.Errorf("completions:\n%s", out)
+	}
+}
+
+func TestCompletionOfValues(t *testing.T) {
+	w := newWorld(t, "")
+	w.store(loginNode, "ops")
+	w.store(stranger, "ops")
+	w.serve = func(node string, s *operation.Spec) (any, error) {
+		switch s {
+		case operation.Status.Spec:
+			if node == stranger {
+				return report.Ring{Members: []report.Member{{Datacenter: "far"}}}, nil
+			}
+			return report.Ring{Members: []report.Member{{Datacenter: "west", Rack: "b"}, {Datacenter: "east", Rack: "a"},
+				{Datacenter: "east", Rack: "$(id)"}}}, nil
+		case operation.Settings.Spec:
+			return report.Settings{Settings: []report.Setting{{Name: "num_tokens"}, {Name: "log_level", Hot: true}}}, nil
+		}
+		return nil, nil
+	}
+
+	for line, want := range map[string]string{
+		"status -o ''":                  "json text yaml",
+		"size --output t":               "text tfvars",
+		"--cluster ''":                  "other prod",
+		"status -h ''":                  "203.0.113.1 203.0.113.2 203.0.113.3",
+		"--cluster other status -h ''":  "203.0.113.9",
+		"flush --dc ''":                 "east west",
+		"--cluster other flush --dc ''": "far",
+		"rolling restart --dc east,w":   "east,west",
+		"repair --in-dc e":              "east",
+		"flush --rack ''":               "a b",
+		"config get log_level ''":       "log_level num_tokens",
+		"config set ''":                 "log_level",
+		"config set log_level ''":       "",
+	} {
+		synctest.Test(t, func(t *testing.T) { // completion has a short timeout
+			w.t = t
+			_, out := w.run("ctl __complete "+line, "")
+			values, _, found := strings.Cut(out, ":4\n")
+			if got := strings.Join(strings.Fields(values), " "); got != want || !found {
+				t.Errorf("%s: got %q, want %q", line, out, want)
+			}
+		})
 	}
 }
 

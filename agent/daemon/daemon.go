@@ -6,11 +6,9 @@
 package daemon
 
 import (
-	"cmp"
 	"context"
 	crand "crypto/rand"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"io/fs"
@@ -23,7 +21,6 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-	"text/tabwriter"
 	"time"
 	_ "time/tzdata" // for time zone names in CQL literals, on hosts without zoneinfo
 
@@ -45,37 +42,6 @@ import (
 	"helenus/internal/vfs"
 )
 
-const usage = `Run a Helenus node in the foreground.
-
-Usage:
-  helenus-agent [flags]
-  helenus-agent init [flags] [FILE]                  Create a cluster whose first node is this host
-  helenus-agent join ADDRESS TOKEN [flags] [FILE]    Add this host to a cluster
-  helenus-agent init --ec2 [flags] [FILE]            Create or join a cluster on EC2; see init --ec2 --help
-  helenus-agent recover [flags]                      Diagnose and repair a node that does not start
-  helenus-agent ring URL [flags]                     Print the tokens and racks of a backup, for init and join
-
-Examples:
-  helenus-agent --config /etc/helenus/helenus.yaml
-  helenus-agent --config helenus.yaml --set num_tokens=4 --check
-
-Flags:
-`
-
-// overrides collects --set name=value.
-type overrides map[string]string
-
-func (o overrides) String() string { return "" }
-
-func (o overrides) Set(s string) error {
-	name, value, ok := strings.Cut(s, "=")
-	if !ok {
-		return fmt.Errorf("expected name=value, got %q", s)
-	}
-	o[name] = value
-	return nil
-}
-
 // Program is what a build of helenus-agent consists of, apart from its command line.
 type Program struct {
 	Version string           // identifies the build
@@ -84,56 +50,11 @@ type Program struct {
 	Thresholds platform.Thresholds
 }
 
-// Run executes a command line of helenus-agent. A node runs until ctx ends. The error is flag.ErrHelp if only the usage
-// was printed.
-func (p Program) Run(ctx context.Context, args []string) error {
-	isSetup := len(args) > 0 && (args[0] == "init" || args[0] == "join")
-	if isSetup && hasEC2Flag(args) {
-		return newSetup(os.Stdout, p.Now).onEC2(ctx, args[0], args[1:])
-	}
-	if len(args) > 0 && args[0] == "init" {
-		return newSetup(os.Stdout, p.Now).initialize(ctx, args[1:])
-	}
-	if len(args) > 0 && args[0] == "join" {
-		return newSetup(os.Stdout, p.Now).join(ctx, args[1:])
-	}
-	if len(args) > 0 && args[0] == "recover" {
-		return p.recoverNode(ctx, args[1:])
-	}
-	if len(args) > 0 && args[0] == "ring" {
-		return printRing(ctx, os.Stdout, args[1:])
-	}
-	flags := flag.NewFlagSet("helenus-agent", flag.ContinueOnError)
-	file := flags.String("config", "",
-		"Read the configuration from this `file`, which uses cassandra.yaml's keys (default "+defaultConfigPath+")")
-	check := flags.Bool("check", false,
-		"Validate the configuration and the files it names, print each setting with its source, and exit")
-	onHost := flags.Bool("check-host", false, "Like --check, and also check this host's addresses, ports and "+
-		"directories (implied by --check for a file in "+filepath.Dir(defaultConfigPath)+")")
-	showVersion := flags.Bool("version", false, "Print the version and exit")
-	set := overrides{}
-	flags.Var(set, "set", "Override a setting, as `name=value` (repeatable)")
-	flags.Usage = func() {
-		fmt.Fprint(flags.Output(), usage)
-		flags.PrintDefaults()
-	}
-	if err := flags.Parse(args); err != nil {
-		return err
-	}
-	if flags.NArg() > 0 { // flag stops parsing here, and would silently ignore any later flags
-		return fmt.Errorf("unexpected argument %q; see --help", flags.Arg(0))
-	}
-	if *showVersion {
-		fmt.Print(formatVersion(p.Version))
-		return nil
-	}
-	*file = findConfig(*file)
-	if *check || *onHost {
-		return asServiceUser(*file, nil, func() error { return validate(*file, set, *onHost, p.Now) })
-	}
-	loaded, log, err := start(*file, set)
+// runNode runs a node until ctx ends. args is the command line that x was parsed from.
+func (p Program) runNode(ctx context.Context, x *nodeFlags, args []string) error {
+	loaded, log, err := start(x.file, x.set)
 	if err == nil {
-		err = helenus.Misconfigured(requireConfig(*file, loaded))
+		err = helenus.Misconfigured(requireConfig(x.file, loaded))
 	}
 	if err == nil {
 		err = helenus.Misconfigured(applyImagePassword(&loaded.Config, log))
@@ -142,11 +63,11 @@ func (p Program) Run(ctx context.Context, args []string) error {
 		return err
 	}
 
-	env, err := p.environment(*file, loaded, log)
+	env, err := p.environment(x.file, loaded, log)
 	if err != nil {
 		return err
 	}
-	env.Reload = func() (*config.Loaded, error) { return load(*file, set) }
+	env.Reload = func() (*config.Loaded, error) { return load(x.file, x.set) }
 	env.CheckRestart = restartCheck(args)
 	return runAgent(ctx, loaded.Config, env)
 }
@@ -183,6 +104,7 @@ func (p Program) environment(file string, loaded *config.Loaded, log *slog.Logge
 		ListenSocket: adminsocket.Listen,
 		ReadFile:     beside(file),
 		CheckPrivate: func(name string) error { return checkPrivateFile(resolve(file, name)) },
+		HostNames:    platform.LookUpHostNames,
 		Cloud:        aws,
 		OpenBucket:   bucketOpener(file),
 		Origins:      loaded.Origins,
@@ -231,36 +153,10 @@ func start(file string, set overrides) (*config.Loaded, *slog.Logger, error) {
 	return loaded, log, nil
 }
 
-// validate implements --check and, if onHost is set, --check-host.
-func validate(file string, set overrides, onHost bool, now func() time.Time) error {
-	loaded, log, err := start(file, set)
-	if err != nil {
-		return err
-	}
-	show(os.Stdout, loaded)
-	err = agent.Check(loaded.Config, platform.Env{FS: vfs.NewReal(), Now: now, Net: platform.RealNet(), Log: log,
-		MemoryBytes: httpapi.MemoryBytes(), ReadFile: beside(file),
-		CheckPrivate: func(name string) error { return checkPrivateFile(resolve(file, name)) }})
-	if onHost || isServiceConfig(file) {
-		err = errors.Join(err, helenus.Misconfigured(cmp.Or(checkSandbox(file, directories(&loaded.Config)),
-			checkHost(&loaded.Config), agent.CheckDirectories(&loaded.Config, vfs.NewReal(), log))))
-	}
-	return err
-}
-
 // machine measures the host. It must be called before addProcs.
 func machine(cfg *config.Config) liveconfig.Machine {
 	env := platform.Env{FS: vfs.NewReal(), Cores: runtime.GOMAXPROCS(0), MemoryBytes: httpapi.MemoryBytes()}
 	return env.Machine(cfg)
-}
-
-// show prints the effective value and the source of each setting.
-func show(to io.Writer, loaded *config.Loaded) {
-	w := tabwriter.NewWriter(to, 0, 0, 2, ' ', 0)
-	for _, s := range liveconfig.Describe(loaded, machine(&loaded.Config)) {
-		fmt.Fprintf(w, "%s\t%s\t%s\n", s.Name, cmp.Or(s.Value, "-"), s.From)
-	}
-	_ = w.Flush() // fails only if standard output is closed
 }
 
 // logHandler returns a handler that writes to w in the configured format and level.

@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"log/slog"
@@ -59,24 +60,36 @@ func TestMistakesEndTheStart(t *testing.T) {
 	}
 }
 
-// Each setting is shown as it is in force, with who said so.
+// --check prints the settings that differ from their defaults, each with its source. --all adds the others.
 func TestShow(t *testing.T) {
-	loaded, err := config.Load(config.Sources{FileName: "helenus.yaml",
-		File: []byte("memory_limit: 1GiB\nread_request_timeout: 7s\n"), Flags: map[string]string{"num_tokens": "4"}})
+	loaded, err := config.Load(config.Sources{FileName: "helenus.yaml", Flags: map[string]string{"num_tokens": "4"},
+		File: []byte("memory_limit: 1GiB\nread_request_timeout: 7s\nstorage_port: 7000\n")})
 	if err != nil {
 		t.Fatal(err)
 	}
-	var out strings.Builder
-	show(&out, loaded)
-	lines := map[string]bool{}
-	for line := range strings.Lines(out.String()) {
-		lines[strings.Join(strings.Fields(line), " ")] = true
-	}
-	for _, want := range []string{"memory_limit 1GiB helenus.yaml:1", "read_request_timeout 7s helenus.yaml:2",
-		"num_tokens 4 flag", "file_cache_size 256MiB default", "initial_token - default"} {
-		if !lines[want] {
-			t.Errorf("no %q in\n%s", want, &out)
+	shown := func(all bool) (lines []string) {
+		var out strings.Builder
+		if err := show(&out, loaded, all); err != nil {
+			t.Fatal(err)
 		}
+		for line := range strings.Lines(out.String()) {
+			lines = append(lines, strings.Join(strings.Fields(line), " "))
+		}
+		return lines
+	}
+
+	all := shown(true)
+	changed := []string{"memory_limit 1GiB helenus.yaml:1", "num_tokens 4 flag", "read_request_timeout 7s helenus.yaml:2"}
+	unchanged := []string{"file_cache_size 256MiB default", "initial_token - default", "storage_port 7000 helenus.yaml:3"}
+	for _, want := range slices.Concat(changed, unchanged) {
+		if !slices.Contains(all, want) {
+			t.Errorf("no %q in %q", want, all)
+		}
+	}
+
+	rest := fmt.Sprintf("# The other %d settings have their default values; add --all to print them.", len(all)-3)
+	if got := shown(false); !slices.Equal(got, append(changed, rest)) {
+		t.Errorf("without --all: %q", got)
 	}
 }
 
@@ -122,15 +135,13 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// setUp runs init or join, and returns what it printed.
+// setUp runs a command line such as that of init or join, and returns what it printed.
 func setUp(t *testing.T, args ...string) (string, error) {
 	var out strings.Builder
-	s := newSetup(&out, time.Now)
-	run := s.initialize
-	if args[0] == "join" {
-		run = s.join
-	}
-	err := run(t.Context(), args[1:])
+	root := testProgram.command(args)
+	root.SetOut(&out)
+	root.SetErr(io.Discard)
+	err := root.ExecuteContext(t.Context())
 	return out.String(), err
 }
 
@@ -178,6 +189,12 @@ func TestInit(t *testing.T) {
 	before := snapshot(t, dir)
 	if location := before[filepath.Join(dir, "cassandra-rackdc.properties")]; location != "dc=east\nrack=rack1\n" {
 		t.Errorf("location %q", location)
+	}
+	if want := "datacenter east, rack rack1. They cannot be changed"; !strings.Contains(out, want) {
+		t.Errorf("no %q in\n%s", want, out)
+	}
+	if !strings.Contains(before[file], "\nnative_transport_port: 9042\n") {
+		t.Errorf("Medusa would not find the port in\n%s", before[file])
 	}
 	key := filepath.Join(dir, "data", "node-identity", "node.key")
 	for path, text := range before {
@@ -405,7 +422,7 @@ func TestFailedSetupKeepsOtherData(t *testing.T) {
 		dir := t.TempDir()
 		failing := config.Config{DataDirectories: []string{dir + "/lib/one/data"},
 			CommitLogDirectory: dir + "/lib/one/commitlog"}
-		_ = newSetup(io.Discard, time.Now).prepare(&failing, func(node) error {
+		_ = newSetup(time.Now).prepare(&failing, func(node) error {
 			if _, err := setUp(t, "init", "--data", filepath.Join(dir, other), dir+"/helenus.yaml"); err != nil {
 				t.Fatal(err)
 			}

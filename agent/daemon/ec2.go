@@ -7,8 +7,10 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"slices"
 	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"helenus/agent/cluster/ec2"
 	"helenus/agent/config"
@@ -17,30 +19,35 @@ import (
 	"helenus/cloud/awsapi"
 )
 
-const ec2Usage = `Make this EC2 instance a node, without an operator and without a token.
+// ec2Help continues the help of init and join.
+const ec2Help = `It needs --cluster and --bucket, and no operator. An instance replaces a member of its zone whose
+instance is terminated, if there is one. Its datacenter is the region, and its rack is the zone. The
+command waits as long as it has to, and says why. The instance and its Auto Scaling group need the
+tag helenus:cluster=NAME; see docs/operations/ec2.md.
 
-With init, the first instance to claim the cluster in the bucket creates it, and all others join. With join, the
-instance never creates a cluster. It replaces a member of its zone whose instance is terminated, if there is one. Its
-datacenter is the region, and its rack is the zone. The command waits as long as it has to, and says why.
+With --volume, the node's data is on an EBS volume that outlives the instance. The instance then
+takes over the volume of a terminated member, and replaces that member only if its volume is gone.`
 
-With --volume, the node's data is on an EBS volume that outlives the instance. The instance then takes over the volume
-of a terminated member, and replaces that member only if its volume is gone.
+// ec2Flags are the flags of init and join for EC2.
+type ec2Flags struct {
+	enabled             bool
+	bucket, region      string
+	formatInstanceStore bool
+	volume              *cloud.VolumeSpec
+}
 
-The instance and its Auto Scaling group need the tag helenus:cluster=NAME; see docs/operations/ec2.md.
-
-Usage:
-  helenus-agent init --ec2 --cluster NAME --bucket BUCKET [flags] [FILE]
-  helenus-agent join --ec2 --cluster NAME --bucket BUCKET [flags] [FILE]
-
-Examples:
-  helenus-agent init --ec2 --cluster shop --bucket shop-helenus --volume '{"size_gib": 200}'
-  helenus-agent init --ec2 --cluster shop --bucket shop-helenus --format-instance-store
-  helenus-agent join --ec2 --cluster shop --bucket shop-helenus --bucket-region us-east-1
-`
-
-// hasEC2Flag reports whether the arguments of init or join select their form for EC2, which has other flags.
-func hasEC2Flag(args []string) bool {
-	return slices.Contains(args, "--ec2") || slices.Contains(args, "-ec2")
+func (x *ec2Flags) add(f *pflag.FlagSet) {
+	f.BoolVar(&x.enabled, "ec2", false,
+		"Take the address and the location from the EC2 instance, and find the cluster through AWS")
+	f.StringVar(&x.bucket, "bucket", "", "With --ec2, the S3 `bucket` that records the cluster and its join token")
+	f.StringVar(&x.region, "bucket-region", "", "With --ec2, the bucket's `region` (default: the instance's)")
+	f.BoolVar(&x.formatInstanceStore, "format-instance-store", false,
+		"With --ec2, format blank instance-store disks, and keep the data on them")
+	f.Func("volume", "With --ec2, keep the data on an EBS volume. A `JSON` object describes a new one: size_gib, and "+
+		"optionally iops, throughput_mib, kms_key_arn and tags", func(text string) (err error) {
+		x.volume, err = parseVolume(text)
+		return err
+	})
 }
 
 // newCloud returns the AWS client for a bucket. It honors the SDK's variables for endpoints, which emulators need.
@@ -57,39 +64,34 @@ func cloudOf(c *config.Config) (ec2.Cloud, error) {
 	return newCloud(c.EC2Bucket, c.EC2BucketRegion)
 }
 
-// onEC2 implements "helenus-agent init --ec2" and "helenus-agent join --ec2". command is init or join.
-func (s *setup) onEC2(ctx context.Context, command string, args []string) error {
-	f := s.flags(command, ec2Usage)
-	f.Bool("ec2", false, "Take the address and the location from the instance, and find the cluster through AWS")
-	f.StringVar(&s.cluster, "cluster", "", "Cluster `name`")
-	bucket := f.String("bucket", "", "S3 `bucket` that records the cluster and its join token")
-	region := f.String("bucket-region", "", "The bucket's `region` (default: the instance's)")
-	format := f.Bool("format-instance-store", false, "Format blank instance-store disks, and keep the data on them")
-	var volume *cloud.VolumeSpec
-	f.Func("volume", "Keep the data on an EBS volume. A `JSON` object describes a new one: size_gib, and optionally "+
-		"iops, throughput_mib, kms_key_arn and tags", func(text string) (err error) {
-		volume, err = parseVolume(text)
-		return err
-	})
-
-	if _, err := s.parse(f, args); err != nil {
+// onEC2 implements "helenus-agent init --ec2" and "helenus-agent join --ec2".
+func (s *setup) onEC2(cmd *cobra.Command, args []string) error {
+	if name := firstGiven(cmd, "seeds", "insecure", "ca", "replace"); name != "" {
+		return fmt.Errorf("--%s cannot be combined with --ec2", name)
+	}
+	if err := s.parse(cmd, args); err != nil {
 		return err
 	}
+
+	ctx := cmd.Context()
+	bucket, region := s.ec2.bucket, s.ec2.region
+	format := s.ec2.formatInstanceStore
+	volume := s.ec2.volume
 	switch {
-	case s.cluster == "" || *bucket == "":
+	case !s.given["cluster"] || s.cluster == "" || bucket == "":
 		return errors.New("--ec2 needs --cluster and --bucket")
 	case s.given["address"] || s.given["dc"] || s.given["rack"]:
 		return errors.New("--address, --dc and --rack cannot be combined with --ec2, which takes them from " +
 			"the instance")
-	case *format && s.given["data"]:
+	case format && s.given["data"]:
 		return errors.New("--data cannot be combined with --format-instance-store")
-	case volume != nil && (*format || s.given["data"]):
+	case volume != nil && (format || s.given["data"]):
 		return errors.New("--volume cannot be combined with --data or --format-instance-store")
 	case s.file == "-":
 		return errors.New("--ec2 needs a FILE to write, because it also prepares the data directory")
 	}
 
-	instance, err := newCloud(*bucket, *region)
+	instance, err := newCloud(bucket, region)
 	if err != nil {
 		return err
 	}
@@ -97,10 +99,10 @@ func (s *setup) onEC2(ctx context.Context, command string, args []string) error 
 	if err != nil {
 		return fmt.Errorf("%w; --ec2 works only on an EC2 instance with IMDSv2 enabled", err)
 	}
-	if *region == "" {
-		*region = self.Region
+	if region == "" {
+		region = self.Region
 	}
-	aws, err := newCloud(*bucket, *region)
+	aws, err := newCloud(bucket, region)
 	if err != nil {
 		return err
 	}
@@ -108,8 +110,8 @@ func (s *setup) onEC2(ctx context.Context, command string, args []string) error 
 	s.Address = self.Private.String()
 	s.datacenter = self.Region
 	s.rack = self.Zone
-	s.set["ec2_bucket"], s.set["ec2_bucket_region"] = *bucket, *region
-	if err := s.useInstanceStore(ctx, *format); err != nil {
+	s.set["ec2_bucket"], s.set["ec2_bucket_region"] = bucket, region
+	if err := s.useInstanceStore(ctx, format); err != nil {
 		return err
 	}
 	if volume != nil {
@@ -121,7 +123,7 @@ func (s *setup) onEC2(ctx context.Context, command string, args []string) error 
 		return err
 	}
 
-	newcomer := ec2.Newcomer{Cloud: aws, Cluster: s.cluster, Self: self, MayFound: command == "init", Volume: volume,
+	newcomer := ec2.Newcomer{Cloud: aws, Cluster: s.cluster, Self: self, MayFound: cmd.Name() == "init", Volume: volume,
 		Waiting: s.reportWaiting()}
 	var entered ec2.Entered
 	if volume != nil {

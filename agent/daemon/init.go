@@ -13,30 +13,36 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/spf13/cobra"
+
 	"helenus/agent/config"
+	"helenus/agent/network/wire"
 	"helenus/agent/platform"
 	"helenus/agent/security/auth"
 	"helenus/agent/security/ca"
 	"helenus/internal/textfile"
 )
 
-const initUsage = `Create a cluster whose first node is this host, with TLS, passwords and permissions turned on.
+func (p Program) initCommand() *cobra.Command {
+	cmd := define("init [flags] [FILE]", "Create a cluster whose first node is this host", `
+The cluster has TLS, passwords and permissions turned on. The configuration is written to FILE
+(default `+defaultConfigPath+`). If FILE is -, it is only printed, and no cluster is created.
+Running the command again changes nothing. Add further nodes with helenus-agent join.
 
-The configuration is written to FILE (default ` + defaultConfigPath + `). If FILE is -, it is only printed, and no
-cluster is created. Running the command again changes nothing. Add further nodes with helenus-agent join.
-
-Usage:
-  helenus-agent init [flags] [FILE]
-
-Examples:
-  helenus-agent init --cluster shop --address 10.0.0.1 --seeds 10.0.0.2,10.0.0.3
+With --ec2, the first instance to claim the cluster in the bucket creates it, and all others join.
+`+ec2Help, `
+  helenus-agent init --cluster shop --address 10.0.0.1 --rack zone-a --seeds 10.0.0.2,10.0.0.3
   helenus-agent init --cluster shop --address eth0 --dc east --rack a --data /mnt/disk1 --data /mnt/disk2
   helenus-agent init --insecure --data /tmp/helenus /tmp/helenus.yaml
-`
+  helenus-agent init --ec2 --cluster shop --bucket shop-helenus --volume '{"size_gib": 200}'
+  helenus-agent init --ec2 --cluster shop --bucket shop-helenus --format-instance-store`)
 
-// initialize implements "helenus-agent init".
-func (s *setup) initialize(ctx context.Context, args []string) error {
-	f := s.flags("init", initUsage)
+	s := newSetup(p.Now)
+	if config.InImage(os.Environ()) {
+		s.Address = config.AddressAuto
+	}
+	s.addFlags(cmd)
+	f := cmd.Flags()
 	f.StringVar(&s.cluster, "cluster", s.cluster, "Cluster `name`")
 	f.StringVar(&s.Seeds, "seeds", "",
 		"Comma-separated `addresses` of the other hosts; init refuses if one is already "+
@@ -44,17 +50,25 @@ func (s *setup) initialize(ctx context.Context, args []string) error {
 	f.BoolVar(&s.Insecure, "insecure", false,
 		"Configure an open node, without TLS and passwords, that any host can access")
 	caFile := f.String("ca", "", "Use the CA key and certificate chain in this PEM `file` instead of a generated CA")
-	if config.InImage(os.Environ()) {
-		s.Address = config.AddressAuto
-	}
 
-	if _, err := s.parse(f, args); err != nil {
-		return err
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if s.ec2.enabled {
+			return s.onEC2(cmd, args)
+		}
+		if err := s.parse(cmd, args); err != nil {
+			return err
+		}
+		return s.initialize(cmd.Context(), *caFile)
 	}
+	return cmd
+}
+
+// initialize implements "helenus-agent init".
+func (s *setup) initialize(ctx context.Context, caFile string) error {
 	if err := s.resolveAddress(); err != nil {
 		return err
 	}
-	if *caFile != "" && (s.Insecure || s.file == "-") {
+	if caFile != "" && (s.Insecure || s.file == "-") {
 		return errors.New("--ca cannot be combined with --insecure, or with - as FILE")
 	}
 
@@ -82,8 +96,8 @@ func (s *setup) initialize(ctx context.Context, args []string) error {
 	}
 
 	var authority []byte
-	if *caFile != "" {
-		if authority, err = textfile.Read(*caFile); err != nil {
+	if caFile != "" {
+		if authority, err = textfile.Read(caFile); err != nil {
 			return fmt.Errorf("--ca: %w; it must be a PEM file that this user can read", err)
 		}
 	}
@@ -134,10 +148,16 @@ func (s *setup) checkSeeds(ctx context.Context, c *config.Config) error {
 		if seed = strings.TrimSpace(seed); seed == "" || seed == c.ListenAddress {
 			continue
 		}
-		switch member, err := ca.InCluster(ctx, platform.RealNet().Dial, withPort(seed, c.StoragePort)); {
+		dial, address := platform.RealNet().Dial, withPort(seed, c.StoragePort)
+		member, err := ca.InCluster(ctx, dial, address)
+		isClosed := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)
+		switch {
 		case member:
 			return fmt.Errorf("%s already belongs to a cluster, so no second one was created. To add this "+
 				"host to it, run `ctl join-token create` there, and the command that it prints here", seed)
+		case isClosed && wire.IsCassandra(ctx, dial, address):
+			// Not an error, because that host may get Helenus later.
+			fmt.Fprintf(s.out, "WARNING: %s %s\n", seed, wire.CassandraRemedy)
 		case err != nil && !errors.Is(err, syscall.ECONNREFUSED):
 			fmt.Fprintf(s.out, "WARNING: cannot check whether %s already belongs to a cluster: %v\n", seed, err)
 		}

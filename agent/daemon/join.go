@@ -11,6 +11,8 @@ import (
 	"os"
 	"strings"
 
+	"github.com/spf13/cobra"
+
 	"helenus/agent/config"
 	"helenus/agent/network/internode"
 	"helenus/agent/platform"
@@ -18,45 +20,58 @@ import (
 	"helenus/internal/textfile"
 )
 
-const joinUsage = `Add this host to a cluster.
-
-ADDRESS is any member, and TOKEN is from "ctl join-token create"; use - to read it from standard input. The node creates
-its own key, and writes the cluster's settings to FILE (default ` + defaultConfigPath + `). Its address defaults to
-the one from which it reaches ADDRESS, and its datacenter and rack to those of that member, or of the node that it
-replaces. Running the command again changes nothing. With a new token, it also lets a member that has lost its key
-back in.
-
-Usage:
-  helenus-agent join ADDRESS TOKEN [flags] [FILE]
-
-Examples:
-  helenus-agent join 10.0.0.1 helenus1-9f2c... --rack rack2
-  helenus-agent join 10.0.0.1 - --replace 10.0.0.3 < token
-`
-
 const (
 	defaultStoragePort = 7000
 	tokenBytesMax      = 1 << 10
 )
 
-// join implements "helenus-agent join".
-func (s *setup) join(ctx context.Context, args []string) error {
+func (p Program) joinCommand() *cobra.Command {
+	cmd := define("join ADDRESS TOKEN [flags] [FILE]", "Add this host to a cluster", `
+ADDRESS is any member, and TOKEN is from "ctl join-token create"; use - to read it from standard
+input. The node creates its own key, and writes the cluster's settings to FILE (default
+`+defaultConfigPath+`). Its address defaults to the one from which it reaches ADDRESS, and its
+datacenter and rack to those of that member, or of the node that it replaces. Running the command
+again changes nothing. With a new token, it also lets a member that has lost its key back in.
+
+With --ec2, there is no ADDRESS and no TOKEN, and the instance never creates a cluster.
+`+ec2Help, `
+  helenus-agent join 10.0.0.1 helenus1-9f2c... --rack zone-b
+  helenus-agent join 10.0.0.1 - --replace 10.0.0.3 < token
+  helenus-agent join --ec2 --cluster shop --bucket shop-helenus --bucket-region us-east-1`)
+
+	s := newSetup(p.Now)
 	s.Address = ""
-	f := s.flags("join", joinUsage)
+	s.addFlags(cmd)
+	f := cmd.Flags()
+	cluster := f.String("cluster", "", "With --ec2, the cluster's `name`")
 	replace := f.String("replace", "", "Take over the tokens of the dead member with this `address` or host ID")
-	values, err := s.parse(f, args, "ADDRESS", "TOKEN")
-	if err != nil {
-		return err
+
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if s.ec2.enabled {
+			s.cluster = *cluster
+			return s.onEC2(cmd, args)
+		}
+		if f.Changed("cluster") {
+			return errors.New("--cluster needs --ec2; otherwise join takes the name from the member at ADDRESS")
+		}
+		if err := s.parse(cmd, args, "ADDRESS", "TOKEN"); err != nil {
+			return err
+		}
+		return s.join(cmd.Context(), withPort(args[0], defaultStoragePort), args[1], *replace)
 	}
+	return cmd
+}
+
+// join implements "helenus-agent join". member is a host and a port.
+func (s *setup) join(ctx context.Context, member, tokenText, replace string) error {
 	if s.file == "-" {
 		return errors.New("join needs a FILE to write, because it also prepares the data directory")
 	}
 
-	token, err := readToken(values[1])
+	token, err := readToken(tokenText)
 	if err != nil {
 		return err
 	}
-	member := withPort(values[0], defaultStoragePort)
 	if s.Address == "" || s.Address == config.AddressAuto {
 		s.Address, err = sourceAddress(member)
 	}
@@ -75,19 +90,19 @@ func (s *setup) join(ctx context.Context, args []string) error {
 		return fmt.Errorf("--address: %w", err)
 	}
 
-	if *replace != "" {
-		dead, err := internode.Resolver(nil).NodeName(ctx, *replace)
+	if replace != "" {
+		dead, err := internode.Resolver(nil).NodeName(ctx, replace)
 		if err != nil {
 			return fmt.Errorf("--replace: %w; give an address or a host ID of `ctl status`", err)
 		}
-		*replace = dead.String()
+		replace = dead.String()
 	}
 
 	belonged := false
 	if err := s.prepare(c, func(n node) error {
 		belonged = n.store.Belongs(n.host)
 		joined, err := ca.Join(ctx, ca.Applicant{Store: n.store, Host: n.host, Used: n.used,
-			Address: netip.AddrPortFrom(address, uint16(c.StoragePort)), Replace: *replace, Now: s.now,
+			Address: netip.AddrPortFrom(address, uint16(c.StoragePort)), Replace: replace, Now: s.now,
 			Datacenter: s.datacenter, Rack: s.rack,
 			Dial: platform.RealNet().Dial, Chosen: s.chosen(c)}, member, token)
 		if belonged && s.existing != nil && errors.Is(err, ca.ErrUnreachable) {

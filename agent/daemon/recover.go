@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -15,29 +14,13 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/spf13/cobra"
+
 	"helenus/agent"
 	"helenus/agent/config"
 	"helenus/agent/recovery/offline"
 	"helenus/internal/escape"
 )
-
-const recoverUsage = `Diagnose and repair a node that does not start.
-
-Without an action, the command changes nothing. It reads the node's directories, asks the other members, and prints
-what is wrong and what to do. An action says what it loses, and asks first. The node must be stopped; for a running
-node, use "ctl recover".
-
-Usage:
-  helenus-agent recover [--rejoin | --keep-data | --restored] [flags]
-
-Examples:
-  sudo helenus-agent recover
-  sudo helenus-agent recover --rejoin
-  sudo helenus-agent recover --keep-data --lost /mnt/disk2/data
-  sudo helenus-agent recover --restored --yes
-
-Flags:
-`
 
 // recoverFlags is a command line of helenus-agent recover.
 type recoverFlags struct {
@@ -47,11 +30,20 @@ type recoverFlags struct {
 	request offline.Request
 }
 
-func parseRecoverFlags(args []string) (*recoverFlags, error) {
+func (p Program) recoverCommand() *cobra.Command {
+	cmd := define("recover [--rejoin | --keep-data | --restored]", "Diagnose and repair a node that does not start", `
+Without an action, the command changes nothing. It reads the node's directories, asks the other
+members, and prints what is wrong and what to do. An action says what it loses, and asks first. The
+node must be stopped; for a running node, use "ctl recover".`, `
+  sudo helenus-agent recover
+  sudo helenus-agent recover --rejoin
+  sudo helenus-agent recover --keep-data --lost /mnt/disk2/data
+  sudo helenus-agent recover --restored --yes`)
+
 	x := &recoverFlags{set: overrides{}}
-	f := flag.NewFlagSet("helenus-agent recover", flag.ContinueOnError)
+	f := cmd.Flags()
 	f.StringVar(&x.file, "config", "", "Read the configuration from this `file` (default "+defaultConfigPath+")")
-	f.Var(x.set, "set", "Override a setting, as `name=value` (repeatable)")
+	x.set.addFlag(cmd, "Override a setting")
 	f.BoolVar(&x.yes, "yes", false, "Carry out the action without asking")
 	f.Func("lost", "Confirm that this missing `directory` is permanently lost, and not just unmounted (repeatable)",
 		func(dir string) error {
@@ -68,27 +60,29 @@ func parseRecoverFlags(args []string) (*recoverFlags, error) {
 		actions[action] = f.Bool(string(action), false, help)
 	}
 
-	f.Usage = func() {
-		fmt.Fprint(f.Output(), recoverUsage)
-		f.PrintDefaults()
+	cmd.Args = noArgs
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if err := x.chooseAction(actions); err != nil {
+			return err
+		}
+		return p.recoverNode(cmd.Context(), x)
 	}
-	if err := f.Parse(args); err != nil {
-		return nil, err
-	}
+	return cmd
+}
 
+// chooseAction sets the action of the request from the values of the actions' flags.
+func (f *recoverFlags) chooseAction(actions map[offline.Action]*bool) error {
 	maps.DeleteFunc(actions, func(_ offline.Action, isGiven *bool) bool { return !*isGiven })
 	switch {
-	case f.NArg() > 0:
-		return nil, fmt.Errorf("unexpected argument %q; see helenus-agent recover --help", f.Arg(0))
 	case len(actions) > 1:
-		return nil, errors.New("choose one of --rejoin, --keep-data and --restored")
-	case len(actions) == 0 && (x.yes || len(x.request.Lost) > 0):
-		return nil, errors.New("--yes and --lost need an action: --rejoin, --keep-data or --restored")
+		return errors.New("choose one of --rejoin, --keep-data and --restored")
+	case len(actions) == 0 && (f.yes || len(f.request.Lost) > 0):
+		return errors.New("--yes and --lost need an action: --rejoin, --keep-data or --restored")
 	}
 	for action := range actions {
-		x.request.Action = action
+		f.request.Action = action
 	}
-	return x, nil
+	return nil
 }
 
 // command returns the command line that selects the same node.
@@ -111,12 +105,7 @@ func quoteIfNeeded(word string) string {
 }
 
 // recoverNode implements "helenus-agent recover".
-func (p Program) recoverNode(ctx context.Context, args []string) error {
-	x, err := parseRecoverFlags(args)
-	if err != nil {
-		return err
-	}
-
+func (p Program) recoverNode(ctx context.Context, x *recoverFlags) error {
 	file := findConfig(x.file)
 	loaded, err := load(file, x.set)
 	if err != nil {

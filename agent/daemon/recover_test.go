@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"helenus/agent/config"
@@ -39,9 +40,14 @@ func TestRejoinKeepsConfiguredFiles(t *testing.T) {
 }
 
 func TestRecoverRejectsAmbiguousFlags(t *testing.T) {
-	for _, args := range [][]string{{"--yes"}, {"--lost", "/data"}, {"--rejoin", "--keep-data"}, {"--rejoin", "yes"}} {
-		if _, err := parseRecoverFlags(args); err == nil {
-			t.Errorf("%v is accepted", args)
+	for line, want := range map[string]string{
+		"--yes":                "need an action",
+		"--lost /data":         "need an action",
+		"--rejoin --keep-data": "choose one",
+		"--rejoin yes":         "unexpected argument",
+	} {
+		if _, err := setUp(t, strings.Fields("recover "+line)...); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", line, err, want)
 		}
 	}
 }

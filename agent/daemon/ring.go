@@ -3,44 +3,47 @@ package daemon
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"strings"
 	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"helenus/agent/backup/inventory"
 	"helenus/internal/bucket"
 	"helenus/internal/textfile"
 )
 
-const ringUsage = `Print the datacenter, rack and tokens of each node of a backup, as flags for init and join.
-
-A restore is cheapest on a cluster with the same ring. The command reads only the bucket, with this
-host's credentials, and needs no running node.
-
-Usage:
-  helenus-agent ring URL [flags]
-
-Examples:
-  helenus-agent ring s3://acme-backups/shop --key backup.key
-  helenus-agent ring file:///mnt/backup --to 2026-03-01T14:30:00Z --ansible
-
-Flags:
-`
-
 // ringRequest is a command line of "helenus-agent ring".
 type ringRequest struct {
 	inventory.Request
-	url bucket.URL
+	url      bucket.URL
+	keyFiles []string
+}
+
+func ringCommand() *cobra.Command {
+	cmd := define("ring URL", "Print the datacenter, rack and tokens of each node of a backup", `
+They are printed as flags for init and join, because a restore is cheapest on a cluster with the
+same ring. The command reads only the bucket, with this host's credentials, and needs no running
+node.`, `
+  helenus-agent ring s3://acme-backups/shop --key backup.key
+  helenus-agent ring file:///mnt/backup --to 2026-03-01T14:30:00Z --ansible`)
+
+	var q ringRequest
+	q.addFlags(cmd.Flags())
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := q.parse(args); err != nil {
+			return err
+		}
+		return printRing(cmd.Context(), cmd.OutOrStdout(), &q)
+	}
+	return cmd
 }
 
 // printRing implements "helenus-agent ring".
-func printRing(ctx context.Context, out io.Writer, args []string) error {
-	var q ringRequest
-	if err := q.parse(args); err != nil {
-		return err
-	}
+func printRing(ctx context.Context, out io.Writer, q *ringRequest) error {
 	b, err := bucketOpener("")(ctx, q.url)
 	if err != nil {
 		return err
@@ -54,34 +57,24 @@ func printRing(ctx context.Context, out io.Writer, args []string) error {
 	return err
 }
 
-func (r *ringRequest) parse(args []string) error {
-	f := flag.NewFlagSet("helenus-agent ring", flag.ContinueOnError)
+func (r *ringRequest) addFlags(f *pflag.FlagSet) {
 	f.Func("to", "The restore point, as a `time` in RFC 3339 (default latest)", r.setTime)
-	keyFiles := []string{}
-	f.Func("key", "Read the private key of an encrypted backup from this `file` (repeatable)", func(name string) error {
-		keyFiles = append(keyFiles, name)
-		return nil
-	})
+	f.StringArrayVar(&r.keyFiles, "key", nil, "Read the private key of an encrypted backup from this `file` (repeatable)")
 	f.Func("datacenters", "Require only the datacenters with these `names` to be backed up", func(names string) error {
 		r.Query.Datacenters = strings.Split(names, ",")
 		return nil
 	})
 	f.IntVar(&r.History, "history", 0, "Read the history with this `number`, if the backup has several")
 	f.BoolVar(&r.Ansible, "ansible", false, "Print the hosts of an Ansible inventory instead of flags")
-	f.Usage = func() {
-		fmt.Fprint(f.Output(), ringUsage)
-		f.PrintDefaults()
-	}
+}
 
-	values, err := parseInterspersed(f, args)
-	if err != nil {
-		return err
-	}
+// parse completes r from the arguments, once the flags are set.
+func (r *ringRequest) parse(values []string) (err error) {
 	if len(values) != 1 {
 		return errors.New("expected the URL of one backup; see helenus-agent ring --help")
 	}
 
-	for _, name := range keyFiles {
+	for _, name := range r.keyFiles {
 		text, err := textfile.Read(name)
 		if err != nil { // without the name, in case that is the key itself
 			return fmt.Errorf("--key needs a readable file: %w", errors.Unwrap(err))

@@ -1,11 +1,14 @@
 package daemon
 
 import (
+	"errors"
 	"net/netip"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/spf13/pflag"
 
 	"helenus"
 	"helenus/agent/backup/inventory"
@@ -72,12 +75,15 @@ func TestRingRefusesHostileNames(t *testing.T) {
 
 func TestRingFlags(t *testing.T) {
 	var q ringRequest
-	err := q.parse(strings.Fields("--ansible s3://backups/shop --to 1970-01-01T00:01:00Z --history 2"))
+	f := pflag.NewFlagSet("ring", pflag.ContinueOnError)
+	q.addFlags(f)
+	err := f.Parse(strings.Fields("--ansible s3://backups/shop --to 1970-01-01T00:01:00Z --history 2"))
+	err = errors.Join(err, q.parse(f.Args()))
 	if err != nil || !q.Ansible || q.Query.Time != 60 || q.History != 2 {
 		t.Errorf("got %+v and %v", q, err)
 	}
 
-	err = q.parse(strings.Fields("s3://backups/shop --key AGE-SECRET-KEY-1"))
+	_, err = setUp(t, "ring", "file://"+t.TempDir(), "--key", "AGE-SECRET-KEY-1")
 	if err == nil || strings.Contains(err.Error(), "SECRET") {
 		t.Errorf("a key in place of its file: %v", err)
 	}

@@ -6,7 +6,6 @@ import (
 	crand "crypto/rand"
 	_ "embed"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"io/fs"
@@ -21,6 +20,8 @@ import (
 	"strings"
 	"text/template"
 	"time"
+
+	"github.com/spf13/cobra"
 
 	"helenus"
 	"helenus/agent/cluster/metalog"
@@ -42,9 +43,9 @@ var configTemplate string
 // setup is what init and join have in common. Both prepare the data directory first and write the configuration last,
 // so a host that has a configuration is complete. Both can be repeated: they keep what an earlier run has done.
 type setup struct {
-	out  io.Writer
 	now  func() time.Time
-	home home // set by parse
+	out  io.Writer // set by parse
+	home home      // set by parse
 
 	// From the command line. The template reads the exported fields.
 	Address, Seeds   string
@@ -54,6 +55,7 @@ type setup struct {
 	datacenter, rack string
 	set              overrides
 	noStart          bool
+	ec2              ec2Flags
 	file             string
 	given            map[string]bool // the flags that were given
 
@@ -62,9 +64,8 @@ type setup struct {
 }
 
 // newSetup returns a setup with the defaults of all flags.
-func newSetup(out io.Writer, now func() time.Time) *setup {
+func newSetup(now func() time.Time) *setup {
 	return &setup{
-		out:     out,
 		now:     now,
 		Address: "127.0.0.1",
 		cluster: "helenus",
@@ -72,11 +73,11 @@ func newSetup(out io.Writer, now func() time.Time) *setup {
 	}
 }
 
-// flags returns a flag set with the flags that init and join share. usage precedes their description in the help.
-func (s *setup) flags(command, usage string) *flag.FlagSet {
-	f := flag.NewFlagSet("helenus-agent "+command, flag.ContinueOnError)
+// addFlags adds the flags that init and join share.
+func (s *setup) addFlags(cmd *cobra.Command) {
+	f := cmd.Flags()
 	f.StringVar(&s.Address, "address", s.Address,
-		"`Address` at which other nodes and clients reach this node: an IP address, a network interface, or auto")
+		"The `address` at which other nodes and clients reach this node: an IP address, a network interface, or auto")
 	var data []string
 	f.Func("data", "Data `directory` (default "+serviceHome+"); repeat it for each disk. The first one also has the "+
 		"commit log", func(dir string) error {
@@ -86,58 +87,40 @@ func (s *setup) flags(command, usage string) *flag.FlagSet {
 		return err
 	})
 	f.StringVar(&s.snitch, "snitch", "", "Snitch `class` (default "+gossipingSnitch+", or the cluster's in a join)")
-	f.StringVar(&s.datacenter, "dc", "", "Datacenter `name` of this node")
-	f.StringVar(&s.rack, "rack", "", "Rack `name` of this node")
-	f.Var(s.set, "set", "Add a setting to the configuration, as `name=value` (repeatable)")
+	f.StringVar(&s.datacenter, "dc", "", "Datacenter `name` of this node; it cannot be changed later")
+	f.StringVar(&s.rack, "rack", "", "Rack `name` of this node, usually its availability zone; it cannot be changed later")
 	f.BoolVar(&s.noStart, "no-start", false, "Do not start the systemd service")
-	f.Usage = func() {
-		fmt.Fprint(f.Output(), usage, "\nFlags:\n")
-		f.PrintDefaults()
-	}
-	return f
+	s.set.addFlag(cmd, "Add a setting to the configuration")
+	s.ec2.add(f)
 }
 
-// parse parses flags, which may come between the arguments. It expects the required arguments and an optional FILE,
-// and returns the required ones.
-func (s *setup) parse(f *flag.FlagSet, args []string, required ...string) (values []string, err error) {
-	values, err = parseInterspersed(f, args)
-	if err != nil {
-		return nil, err
+// parse completes s from the command line. It expects the required arguments and an optional FILE.
+func (s *setup) parse(cmd *cobra.Command, values []string, required ...string) (err error) {
+	if name := firstGiven(cmd, "bucket", "bucket-region", "format-instance-store", "volume"); name != "" &&
+		!s.ec2.enabled {
+		return fmt.Errorf("--%s needs --ec2", name)
 	}
 
+	s.out = cmd.OutOrStdout()
 	s.home, err = findHome()
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if s.data == nil {
 		s.data = []string{s.home.dir}
 	}
-	s.given, s.file = map[string]bool{}, s.home.configFile()
-	f.Visit(func(one *flag.Flag) { s.given[one.Name] = true })
+	s.given, s.file = givenFlags(cmd), s.home.configFile()
 	switch n := len(required); {
 	case s.set["listen_interface"] != "": // the address also goes into other settings, and to the cluster
-		return nil, fmt.Errorf("use --address %s instead of --set listen_interface", s.set["listen_interface"])
+		return fmt.Errorf("use --address %s instead of --set listen_interface", s.set["listen_interface"])
 	case len(values) < n:
-		return nil, fmt.Errorf("missing %s; see %s --help", required[len(values)], f.Name())
+		return fmt.Errorf("missing %s; see %s --help", required[len(values)], cmd.CommandPath())
 	case len(values) > n+1:
-		return nil, fmt.Errorf("too many arguments; see %s --help", f.Name())
+		return fmt.Errorf("too many arguments; see %s --help", cmd.CommandPath())
 	case len(values) > n:
 		s.file = s.home.relocate(values[n])
 	}
-	return values, nil
-}
-
-// parseInterspersed parses flags that may come between the arguments, and returns the arguments.
-func parseInterspersed(f *flag.FlagSet, args []string) (values []string, _ error) {
-	for {
-		if err := f.Parse(args); err != nil {
-			return nil, err
-		}
-		if f.NArg() == 0 {
-			return values, nil
-		}
-		values, args = append(values, f.Arg(0)), f.Args()[1:]
-	}
+	return nil
 }
 
 // resolveAddress replaces an --address that is auto or a network interface by an IP address. The configuration gets the
@@ -170,6 +153,7 @@ func (s *setup) render() (string, *config.Config, error) {
 		"data_file_directories": "[" + strings.Join(data, ", ") + "]",
 		"commitlog_directory":   strconv.Quote(filepath.Join(s.data[0], "commitlog")),
 		"auto_snapshot_ttl":     "7d",
+		"native_transport_port": "9042", // the default, but without it Medusa connects to port 9142
 	}
 	if s.file == "-" && s.datacenter+s.rack == "" {
 		values["endpoint_snitch"] = "SimpleSnitch" // needs no second file
@@ -400,7 +384,10 @@ func (s *setup) finish(ctx context.Context, restart bool) (running bool, err err
 	return true, startService(ctx, restart)
 }
 
-const locationName = "cassandra-rackdc.properties"
+const (
+	locationName    = "cassandra-rackdc.properties"
+	locationIsFinal = "They cannot be changed after its first start."
+)
 
 func (s *setup) locationFile() string { return filepath.Join(filepath.Dir(s.file), locationName) }
 
@@ -415,10 +402,11 @@ func (s *setup) writeLocation(c *config.Config) error {
 		return nil
 	}
 	if _, err := os.Stat(s.locationFile()); err == nil && !given {
+		fmt.Fprintf(s.out, "The datacenter and rack are in %s. %s\n", s.locationFile(), locationIsFinal)
 		return nil
 	}
 	datacenter, rack := cmp.Or(s.datacenter, "datacenter1"), cmp.Or(s.rack, "rack1")
-	fmt.Fprintf(s.out, "This node is in datacenter %s, rack %s.\n", datacenter, rack)
+	fmt.Fprintf(s.out, "This node is in datacenter %s, rack %s. %s\n", datacenter, rack, locationIsFinal)
 	return writePublic(s.locationFile(), fmt.Sprintf("dc=%s\nrack=%s\n", textfile.EscapeJavaValue(datacenter),
 		textfile.EscapeJavaValue(rack)))
 }

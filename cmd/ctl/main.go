@@ -12,10 +12,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"helenus/ctl"
+	"helenus/internal/buildinfo"
 )
 
-// version is set by the linker.
-var version = "unknown"
+// version is set by the linker, except in a plain go build.
+var version string
 
 func main() {
 	terminating := []os.Signal{syscall.SIGTERM}
@@ -41,7 +42,7 @@ func main() {
 		Out:        os.Stdout,
 		Err:        os.Stderr,
 		Exe:        exe,
-		Version:    version,
+		Version:    buildinfo.ID(version),
 		Getenv:     os.Getenv,
 		Terminal:   isTerminal(os.Stdout),
 		Size:       size,

@@ -4,8 +4,6 @@ package main
 
 import (
 	"context"
-	"errors"
-	"flag"
 	"fmt"
 	"os"
 	"os/signal"
@@ -15,17 +13,18 @@ import (
 	"helenus/agent"
 	"helenus/agent/clock"
 	"helenus/agent/daemon"
+	"helenus/internal/buildinfo"
 	"helenus/internal/escape"
 )
 
-// version is set by the linker.
-var version = "unknown"
+// version is set by the linker, except in a plain go build.
+var version string
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := daemon.Program{Version: version, Now: clock.Cheap()}.Run(ctx, os.Args[1:])
+	err := daemon.Program{Version: buildinfo.ID(version), Now: clock.Cheap()}.Run(ctx, os.Args[1:])
 	stop()
-	if err == nil || errors.Is(err, flag.ErrHelp) {
+	if err == nil {
 		return
 	}
 	// The error can quote the refusal of another node.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"helenus"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/escape"
@@ -134,6 +135,9 @@ func Build(env Env, modules ...Module) (root *cobra.Command, args []string) {
 		}
 	}
 	c.finishHelp(root)
+	if len(args) > 0 && strings.HasPrefix(args[0], cobra.ShellCompRequestCmd) {
+		c.addFlagCompletions(root)
+	}
 	return root, protectNegativeNumbers(root, args)
 }
 
@@ -163,6 +167,7 @@ Cassandra, the everyday commands work too, through JMX.`,
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
+	root.SetVersionTemplate("ctl version " + helenus.Version + " ({{.Version}})\n")
 	root.SetOut(c.Out)
 	root.SetErr(c.Err)
 	flags := root.PersistentFlags()

@@ -39,6 +39,7 @@ func joinTokenCmd(c *cli.Context) *cobra.Command {
 				hosts = fmt.Sprintf("up to %d new hosts", t.Uses)
 			}
 			fmt.Fprintf(w, "Run this on %s before %s:\n\n  sudo helenus-agent join %s %s\n\n"+
+				"If the hosts are in several zones, add --rack ZONE. A node's rack cannot be changed later.\n"+
 				"Keep the token secret: it gives full access to the cluster. To revoke it: ctl join-token revoke %s\n",
 				hosts, t.Expires.Format(time.RFC3339), t.Address, t.Token, t.ID)
 		},

@@ -2,9 +2,7 @@ package nodetool
 
 import (
 	"context"
-	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -13,23 +11,10 @@ import (
 	"helenus/internal/adminapi/report"
 )
 
-// completionWait limits how long shell completion waits for the node.
-const completionWait = time.Second
-
 // tableCompleter completes a keyspace and then its tables, or keyspace.table if the command's usage has that form.
 func tableCompleter(c *cli.Context) cobra.CompletionFunc {
-	return func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(cmd.Context()), completionWait)
-		defer cancel()
-		// Completion runs none of the hooks of the command that it completes.
-		cmd.SetContext(ctx)
-		if err := c.ApplyConfig(cmd); err != nil {
-			return nil, cobra.ShellCompDirectiveNoFileComp
-		}
+	return c.Completer(func(ctx context.Context, cmd *cobra.Command, args []string, prefix string) ([]string, error) {
 		list, err := operation.TableStats.Ask(ctx, c.AnyNode(), report.TablesRequest{})
-		if err != nil {
-			return nil, cobra.ShellCompDirectiveNoFileComp
-		}
 		var out []string
 		for _, t := range list.Tables {
 			switch {
@@ -42,7 +27,26 @@ func tableCompleter(c *cli.Context) cobra.CompletionFunc {
 				out = append(out, t.Table)
 			}
 		}
-		slices.Sort(out)
-		return slices.Compact(out), cobra.ShellCompDirectiveNoFileComp
-	}
+		return out, err
+	})
+}
+
+// settingCompleter completes the names of settings for the subcommands of config. Only get takes several, and the others
+// take only those that can be changed at runtime.
+func settingCompleter(c *cli.Context) cobra.CompletionFunc {
+	return c.Completer(func(ctx context.Context, cmd *cobra.Command, args []string, _ string) ([]string, error) {
+		isGet := cmd.Name() == "get"
+		if len(args) > 0 && !isGet {
+			return nil, nil
+		}
+
+		all, err := operation.Settings.Ask(ctx, c.AnyNode(), report.Empty{})
+		var names []string
+		for _, s := range all.Settings {
+			if isGet || s.Hot {
+				names = append(names, s.Name)
+			}
+		}
+		return names, err
+	})
 }

@@ -43,7 +43,7 @@ func configCmd(c *cli.Context) *cobra.Command {
 	}
 	get.Flags().BoolVar(&hot, "hot", false, "Print only settings that can be changed at runtime")
 
-	return cli.Parent(
+	cmd := cli.Parent(
 		cli.Define("get [name...]", "Print the current settings and the source of each value",
 			"ctl config get compaction", get),
 		cli.Define("set <name> <value>", "Change a setting on one node until it restarts, or for the whole cluster",
@@ -52,6 +52,10 @@ func configCmd(c *cli.Context) *cobra.Command {
 		cli.Define("unset <name>", "Remove a change that ctl config set has made",
 			"ctl config unset --persist read_request_timeout", configUnsetCmd(c)),
 	)
+	for _, sub := range cmd.Commands() {
+		sub.ValidArgsFunction = settingCompleter(c)
+	}
+	return cmd
 }
 
 func configSetCmd(c *cli.Context) *cobra.Command {
