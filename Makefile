@@ -5,9 +5,9 @@ export CGO_ENABLED ?= 0
 # All targets compile with the same flags, so that make test reuses the packages that make up has compiled; so does
 # .ci/common.sh. The linker drops the debug information anyway. Stack traces and profiles do not need it.
 BUILDFLAGS  := -trimpath -gcflags=all=-dwarf=false
-export GOFLAGS := $(BUILDFLAGS) $(filter-out $(BUILDFLAGS),$(shell go env GOFLAGS))
+export GOFLAGS := $(BUILDFLAGS) $(filter-out $(BUILDFLAGS),$(shell go env GOFLAGS 2>/dev/null))
 VERSION     ?= $(shell sed -n 's/^const Version = "\(.*\)"/\1/p' helenus.go)
-BUILD       ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
+BUILD       ?= $(shell git describe --tags --always --dirty 2>/dev/null)
 LDFLAGS     := -s -w -X main.version=$(BUILD)
 GOLANGCI    := github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.16.0
 GORELEASER  := github.com/goreleaser/goreleaser/v2@v2.20.7
@@ -18,7 +18,7 @@ SIM         := ./internal/test/sim/...
 PKG         ?= $(SIM) ./...
 FUZZTIME    ?= 30s
 
-.PHONY: help up down demo site build test test-changed test-long test-hosts test-image test-memory test-real-size test-overwrites test-year test-steady test-concurrency soak fmt vet check lint vuln bench bench-all bench-store bench-peer bench-backup charts clients sim fuzz freeze pgo dist packages image
+.PHONY: help up down demo site build install uninstall test test-changed test-long test-hosts test-image test-memory test-real-size test-overwrites test-year test-steady test-concurrency soak fmt vet check lint vuln bench bench-all bench-store bench-peer bench-backup charts clients sim fuzz freeze pgo dist packages image
 
 # With its default GOGC, the compiler spends a fifth of its time collecting garbage.
 build fmt vet lint: export GOGC ?= 400
@@ -48,6 +48,15 @@ site:
 build:
 	@mkdir -p $(BIN)
 	go build -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/helenus-agent ./cmd/ctl
+
+# Install both programs with their man pages and shell completions. PREFIX= is /usr/local, or ~/.local if you may not
+# write there. DESTDIR= precedes it. Without go on the PATH, as under sudo, this installs the result of make build.
+install: $(if $(shell command -v go),build)
+	@cmd/packages/install $(BIN)
+
+# Remove the files of make install, with the same PREFIX= and DESTDIR=.
+uninstall:
+	@cmd/packages/install --remove
 
 # Run the everyday tests; CI=true adds the slow ones. The output ends with the skipped tests and the reasons.
 test:

@@ -16,10 +16,10 @@ contents:
   - {src: "${STAGED}/ctl", dst: /usr/bin/ctl, expand: true}
   - {dst: /etc/helenus, type: dir, file_info: {mode: 0755}}
   - {src: cmd/packages/helenus.service, dst: /usr/lib/systemd/system/helenus.service}
-  - {src: "${STAGED}/man/*", dst: /usr/share/man/man1/, expand: true}
-  - {src: "${STAGED}/ctl.bash", dst: /usr/share/bash-completion/completions/ctl, expand: true}
-  - {src: "${STAGED}/ctl.zsh", dst: /usr/share/zsh/vendor-completions/_ctl, expand: true}
-  - {src: "${STAGED}/ctl.fish", dst: /usr/share/fish/vendor_completions.d/ctl.fish, expand: true}
+  - {src: "${STAGED}/share/man/man1/*", dst: /usr/share/man/man1/, expand: true}
+  - {src: "${STAGED}/share/bash-completion/completions/*", dst: /usr/share/bash-completion/completions/, expand: true}
+  - {src: "${STAGED}/share/zsh/site-functions/*", dst: /usr/share/zsh/vendor-completions/, expand: true}
+  - {src: "${STAGED}/share/fish/vendor_completions.d/*", dst: /usr/share/fish/vendor_completions.d/, expand: true}
   - {src: README.md, dst: /usr/share/doc/helenus/README.md}
   - {src: CHANGELOG.md, dst: /usr/share/doc/helenus/CHANGELOG.md}
   - {src: LICENSE, dst: /usr/share/doc/helenus/LICENSE}

@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -149,11 +150,12 @@ func (c *packaged) install() {
 	first.Run(guide[1], "already belongs")
 	join := strings.Replace(guide[4], "TOKEN", regexp.MustCompile(`helenus1-\S+`).FindString(first.Run(guide[2])), 1)
 	second.Run(guide[3])
-	second.Run(join)
+	second.Run(strings.Replace(join, "ZONE", "zone-b", 1))
 	third.Run(guide[3])
 	third.Run(`for n in 1 2; do mkdir -p /srv/disk$n/lost+found /mnt/disk$n
 		echo "/srv/disk$n /mnt/disk$n none bind,noauto" >>/etc/fstab; mount /mnt/disk$n; done`)
-	third.Run("umask 077; " + join + " --address port --data /mnt/disk1 --data /mnt/disk2")
+	third.Run("umask 077; " + strings.Replace(join, "ZONE", "zone-c", 1) +
+		" --address port --data /mnt/disk1 --data /mnt/disk2")
 	c.awaitAllUp()
 	for _, h := range c.nodes {
 		h.Run("stat -c %U /proc/$(systemctl show --value -p MainPID helenus)", "helenus")
@@ -205,7 +207,7 @@ func (c *packaged) misconfigure() {
 	mistakes := [][2]string{
 		{"echo comitlog_sync: batch >>helenus.yaml", "unknown setting comitlog_sync"},
 		{"echo hints_directory: /srv/hints >>helenus.yaml", "permission denied"},
-		{"sed -i s/rack1/rack2/ cassandra-rackdc.properties", "cannot change"},
+		{"sed -i s/zone-/moved-/ cassandra-rackdc.properties", "cannot change"},
 		{"head -c 16 /dev/urandom | base64 >key; chmod 640 key; echo gossip_key_file: key >>helenus.yaml",
 			"key: permission denied"},
 	}
@@ -278,7 +280,12 @@ func checkContents(t *testing.T, dist string) {
 		}
 	}
 	onlyFile(t, deb, "usr/share/doc/helenus/docs/operations/install.md")
-	onlyFile(t, deb, "usr/share/man/man1/ctl.1.gz")
+	for _, name := range []string{"ctl", "helenus-agent"} {
+		for _, file := range []string{"man/man1/%s.1.gz", "bash-completion/completions/%s", "zsh/vendor-completions/_%s",
+			"fish/vendor_completions.d/%s.fish"} {
+			onlyFile(t, deb, "usr/share/"+fmt.Sprintf(file, name))
+		}
+	}
 	header, err := os.ReadFile(onlyFile(t, dist, "*.rpm"))
 	for script, inAPK := range map[string]string{"installed.sh": ".post-install", "removing.sh": ".pre-deinstall",
 		"removed.sh": ".post-deinstall"} {

@@ -109,6 +109,18 @@ func (m *Machine) makeServer() {
 	})
 }
 
+// SetName gives the machine a host name, and lines for its /etc/hosts besides that of localhost.
+func (m *Machine) SetName(name, hosts string) {
+	m.Name = name
+	file := m.Path("/etc/hosts")
+	_, noPrivateEtc := os.Stat(filepath.Dir(file))
+	check(m.t, os.MkdirAll(filepath.Dir(file), 0o755))
+	check(m.t, os.WriteFile(file, []byte("127.0.0.1 localhost\n"+hosts), 0o644))
+	if noPrivateEtc != nil {
+		m.Bind(file, "/etc/hosts")
+	}
+}
+
 // Wipe kills the agent, and leaves the server without configuration and data, as after a reinstallation.
 func (m *Machine) Wipe() {
 	m.Kill()
@@ -306,14 +318,15 @@ func Install(t *testing.T, guide string, servers []*Machine, initFlags string) (
 	token := "TOKEN"
 	for i, m := range servers {
 		for line := range strings.Lines(blocks[min(i, 1)]) {
-			line = strings.Replace(strings.TrimSpace(line), "TOKEN", token, 1)
+			zone := fmt.Sprintf("zone-%c", 'a'+i)
+			line = strings.NewReplacer("TOKEN", token, "ZONE", zone).Replace(strings.TrimSpace(line))
 			if strings.HasPrefix(line, "sudo helenus-agent init") {
 				line += " " + initFlags
 			}
 			switch {
 			case strings.HasPrefix(line, "sudo apt "):
 			case strings.HasPrefix(line, "sudo helenus-agent "):
-				m.Run(line)
+				m.Run(line, "rack "+zone+". They cannot be changed")
 				m.StartAgent()
 				setup = append(setup, line)
 			default:

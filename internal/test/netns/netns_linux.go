@@ -28,10 +28,12 @@ type Network struct {
 // the other hosts can reach.
 type Host struct {
 	Address netip.Addr
-	ns      *os.File
-	mac     net.HardwareAddr
-	port    int      // interface index
-	binds   []string // pairs of a source and a mount point; see Bind
+	// Name, if set, is the host name that its processes see. Like Bind, it must not change concurrently with Start.
+	Name  string
+	ns    *os.File
+	mac   net.HardwareAddr
+	port  int      // interface index
+	binds []string // pairs of a source and a mount point; see Bind
 }
 
 // void is an unassigned MAC address. Packets sent to it are dropped silently.
@@ -240,6 +242,9 @@ func (h *Host) Bind(source, target string) { h.binds = append(h.binds, source, t
 // mountScript mounts the pairs of arguments before "--", and then runs the command after it.
 const mountScript = `while [ "$1" != -- ]; do mount -n --bind "$1" "$2" || exit; shift 2; done; shift; exec "$@"`
 
+// nameScript sets the host name to $0, and then runs its arguments.
+const nameScript = `hostname "$0" && exec "$@"`
+
 // Start starts a process in the host. The process is killed when the test process exits.
 func (h *Host) Start(cmd *exec.Cmd) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -248,6 +253,11 @@ func (h *Host) Start(cmd *exec.Cmd) error {
 		cmd.SysProcAttr.Unshareflags = unix.CLONE_NEWNS
 		cmd.Args = slices.Concat([]string{"sh", "-c", mountScript, "sh"}, h.binds, []string{"--", cmd.Path},
 			cmd.Args[1:])
+		cmd.Path = "/bin/sh"
+	}
+	if h.Name != "" {
+		cmd.SysProcAttr.Unshareflags |= unix.CLONE_NEWUTS
+		cmd.Args = slices.Concat([]string{"sh", "-c", nameScript, h.Name, cmd.Path}, cmd.Args[1:])
 		cmd.Path = "/bin/sh"
 	}
 	return enter(h.ns, cmd.Start)

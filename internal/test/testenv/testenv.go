@@ -28,13 +28,14 @@ const (
 	Containers Dependency = "containers" // Podman, Compose and Testcontainers; needs root, apt-get and micromamba
 	Kafka      Dependency = "kafka"      // Kafka, Debezium and PostgreSQL; needs Java, Maven and micromamba
 	Systemd    Dependency = "systemd"    // Debian hosts with a real systemd; needs root and mmdebstrap
+	Tools      Dependency = "tools"      // Spark, DSBulk and Medusa; needs root, Maven and micromamba
 )
 
 // With reports whether HELENUS_WITH lists a dependency, or is "all".
 func With(d Dependency) bool {
 	listed := strings.FieldsFunc(os.Getenv("HELENUS_WITH"), func(r rune) bool { return r == ',' })
 	for _, name := range listed {
-		known := []Dependency{"all", Cassandra, Clients, Cloud, Containers, Kafka, Systemd}
+		known := []Dependency{"all", Cassandra, Clients, Cloud, Containers, Kafka, Systemd, Tools}
 		if !slices.Contains(known, Dependency(name)) {
 			panic(fmt.Sprintf("HELENUS_WITH lists %q; use some of %s", name, known))
 		}
