@@ -66,6 +66,10 @@
 // size. The leader plans a restore from a complete listing every hour. That check does not read SSTables or the
 // archived log, so only ctl backup verify, a drill or a restore finds corruption inside them.
 //
+// An object in an archive storage class counts as lost too, unless it has been retrieved. A node uploads over an
+// archived SSTable instead of deleting it, and an archived manifest stops pruning. The hourly check also finds the
+// archived objects that only older times need.
+//
 // # Locks
 //
 // Backup.mu and uploader.mu guard fields, and are never held together. The other locks each serialize one kind of I/O,

@@ -15,6 +15,7 @@ import (
 	"helenus/agent/backup/chain"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/bucket"
 	"helenus/internal/lock"
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
@@ -88,24 +89,31 @@ func (b *Backup) check(ctx context.Context, settings report.BackupSettings, how 
 		found.missing = last.Missing
 		found.unrestorable = last.Restorable == nil
 	}
+	if how == newObjects && last != nil && last.ArchivedObjects != "" {
+		found.archived = last.ArchivedObjects
+	}
 
 	newest, held := found.newest, found.held
 	h := &report.BackupHealth{Checked: b.opts.Clock.Now().UTC().Truncate(time.Second), Restorable: timeOf(newest),
-		ObjectsSeen: timeOf(found.seen), Missing: found.missing}
+		ObjectsSeen: timeOf(found.seen), Missing: found.missing, ArchivedObjects: found.archived}
 	switch {
 	case settings.Diverged != nil:
 		h.Diverged, h.Problem = true, settings.Diverged.Problem()
+	case errors.Is(err, bucket.ErrArchived): // a marker or a manifest, which every restore reads
+		h.Restorable = nil
+		h.Problem = fmt.Sprintf("restores to all times are affected: %v", err)
 	case err != nil:
 		h.Problem = fmt.Sprintf("cannot read the backup: %v", err)
 		if last != nil {
 			h.Restorable = last.Restorable
 			h.ObjectsSeen = last.ObjectsSeen
 			h.Missing = last.Missing
+			h.ArchivedObjects = last.ArchivedObjects
 		}
 	case found.unrestorable, newest == 0 && found.missing != "":
-		h.Restorable, h.Problem = nil, missingProblem+found.missing
+		h.Restorable, h.Problem = nil, cmp.Or(found.archived, missingProblem+found.missing)
 	case newest == 0:
-		h.Problem = held
+		h.Problem = cmp.Or(found.archived, held)
 	case settings.Enabled && h.Checked.Unix()-newest > lagMax(settings):
 		h.Problem = cmp.Or(held, "the nodes have stopped archiving their commit logs")
 		if found.missing != "" { // as after a rollback of the bucket
@@ -164,6 +172,11 @@ func (b *Backup) listAll(ctx context.Context, settings report.BackupSettings) (_
 	if err := l.found.findMissing(ctx, l.catalog, uploaded); err != nil {
 		return nil, err
 	}
+	archived, err := l.catalog.FindArchivedObjects(ctx)
+	if err != nil {
+		return nil, err
+	}
+	l.found.archived = archived.Problem()
 	l.ended = time.Now()
 	l.took = l.ended.Sub(began)
 	return l, nil
@@ -180,8 +193,7 @@ func (b *Backup) relistIsDue(settings report.BackupSettings) bool {
 		interval = min(interval, max(relistMissingInterval, relistPauseFactor*l.took))
 	}
 	announced := b.monitor.health.Load() // it may be from another node, which has looked more recently
-	disputed := announced != nil && (announced.Missing == "") != (l.found.missing == "")
-	return disputed || time.Since(l.ended) > interval
+	return l.found.isDisputedBy(announced) || time.Since(l.ended) > interval
 }
 
 // uploaded asks the live nodes what they have uploaded.
@@ -210,6 +222,15 @@ type inspection struct {
 	seen         int64
 	missing      string // describes an object that a restore to the newest time would have used
 	unrestorable bool   // it cannot do without the missing objects
+	archived     string // see chain.ArchivedObjects.Problem
+}
+
+// isDisputedBy reports whether another check, which may be nil, disagrees on whether objects are lost.
+func (ins *inspection) isDisputedBy(h *report.BackupHealth) bool {
+	if h == nil {
+		return false
+	}
+	return (h.Missing == "") != (ins.missing == "") || (h.ArchivedObjects == "") != (ins.archived == "")
 }
 
 // findNewest reads what the nodes have uploaded since the last call, and computes the newest restorable time.

@@ -153,7 +153,8 @@ func (b *Backup) status(ctx context.Context, _ report.Empty) (report.BackupStatu
 		out.CheckAgeSeconds = max(0, b.opts.Clock.Now().Unix()-out.Health.Checked.Unix())
 		return out, nil
 	}
-	if h.Missing != "" { // the leader may not look for another hour
+	wasArchived := announced != nil && announced.ArchivedObjects != ""
+	if h.Missing+h.ArchivedObjects != "" || wasArchived { // the leader may not look for another hour
 		b.publishHealth(ctx, h)
 	}
 	out.Health = b.withDrill(*h)
@@ -212,7 +213,11 @@ func (b *Backup) now(ctx context.Context, _ report.BackupJobRequest, p *job.Prog
 			h := b.check(ctx, settings, allObjects)
 			if h.Missing == "" && h.Restorable != nil && h.Restorable.Unix() > newestBase {
 				b.publishHealth(ctx, h)
-				p.SetSummary("restorable to " + chain.FormatTime(h.Restorable.Unix()))
+				summary := "restorable to " + chain.FormatTime(h.Restorable.Unix())
+				if h.ArchivedObjects != "" {
+					summary += ", but older times need archived objects; see ctl backup status"
+				}
+				p.SetSummary(summary)
 				return nil
 			}
 			problem = cmp.Or(problem, errors.New(cmp.Or(h.Problem, h.Missing, "too few nodes are up")))
@@ -426,6 +431,9 @@ func verifyObjects(
 		g.Go(func() error {
 			err := cmp.Or(ctx.Err(), catalog.Verify(ctx, o.Name))
 			p.Add(o.Size)
+			if errors.Is(err, bucket.ErrArchived) { // Summarize has described those that a restore needs
+				return nil
+			}
 			if !chain.IsLost(err) {
 				return err
 			}

@@ -1,7 +1,6 @@
 package awsapi
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,6 +19,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/feature/ec2/imds"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+	storage "github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"helenus/internal/bucket"
 )
@@ -28,24 +28,29 @@ import (
 type Bucket struct {
 	url    bucket.URL
 	limits bucketLimits
-	config aws.Config
-	region atomic.Pointer[string] // nil until it is configured, or S3 has confirmed or corrected a guess
+	http   *transport.BuildableClient
+	config atomic.Pointer[aws.Config] // see loadConfig
+	region atomic.Pointer[string]     // nil until it is configured, or S3 has confirmed or corrected a guess
 }
 
 // bucketLimits are the limits of a Bucket that tests lower.
 type bucketLimits struct {
 	// stall is how long a connection may make no progress. There is no limit on a whole request, because no one limit
 	// would suit all sizes, links and throttles.
-	stall          time.Duration
-	backoff        time.Duration // the longest pause before a retry
-	firstPartBytes int           // the size of the first parts of a multipart upload
+	stall   time.Duration
+	backoff time.Duration // the longest pause before a retry
+	// busyRetry is how long a request is repeated while the store throttles it or reports an error of its own.
+	busyRetry time.Duration
+	// multipartRetry is how long a step of a multipart upload is repeated while the store is busy or unreachable.
+	multipartRetry time.Duration
+	partBytesMin   int // of a multipart upload
 }
 
 // OpenBucket returns the bucket at an S3 URL without contacting the store. Credentials come from the SDK's default
 // chain: environment variables, the shared files, a web identity, or the role of the container or instance.
 func OpenBucket(ctx context.Context, u bucket.URL) (*Bucket, error) {
-	return openBucket(ctx, u,
-		bucketLimits{stall: 30 * time.Second, backoff: 5 * time.Second, firstPartBytes: firstPartBytes})
+	return openBucket(ctx, u, bucketLimits{stall: 30 * time.Second, backoff: 5 * time.Second, busyRetry: time.Minute,
+		multipartRetry: 5 * time.Minute, partBytesMin: 16 << 20})
 }
 
 func openBucket(ctx context.Context, u bucket.URL, limits bucketLimits) (*Bucket, error) {
@@ -60,16 +65,27 @@ func openBucket(ctx context.Context, u bucket.URL, limits bucketLimits) (*Bucket
 			return watchedConn{conn, limits.stall}, nil
 		}
 	})
-	cfg, err := config.LoadDefaultConfig(ctx, config.WithHTTPClient(client), config.WithRegion(u.Region))
+	b := &Bucket{url: u, limits: limits, http: client}
+	cfg, err := b.loadConfig(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("open %s: load the AWS configuration: %w", u, err)
 	}
-	cfg.Logger = nil // the default writes to standard error, in a format of its own
-	b := &Bucket{url: u, limits: limits, config: cfg}
 	if cfg.Region != "" {
 		b.region.Store(&cfg.Region)
 	}
 	return b, nil
+}
+
+// loadConfig reads the AWS configuration, and uses it for later requests. The SDK never reads the credentials file
+// again by itself, so it would not notice renewed keys.
+func (b *Bucket) loadConfig(ctx context.Context) (*aws.Config, error) {
+	cfg, err := config.LoadDefaultConfig(ctx, config.WithHTTPClient(b.http), config.WithRegion(b.url.Region))
+	if err != nil {
+		return nil, err
+	}
+	cfg.Logger = nil // the default writes to standard error, in a format of its own
+	b.config.Store(&cfg)
+	return &cfg, nil
 }
 
 // likelyRegion returns the region to send a request to. Unless the region is known, that is the instance's own, which
@@ -82,7 +98,7 @@ func (b *Bucket) likelyRegion(ctx context.Context) string {
 	if b.url.Endpoint == "" {
 		ctx, cancel := context.WithTimeout(ctx, metadataTimeout)
 		defer cancel()
-		if own, err := imds.NewFromConfig(b.config).GetRegion(ctx, nil); err == nil {
+		if own, err := imds.NewFromConfig(*b.config.Load()).GetRegion(ctx, nil); err == nil {
 			return own.Region
 		}
 	}
@@ -108,7 +124,7 @@ func (c watchedConn) Write(p []byte) (int, error) {
 }
 
 func (b *Bucket) client(region string) *s3.Client {
-	return s3.NewFromConfig(b.config, func(o *s3.Options) {
+	return s3.NewFromConfig(*b.config.Load(), func(o *s3.Options) {
 		o.Region = region
 		if b.url.Endpoint != "" {
 			o.BaseEndpoint = &b.url.Endpoint
@@ -124,7 +140,23 @@ func (b *Bucket) client(region string) *s3.Client {
 		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
 		o.APIOptions = append(slices.Clip(o.APIOptions), signer.SwapComputePayloadSHA256ForUnsignedPayloadMiddleware)
+		o.HTTPSignerV4 = portableSigner{o.HTTPSignerV4}
 	})
+}
+
+// portableSigner leaves Accept-Encoding out of the signature. Google Cloud Storage and some proxies change that header,
+// and the store would then report wrong credentials.
+type portableSigner struct{ s3.HTTPSignerV4 }
+
+// SignHTTP implements s3.HTTPSignerV4.
+func (s portableSigner) SignHTTP(ctx context.Context, keys aws.Credentials, r *http.Request, payloadHash, service,
+	region string, at time.Time, options ...func(*signer.SignerOptions)) error {
+	const header = "Accept-Encoding"
+	if value := r.Header.Get(header); value != "" {
+		r.Header.Del(header)
+		defer r.Header.Set(header, value)
+	}
+	return s.HTTPSignerV4.SignHTTP(ctx, keys, r, payloadHash, service, region, at, options...)
 }
 
 // cutOffRetryer also repeats a request whose response was cut off, which the SDK takes for an invalid response.
@@ -135,91 +167,15 @@ func (r cutOffRetryer) IsErrorRetryable(err error) bool {
 	return errors.Is(err, io.ErrUnexpectedEOF) || r.RetryerV2.IsErrorRetryable(err)
 }
 
-// call sends one request, which the SDK repeats after a transient failure. op and name describe it in an error.
-func (b *Bucket) call(ctx context.Context, op, name string, request func(*s3.Client) error) error {
-	if _, err := b.config.Credentials.Retrieve(ctx); err != nil {
-		return b.wrap(op, name, cmp.Or(ctx.Err(), fmt.Errorf("%w: found no AWS credentials (%w); %s",
-			bucket.ErrDenied, err, credentialsRemedy)))
-	}
-	region := b.likelyRegion(ctx)
-	err := request(b.client(region))
-	// S3 names the bucket's region when it rejects a request for another one. The URL thus needs no region, even if
-	// the nodes are in several.
-	if response, ok := errors.AsType[*transport.ResponseError](err); ok && response.Response != nil {
-		if actual := response.Response.Header.Get("X-Amz-Bucket-Region"); actual != "" && actual != region {
-			b.region.Store(&actual)
-			err = request(b.client(actual))
-		}
-	}
-	if err != nil {
-		return b.wrap(op, name, explain(err))
-	}
-	b.region.CompareAndSwap(nil, &region)
-	return nil
-}
-
+// wrap adds the operation and the object to an error. It returns nil for nil.
 func (b *Bucket) wrap(op, name string, err error) error {
+	if err == nil {
+		return nil
+	}
 	return fmt.Errorf("%s s3://%s/%s: %w", op, b.url.Bucket, *b.key(name), err)
 }
 
 func (b *Bucket) key(name string) *string { return new(b.url.Prefix + name) }
-
-const credentialsRemedy = "give each node an IAM role, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the " +
-	"agent's environment"
-
-// explain converts an SDK error to an error of package bucket, and adds the remedy.
-func explain(err error) error {
-	var code string
-	var api interface{ ErrorCode() string }
-	if errors.As(err, &api) {
-		code = api.ErrorCode()
-	}
-
-	var network net.Error
-	switch status := statusOf(err); {
-	case errors.Is(err, context.Canceled):
-		return context.Canceled
-	case code == "NoSuchKey":
-		return bucket.ErrNotFound
-	case status == http.StatusPreconditionFailed:
-		return bucket.ErrExists
-	case code == "NoSuchBucket":
-		return fmt.Errorf("%w; create the bucket, or correct the URL", bucket.ErrNoBucket)
-	case status == http.StatusInsufficientStorage || strings.Contains(code, "Quota") || code == "EntityTooLarge":
-		return fmt.Errorf("%w (%s); raise its quota, free some space, or shorten the retention", bucket.ErrFull, code)
-	case code == "RequestTimeTooSkewed":
-		return fmt.Errorf("%w (%s); correct the clock of this node or of the store", bucket.ErrDenied, code)
-	case slices.Contains([]string{"InvalidAccessKeyId", "SignatureDoesNotMatch", "ExpiredToken", "InvalidToken"}, code):
-		return fmt.Errorf("%w: the AWS credentials are wrong (%s); %s", bucket.ErrDenied, code, credentialsRemedy)
-	case status == http.StatusForbidden || status == http.StatusUnauthorized:
-		return fmt.Errorf("%w (%w); the nodes need s3:ListBucket, s3:GetObject, s3:PutObject, s3:DeleteObject and "+
-			"s3:AbortMultipartUpload", bucket.ErrDenied, cause(err))
-	case errors.As(err, &network):
-		return fmt.Errorf("%w (%w); check the endpoint in the URL, and DNS, firewalls and certificates",
-			bucket.ErrUnreachable, network)
-	case errors.Is(err, io.ErrUnexpectedEOF):
-		return fmt.Errorf("%w: its responses keep breaking off; check the proxies and firewalls in between",
-			bucket.ErrUnreachable)
-	}
-	return err
-}
-
-// cause returns the innermost error of a chain, without the SDK's request IDs and attempt counts.
-func cause(err error) error {
-	for errors.Unwrap(err) != nil {
-		err = errors.Unwrap(err)
-	}
-	return err
-}
-
-// statusOf returns the HTTP status of a failed request, or 0.
-func statusOf(err error) int {
-	var response interface{ HTTPStatusCode() int }
-	if errors.As(err, &response) {
-		return response.HTTPStatusCode()
-	}
-	return 0
-}
 
 // List implements bucket.Bucket.
 func (b *Bucket) List(ctx context.Context, prefix, after string, visit func(bucket.Object) error) error {
@@ -233,7 +189,9 @@ func (b *Bucket) List(ctx context.Context, prefix, after string, visit func(buck
 			if strings.HasSuffix(key, "/") {
 				continue // consoles and some stores represent a directory by such an object
 			}
-			err := visit(bucket.Object{Name: strings.TrimPrefix(key, b.url.Prefix), Size: aws.ToInt64(o.Size)})
+			class := storage.StorageClass(o.StorageClass)
+			err := visit(bucket.Object{Name: strings.TrimPrefix(key, b.url.Prefix), Size: aws.ToInt64(o.Size),
+				MayBeArchived: isArchiveClass(class) || class == storage.StorageClassIntelligentTiering})
 			if err != nil {
 				return err
 			}

@@ -8,6 +8,8 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -16,6 +18,7 @@ import (
 	"helenus/internal/bucket"
 	"helenus/internal/test/buckettest"
 	"helenus/internal/test/peer"
+	"helenus/internal/test/testenv"
 )
 
 func TestConformance(t *testing.T) {
@@ -51,6 +54,10 @@ func TestErrors(t *testing.T) {
 		{403, "SignatureDoesNotMatch", "AWS_SECRET_ACCESS_KEY", bucket.ErrDenied},
 		{403, "RequestTimeTooSkewed", "clock", bucket.ErrDenied},
 		{403, "AccessDenied", "s3:PutObject", bucket.ErrDenied},
+		{403, "InvalidObjectState", "aws s3api restore-object", bucket.ErrArchived},
+		{503, "SlowDown", "throttles", bucket.ErrUnreachable},
+		{429, "TooManyRequests", "throttles", bucket.ErrUnreachable},
+		{500, "InternalError", "InternalError", bucket.ErrUnreachable},
 		{403, "QuotaExceeded", "raise its quota", bucket.ErrFull},
 		{507, "XMinioStorageFull", "free some space", bucket.ErrFull},
 	} {
@@ -243,17 +250,150 @@ func TestListingFailsIfLaterPageLacksToken(t *testing.T) {
 	}
 }
 
-func TestPartSizes(t *testing.T) {
-	limits, total := bucketLimits{firstPartBytes: firstPartBytes}, 0
-	for count := range partCountMax {
-		size := limits.partBytes(count)
-		if size > max(firstPartBytes, total/750) {
-			t.Fatalf("a part of %d bytes follows %d bytes", size, total)
-		}
-		total += size
+func TestLargeUploadHasEqualParts(t *testing.T) {
+	testenv.Slow(t)
+	f := new(fakeS3)
+	b := f.open(t, time.Minute)
+	b.limits.partBytesMin = 1
+	data := buckettest.Data(partCountMax + 1)
+	if err := b.Put(t.Context(), "a", bytes.NewReader(data), bucket.Expecting(partCountMax)); err != nil {
+		t.Fatal(err)
 	}
-	if total < 2<<40 {
-		t.Errorf("the largest object has only %d bytes", total)
+	if !bytes.Equal(f.objects["prefix/a"], data) {
+		t.Errorf("stored %d of %d bytes", len(f.objects["prefix/a"]), len(data))
+	}
+}
+
+// An outage that outlasts the SDK's three attempts must neither fail an upload nor repeat its earlier parts.
+func TestUploadKeepsItsParts(t *testing.T) {
+	for name, fail := range map[string]func(http.ResponseWriter){
+		"throttled":    func(w http.ResponseWriter) { refuse(w, http.StatusServiceUnavailable, "SlowDown") },
+		"server error": func(w http.ResponseWriter) { refuse(w, http.StatusInternalServerError, "InternalError") },
+		"reset":        func(http.ResponseWriter) { panic(http.ErrAbortHandler) },
+	} {
+		requests := map[string]int{} // by part; the completion has none
+		f := &fakeS3{intercept: func(w http.ResponseWriter, r *http.Request) bool {
+			if !r.URL.Query().Has("uploadId") {
+				return false
+			}
+			part := r.URL.Query().Get("partNumber")
+			requests[part]++
+			fails := part != "1" && requests[part] <= 7
+			if fails {
+				fail(w)
+			}
+			return fails
+		}}
+		b := f.open(t, time.Minute)
+		b.limits.multipartRetry = time.Minute
+		data := buckettest.Data(2 * fakePartBytes)
+		err := b.Put(t.Context(), "a", bytes.NewReader(data))
+		if err != nil || !bytes.Equal(f.objects["prefix/a"], data) || requests["1"] != 1 {
+			t.Errorf("%s: the requests by part are %v: %v", name, requests, err)
+		}
+	}
+}
+
+func TestListingOutlastsThrottling(t *testing.T) {
+	refusals := 0
+	f := &fakeS3{intercept: func(w http.ResponseWriter, r *http.Request) bool {
+		if !r.URL.Query().Has("continuation-token") || refusals == 7 {
+			return false
+		}
+		refusals++
+		refuse(w, http.StatusServiceUnavailable, "SlowDown")
+		return true
+	}}
+	b := f.open(t, time.Minute)
+	b.limits.busyRetry = time.Minute
+	for i := range 4 {
+		f.objects[fmt.Sprint("prefix/", i)] = nil
+	}
+	listed := 0
+	err := b.List(t.Context(), "", "", func(bucket.Object) error {
+		listed++
+		return nil
+	})
+	if err != nil || listed != 4 {
+		t.Errorf("listed %d of 4 objects: %v", listed, err)
+	}
+}
+
+// The keys in the credentials file are renewed between two parts of an upload.
+func TestRenewedCredentials(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "credentials")
+	valid := ""
+	renew := func(id string) {
+		valid = id
+		text := "[default]\naws_access_key_id=" + id + "\naws_secret_access_key=secret\n"
+		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+			t.Error(err)
+		}
+	}
+	f := &fakeS3{intercept: func(w http.ResponseWriter, r *http.Request) bool {
+		if r.URL.Query().Get("partNumber") == "2" {
+			renew("second")
+		}
+		isExpired := !strings.Contains(r.Header.Get("Authorization"), "Credential="+valid+"/")
+		if isExpired {
+			refuse(w, http.StatusBadRequest, "ExpiredToken")
+		}
+		return isExpired
+	}}
+	url := f.open(t, time.Minute).url.String()
+	setEnvironment(t)
+	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", file)
+	b := openAt(t, url, time.Minute, fakePartBytes)
+	for _, state := range []string{"is missing", "has just appeared"} {
+		if err := b.Delete(t.Context(), "a"); !errors.Is(err, bucket.ErrDenied) {
+			t.Fatalf("if the file %s: got %v", state, err)
+		}
+		renew("first")
+	}
+
+	data := buckettest.Data(2 * fakePartBytes)
+	if err := b.Put(t.Context(), "a", bytes.NewReader(data)); err != nil || !bytes.Equal(f.objects["prefix/a"], data) {
+		t.Errorf("stored %d of %d bytes: %v", len(f.objects["prefix/a"]), len(data), err)
+	}
+}
+
+func TestStorageClasses(t *testing.T) {
+	for _, c := range []struct {
+		class         storageClass
+		mayBeArchived bool
+	}{
+		{storageClass{name: "STANDARD_IA"}, false},
+		{storageClass{name: "GLACIER_IR"}, false},
+		{storageClass{name: "GLACIER", isArchived: true}, true},
+		{storageClass{name: "DEEP_ARCHIVE", isArchived: true}, true},
+		{storageClass{name: "GLACIER"}, true}, // it has been retrieved
+		{storageClass{name: "INTELLIGENT_TIERING"}, true},
+		{storageClass{name: "INTELLIGENT_TIERING", isArchived: true}, true},
+	} {
+		f := new(fakeS3)
+		b := f.open(t, time.Minute)
+		f.objects["prefix/a"] = []byte("content")
+		f.classes["prefix/a"] = c.class
+
+		var listed bucket.Object
+		err := b.List(t.Context(), "", "", func(o bucket.Object) error {
+			listed = o
+			return nil
+		})
+		if err != nil || listed.MayBeArchived != c.mayBeArchived {
+			t.Errorf("%+v: listed %+v, %v", c.class, listed, err)
+		}
+
+		var want error
+		if c.class.isArchived {
+			want = bucket.ErrArchived
+		}
+		if err := b.Probe(t.Context(), "a"); !errors.Is(err, want) {
+			t.Errorf("%+v: the probe returned %v", c.class, err)
+		}
+		if c.class.name == "INTELLIGENT_TIERING" && f.classes["prefix/a"].isRead {
+			t.Error("the probe has read the object, which moves it to the most expensive tier")
+		}
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+	storage "github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"helenus/internal/bucket"
 )
@@ -80,3 +81,29 @@ func (d *download) Read(p []byte) (n int, _ error) {
 
 // Close implements io.Closer.
 func (d *download) Close() error { return d.body.Close() }
+
+// Probe implements bucket.Bucket.
+func (b *Bucket) Probe(ctx context.Context, name string) error {
+	return b.call(ctx, "read", name, func(c *s3.Client) error {
+		// Unlike a GET, a HEAD does not move an object of Intelligent-Tiering back to the most expensive tier.
+		head, err := c.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &b.url.Bucket, Key: b.key(name)})
+		if err == nil && head.ArchiveStatus == "" && !isArchiveClass(head.StorageClass) {
+			return nil
+		}
+
+		// Only a GET shows whether the store serves the object, and has a response that explains a failure.
+		response, err := c.GetObject(ctx,
+			&s3.GetObjectInput{Bucket: &b.url.Bucket, Key: b.key(name), Range: new("bytes=0-0")})
+		if err != nil {
+			return err
+		}
+		defer response.Body.Close()
+		_, _ = io.CopyN(io.Discard, response.Body, 1) // so that the connection can be used again
+		return nil
+	})
+}
+
+// isArchiveClass reports whether S3 serves the objects of a class only after a retrieval. GLACIER_IR needs none.
+func isArchiveClass(class storage.StorageClass) bool {
+	return class == storage.StorageClassGlacier || class == storage.StorageClassDeepArchive
+}

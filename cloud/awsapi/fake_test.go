@@ -2,6 +2,7 @@ package awsapi
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"hash/crc32"
 	"io"
@@ -30,6 +31,14 @@ type fakeS3 struct {
 	objects map[string][]byte
 	uploads map[string]map[int][]byte
 	created int
+	classes map[string]storageClass // of the objects that are not in STANDARD
+}
+
+// storageClass is the storage class of an object.
+type storageClass struct {
+	name       string
+	isArchived bool // it cannot be read
+	isRead     bool
 }
 
 // setEnvironment replaces the developer's AWS settings, so that a test cannot reach a real account.
@@ -52,7 +61,7 @@ func openAt(t *testing.T, text string, stall time.Duration, partBytes int) *Buck
 	if err != nil {
 		t.Fatal(err)
 	}
-	b, err := openBucket(t.Context(), u, bucketLimits{stall, time.Millisecond, partBytes})
+	b, err := openBucket(t.Context(), u, bucketLimits{stall: stall, backoff: time.Millisecond, partBytesMin: partBytes})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,6 +71,7 @@ func openAt(t *testing.T, text string, stall time.Duration, partBytes int) *Buck
 // open starts the server, and returns a Bucket for it.
 func (f *fakeS3) open(t *testing.T, stall time.Duration) *Bucket {
 	f.objects, f.uploads = map[string][]byte{"other/object": nil}, map[string]map[int][]byte{}
+	f.classes = map[string]storageClass{}
 	server := httptest.NewServer(f)
 	t.Cleanup(server.Close)
 	setEnvironment(t, "AWS_ACCESS_KEY_ID=id", "AWS_SECRET_ACCESS_KEY=secret")
@@ -82,8 +92,11 @@ func (f *fakeS3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	key, query := strings.TrimPrefix(r.URL.Path, "/b/"), r.URL.Query()
 	data, exists := f.objects[key]
-	id := query.Get("uploadId")
+	id, class := query.Get("uploadId"), f.classes[key]
 	switch {
+	// Google Cloud Storage changes this header before it checks the signature.
+	case strings.Contains(r.Header.Get("Authorization"), "accept-encoding"):
+		refuse(w, http.StatusForbidden, "SignatureDoesNotMatch")
 	case r.Method == http.MethodPut && (r.Header.Get("X-Amz-Checksum-Crc32") != *checksum(body) ||
 		r.Header.Get("X-Amz-Content-Sha256") != "UNSIGNED-PAYLOAD"):
 		refuse(w, http.StatusBadRequest, "InvalidDigest")
@@ -101,14 +114,28 @@ func (f *fakeS3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		delete(f.uploads, id)
 	case r.Method == http.MethodDelete:
 		delete(f.objects, key)
-	case r.Method == http.MethodGet && !exists:
+	case (r.Method == http.MethodGet || r.Method == http.MethodHead) && !exists:
 		refuse(w, http.StatusNotFound, "NoSuchKey")
+	case r.Method == http.MethodHead:
+		w.Header().Set("X-Amz-Storage-Class", class.name)
+		if class.name == "INTELLIGENT_TIERING" && class.isArchived {
+			w.Header().Set("X-Amz-Archive-Status", "ARCHIVE_ACCESS")
+		}
+	case r.Method == http.MethodGet && class.isArchived:
+		refuse(w, http.StatusForbidden, "InvalidObjectState")
 	case r.Method == http.MethodGet:
+		if class.name != "" {
+			class.isRead = true
+			f.classes[key] = class
+		}
 		w.Header().Set("ETag", fmt.Sprintf(`"%x"`, crc32.ChecksumIEEE(data)))
 		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(data))
 	case exists && r.Header.Get("If-None-Match") == "*":
 		refuse(w, http.StatusPreconditionFailed, "PreconditionFailed")
+	case id != "" && !hasEqualParts(f.uploads[id]):
+		refuse(w, http.StatusBadRequest, "InvalidPart")
 	case id != "":
+		delete(f.classes, key)
 		f.objects[key] = nil
 		for i := range bytes.Count(body, []byte("<PartNumber>")) {
 			f.objects[key] = append(f.objects[key], f.uploads[id][i+1]...)
@@ -116,8 +143,19 @@ func (f *fakeS3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		delete(f.uploads, id)
 		fmt.Fprint(w, "<R></R>")
 	default:
+		delete(f.classes, key)
 		f.objects[key] = body
 	}
+}
+
+// hasEqualParts reports whether all parts but the last have the same size, as Cloudflare R2 requires.
+func hasEqualParts(parts map[int][]byte) bool {
+	for number := 2; number < len(parts); number++ {
+		if len(parts[number]) != len(parts[1]) {
+			return false
+		}
+	}
+	return true
 }
 
 func (f *fakeS3) list(w io.Writer, prefix, after string, dirs bool) {
@@ -138,7 +176,8 @@ func (f *fakeS3) list(w io.Writer, prefix, after string, dirs bool) {
 			fmt.Fprintf(w, "<CommonPrefixes><Prefix>%s/</Prefix></CommonPrefixes>", prefix+dir)
 			after = prefix + dir + "/~"
 		} else {
-			fmt.Fprintf(w, "<Contents><Key>%s</Key><Size>%d</Size></Contents>", key, len(f.objects[key]))
+			fmt.Fprintf(w, "<Contents><Key>%s</Key><Size>%d</Size><StorageClass>%s</StorageClass></Contents>",
+				key, len(f.objects[key]), cmp.Or(f.classes[key].name, "STANDARD"))
 			after = key
 		}
 	}

@@ -11,38 +11,46 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	storage "github.com/aws/aws-sdk-go-v2/service/s3/types"
+
+	"helenus/internal/bucket"
 )
 
-const (
-	firstPartBytes = 16 << 20
-	partCountMax   = 10000 // S3's limit
-	// partsPerSize is the number of parts after which their size doubles. An upload holds one part in memory and does
-	// not know the object's size. Parts of 16 MiB reach 23 GiB; beyond that, a part is at most 1/750 of what has been
-	// uploaded. The largest object has 2.4 TiB.
-	partsPerSize = 1500
-)
+// partCountMax is S3's limit.
+const partCountMax = 10000
 
-// partBytes returns the size of the part that follows count others.
-func (l bucketLimits) partBytes(count int) int { return l.firstPartBytes << (count / partsPerSize) }
+// partBytes returns the size of the parts of an object. All have the same size, because Cloudflare R2 requires that. An
+// upload holds one part in memory, so parts grow beyond the minimum only for an object of more than 140 GiB. A tenth of
+// the parts is spare, for checksums and encryption.
+func (l bucketLimits) partBytes(expectedBytes int64) int {
+	return max(l.partBytesMin, int(expectedBytes/(partCountMax*9/10))+1)
+}
 
 // Put implements bucket.Bucket. An object that is smaller than a part takes one request.
-func (b *Bucket) Put(ctx context.Context, name string, r io.Reader) error {
-	data, err := readPart(r, nil, b.limits.partBytes(0))
+func (b *Bucket) Put(ctx context.Context, name string, r io.Reader, options ...bucket.PutOption) error {
+	o := bucket.Combine(options)
+	ifNoneMatch := new("*")
+	if o.Replace {
+		ifNoneMatch = nil
+	}
+
+	partBytes := b.limits.partBytes(o.ExpectedBytes)
+	data, err := readPart(r, nil, partBytes)
 	if err != nil {
 		return err
 	}
-	if len(data) == b.limits.partBytes(0) {
-		return b.putMultipart(ctx, name, data, r)
+	if len(data) == partBytes {
+		return b.putMultipart(ctx, name, ifNoneMatch, data, r)
 	}
 	return b.call(ctx, "write", name, func(c *s3.Client) error {
-		_, err := c.PutObject(ctx, &s3.PutObjectInput{Bucket: &b.url.Bucket, Key: b.key(name), IfNoneMatch: new("*"),
+		_, err := c.PutObject(ctx, &s3.PutObjectInput{Bucket: &b.url.Bucket, Key: b.key(name), IfNoneMatch: ifNoneMatch,
 			Body: bytes.NewReader(data), ChecksumCRC32: checksum(data)})
 		return err
 	})
 }
 
 // putMultipart uploads an object that consists of the part first and the content of rest.
-func (b *Bucket) putMultipart(ctx context.Context, name string, first []byte, rest io.Reader) error {
+func (b *Bucket) putMultipart(ctx context.Context, name string, ifNoneMatch *string, first []byte,
+	rest io.Reader) error {
 	var upload *s3.CreateMultipartUploadOutput
 	err := b.call(ctx, "write", name, func(c *s3.Client) (err error) {
 		upload, err = c.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{Bucket: &b.url.Bucket,
@@ -54,9 +62,9 @@ func (b *Bucket) putMultipart(ctx context.Context, name string, first []byte, re
 	}
 	parts, err := b.putParts(ctx, name, upload.UploadId, first, rest)
 	if err == nil {
-		err = b.call(ctx, "write", name, func(c *s3.Client) error {
+		err = b.callMultipart(ctx, name, func(c *s3.Client) error {
 			_, err := c.CompleteMultipartUpload(ctx, &s3.CompleteMultipartUploadInput{Bucket: &b.url.Bucket,
-				Key: b.key(name), UploadId: upload.UploadId, IfNoneMatch: new("*"),
+				Key: b.key(name), UploadId: upload.UploadId, IfNoneMatch: ifNoneMatch,
 				MultipartUpload: &storage.CompletedMultipartUpload{Parts: parts}})
 			return err
 		})
@@ -73,12 +81,13 @@ func (b *Bucket) putMultipart(ctx context.Context, name string, first []byte, re
 
 func (b *Bucket) putParts(ctx context.Context, name string, upload *string, data []byte,
 	rest io.Reader) (parts []storage.CompletedPart, err error) {
+	partBytes := len(data)
 	for len(data) > 0 && err == nil {
 		if len(parts) == partCountMax {
 			return nil, b.wrap("write", name, errors.New("the object is too large for a multipart upload"))
 		}
 		part := storage.CompletedPart{PartNumber: new(int32(len(parts) + 1)), ChecksumCRC32: checksum(data)}
-		err = b.call(ctx, "write", name, func(c *s3.Client) error {
+		err = b.callMultipart(ctx, name, func(c *s3.Client) error {
 			response, err := c.UploadPart(ctx, &s3.UploadPartInput{Bucket: &b.url.Bucket, Key: b.key(name),
 				UploadId: upload, PartNumber: part.PartNumber, Body: bytes.NewReader(data),
 				ChecksumCRC32: part.ChecksumCRC32})
@@ -89,7 +98,7 @@ func (b *Bucket) putParts(ctx context.Context, name string, upload *string, data
 		})
 		parts = append(parts, part)
 		if err == nil {
-			data, err = readPart(rest, data, b.limits.partBytes(len(parts)))
+			data, err = readPart(rest, data, partBytes)
 		}
 	}
 	return parts, err

@@ -168,6 +168,7 @@ Node      Log archived   Base backup  Pending  Uploaded since start
 			cli.ExitWarning, "needs up to 3 GiB, and an equal machine has 2 GiB"},
 		{func(s *report.BackupStatus) { s.Health.DrillOverdue = true }, cli.ExitWarning, "drills are not running"},
 		{func(s *report.BackupStatus) { s.Health.Missing = "x" }, cli.ExitWarning, "has lost objects"},
+		{func(s *report.BackupStatus) { s.Health.ArchivedObjects = "x" }, cli.ExitWarning, "WARNING: x"},
 		{func(s *report.BackupStatus) { s.Health.Diverged = true }, cli.ExitCritical, "--new-history"},
 		{func(s *report.BackupStatus) { s.Health.Problem = "full" }, cli.ExitCritical, "restorable: full"},
 		{func(s *report.BackupStatus) { s.Health.Restorable = nil }, cli.ExitCritical, "nothing can be restored"},

@@ -19,9 +19,9 @@ func statusCmd(c *cli.Context) *cobra.Command {
 	return cli.HealthCheck(&cobra.Command{
 		Long: `The node reads the bucket and computes the time with the code that plans restores.
 
-The exit code is 0 if the backup is current, 1 if it is current but a node or a drill has a
-problem or a restore may not fit onto equal machines, 2 if recent writes cannot be restored or
-backup is not enabled, and 3 if the check could not run.`,
+The exit code is 0 if the backup is current, 1 if it is current but a node, an object or a drill
+has a problem or a restore may not fit onto equal machines, 2 if recent writes cannot be restored
+or backup is not enabled, and 3 if the check could not run.`,
 		Args: cli.MaxArgs(0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s, err := operation.BackupStatus.Ask(cmd.Context(), c.Node(), report.Empty{})
@@ -53,6 +53,8 @@ func verdict(s report.BackupStatus) (code int, text string) {
 		return cli.ExitCritical, "CRITICAL: nothing can be restored: " + h.Problem
 	case h.Problem != "":
 		return cli.ExitCritical, "CRITICAL: recent writes may not be restorable: " + h.Problem
+	case h.ArchivedObjects != "":
+		return cli.ExitWarning, "WARNING: " + h.ArchivedObjects
 	case h.Missing != "":
 		return cli.ExitWarning, "WARNING: the bucket has lost objects of a replica; run ctl backup now: " + h.Missing
 	case h.DrillProblem() != "":
@@ -90,7 +92,7 @@ func printStatus(w io.Writer, s report.BackupStatus, verdict string) {
 	if s.CheckAgeSeconds > 0 {
 		printField(w, "Checked", ago(&h.Checked))
 	}
-	if h.ObjectsSeen != nil && h.Missing == "" {
+	if h.ObjectsSeen != nil && h.Missing+h.ArchivedObjects == "" {
 		printField(w, "Objects seen", ago(h.ObjectsSeen))
 	}
 	if d := h.Drill; d != nil && d.State == report.Failed {

@@ -30,9 +30,9 @@ func newChecksum(name string) hash.Hash {
 }
 
 // Put implements Bucket.
-func (c checked) Put(ctx context.Context, name string, r io.Reader) error {
+func (c checked) Put(ctx context.Context, name string, r io.Reader, options ...PutOption) error {
 	sum := newChecksum(name)
-	return c.Bucket.Put(ctx, name, io.MultiReader(io.TeeReader(r, sum), &trailer{sum: sum}))
+	return c.Bucket.Put(ctx, name, io.MultiReader(io.TeeReader(r, sum), &trailer{sum: sum}), options...)
 }
 
 // trailer reads the value that a hash has at the first Read.

@@ -34,8 +34,8 @@ func (c counted) begin(ctx context.Context) context.Context {
 }
 
 // Put implements Bucket.
-func (c counted) Put(ctx context.Context, name string, r io.Reader) error {
-	return c.bucket.Put(c.begin(ctx), name, countingReader{r, &c.BytesUp})
+func (c counted) Put(ctx context.Context, name string, r io.Reader, options ...PutOption) error {
+	return c.bucket.Put(c.begin(ctx), name, countingReader{r, &c.BytesUp}, options...)
 }
 
 // Get implements Bucket.
@@ -45,6 +45,11 @@ func (c counted) Get(ctx context.Context, name string) (io.ReadCloser, error) {
 		return nil, err
 	}
 	return readCloser{countingReader{r, &c.BytesDown}, r}, nil
+}
+
+// Probe implements Bucket.
+func (c counted) Probe(ctx context.Context, name string) error {
+	return c.bucket.Probe(c.begin(ctx), name)
 }
 
 // List implements Bucket.

@@ -53,7 +53,7 @@ func isTempName(name string) bool {
 
 // Put implements Bucket. It syncs a temporary file and then links it, because unlike a rename, a link fails if its
 // target exists.
-func (d *Dir) Put(ctx context.Context, name string, r io.Reader) error {
+func (d *Dir) Put(ctx context.Context, name string, r io.Reader, options ...PutOption) error {
 	file, err := d.locate(ctx, name)
 	if err != nil {
 		return d.explain("write", name, err)
@@ -64,6 +64,9 @@ func (d *Dir) Put(ctx context.Context, name string, r io.Reader) error {
 	err = d.write(temp, in)
 	if in.err != nil {
 		return in.err
+	}
+	if err == nil && Combine(options).Replace {
+		err = d.Delete(ctx, name)
 	}
 	if err == nil {
 		err = d.link(temp, file)
@@ -122,6 +125,15 @@ func (d *Dir) removeAbandoned(fresh string) {
 			_ = d.fs.Remove(file)
 		}
 	}
+}
+
+// Probe implements Bucket.
+func (d *Dir) Probe(ctx context.Context, name string) error {
+	r, err := d.Get(ctx, name)
+	if err != nil {
+		return err
+	}
+	return r.Close()
 }
 
 // Get implements Bucket.

@@ -13,8 +13,15 @@ import (
 func backupCurrent(c *Cluster) []report.Finding {
 	h := c.Backup
 	switch {
-	case h == nil, h.Checked.IsZero(), h.Diverged, h.Problem == "" && h.Missing == "":
+	case h == nil, h.Checked.IsZero(), h.Diverged, h.Problem+h.Missing+h.ArchivedObjects == "":
 		return nil
+	case h.Problem == "" && h.ArchivedObjects != "":
+		return []report.Finding{{
+			Severity: report.Warning,
+			Problem:  "The backup cannot be read in full: " + h.ArchivedObjects + ".",
+			Why:      "A restore to those times does without a replica or fails, and a retrieval takes hours.",
+			Fix:      "Remove the lifecycle rule that archives objects. Then upload them again: ctl backup now",
+		}}
 	case h.Problem == "":
 		return []report.Finding{{
 			Severity: report.Warning,

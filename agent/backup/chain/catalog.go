@@ -74,7 +74,7 @@ func Open(ctx context.Context, b bucket.Bucket) (*Catalog, error) {
 	switch {
 	case errors.Is(err, bucket.ErrNotFound):
 		return nil, ErrEmpty
-	case errors.Is(err, bucket.ErrCorrupt):
+	case IsLost(err):
 		return nil, fmt.Errorf("%w; ctl backup now in the backup's cluster replaces it", err)
 	case err != nil:
 		return nil, err
@@ -307,7 +307,7 @@ func (c *Catalog) OldestHold(ctx context.Context, now time.Time) (oldest int64, 
 		var h hold
 		err := read(ctx, c.bucket, o.Name, func(r io.Reader) error { return decodeAll(r, &h) })
 		switch {
-		case err != nil && !IsLost(err):
+		case err != nil && !IsLost(err), errors.Is(err, bucket.ErrArchived): // its restore may still be running
 			return err
 		case h.Expires < now.Unix(), h.Expires > now.Add(holdAgeMax+clockErrorMax).Unix():
 			return c.bucket.Delete(ctx, o.Name)

@@ -197,10 +197,11 @@ type chain struct {
 	// accept, if set, sees each base backup with its files, and reports whether to add it.
 	accept func(*Base) bool
 
-	last     uint64   // the highest number so far
-	lastSeen []string // the names with that number; see add
-	hole     bool     // an entry is missing since the last chunk
-	lost     []string // describes the entries that are missing or unreadable, other than the pruned ones
+	last            uint64   // the highest number so far
+	lastSeen        []string // the names with that number; see add
+	mayHaveArchived bool     // see entry.mayBeArchived
+	hole            bool     // an entry is missing since the last chunk
+	lost            []string // describes the entries that are missing or unreadable, other than the pruned ones
 }
 
 func newChain(host helenus.HostID) *chain {
@@ -216,6 +217,7 @@ func (c *chain) list(ctx context.Context, b bucket.Bucket, first, last uint64, v
 	err := b.List(ctx, prefix, prefix+numberText(first), func(o bucket.Object) error {
 		e, ok := parseEntry(strings.TrimPrefix(o.Name, prefix))
 		e.size = o.Size
+		e.mayBeArchived = o.MayBeArchived
 		switch {
 		case !ok:
 			return nil // not ours; if it replaced an entry, that one counts as missing
@@ -276,6 +278,9 @@ func (c *chain) refreshOnce(ctx context.Context, b bucket.Bucket, last uint64) e
 		} else {
 			<-e.read.done
 			switch err := e.read.err; {
+			case errors.Is(err, bucket.ErrArchived):
+				// It can be retrieved. If it counted as missing, pruning would delete the SSTables that it names.
+				return err
 			case IsLost(err): // the next entry finds this number missing
 			case err != nil:
 				return err
@@ -340,6 +345,7 @@ func (c *chain) add(e entry, m *manifest) {
 		c.last, c.lastSeen = e.number, c.lastSeen[:0]
 	}
 	c.lastSeen = append(c.lastSeen, e.name())
+	c.mayHaveArchived = c.mayHaveArchived || e.mayBeArchived
 
 	switch e.kind {
 	case chunkEntry:
@@ -493,9 +499,10 @@ func (c *chain) in(r *run, time int64, epochMax meta.Epoch) (moment, bool) {
 	return m, false
 }
 
-// IsLost reports whether an error means that an object of the backup is missing or corrupt. Retrying does not help.
+// IsLost reports whether an error means that an object of the backup is missing, corrupt, or in an archive storage
+// class. Retrying does not help.
 func IsLost(err error) bool {
-	return errors.Is(err, bucket.ErrNotFound) || errors.Is(err, bucket.ErrCorrupt)
+	return errors.Is(err, bucket.ErrNotFound) || errors.Is(err, bucket.ErrCorrupt) || errors.Is(err, bucket.ErrArchived)
 }
 
 // read is readData for an object that describes the backup. Its size is limited, so that a forged one cannot stall

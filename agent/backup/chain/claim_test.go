@@ -22,7 +22,7 @@ func (noWitness) Includes([]byte) bool { return true }
 // emptyingBucket loses the content of every object as soon as it is uploaded.
 type emptyingBucket struct{ bucket.Bucket }
 
-func (b emptyingBucket) Put(ctx context.Context, name string, _ io.Reader) error {
+func (b emptyingBucket) Put(ctx context.Context, name string, _ io.Reader, _ ...bucket.PutOption) error {
 	return b.Bucket.Put(ctx, name, strings.NewReader(""))
 }
 
@@ -52,7 +52,9 @@ func TestClaimAmidCorruptClaims(t *testing.T) {
 // fullBucket accepts no upload.
 type fullBucket struct{ bucket.Bucket }
 
-func (fullBucket) Put(context.Context, string, io.Reader) error { return bucket.ErrFull }
+func (fullBucket) Put(context.Context, string, io.Reader, ...bucket.PutOption) error {
+	return bucket.ErrFull
+}
 
 // Pruning is the way out of a full bucket, so it must go on without a claim, even if the node has uploaded no entry yet.
 func TestPruneOfFullBucketWithoutEntries(t *testing.T) {

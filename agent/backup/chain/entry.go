@@ -37,7 +37,7 @@ const (
 	manifestEntry entryKind = "manifest" // base backups and breaks
 )
 
-// entry is one object in a chain's sequence. Its name holds all fields but size, so a listing is enough to tell what
+// entry is one object in a chain's sequence. Its name holds all fields but two, so a listing is enough to tell what
 // the commit log archive covers. Only manifests have to be read.
 //
 // Whatever a stretch of the log says about metadata and breaks is uploaded before the chunk that holds the stretch.
@@ -45,6 +45,8 @@ type entry struct {
 	number uint64 // counts from 1 without gaps; a missing number is a lost or pruned object
 	kind   entryKind
 	size   int64
+	// mayBeArchived is from the listing, like size; see bucket.Object.
+	mayBeArchived bool
 
 	// A chunk holds the records after one position, up to and including another. A metadata or repairs entry uses
 	// only end, for the position of its note.

@@ -297,13 +297,18 @@ type subtree struct {
 }
 
 // Put implements bucket.Bucket.
-func (s subtree) Put(ctx context.Context, name string, r io.Reader) error {
-	return s.all.Put(ctx, s.prefix+name, r)
+func (s subtree) Put(ctx context.Context, name string, r io.Reader, options ...bucket.PutOption) error {
+	return s.all.Put(ctx, s.prefix+name, r, options...)
 }
 
 // Get implements bucket.Bucket.
 func (s subtree) Get(ctx context.Context, name string) (io.ReadCloser, error) {
 	return s.all.Get(ctx, s.prefix+name)
+}
+
+// Probe implements bucket.Bucket.
+func (s subtree) Probe(ctx context.Context, name string) error {
+	return s.all.Probe(ctx, s.prefix+name)
 }
 
 // List implements bucket.Bucket.

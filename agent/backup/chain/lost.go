@@ -24,13 +24,19 @@ type storedFiles struct {
 	bucket bucket.Bucket
 	prefix string
 	sizes  map[string]int64 // by File.name; negative if the object is known to be corrupt
+	// unprobed has the objects that may be in an archive storage class, and archived those that are.
+	unprobed, archived map[string]bool
 }
 
 func listFiles(ctx context.Context, b bucket.Bucket, host helenus.HostID) (storedFiles, error) {
-	s := storedFiles{b, filesPrefix(host), map[string]int64{}}
+	s := storedFiles{bucket: b, prefix: filesPrefix(host), sizes: map[string]int64{}, unprobed: map[string]bool{},
+		archived: map[string]bool{}}
 	return s, b.List(ctx, s.prefix, "", func(o bucket.Object) error {
 		if name := strings.TrimPrefix(o.Name, s.prefix); isFileName(name) {
 			s.sizes[name] = o.Size
+			if o.MayBeArchived {
+				s.unprobed[name] = true
+			}
 		}
 		return nil
 	})
@@ -44,12 +50,21 @@ func (f File) objectBytes() int64 {
 	return f.Size
 }
 
-// check returns an error that satisfies IsLost if the object of a file is missing or has the wrong size.
+// check returns an error that satisfies IsLost if the object of a file is missing, is archived, or has the wrong
+// size.
 func (s storedFiles) check(ctx context.Context, f File) error {
 	name := s.prefix + f.name()
+	if s.unprobed[f.name()] {
+		if err := s.probe(ctx, f.name()); err != nil {
+			return err
+		}
+	}
+
 	switch size, ok := s.sizes[f.name()]; {
 	case !ok:
 		return fmt.Errorf("%s: %w", name, bucket.ErrNotFound)
+	case s.archived[f.name()]:
+		return fmt.Errorf("%s: %w", name, bucket.ErrArchived)
 	case size < 0:
 		return fmt.Errorf("%s: %w: it has the wrong size", name, bucket.ErrCorrupt)
 	case size == f.objectBytes(), size > f.objectBytes() && f.Key != "":
@@ -150,7 +165,7 @@ func (c *Catalog) CheckHistoryMarker(ctx context.Context) error {
 	return c.Verify(ctx, historyMarkerName)
 }
 
-// ReplaceMarkers uploads the markers of a cluster's backup and of its history again if they are missing or corrupt.
+// ReplaceMarkers uploads the markers of a cluster's backup and of its history again if they are lost; see IsLost.
 func ReplaceMarkers(ctx context.Context, b bucket.Bucket, s *meta.State, h History) error {
 	if err := replaceIfLost(ctx, bucket.Checked(b), markerName, markerOf(s)); err != nil {
 		return err
@@ -167,12 +182,11 @@ func replaceIfLost(ctx context.Context, b bucket.Bucket, name string, content []
 	if !IsLost(err) {
 		return err
 	}
-	if errors.Is(err, bucket.ErrCorrupt) {
-		if err := b.Delete(ctx, name); err != nil {
-			return err
-		}
+	var options []bucket.PutOption
+	if !errors.Is(err, bucket.ErrNotFound) {
+		options = append(options, bucket.Replacing)
 	}
-	if err := b.Put(ctx, name, bytes.NewReader(content)); !errors.Is(err, bucket.ErrExists) {
+	if err := b.Put(ctx, name, bytes.NewReader(content), options...); !errors.Is(err, bucket.ErrExists) {
 		return err
 	}
 	return nil

@@ -468,6 +468,7 @@ func (l *layout) indexOf(host helenus.HostID) int {
 func (m moment) chunks(ctx context.Context, b bucket.Bucket, from commitlog.Position) (out []Chunk, _ error) {
 	reached := from
 	seal := int64(0)
+	var suspects []entry
 	err := m.list(ctx, b, m.numberBefore(m.run, from), m.run.last, func(e entry) error {
 		if e.kind != chunkEntry || e.truncated() {
 			return nil
@@ -480,6 +481,9 @@ func (m moment) chunks(ctx context.Context, b bucket.Bucket, from commitlog.Posi
 			if e.end.Compare(reached) > 0 {
 				out = append(out, Chunk{e.name(), e.size})
 				reached = e.end
+				if e.mayBeArchived {
+					suspects = append(suspects, e)
+				}
 			}
 		}
 		return nil
@@ -492,10 +496,15 @@ func (m moment) chunks(ctx context.Context, b bucket.Bucket, from commitlog.Posi
 		return out, fmt.Errorf("the commit log archive in %s after position %s: %w", sequencePrefix(m.host), reached,
 			bucket.ErrNotFound)
 	}
-	return out, nil
+
+	archived, err := m.fromFirstArchived(ctx, b, suspects)
+	if len(archived) > 0 {
+		err = fmt.Errorf("%s%s: %w", sequencePrefix(m.host), archived[0].name(), bucket.ErrArchived)
+	}
+	return out, err
 }
 
-// checkFiles returns an error that satisfies IsLost if an SSTable of a part is missing or has the wrong size.
+// checkFiles returns an error that satisfies IsLost if an SSTable of a part is lost.
 func (c *Catalog) checkFiles(ctx context.Context, p *Part) error {
 	stored, err := listFiles(ctx, c.bucket, p.Host)
 	if err != nil {

@@ -23,7 +23,7 @@ type unsteadyBucket struct {
 	late   []func()
 }
 
-func (b *unsteadyBucket) Put(ctx context.Context, name string, r io.Reader) error {
+func (b *unsteadyBucket) Put(ctx context.Context, name string, r io.Reader, _ ...bucket.PutOption) error {
 	content, _ := io.ReadAll(r)
 	put := func() error { return b.Bucket.Put(ctx, name, bytes.NewReader(content)) }
 	if b.random.IntN(4) > 0 {

@@ -21,7 +21,7 @@ type Summary struct {
 	NewestBase int64 // the second of its newest base backup of any table, or 0
 	// Objects and Bytes count everything that the chain has in the bucket.
 	Objects, Bytes int64
-	// Problems describes the objects that are missing or have the wrong size.
+	// Problems describes the objects that are missing, are archived, or have the wrong size.
 	Problems []string
 }
 
@@ -51,6 +51,7 @@ func (c *Catalog) Summarize(ctx context.Context, host helenus.HostID, visit func
 			switch problem := stored.check(ctx, f); {
 			case errors.Is(problem, bucket.ErrNotFound):
 				s.Problems = append(s.Problems, fmt.Sprintf("object %s%s is missing", stored.prefix, f.name()))
+			case errors.Is(problem, bucket.ErrArchived): // see below
 			case IsLost(problem):
 				s.Problems = append(s.Problems, fmt.Sprintf("object %s%s has the wrong size", stored.prefix, f.name()))
 			default:
@@ -78,6 +79,14 @@ func (c *Catalog) Summarize(ctx context.Context, host helenus.HostID, visit func
 	s.Problems = append(s.Problems, one.lost...)
 	slices.Sort(s.Problems)
 	s.Problems = slices.Compact(s.Problems)
+
+	archived, err := c.findArchivedIn(ctx, c.chain(host), stored)
+	if err != nil {
+		return nil, err
+	}
+	if problem := archived.Problem(); problem != "" {
+		s.Problems = slices.Insert(s.Problems, 0, problem)
+	}
 
 	return s, one.list(ctx, c.bucket, 0, math.MaxUint64, func(e entry) error {
 		found(sequencePrefix(host)+e.name(), e.size)

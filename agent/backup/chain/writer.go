@@ -114,7 +114,8 @@ func (w *Writer) Append(ctx context.Context, b *Batch, to bucket.Recipients) err
 
 // put uploads plain followed by the encryption of secret. An object that exists is no error, because the same name
 // means the same content.
-func (w *Writer) put(ctx context.Context, name string, plain []byte, secret io.Reader, to bucket.Recipients) error {
+func (w *Writer) put(ctx context.Context, name string, plain []byte, secret io.Reader, to bucket.Recipients,
+	options ...bucket.PutOption) error {
 	scheduler := w.Scheduler
 	if !strings.HasPrefix(name, filesPrefix(w.host)) {
 		scheduler = nil // the commit log archive must keep up with the writes
@@ -125,7 +126,7 @@ func (w *Writer) put(ctx context.Context, name string, plain []byte, secret io.R
 		defer close(done)
 		sealed.CloseWithError(scheduler.Do(elastic.Backup, func() error { return encryptTo(sealed, secret, to) }))
 	}()
-	err := w.bucket.Put(ctx, name, io.MultiReader(bytes.NewReader(plain), r))
+	err := w.bucket.Put(ctx, name, io.MultiReader(bytes.NewReader(plain), r), options...)
 	_ = r.Close() // it unblocks the encryption, and never fails
 	<-done        // the caller may close secret next
 	if errors.Is(err, bucket.ErrExists) {
@@ -200,7 +201,7 @@ func (w *Writer) append(ctx context.Context, uploads ...upload) error {
 	return nil
 }
 
-// HasFile reports whether an SSTable is in the bucket, with the right size.
+// HasFile reports whether an SSTable is in the bucket, with the right size, and can be read.
 func (w *Writer) HasFile(ctx context.Context, f File) (bool, error) {
 	err := w.stored.check(ctx, f)
 	if IsLost(err) {
@@ -214,16 +215,16 @@ func (w *Writer) HasFile(ctx context.Context, f File) (bool, error) {
 
 // PutFile uploads an SSTable for which HasFile is false. content is its excerpt.
 func (w *Writer) PutFile(ctx context.Context, f File, content io.Reader, to bucket.Recipients) error {
-	if w.stored.sizes[f.name()] < 0 { // objects are never overwritten
-		if err := w.bucket.Delete(ctx, filesPrefix(w.host)+f.name()); err != nil {
-			return err
-		}
-		delete(w.stored.sizes, f.name())
+	options := []bucket.PutOption{bucket.Expecting(f.Size)}
+	// Deleting an archived object first could lose the only copy, if the node then failed to upload the SSTable.
+	if w.stored.sizes[f.name()] < 0 || w.stored.archived[f.name()] {
+		options = append(options, bucket.Replacing)
 	}
-	if err := w.put(ctx, filesPrefix(w.host)+f.name(), nil, content, to); err != nil {
+	if err := w.put(ctx, filesPrefix(w.host)+f.name(), nil, content, to, options...); err != nil {
 		return err
 	}
 	w.stored.sizes[f.name()] = f.objectBytes()
+	delete(w.stored.archived, f.name())
 	return nil
 }
 

@@ -96,7 +96,7 @@ func (c *Cluster) Remarks() []Remark {
 			warnings = append(warnings, Remark{Warning, "Feed " + h.Summary() + ".", "See ctl feed status."})
 		}
 	}
-	if h := c.Backup; h != nil && !h.Checked.IsZero() && h.Problem+h.Missing+h.DrillProblem() != "" {
+	if h := c.Backup; h != nil && !h.Checked.IsZero() && h.Problem+h.Missing+h.ArchivedObjects+h.DrillProblem() != "" {
 		warnings = append(warnings, Remark{Warning, "Backup: " + h.Summary() + ".", "See ctl backup status."})
 	}
 

@@ -72,6 +72,8 @@ type BackupHealth struct {
 	// Missing describes one that did not. If other replicas cannot make up for it, Restorable is null.
 	ObjectsSeen *time.Time `json:"objects_seen,omitempty"`
 	Missing     string     `json:"missing,omitempty"`
+	// ArchivedObjects describes the objects in an archive storage class, and the restore times that they affect.
+	ArchivedObjects string `json:"archived_objects,omitempty"`
 	// Diverged means that Problem is a BackupDivergence, which needs an operator's choice.
 	Diverged bool `json:"diverged,omitempty"`
 	// Drill is the last drill that passed or failed, or null. DrillOverdue means that none has ended for two of the
@@ -91,6 +93,8 @@ func (h *BackupHealth) Summary() string {
 	}
 	if h.Problem != "" {
 		text += ": " + h.Problem
+	} else if h.ArchivedObjects != "" {
+		text += "; objects are in an archive storage class"
 	} else if h.Missing != "" {
 		text += "; objects of one replica are missing"
 	}

@@ -74,11 +74,23 @@ func testObject(t *testing.T, b bucket.Bucket, size int) {
 	if got := list(t, b, "objects/", ""); got != fmt.Sprintf("%s:%d", name, size) {
 		t.Errorf("listed %q", got)
 	}
+	want(t, "probe", b.Probe(ctx, name), nil)
+
+	broken = io.MultiReader(bytes.NewReader(data), iotest.ErrReader(io.ErrUnexpectedEOF))
+	want(t, "replace from a failing source", b.Put(ctx, name, broken, bucket.Replacing), io.ErrUnexpectedEOF)
+	want(t, "probe after a failed replacement", b.Probe(ctx, name), nil)
+	data = Data(size + 1)
+	want(t, "replace", b.Put(ctx, name, bytes.NewReader(data), bucket.Replacing), nil)
+	if got, err := Read(ctx, b, name); err != nil || !bytes.Equal(got, data) {
+		t.Fatalf("read %d bytes with error %v, want the %d of the replacement", len(got), err, len(data))
+	}
+
 	for range 2 {
 		want(t, "delete", b.Delete(ctx, name), nil)
 	}
 	_, err = b.Get(ctx, name)
 	want(t, "get after delete", err, bucket.ErrNotFound)
+	want(t, "probe after delete", b.Probe(ctx, name), bucket.ErrNotFound)
 }
 
 func list(t *testing.T, b bucket.Bucket, prefix, after string) string {

@@ -20,6 +20,8 @@ const (
 	metadataMockVersion = "v1.13.0"
 	tofuVersion         = "1.11.5"
 	awsProviderVersion  = "6.46.0"
+	rcloneVersion       = "1.73.3"
+	btrfsVersion        = "5.16.2"
 	awsCLIVersion       = "1.45.11"
 )
 
@@ -104,6 +106,20 @@ func conda(t testing.TB, name string, packages ...string) string {
 		output(t, exec.Command("micromamba", args...))
 	})
 	return prefix
+}
+
+// Rclone returns the path of rclone. It installs it from conda-forge on first use.
+func Rclone(t testing.TB) string {
+	t.Helper()
+	testenv.Need(t, testenv.Cloud, "micromamba")
+	return filepath.Join(conda(t, "rclone-"+rcloneVersion, "rclone="+rcloneVersion), "bin", "rclone")
+}
+
+// MkfsBtrfs returns the path of mkfs.btrfs. It installs it from conda-forge on first use.
+func MkfsBtrfs(t testing.TB) string {
+	t.Helper()
+	testenv.Need(t, testenv.Cloud, "micromamba")
+	return filepath.Join(conda(t, "btrfs-progs-"+btrfsVersion, "btrfs-progs="+btrfsVersion), "bin", "mkfs.btrfs")
 }
 
 // AWSCLI returns the path of the AWS CLI, and the directory of its Python packages. It installs them on first use.

@@ -38,12 +38,14 @@ type ObjectStore struct {
 
 	mu      sync.Mutex
 	objects map[string][]byte // by the URL of the bucket, a slash and the name
+	// archived has the objects in an archive storage class, by the same keys. It is false for a retrieved one.
+	archived map[string]bool
 }
 
 // ObjectRequest is a node's request to an ObjectStore.
 type ObjectRequest struct {
 	Node *Node
-	Op   string // put, get, list, dirs or delete
+	Op   string // put, get, probe, list, dirs or delete
 	Name string // the object's name or the prefix, relative to the bucket's URL
 }
 
@@ -79,6 +81,32 @@ func (o *ObjectStore) Copy(from, to string, match func(name string) bool) {
 		if name, ok := strings.CutPrefix(key, from+"/"); ok && match(name) {
 			o.objects[to+"/"+name] = data
 		}
+	}
+}
+
+// Archive moves the objects whose URLs match to an archive storage class, as a lifecycle rule does. They are listed
+// as before, but cannot be read. It returns their number.
+func (o *ObjectStore) Archive(match func(url string) bool) (count int) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.archived == nil {
+		o.archived = map[string]bool{}
+	}
+	for key := range o.objects {
+		if match(key) {
+			o.archived[key] = true
+			count++
+		}
+	}
+	return count
+}
+
+// Retrieve makes the archived objects readable. As in S3, they keep their storage class.
+func (o *ObjectStore) Retrieve() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for key := range o.archived {
+		o.archived[key] = false
 	}
 }
 
@@ -182,15 +210,16 @@ func (b *objectBucket) event(r ObjectRequest, kind string, do func() error) erro
 }
 
 // Put implements bucket.Bucket.
-func (b *objectBucket) Put(ctx context.Context, name string, r io.Reader) error {
+func (b *objectBucket) Put(ctx context.Context, name string, r io.Reader, options ...bucket.PutOption) error {
 	data, err := io.ReadAll(r)
 	if err != nil {
 		return err
 	}
 	return b.request(ctx, "put", name, func() error {
-		if _, exists := b.store.objects[b.root+name]; exists {
+		if _, exists := b.store.objects[b.root+name]; exists && !bucket.Combine(options).Replace {
 			return bucket.ErrExists
 		}
+		delete(b.store.archived, b.root+name)
 		if b.store.objects == nil {
 			b.store.objects = map[string][]byte{}
 		}
@@ -206,11 +235,8 @@ func (b *objectBucket) Put(ctx context.Context, name string, r io.Reader) error 
 func (b *objectBucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
 	var data []byte
 	err := b.request(ctx, "get", name, func() error {
-		var exists bool
-		if data, exists = b.store.objects[b.root+name]; !exists {
-			return bucket.ErrNotFound
-		}
-		return nil
+		data = b.store.objects[b.root+name]
+		return b.checkReadableLocked(name)
 	})
 	if err != nil {
 		return nil, err
@@ -218,11 +244,27 @@ func (b *objectBucket) Get(ctx context.Context, name string) (io.ReadCloser, err
 	return io.NopCloser(bytes.NewReader(data)), nil
 }
 
+// Probe implements bucket.Bucket.
+func (b *objectBucket) Probe(ctx context.Context, name string) error {
+	return b.request(ctx, "probe", name, func() error { return b.checkReadableLocked(name) })
+}
+
+func (b *objectBucket) checkReadableLocked(name string) error {
+	if _, exists := b.store.objects[b.root+name]; !exists {
+		return bucket.ErrNotFound
+	}
+	if b.store.archived[b.root+name] {
+		return bucket.ErrArchived
+	}
+	return nil
+}
+
 func (b *objectBucket) list(ctx context.Context, op, prefix, after string) (out []bucket.Object, err error) {
 	err = b.request(ctx, op, prefix, func() error {
 		for key, data := range b.store.objects {
 			if name, ours := strings.CutPrefix(key, b.root); ours && strings.HasPrefix(name, prefix) && name > after {
-				out = append(out, bucket.Object{Name: name, Size: int64(len(data))})
+				_, hasClass := b.store.archived[key]
+				out = append(out, bucket.Object{Name: name, Size: int64(len(data)), MayBeArchived: hasClass})
 			}
 		}
 		return nil
@@ -262,6 +304,7 @@ func (b *objectBucket) Dirs(ctx context.Context, prefix string) (out []string, e
 func (b *objectBucket) Delete(ctx context.Context, name string) error {
 	return b.request(ctx, "delete", name, func() error {
 		delete(b.store.objects, b.root+name)
+		delete(b.store.archived, b.root+name)
 		return nil
 	})
 }
