@@ -36,9 +36,6 @@ func (d *deputy) step(ctx context.Context, s *meta.State) error {
 	if err != nil {
 		return err
 	}
-	if len(dead) == 0 && len(s.Security.Revoked) == 0 {
-		return nil
-	}
 	regions := map[string]bool{}
 	for _, k := range s.Security.Nodes {
 		if k.Instance.Region != "" {
@@ -78,21 +75,36 @@ func (d *deputy) completeHooks(ctx context.Context, s *meta.State, region string
 	if err != nil {
 		return err
 	}
+	var waiting []string
+	for _, g := range groups {
+		waiting = append(waiting, g.Waiting...)
+	}
+	if len(waiting) == 0 {
+		return nil
+	}
+
+	listed, err := d.opts.Cloud.Describe(ctx, region, waiting...)
+	if err != nil {
+		return err
+	}
 	volumes, err := d.opts.Cloud.Volumes(ctx, region, d.opts.Cluster)
 	if err != nil {
 		return err
 	}
+
 	var errs []error
 	for _, g := range groups {
 		for _, id := range g.Waiting {
-			if !expendable(s, id, dead, volumes) {
+			// A group runs the hook even for an instance that EC2 has terminated, which has nothing left to protect.
+			if !isTerminated(listed, id) && !expendable(s, id, dead, volumes) {
 				continue
 			}
 			if err := d.opts.Cloud.AllowTermination(ctx, region, g.Name, id); err != nil {
 				errs = append(errs, err)
 				continue
 			}
-			d.announce("completed the lifecycle hook of an instance whose node is down or removed", "instance", id)
+			d.announce("completed the lifecycle hook of an instance that is terminated, or whose node is down or removed",
+				"instance", id)
 		}
 	}
 	return errors.Join(errs...)

@@ -101,7 +101,8 @@
 //
 // A dead node cannot complete its hook. The leader does that after ten minutes, if the node has a volume or has no data
 // yet. A node whose data is on an instance store is left to an operator, because the termination would erase a replica
-// that may be needed.
+// that may be needed. A group also runs the hook for an instance that was terminated through EC2, and the leader
+// completes that within two minutes.
 //
 // # Limitations
 //

@@ -131,6 +131,27 @@ func TestEC2ReplacesFailedHost(t *testing.T) {
 	})
 }
 
+// The successor takes the volume of an instance that was terminated through EC2, so no member names that instance any
+// more. A stopped instance still has its data, and its hook must keep waiting.
+func TestEC2CompletesHookOfTerminatedInstance(t *testing.T) {
+	testenv.Slow(t)
+	onEC2(t, func(r ec2Cluster) {
+		r.aws.spec = &cloud.VolumeSpec{}
+		a, b, c := r.form()
+		r.detach(c)
+		r.awaitContacts(a, b, r.resume(c, r.launch("c")))
+		r.StopAndWait(b.node)
+		r.aws.with(func() {
+			b.machine.State = "stopped"
+			b.beginHook()
+		})
+
+		r.until("the leader has completed the hook", func() bool { return c.released })
+		r.RunFor(3 * time.Minute)
+		r.until("the hook of the stopped instance still waits", b.inHook)
+	})
+}
+
 // A node that was decommissioned while its instance was retained completes the hook of the second termination.
 func TestEC2CompletesSecondHook(t *testing.T) {
 	onEC2(t, func(r ec2Cluster) {

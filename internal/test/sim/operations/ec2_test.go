@@ -79,6 +79,14 @@ func (i *instance) beginHook() {
 	i.hookEnds = time.Now().Add(hookTimeout)
 }
 
+// setTerminated is what EC2 does to terminate an instance. Its group runs the lifecycle hook all the same.
+func (i *instance) setTerminated() {
+	i.machine.State = cloud.Terminated
+	if i.hookEnds.IsZero() {
+		i.beginHook()
+	}
+}
+
 func (i *instance) inHook() bool { return !i.released && time.Now().Before(i.hookEnds) }
 
 func (i *instance) isRetained() bool { return !i.released && !i.hookEnds.IsZero() && !i.inHook() }
@@ -129,8 +137,8 @@ func (i *instance) Groups(context.Context, string, string) (out []cloud.Group, e
 			g := cloud.Group{Name: zone, Desired: desired}
 			for _, other := range i.instances {
 				id := other.machine.ID
-				if other.machine.Zone != zone || other.unlisted || other.ungrouped ||
-					other.machine.State == cloud.Terminated {
+				isGone := other.machine.State == cloud.Terminated && other.released
+				if other.machine.Zone != zone || other.unlisted || other.ungrouped || isGone {
 					continue
 				}
 				g.Instances = append(g.Instances, id)
@@ -322,7 +330,7 @@ func (r ec2Cluster) form() (a, b, c *instance) {
 }
 
 func (r ec2Cluster) terminate(i *instance) {
-	r.aws.with(func() { i.machine.State = cloud.Terminated })
+	r.aws.with(i.setTerminated)
 	i.cancel()
 	i.node.Lose()
 	r.Nodes = slices.DeleteFunc(slices.Clone(r.Nodes), func(n *sim.Node) bool { return n == i.node })

@@ -43,7 +43,7 @@ func (i *instance) SetAddresses(_ context.Context, _, _, _ string, addresses []n
 func (r ec2Cluster) detach(i *instance) {
 	r.StopAndWait(i.node)
 	r.aws.with(func() {
-		i.machine.State = cloud.Terminated
+		i.setTerminated()
 		for at, v := range r.aws.volumes {
 			if v.Instance == i.machine.ID {
 				r.aws.volumes[at].Instance = ""
