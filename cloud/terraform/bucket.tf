@@ -77,7 +77,7 @@ resource "aws_s3_bucket_lifecycle_configuration" "cluster" {
       expired_object_delete_marker = true
     }
     noncurrent_version_expiration {
-      noncurrent_days = 30
+      noncurrent_days = var.undelete_days
     }
     abort_incomplete_multipart_upload {
       days_after_initiation = 7

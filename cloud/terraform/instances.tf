@@ -46,7 +46,7 @@ locals {
     write_files = concat(
       [{ path = "/etc/default/helenus-ec2", permissions = "0644", content = local.script_variables }],
       [
-        for name in ["helenus-setup", "helenus-install", "helenus-restrict-imds"] :
+        for name in ["helenus-setup", "helenus-need", "helenus-install", "helenus-restrict-imds"] :
         { path = "/usr/local/sbin/${name}", permissions = "0755", content = file("${path.module}/files/${name}") }
       ],
       [

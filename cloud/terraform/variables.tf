@@ -70,7 +70,7 @@ variable "instance_type" {
 }
 
 variable "image_id" {
-  description = "AMI of new instances, with systemd and cloud-init. The default is the latest Amazon Linux 2023 for an rpm, or Debian 12 for a deb."
+  description = "AMI of new instances, with systemd and cloud-init. It must have the AWS CLI, curl and nft, or HTTPS repositories that offer them. The default is the latest Amazon Linux 2023 for an rpm, or Debian 12 for a deb."
   type        = string
   default     = null
 }
@@ -190,6 +190,18 @@ variable "backup_principals" {
   validation {
     condition     = alltrue([for arn in var.backup_principals : can(regex("^arn:[^:]+:iam::[^:]+:.+$", arn))])
     error_message = "Each of backup_principals must be an IAM ARN, such as arn:aws:iam::123456789012:role/restore."
+  }
+}
+
+variable "undelete_days" {
+  description = "Days for which the bucket keeps deleted and overwritten objects. Pruned backups are among them, so each day costs as much as a day of retention."
+  type        = number
+  default     = 7
+  nullable    = false
+
+  validation {
+    condition     = var.undelete_days >= 1 && floor(var.undelete_days) == var.undelete_days
+    error_message = "undelete_days must be a whole number, and at least 1."
   }
 }
 

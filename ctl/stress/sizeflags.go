@@ -101,6 +101,8 @@ func (f *sizeFlags) register(flags *pflag.FlagSet) {
 		"`percent`")
 	define(flags, &n.ReplaceMax, parseTime, "replace-within", "12h", "Longest `time` to stream the data of a lost node")
 	define(flags, &n.Retention, parseTime, "backup-retention", "7d", "The `time` for which backups are kept, or 0")
+	define(flags, &n.Undelete, parseTime, "backup-undelete", "7d", "The `time` for which a versioned bucket keeps "+
+		"deleted backups, or 0")
 	define(flags, &n.Average, parsePercent, "average", "50%", "Mean rate in `percent` of the peak, for costs and "+
 		"growth")
 	define(flags, &n.CPUSpeed, parseCount, "cpu-speed", "1", "Speed of the machines' cores as a `multiple` of the "+

@@ -447,7 +447,8 @@ func (m *model) crossZoneBytes() float64 {
 func (m *model) crossRegionBytes() float64 { return m.monthlyBytes((*local).sentBytes) }
 
 // backupBytes returns the size of the bucket. It has the SSTables of every node, and for each day of the retention the
-// commit log and the SSTables that are new since the day before, including those that were only rewritten.
+// commit log and the SSTables that are new since the day before, including those that were only rewritten. A
+// versioned bucket charges for pruned objects until they expire.
 func (n *node) backupBytes() float64 {
 	if n.need.Retention == 0 {
 		return 0
@@ -455,7 +456,7 @@ func (n *node) backupBytes() float64 {
 	return sum(n.parts, func(p *part) float64 {
 		stored := p.storedBytes() / p.share
 		written := p.dailyWrites() * p.replicas
-		return stored + days(n.need.Retention)*(written+min(written*(1+p.rewrites()), stored))
+		return stored + days(n.need.Retention+n.need.Undelete)*(written+min(written*(1+p.rewrites()), stored))
 	})
 }
 

@@ -52,6 +52,29 @@ func checkNear(t *testing.T, what string, got, want, tolerance float64) {
 	}
 }
 
+// A versioned bucket charges for a pruned object as for one that is retained.
+func TestDeletedBackupsAreCounted(t *testing.T) {
+	saved, err := os.ReadFile("testdata/v3.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	m, err := ParseMeasurement(saved)
+	if err != nil {
+		t.Fatal(err)
+	}
+	backupBytes := func(retention, undelete time.Duration) float64 {
+		need := needOf(tableOf(m, 1e4, 1e8))
+		need.Retention = retention
+		need.Undelete = undelete
+		return predictThree(t, need, 64)[0].backupBytes()
+	}
+
+	checkNear(t, "7 days, and 30 to undelete", backupBytes(7*day, 30*day), backupBytes(37*day, 0), 0)
+	if backupBytes(7*day, 30*day) <= backupBytes(7*day, 0) || backupBytes(0, 30*day) != 0 {
+		t.Error("deleted objects must add to a backup, and only to a backup")
+	}
+}
+
 // TestWarmupPredictsLRU compares the model with an exact LRU cache that two tables share. Each has ten times the blocks
 // of its sample, and one has skewed reads.
 func TestWarmupPredictsLRU(t *testing.T) {

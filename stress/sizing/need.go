@@ -83,6 +83,7 @@ type Need struct {
 	Utilization float64 // the most that a resource may be used during the failure
 	ReplaceMax  time.Duration
 	Retention   time.Duration // of backups; 0 for none
+	Undelete    time.Duration // for which the bucket keeps the objects that pruning has deleted
 	CPUSpeed    float64       // of a core of the machines, relative to a measured one
 }
 

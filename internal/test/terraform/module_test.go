@@ -54,6 +54,7 @@ func TestTwoRegions(t *testing.T) {
 	}
 	checkGroups(a)
 	checkBucketPolicy(a, bucket)
+	checkUndeleteDays(a, 7)
 
 	before := a.run("tofu", "state", "list")
 	out, err := a.try("tofu", "destroy", "-auto-approve", "-refresh=false")
@@ -83,8 +84,10 @@ func TestAssumedRole(t *testing.T) {
 module "helenus" {
   key_name        = "operator"
   load_generators = { count = 2 }
+  undelete_days   = 30
 }`)
 	a.apply()
+	checkUndeleteDays(a, 30)
 	updates := a.sent("autoscaling:UpdateAutoScalingGroup")
 	if !slices.ContainsFunc(updates, func(c call) bool { return c.form.Has(hookTrigger) }) {
 		t.Error("the AWS CLI has not run")
@@ -257,6 +260,16 @@ func checkGroups(a *account) {
 			" "); got != "AZRebalance AlarmNotification InstanceRefresh ScheduledActions" {
 			a.t.Errorf("%s suspends %q", group.resource, got)
 		}
+	}
+}
+
+func checkUndeleteDays(a *account, want int) {
+	var lifecycle struct {
+		Days int `xml:"Rule>NoncurrentVersionExpiration>NoncurrentDays"`
+	}
+	a.ask("s3", "/"+a.run("tofu", "output", "-raw", "bucket")+"?lifecycle", &lifecycle)
+	if lifecycle.Days != want {
+		a.t.Errorf("the bucket keeps old versions for %d days, want %d", lifecycle.Days, want)
 	}
 }
 
