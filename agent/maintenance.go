@@ -215,7 +215,7 @@ func newFeeds(r *platform.Resources, c *cluster.Cluster, d *dataPath, b *backup.
 		Memory:    r.Budget.Child("changefeeds", r.Config.MemoryLimitBytes/8),
 		Backup:    b,
 		Clock:     c.Clock,
-		Sinks: sink.Env{Dial: r.Net.Dial, OpenBucket: r.OpenBucket, ReadFile: r.ReadFile,
+		Sinks: sink.Env{Dial: r.Net.Dial, Proxy: r.HTTPProxy, OpenBucket: r.OpenBucket, ReadFile: r.ReadFile,
 			CheckPrivate: r.CheckPrivate, Allowed: r.Config.AllowedFeedSinks},
 		FS:         r.PlainFS,
 		File:       feedCursorFile(r),

@@ -233,7 +233,7 @@ func newWebhook(r *platform.Resources) *alarm.Webhook {
 		return nil
 	}
 	return &alarm.Webhook{File: r.Config.DoctorWebhookFile, ReadFile: r.ReadFile, CheckPrivate: r.CheckPrivate,
-		Dial: r.Net.Dial}
+		Dial: r.Net.Dial, Proxy: r.HTTPProxy}
 }
 
 // CheckConfig returns an error if a file that this package needs is unusable.

@@ -13,6 +13,7 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"net/http"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -107,6 +108,7 @@ func (p Program) environment(file string, loaded *config.Loaded, log *slog.Logge
 		HostNames:    platform.LookUpHostNames,
 		Cloud:        aws,
 		OpenBucket:   bucketOpener(file),
+		HTTPProxy:    http.ProxyFromEnvironment,
 		Origins:      loaded.Origins,
 		Thresholds:   p.Thresholds,
 	}

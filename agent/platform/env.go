@@ -5,7 +5,9 @@ import (
 	"log/slog"
 	"math"
 	"net"
+	"net/http"
 	"net/netip"
+	"net/url"
 	"path/filepath"
 	"time"
 
@@ -65,6 +67,8 @@ type Env struct {
 	Cloud ec2.Cloud
 	// OpenBucket returns the bucket at a URL, for backups. It need not contact the store, and the bucket outlives ctx.
 	OpenBucket func(ctx context.Context, u bucket.URL) (bucket.Bucket, error)
+	// HTTPProxy chooses the proxy of a webhook's request, as in http.Transport. It may be nil.
+	HTTPProxy func(*http.Request) (*url.URL, error)
 	// ReadFile reads a file such as cassandra-rackdc.properties. A relative name is relative to the configuration file.
 	// It returns fs.ErrNotExist for a missing file; nil means that there are no files.
 	ReadFile func(name string) ([]byte, error)

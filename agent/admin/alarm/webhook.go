@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/url"
 	"strings"
 	"time"
 
@@ -21,6 +22,8 @@ type Webhook struct {
 	// CheckPrivate returns an error if all local users may access a file. It may be nil.
 	CheckPrivate func(name string) error
 	Dial         func(ctx context.Context, address string) (net.Conn, error)
+	// Proxy chooses the proxy of a request, as in http.Transport. It may be nil.
+	Proxy func(*http.Request) (*url.URL, error)
 }
 
 const postTimeout = 20 * time.Second
@@ -63,7 +66,7 @@ func (w *Webhook) post(ctx context.Context, text string) error {
 		return err
 	}
 	// Unlike an http.Client, a Transport follows no redirects, and does not put the URL into its errors.
-	transport := &http.Transport{DisableKeepAlives: true,
+	transport := &http.Transport{DisableKeepAlives: true, Proxy: w.Proxy,
 		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) { return w.Dial(ctx, address) }}
 	response, err := transport.RoundTrip(request)
 	if err != nil {

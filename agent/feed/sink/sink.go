@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -84,6 +86,8 @@ type Env struct {
 	Dial       func(ctx context.Context, address string) (net.Conn, error)
 	OpenBucket func(context.Context, bucket.URL) (bucket.Bucket, error)
 	ReadFile   func(name string) ([]byte, error)
+	// Proxy chooses the proxy of a webhook's request, as in http.Transport. It may be nil.
+	Proxy func(*http.Request) (*url.URL, error)
 	// CheckPrivate returns an error if all local users may access a file. It may be nil.
 	CheckPrivate func(name string) error
 	// Allowed is the setting allowed_feed_sinks. If it is empty, all sinks are allowed.

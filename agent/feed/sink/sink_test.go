@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"strings"
 	"testing"
 
@@ -124,6 +125,24 @@ func TestWebhook(t *testing.T) {
 	wantError(t, send(t, e, server.URL+"/moved", one), "302")
 	wantError(t, send(t, testEnv("ca_file=ca.pem", server), server.URL, one), "credentials")
 	wantError(t, send(t, testEnv("", nil), server.URL, one), "certificate")
+}
+
+func TestWebhookUsesProxy(t *testing.T) {
+	requests := make(chan string, 1)
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		requests <- r.Method + " " + r.Host
+		w.WriteHeader(http.StatusBadGateway)
+	}))
+	defer proxy.Close()
+	server := httptest.NewTLSServer(http.NotFoundHandler())
+	defer server.Close()
+
+	e := testEnv("ca_file=ca.pem", server)
+	e.Proxy = func(*http.Request) (*url.URL, error) { return url.Parse(proxy.URL) }
+	err := send(t, e, server.URL, Event{Value: []byte("1")})
+	if len(requests) == 0 || <-requests != "CONNECT "+server.Listener.Addr().String() {
+		t.Errorf("the proxy was not asked to connect to the webhook: %v", err)
+	}
 }
 
 func TestKafka(t *testing.T) {

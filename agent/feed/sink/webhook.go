@@ -34,6 +34,7 @@ func (e Env) prepareWebhook(o Options) (opener, error) {
 	return func(context.Context) (prober, error) {
 		return &webhook{o.URL, login, &http.Transport{
 			DialContext:            func(ctx context.Context, _, to string) (net.Conn, error) { return e.Dial(ctx, to) },
+			Proxy:                  e.Proxy,
 			TLSClientConfig:        config,
 			TLSHandshakeTimeout:    connectTimeout,
 			MaxResponseHeaderBytes: responseBytesMax,
