@@ -73,9 +73,11 @@ func (g Group) LimitFile() string {
 }
 
 // MemoryBytes returns the lowest memory limit of this process's groups and their ancestors, or most if that is lower.
+// memory.high counts as a limit, because the kernel throttles a process that exceeds it almost to a halt.
 func MemoryBytes(root fs.FS, most int64) int64 {
 	for _, g := range Memory(root) {
 		most = g.least(root, g.LimitFile(), most)
+		most = g.least(root, "memory.high", most)
 	}
 	return most
 }

@@ -24,6 +24,8 @@ func TestMemoryBytes(t *testing.T) {
 			"system.slice/memory.max": "max", "system.slice/other.service/memory.max": "1"}, 500},
 		{"its slice", unit, v2, map[string]string{"system.slice/helenus.service/memory.max": "500",
 			"system.slice/memory.max": "400"}, 400},
+		{"MemoryHigh", unit, v2, map[string]string{"system.slice/helenus.service/memory.max": "500",
+			"system.slice/helenus.service/memory.high": "450", "system.slice/memory.high": "max"}, 450},
 		{"above the machine", unit, v2, map[string]string{"system.slice/memory.max": "2000"}, machine},
 		{"v2 container", "0::/\n", v2, map[string]string{"memory.max": "300"}, 300},
 		{"outside the namespace", "0::/../other\n", v2, map[string]string{"memory.max": "300"}, 300},
