@@ -199,7 +199,7 @@ func (Real) DiskUsage(dir string) (Usage, error) {
 }
 
 func usageOf(st *unix.Statfs_t) Usage {
-	block := uint64(st.Bsize)
+	block := blockBytes(st)
 	volume := uint64(uint32(st.Fsid.Val[0]))<<32 | uint64(uint32(st.Fsid.Val[1]))
 	reserved := st.Bfree - min(st.Bavail, st.Bfree)
 	return Usage{Total: st.Blocks * block, Free: st.Bavail * block, Reserved: reserved * block, Volume: volume}
@@ -208,6 +208,12 @@ func usageOf(st *unix.Statfs_t) Usage {
 type realFile struct {
 	*os.File
 	dirtyBytes int // appended since the last writeback
+	mapping    fileMapping
+}
+
+func (f *realFile) Close() error {
+	f.mapping.release()
+	return f.File.Close()
 }
 
 // FromOS returns the File for a file that the caller has opened itself.

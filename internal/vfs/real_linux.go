@@ -1,6 +1,7 @@
 package vfs
 
 import (
+	"cmp"
 	"errors"
 	"os"
 
@@ -8,6 +9,10 @@ import (
 
 	"helenus/internal/checked"
 )
+
+// blockBytes returns the unit of the counts in st. Bsize is only the preferred size of a write, which is 256 times as
+// much on the bind mounts of Docker Desktop.
+func blockBytes(st *unix.Statfs_t) uint64 { return uint64(cmp.Or(st.Frsize, st.Bsize)) }
 
 func isCorruptStructure(err error) bool { return errors.Is(err, unix.EUCLEAN) }
 
@@ -53,13 +58,17 @@ func (f *realFile) evict() { _ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTN
 // preallocate reserves disk space. If the file system does not support that, it only sets the length, and a full disk
 // is reported by a later write.
 func preallocate(f *os.File, size int64) error {
+	err := fallocate(f, 0, size)
+	if errors.Is(err, unix.EOPNOTSUPP) {
+		return extend(f, size)
+	}
+	return err
+}
+
+func fallocate(f *os.File, offset, size int64) error {
 	for {
-		err := unix.Fallocate(int(f.Fd()), 0, 0, size)
-		switch {
-		case err == unix.EINTR:
-		case errors.Is(err, unix.EOPNOTSUPP):
-			return extend(f, size)
-		default:
+		err := unix.Fallocate(int(f.Fd()), 0, offset, size)
+		if err != unix.EINTR {
 			return err
 		}
 	}

@@ -2,7 +2,18 @@
 
 package vfs
 
-import "os"
+import (
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// fileMapping is empty, because only Linux has CachedReaderAt.
+type fileMapping struct{}
+
+func (*fileMapping) release() {}
+
+func blockBytes(st *unix.Statfs_t) uint64 { return uint64(st.Bsize) }
 
 // isCorruptStructure reports false, because only Linux has EUCLEAN.
 func isCorruptStructure(error) bool { return false }

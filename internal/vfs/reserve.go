@@ -52,7 +52,8 @@ func (r *Reserve) ExtraBytes() int64 {
 }
 
 // SetExtra makes the reserve file in the first directory hold that many bytes beyond its base size, and reports whether
-// it has succeeded. The extra space is optional: the first Refill after a draw or a restart releases it.
+// it has succeeded. The extra space is optional: the first Refill after a draw or a restart releases it. A file system
+// that cannot preallocate gets none, because writing gigabytes would keep draws waiting.
 func (r *Reserve) SetExtra(bytes int64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -67,7 +68,7 @@ func (r *Reserve) SetExtra(bytes int64) bool {
 	defer f.Close()
 
 	held := r.extra.Load()
-	if bytes > held && f.Preallocate(r.sizeBytes+bytes) != nil {
+	if bytes > held && holderOf(f).holdMore(r.sizeBytes+held, r.sizeBytes+bytes) != nil {
 		_ = f.Truncate(r.sizeBytes + held) // a failed allocation may keep a part of the space
 		return false
 	}
@@ -126,9 +127,39 @@ func (r *Reserve) refill(dir string, u Usage) error {
 	case size < r.sizeBytes && u.Free < uint64(r.sizeBytes-size+r.step()):
 		return r.shortError(dir, size)
 	}
-	// Preallocate even if the file has its full size, because copying the directory may have made it a sparse file.
-	return f.Preallocate(r.sizeBytes)
+	// Allocate even if the file has its full size, because copying the directory may have made it a sparse file.
+	return holderOf(f).hold(r.sizeBytes)
 }
+
+// spaceHolder allocates the space of a reserve file so that Truncate frees it again. Preallocate does not promise that.
+type spaceHolder interface {
+	// hold makes the file take up size bytes of its volume.
+	hold(size int64) error
+	// holdMore is hold for a file that holds from bytes already. It fails if it would have to write them.
+	holdMore(from, size int64) error
+	// cutPoint returns the largest size up to the given one at which Truncate frees all that it cuts off.
+	cutPoint(size int64) int64
+}
+
+func holderOf(f File) spaceHolder {
+	inner := f
+	if watched, ok := f.(*watchedFile); ok {
+		inner = watched.File
+	}
+	if h, ok := inner.(spaceHolder); ok {
+		return h
+	}
+	return preallocator{f}
+}
+
+// preallocator is the spaceHolder of a file that is simulated, or not on Linux.
+type preallocator struct{ File }
+
+func (p preallocator) hold(size int64) error { return p.Preallocate(size) }
+
+func (p preallocator) holdMore(_, size int64) error { return p.Preallocate(size) }
+
+func (preallocator) cutPoint(size int64) int64 { return size }
 
 func (r *Reserve) shortError(dir string, size int64) error {
 	return fmt.Errorf("disk reserve in %s is short by %d of %d bytes: %w", dir, r.sizeBytes-size, r.sizeBytes,
@@ -176,7 +207,7 @@ func (r *Reserve) draw(name string, needBytes, slackBytes int64) bool {
 		return false
 	}
 
-	size = max(0, size-release)
+	size = holderOf(f).cutPoint(max(0, size-release))
 	r.full.Store(false)
 	if f.Truncate(size) != nil {
 		return false

@@ -27,19 +27,7 @@ func TestPowerCutLosesNothing(t *testing.T) {
 	p := newProcess(t, testagent.LongTimeouts+"memtable_heap_space: 1MiB\ncommitlog_segment_size: "+
 		"1MiB\ncommitlog_total_space: 8MiB\n")
 	d := newDisk(t, 1<<30)
-	text, err := os.ReadFile(p.config())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(p.config(), []byte(strings.ReplaceAll(string(text), p.dir+"/", d.dir+"/")),
-		0o600); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { // runs before the disk's cleanup
-		if p.cmd != nil {
-			p.kill()
-		}
-	})
+	p.useDisk(d)
 	p.losesNothing(rounds, func() {
 		// Pause the process first. Otherwise it could still acknowledge writes, because an fsync that overlaps the
 		// shutdown may succeed.
@@ -60,6 +48,12 @@ type disk struct {
 
 func newDisk(t *testing.T, bytes int64) *disk {
 	t.Helper()
+	return newDiskWith(t, bytes, "mkfs.ext4", "-q", "-F", "-m", "0")
+}
+
+// newDiskWith is newDisk for the file system that a command creates.
+func newDiskWith(t *testing.T, bytes int64, mkfs ...string) *disk {
+	t.Helper()
 	d := &disk{t: t, image: filepath.Join(t.TempDir(), "disk"), dir: t.TempDir()}
 	f, err := os.Create(d.image)
 	if err != nil {
@@ -69,7 +63,7 @@ func newDisk(t *testing.T, bytes int64) *disk {
 		t.Fatal(err)
 	}
 	f.Close()
-	for _, c := range [][]string{{"mkfs.ext4", "-q", "-F", "-m", "0", d.image}, {"losetup", "--find"}} {
+	for _, c := range [][]string{append(mkfs, d.image), {"losetup", "--find"}} {
 		if out, err := exec.Command(c[0], c[1:]...).CombinedOutput(); err != nil {
 			t.Skipf("cannot create a file system: %s: %v %s", c[0], err, out)
 		}
@@ -83,6 +77,24 @@ func newDisk(t *testing.T, bytes int64) *disk {
 		t.Skipf("cannot mount a file system: %v", err)
 	}
 	return d
+}
+
+// useDisk puts the directories of an agent that has not started yet on a disk.
+func (p *process) useDisk(d *disk) {
+	t := p.t
+	text, err := os.ReadFile(p.config())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(p.config(), []byte(strings.ReplaceAll(string(text), p.dir+"/", d.dir+"/")),
+		0o600); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { // runs before the disk's cleanup
+		if p.cmd != nil {
+			p.kill()
+		}
+	})
 }
 
 func (d *disk) command(name string, args ...string) {
