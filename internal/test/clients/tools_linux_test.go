@@ -105,7 +105,8 @@ dsbulk() { java -jar '%[3]s' "$@"; }
 	if strings.Contains(out, "SSLHandshakeException") {
 		t.Error("DSBulk could not connect to all nodes")
 	}
-	s.checkOrders(s.desk.Run("cat unloaded/*.csv"))
+	s.desk.Run("cat unloaded/*.csv > unloaded.csv")
+	s.checkOrders(s.desk.Read("unloaded.csv"))
 
 	changes := []string{
 		"--packages com.datastax.spark:spark-cassandra-connector-assembly_2.12:" + peer.SparkConnectorVersion,
@@ -114,8 +115,11 @@ dsbulk() { java -jar '%[3]s' "$@"; }
 	s.desk.Run(environment + s.example(s.desk, "Spark", changes...))
 	s.cql("SELECT * FROM shop.totals;", "item0 | 1498500", "item1 | 1499500", "item2 | 1500500")
 
-	// With the connector's own cipher suites, the node's log has the cause and the remedy.
+	// With the connector's own cipher suites, the node's log has the cause and the remedy. The latest updates of Java
+	// disable those suites, and would not even begin the handshake.
 	const setting = "spark.cassandra.connection.ssl.enabledAlgorithms"
+	s.desk.Write("older.security", "jdk.tls.disabledAlgorithms=SSLv3\n")
+	environment += `JAVA_TOOL_OPTIONS="$JAVA_TOOL_OPTIONS -Djava.security.properties=older.security"` + "\n"
 	s.desk.Fail(environment+s.example(s.desk, "Spark", append(changes, setting, "# "+setting)...), "handshake_failure")
 	log := s.servers[0].Log.String()
 	for _, want := range []string{"offered TLS_RSA_WITH_AES_128_CBC_SHA, TLS_RSA_WITH_AES_256_CBC_SHA;", setting} {
