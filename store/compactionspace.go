@@ -61,6 +61,7 @@ func (c *compaction) checkFits(inputs []*sstable.Table, task diskbudget.Task) er
 	}
 	if len(pinned) > 0 {
 		task.PinnedBytes = compact.Bytes(pinned)
+		task.CannotAvoidPins = c.task.EmptiesLevelZero() && !slices.ContainsFunc(pinned, (*sstable.Table).IsLinked)
 		v.GarbageBytes, err = c.table.store.unneededBytesIn(dataDirOf(c.dir))
 		if err != nil {
 			return err
@@ -165,11 +166,40 @@ func (c *Compactor) cancelLargeMerges() {
 	}
 }
 
+// cancelCopiesOf cancels the table's background compactions that would not have started if some SSTables had been pinned
+// already. The flush of a snapshot often starts one, whose output would take the space that is left for writes. The
+// caller has references to the SSTables.
+func (t *table) cancelCopiesOf(pinned []*sstable.Table) {
+	t.store.Compactor.mu.Lock()
+	running := slices.Clone(t.store.Compactor.running)
+	t.store.Compactor.mu.Unlock()
+
+	for _, c := range running {
+		work := c.kind.work()
+		isBackground := work == diskbudget.Merge || work == diskbudget.Reclaim
+		if c.table != t || !isBackground {
+			continue
+		}
+
+		inputs := filesNamed(pinned, c.task.Inputs)
+		task := diskbudget.Task{Work: work, Phase: diskbudget.Continuing, IsMove: c.task.Move,
+			InputBytes: compact.Bytes(inputs), EstimatedBytes: c.task.Gain.Written}
+		if _, ok := errors.AsType[*pinnedError](c.checkFits(inputs, task)); ok {
+			t.mu.Lock()
+			c.cancelLocked()
+			t.mu.Unlock()
+		}
+	}
+}
+
 // stepBytes returns the size of the steps that merge some inputs.
 func (c *compaction) stepBytes(inputs []*sstable.Table) (int64, error) {
 	s := c.table.store
 	in := diskbudget.Inputs{Bytes: compact.Bytes(inputs)}
 	shard := cmp.Or(c.options.ShardBytes, s.opts.ShardBytes, diskbudget.ShardMax)
+	if c.options.Strategy == compact.Leveled { // the headroom has space only for steps of its own SSTables
+		shard = min(shard, c.options.TableBytes)
+	}
 	if in.Bytes <= diskbudget.StepBytesMin(shard) {
 		return in.Bytes, nil
 	}

@@ -2,12 +2,15 @@ package store
 
 import (
 	"math"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testenv"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/snapshot"
 )
 
@@ -103,6 +106,101 @@ func TestMergesBesideSnapshot(t *testing.T) {
 				t.Errorf("%d SSTables after the snapshot was cleared", got)
 			}
 		})
+	}
+}
+
+func TestSnapshotDuringMerge(t *testing.T) {
+	for _, isRoomy := range []bool{false, true} {
+		inGarbageLab(t, func(x *garbageLab) {
+			var isSlow atomic.Bool
+			x.reopen(func(o *Options) {
+				o.ShardBytes = 1 << 30
+				o.FS = vfstest.NewFaulty(x.disk, func(op vfstest.Op) vfstest.Fault {
+					if op.Kind == vfstest.OpWrite && strings.HasSuffix(op.Name, "-Data.db") && isSlow.Load() {
+						time.Sleep(time.Second)
+					}
+					return vfstest.Fault{}
+				})
+			})
+			x.Compactor.SetEnabled(x.def.ID, false)
+			for i := range 4 {
+				x.put(1000*i, 1000*(i+1), math.MaxInt32, 0)
+			}
+			if !isRoomy {
+				x.leaveSpare(x.LoadBytes())
+			}
+
+			isSlow.Store(true)
+			x.Compactor.SetEnabled(x.def.ID, true)
+			for len(x.Compactor.Running()) == 0 {
+				time.Sleep(100 * time.Millisecond)
+			}
+			x.takeSnapshot()
+			isSlow.Store(false)
+
+			time.Sleep(2 * compactionInterval)
+			if hasMerged := x.fileCount() < 4; hasMerged != isRoomy {
+				x.t.Errorf("%d SSTables are left of 4; roomy: %t", x.fileCount(), isRoomy)
+			}
+		})
+	}
+}
+
+// TestLevelZeroIsMergedBesideBackup lets a backup hold one SSTable of level 1 on a tight disk.
+func TestLevelZeroIsMergedBesideBackup(t *testing.T) {
+	inGarbageLab(t, func(x *garbageLab) {
+		x.reopen(func(o *Options) {
+			o.LogBytesMax = 256 << 10
+			o.TableBytes = 64 << 10
+		})
+		levelZero := func() (count int) {
+			for _, f := range x.table(x.def.ID).version.Load().files {
+				if f.Level() == 0 {
+					count++
+				}
+			}
+			return count
+		}
+		flushTwice := func(first int) {
+			x.Compactor.SetEnabled(x.def.ID, false)
+			x.put(first, first+200, math.MaxInt32, 0)
+			x.put(first+200, first+400, math.MaxInt32, 0)
+		}
+		merge := func() {
+			x.Compactor.SetEnabled(x.def.ID, true)
+			time.Sleep(2 * compactionInterval)
+		}
+		flushTwice(0)
+		merge()
+
+		base, err := x.Archive.Base(x.t.Context(), x.def.ID, false)
+		must(x.t, err)
+		defer base.Export.Close()
+		for len(base.Export.Files) > 1 {
+			base.Export.Release(base.Export.Files[0])
+		}
+		pinned := base.Export.Files[0].Table()
+
+		flushTwice(400)
+		x.leaveSpare(256 << 10)
+		merge()
+		if pinned.Level() != 1 || levelZero() > 0 {
+			x.t.Errorf("level 0 keeps %d SSTables beside a pin in level %d", levelZero(), pinned.Level())
+		}
+	}, "class", "LeveledCompactionStrategy")
+}
+
+func TestHeadroomOfEmptyNodeFollowsTables(t *testing.T) {
+	for class, want := range map[string]int64{
+		"LeveledCompactionStrategy":    4 * 64 << 10,
+		"SizeTieredCompactionStrategy": 4 * 256 << 10,
+	} {
+		inGarbageLab(t, func(x *garbageLab) {
+			x.reopen(func(o *Options) { o.TableBytes = 64 << 10 })
+			if got := x.HeadroomFor(1 << 30).CompactionBytes; got != want {
+				x.t.Errorf("%s: %d bytes for compaction, want %d", class, got, want)
+			}
+		}, "class", class)
 	}
 }
 

@@ -92,7 +92,15 @@ func (sn *Snapshots) Take(ctx context.Context, tag string, ids []schema.TableID,
 		tables = append(tables, t.forSnapshot(files, cluster))
 	}
 
-	return sn.catalog.Take(ctx, tag, tables, o.TTL)
+	if err := sn.catalog.Take(ctx, tag, tables, o.TTL); err != nil {
+		return err
+	}
+	for _, one := range tables {
+		if t := s.table(one.Def.ID); t != nil {
+			t.cancelCopiesOf(one.Files)
+		}
+	}
+	return nil
 }
 
 // Measure returns the space that only snapshots take (see snapshot.Catalog.ExclusiveBytes), and updates

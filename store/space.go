@@ -214,7 +214,7 @@ func (s *Store) RefetchCredit() int64 {
 // Plans use it for nodes that are still empty, and so have next to no headroom yet.
 func (s *Store) HeadroomFor(dataBytes int64) diskbudget.Headroom {
 	var needs spaceNeeds
-	needs.addTable(dataBytes, cmp.Or(s.opts.ShardBytes, diskbudget.Shard(dataBytes)))
+	needs.addTable(dataBytes, s.shardBytesFor(dataBytes))
 
 	// The options of a table may ask for larger shards. They count as far as that table has data here.
 	own := s.spaceNeeds()
@@ -228,6 +228,25 @@ func (s *Store) HeadroomFor(dataBytes int64) diskbudget.Headroom {
 		h.LogBytes = s.log.GrowthBytes(min(s.opts.LogBytesMax, dataBytes))
 	}
 	return h
+}
+
+// shardBytesFor returns the shard size of a table with some data. It is smaller than usual only if the options of all
+// user tables say so, because any of them could have that data.
+func (s *Store) shardBytesFor(dataBytes int64) int64 {
+	usual := cmp.Or(s.opts.ShardBytes, diskbudget.Shard(dataBytes))
+	var largest int64
+	for _, t := range s.sortedTables() {
+		if !t.isUserTable() {
+			continue
+		}
+
+		o, _ := t.compactionOptions(t.def.Load()) // Compactor.run logs this error
+		if o.Strategy == compact.SizeTiered || o.Strategy == compact.TimeWindow {
+			return usual
+		}
+		largest = max(largest, t.shardBytes())
+	}
+	return min(cmp.Or(largest, usual), usual)
 }
 
 // HeadroomOfOther is like HeadroomFor, for another node whose commit log now has some size. The log of a new node has

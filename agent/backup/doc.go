@@ -56,8 +56,8 @@
 //     before the second range is captured. Without trimming, the row would return.
 //
 // A range cannot be shortened before the cluster has feature level 5, with ByteOrderedPartitioner, or if the SSTables
-// at its start exceed the headroom. From one and a half times the headroom, the base backup then releases what does not
-// fit, and repeats. Each such pass uploads at least one SSTable, and skips those that the bucket has, which pruning
+// at its start exceed the headroom of a nearly full disk. From one and a half times the headroom, the base backup then
+// releases what does not fit, and repeats. Each such pass uploads at least one SSTable, and skips those that the bucket has, which pruning
 // spares. Only a pass that has all its SSTables in the bucket gets a manifest, so rule 4 holds.
 //
 // # Lost objects
@@ -95,8 +95,6 @@
 //   - The second in which an import commits on all replicas may not be restorable. If a node restarts, or the bucket is
 //     down for 10 minutes, before the base backup after a break is uploaded, its chain does not cover the time in
 //     between.
-//   - The inputs of a compaction are deleted together, so an input that is not uploaded yet keeps the others on disk
-//     too.
 //   - On a tight disk, a base backup whose range cannot be shortened ends only if SSTables are uploaded faster than
 //     compactions replace them. The status reports it after 30 minutes without progress. The SSTable that is being
 //     uploaded stays pinned, however large it is.

@@ -79,10 +79,11 @@ func (p *pendingBase) limitPins(waiting []int, space pinSpace) []int {
 		}
 	}
 
-	// One small range stays pinned however tight the disk is. Otherwise no range would ever be complete on a disk that
-	// replaces its SSTables faster than they are uploaded.
+	// One small range stays pinned however tight the disk is, and a larger one until it is nearly full. Otherwise no
+	// range would ever be complete on a disk that replaces its SSTables faster than they are uploaded.
 	bytesMax := space.bytesMax(p.isDivisible)
-	if p.isDivisible && !p.partial && atStart <= space.headroom {
+	mayKeepRange := atStart <= space.headroom || space.spareBytes > space.headroom/rangeShare
+	if p.isDivisible && !p.partial && mayKeepRange {
 		bytesMax = max(bytesMax, atStart+space.headroom/rangeShare)
 	}
 

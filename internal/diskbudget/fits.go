@@ -34,6 +34,8 @@ type Task struct {
 	StepBytes  int64 // the most input that one step takes; see StepBytes
 	// PinnedBytes is the part of the inputs that a snapshot, backup or stream keeps on the disk.
 	PinnedBytes int64
+	// CannotAvoidPins is set if a Merge has no choice of inputs, and their pins end without an operator.
+	CannotAvoidPins bool
 	// EstimatedBytes is the output that a sample predicts. Only Reclaim has one.
 	EstimatedBytes int64
 }
@@ -85,7 +87,7 @@ func Fits(v Volume, t Task) Verdict {
 	}
 
 	// Pinned inputs stay on the disk, so unlike other output theirs is not temporary.
-	if added := t.addedBytes(); added > 0 && !v.hasBudgetFor(added) {
+	if added := t.addedBytes(); added > 0 && !v.hasBudgetFor(added) && !v.allowsBriefCopy(t) {
 		return Verdict{OverBudget, added}
 	}
 	if t.Work != Healing && t.PinnedBytes > v.unclaimedBytes() {
@@ -121,6 +123,13 @@ func (v Volume) hasBudgetFor(addedBytes int64) bool {
 	after := v.After(addedBytes + v.unwrittenBytes())
 	garbageBytes := v.GarbageBytes + addedBytes
 	return !after.IsTight() && garbageBytes <= VolumeGarbageMax(garbageBytes+after.SpareBytes())
+}
+
+// allowsBriefCopy reports whether a merge may exceed the budget until its pins end. Level 0 of a leveled table is merged
+// with all of level 1, of which a base backup always pins some range. If that merge waited, level 0 would grow until
+// it no longer fitted into one range, and the base backup would never end.
+func (v Volume) allowsBriefCopy(t Task) bool {
+	return t.CannotAvoidPins && t.PinnedBytes <= v.unclaimedBytes()/2
 }
 
 // unwrittenBytes returns what the steps of other compactions have yet to write.

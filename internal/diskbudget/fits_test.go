@@ -14,6 +14,8 @@ type fitCase struct {
 	pinned   int64
 	estimate int64
 
+	cannotAvoidPins bool
+
 	free      int64
 	others    int64 // set aside for other compactions
 	temporary int64 // the part of that which they have written
@@ -112,6 +114,8 @@ var fitCases = []fitCase{
 		free:   80,
 		want:   Pinned,
 	},
+	{name: "level 0", inputs: 20, step: 20, pinned: 5, cannotAvoidPins: true, free: 71},
+	{name: "level 0, less space", inputs: 20, step: 20, pinned: 5, cannotAvoidPins: true, free: 70, want: OverBudget},
 	{name: "pinned and healing", work: Healing, inputs: 20, step: 20, pinned: 20, free: 50, isFull: true},
 }
 
@@ -135,6 +139,8 @@ func TestFits(t *testing.T) {
 			StepBytes:      tt.step,
 			PinnedBytes:    tt.pinned,
 			EstimatedBytes: tt.estimate,
+
+			CannotAvoidPins: tt.cannotAvoidPins,
 		}
 
 		if got := Fits(v, task); got.Obstacle != tt.want {

@@ -220,6 +220,11 @@ func TestRules(t *testing.T) {
 		}, "critical disk-full [10.0.0.1 10.0.0.2 10.0.0.3]", "For 10.0.0.1, 10.0.0.3, choose one: (1) Enlarge the " +
 			"volume by more than 300 bytes. For 10.0.0.2, choose one: (1) Run ctl cleanup"},
 		{func(c *Cluster, n *Node) {
+			n.Host.Shortage = &report.Shortage{MissingBytes: 100}
+			c.Nodes[2] = Node{Member: c.Nodes[2].Member, Error: Down}
+			c.Nodes[2].Liveness = report.Down
+		}, "critical node-unavailable [10.0.0.3]; critical disk-full [10.0.0.2]", "replace it on an equal disk"},
+		{func(c *Cluster, n *Node) {
 			suffers(n, 100, 0, report.UnavailableFailure, 20)
 			c.Nodes[2] = Node{Member: c.Nodes[2].Member, Error: Down}
 			n.SharesAddress = true

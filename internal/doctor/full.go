@@ -53,6 +53,10 @@ func diskFull(c *Cluster) []report.Finding {
 		}
 		f.Fix = strings.Join(fixes, " ")
 	}
+	if slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.Liveness == report.Down }) {
+		f.Fix += " No node can join while a member is down. Start that member, or replace it on an equal disk; see " +
+			"docs/operations/runbook.md#a-full-disk."
+	}
 	return []report.Finding{f}
 }
 
@@ -159,8 +163,8 @@ func (f *fullNodes) steps() string {
 		steps = append(
 			steps,
 			fmt.Sprintf("DELETE rows that you do not need, or TRUNCATE or DROP a table and clear its "+
-				"snapshot (the largest, %s, takes %s). TRUNCATE needs every member: while one is down, use DROP, "+
-				"or ctl removenode if that member is lost", s.LargestTable, bytesize.Format(s.LargestTableBytes)),
+				"snapshot (the largest, %s, takes %s). TRUNCATE needs every member: while one is down, use DROP",
+				s.LargestTable, bytesize.Format(s.LargestTableBytes)),
 		)
 	}
 

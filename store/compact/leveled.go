@@ -37,6 +37,9 @@ func (r *Rounds) Count(t *Task) {
 	r[t.Level] = 0
 }
 
+// EmptiesLevelZero reports whether the task merges level 0 of a leveled table into level 1.
+func (t *Task) EmptiesLevelZero() bool { return t.from == 0 && t.Level == 1 && t.MaxBytes > 0 }
+
 // levels holds the SSTables of each level. Levels above 0 are sorted by key.
 type levels [levelCount][]Info
 

@@ -64,6 +64,8 @@
 // backup or a stream sends it. It stays on the disk after its compaction, and so the output is a second copy. A
 // background compaction makes that copy only if the volume stays within its budget, counting as garbage the copy and
 // all that pins keep already, and not counting the headroom as free. Otherwise it goes on without its pinned inputs.
+// A snapshot cancels the running ones that break this rule. The merge of level 0 of a leveled table cannot leave inputs
+// out, so for a backup or stream it may take half of the space outside the headroom.
 // An operator's compaction runs if its output fits outside the headroom, and healing is exempt.
 //
 // # Measuring
