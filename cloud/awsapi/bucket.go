@@ -189,15 +189,26 @@ func (b *Bucket) List(ctx context.Context, prefix, after string, visit func(buck
 			if strings.HasSuffix(key, "/") {
 				continue // consoles and some stores represent a directory by such an object
 			}
-			class := storage.StorageClass(o.StorageClass)
 			err := visit(bucket.Object{Name: strings.TrimPrefix(key, b.url.Prefix), Size: aws.ToInt64(o.Size),
-				MayBeArchived: isArchiveClass(class) || class == storage.StorageClassIntelligentTiering})
+				MayBeArchived: mayBeArchived(o)})
 			if err != nil {
 				return err
 			}
 		}
 		return nil
 	})
+}
+
+// mayBeArchived returns bucket.Object.MayBeArchived. A listing does not show the tier of an object in
+// Intelligent-Tiering, but that archives it after 90 days at the earliest. Probing the younger ones would take a request
+// for each chunk of the commit log archive.
+func mayBeArchived(o storage.Object) bool {
+	const tieringAgeMin = 89 * 24 * time.Hour // a day less, for the error of the clocks
+	class := storage.StorageClass(o.StorageClass)
+	if class == storage.StorageClassIntelligentTiering {
+		return time.Since(aws.ToTime(o.LastModified)) > tieringAgeMin
+	}
+	return isArchiveClass(class)
 }
 
 // Dirs implements bucket.Bucket.

@@ -367,8 +367,9 @@ func TestStorageClasses(t *testing.T) {
 		{storageClass{name: "GLACIER", isArchived: true}, true},
 		{storageClass{name: "DEEP_ARCHIVE", isArchived: true}, true},
 		{storageClass{name: "GLACIER"}, true}, // it has been retrieved
-		{storageClass{name: "INTELLIGENT_TIERING"}, true},
-		{storageClass{name: "INTELLIGENT_TIERING", isArchived: true}, true},
+		{storageClass{name: "INTELLIGENT_TIERING", ageDays: 30}, false},
+		{storageClass{name: "INTELLIGENT_TIERING", ageDays: 90}, true},
+		{storageClass{name: "INTELLIGENT_TIERING", ageDays: 90, isArchived: true}, true},
 	} {
 		f := new(fakeS3)
 		b := f.open(t, time.Minute)

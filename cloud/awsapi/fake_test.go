@@ -39,6 +39,7 @@ type storageClass struct {
 	name       string
 	isArchived bool // it cannot be read
 	isRead     bool
+	ageDays    int
 }
 
 // setEnvironment replaces the developer's AWS settings, so that a test cannot reach a real account.
@@ -176,8 +177,10 @@ func (f *fakeS3) list(w io.Writer, prefix, after string, dirs bool) {
 			fmt.Fprintf(w, "<CommonPrefixes><Prefix>%s/</Prefix></CommonPrefixes>", prefix+dir)
 			after = prefix + dir + "/~"
 		} else {
-			fmt.Fprintf(w, "<Contents><Key>%s</Key><Size>%d</Size><StorageClass>%s</StorageClass></Contents>",
-				key, len(f.objects[key]), cmp.Or(f.classes[key].name, "STANDARD"))
+			class := f.classes[key]
+			fmt.Fprintf(w, "<Contents><Key>%s</Key><Size>%d</Size><StorageClass>%s</StorageClass>"+
+				"<LastModified>%s</LastModified></Contents>", key, len(f.objects[key]), cmp.Or(class.name, "STANDARD"),
+				time.Now().AddDate(0, 0, -class.ageDays).UTC().Format(time.RFC3339))
 			after = key
 		}
 	}

@@ -511,11 +511,23 @@ func (c *Catalog) checkFiles(ctx context.Context, p *Part) error {
 		return err
 	}
 
+	var files []File
+	var unprobed []string
 	for _, t := range p.all() {
 		for _, f := range t.Files {
-			if err := stored.check(ctx, f); err != nil {
-				return err
+			files = append(files, f)
+			if stored.unprobed[f.name()] {
+				unprobed = append(unprobed, f.name())
 			}
+		}
+	}
+	if err := stored.probe(ctx, unprobed...); err != nil { // check would probe them one at a time
+		return err
+	}
+
+	for _, f := range files {
+		if err := stored.check(ctx, f); err != nil {
+			return err
 		}
 	}
 	return nil
