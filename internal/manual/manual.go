@@ -59,6 +59,7 @@ func page(cmd *cobra.Command, version string) string {
 	section := func(name string) { fmt.Fprintf(&out, ".SH %s\n", name) }
 
 	fmt.Fprintf(&out, ".TH %q 1 \"\" %q \"Helenus\"\n", strings.ToUpper(pageName(cmd)), "Helenus "+version)
+	fmt.Fprint(&out, ".nh\n.ad l\n") // hyphenation would split paths and flags
 	section("NAME")
 	fmt.Fprintf(&out, "%s \\- %s\n", roff(pageName(cmd)), roff(cmd.Short))
 	section("SYNOPSIS")
