@@ -142,10 +142,12 @@ linters:
           deny: [{pkg: github.com/hashicorp/memberlist, desc: use agent/cluster/gossip}]
         pflag:
           files:
+            - "!${base-path}/agent/daemon/*.go"
+            - "!${base-path}/internal/manual/*.go"
             - "!${base-path}/ctl/*.go"
             - "!${base-path}/ctl/{balance,cli,lab,nodetool,stress}/*.go"
             - "!${base-path}/internal/test/sim/operations/*.go"
-          deny: [{pkg: github.com/spf13/pflag, desc: only for the commands of ctl}]
+          deny: [{pkg: github.com/spf13/pflag, desc: only for the commands of ctl and helenus-agent}]
         porcupine:
           files: ["!${base-path}/internal/test/history/*.go"]
           deny: [{pkg: github.com/anishathalye/porcupine, desc: use internal/test/history}]

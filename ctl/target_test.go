@@ -519,10 +519,14 @@ func TestCompletionOfValues(t *testing.T) {
 			if node == stranger {
 				return report.Ring{Members: []report.Member{{Datacenter: "far"}}}, nil
 			}
-			return report.Ring{Members: []report.Member{{Datacenter: "west", Rack: "b"}, {Datacenter: "east", Rack: "a"},
-				{Datacenter: "east", Rack: "$(id)"}}}, nil
+			return report.Ring{
+				Members: []report.Member{{Datacenter: "west", Rack: "b"}, {Datacenter: "east", Rack: "a"},
+					{Datacenter: "east", Rack: "$(id)"}},
+			}, nil
 		case operation.Settings.Spec:
-			return report.Settings{Settings: []report.Setting{{Name: "num_tokens"}, {Name: "log_level", Hot: true}}}, nil
+			return report.Settings{
+				Settings: []report.Setting{{Name: "num_tokens"}, {Name: "log_level", Hot: true}},
+			}, nil
 		}
 		return nil, nil
 	}

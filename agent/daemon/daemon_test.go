@@ -79,8 +79,16 @@ func TestShow(t *testing.T) {
 	}
 
 	all := shown(true)
-	changed := []string{"memory_limit 1GiB helenus.yaml:1", "num_tokens 4 flag", "read_request_timeout 7s helenus.yaml:2"}
-	unchanged := []string{"file_cache_size 256MiB default", "initial_token - default", "storage_port 7000 helenus.yaml:3"}
+	changed := []string{
+		"memory_limit 1GiB helenus.yaml:1",
+		"num_tokens 4 flag",
+		"read_request_timeout 7s helenus.yaml:2",
+	}
+	unchanged := []string{
+		"file_cache_size 256MiB default",
+		"initial_token - default",
+		"storage_port 7000 helenus.yaml:3",
+	}
 	for _, want := range slices.Concat(changed, unchanged) {
 		if !slices.Contains(all, want) {
 			t.Errorf("no %q in %q", want, all)

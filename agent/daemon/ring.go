@@ -59,7 +59,12 @@ func printRing(ctx context.Context, out io.Writer, q *ringRequest) error {
 
 func (r *ringRequest) addFlags(f *pflag.FlagSet) {
 	f.Func("to", "The restore point, as a `time` in RFC 3339 (default latest)", r.setTime)
-	f.StringArrayVar(&r.keyFiles, "key", nil, "Read the private key of an encrypted backup from this `file` (repeatable)")
+	f.StringArrayVar(
+		&r.keyFiles,
+		"key",
+		nil,
+		"Read the private key of an encrypted backup from this `file` (repeatable)",
+	)
 	f.Func("datacenters", "Require only the datacenters with these `names` to be backed up", func(names string) error {
 		r.Query.Datacenters = strings.Split(names, ",")
 		return nil

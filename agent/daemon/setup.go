@@ -88,7 +88,12 @@ func (s *setup) addFlags(cmd *cobra.Command) {
 	})
 	f.StringVar(&s.snitch, "snitch", "", "Snitch `class` (default "+gossipingSnitch+", or the cluster's in a join)")
 	f.StringVar(&s.datacenter, "dc", "", "Datacenter `name` of this node; it cannot be changed later")
-	f.StringVar(&s.rack, "rack", "", "Rack `name` of this node, usually its availability zone; it cannot be changed later")
+	f.StringVar(
+		&s.rack,
+		"rack",
+		"",
+		"Rack `name` of this node, usually its availability zone; it cannot be changed later",
+	)
 	f.BoolVar(&s.noStart, "no-start", false, "Do not start the systemd service")
 	s.set.addFlag(cmd, "Add a setting to the configuration")
 	s.ec2.add(f)
