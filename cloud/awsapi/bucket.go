@@ -200,8 +200,8 @@ func (b *Bucket) List(ctx context.Context, prefix, after string, visit func(buck
 }
 
 // mayBeArchived returns bucket.Object.MayBeArchived. A listing does not show the tier of an object in
-// Intelligent-Tiering, but that archives it after 90 days at the earliest. Probing the younger ones would take a request
-// for each chunk of the commit log archive.
+// Intelligent-Tiering, but that archives it after 90 days at the earliest. Probing the younger ones would take a
+// request for each chunk of the commit log archive.
 func mayBeArchived(o storage.Object) bool {
 	const tieringAgeMin = 89 * 24 * time.Hour // a day less, for the error of the clocks
 	class := storage.StorageClass(o.StorageClass)

@@ -103,8 +103,7 @@ func (d *deputy) completeHooks(ctx context.Context, s *meta.State, region string
 				errs = append(errs, err)
 				continue
 			}
-			d.announce("completed the lifecycle hook of an instance that is terminated, or whose node is down or removed",
-				"instance", id)
+			d.announce("completed the lifecycle hook of an instance whose node is gone or down", "instance", id)
 		}
 	}
 	return errors.Join(errs...)
