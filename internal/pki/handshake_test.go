@@ -41,13 +41,8 @@ func TestDescribeHandshakeError(t *testing.T) {
 	if got := DescribeHandshakeError(net.ErrClosed); got != net.ErrClosed.Error() {
 		t.Errorf("another error became %q", got)
 	}
-	if got := namesOf(
-		strings.Repeat("ff 2f ", 1000),
-		tls.CipherSuiteName,
-	); strings.Count(
-		got,
-		"TLS_",
-	) != offerListedMax {
+	got := namesOf(strings.Repeat("ff 2f ", 1000), tls.CipherSuiteName)
+	if strings.Count(got, "TLS_") != offerListedMax {
 		t.Errorf("a long offer became %q", got)
 	}
 }
