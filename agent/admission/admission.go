@@ -154,7 +154,9 @@ func (c *Client) IsBacklogged(set Kinds, now time.Time) bool {
 // Ticket marks a request as a client's. A request with the zero Ticket needs no place.
 type Ticket struct {
 	Client  *Client
-	Arrived time.Time // when the request reached the node's socket
+	Arrived time.Time // when the request reached the node's socket, not counting Throttled
+	// Throttled is how long a rate or memory limit has delayed the request. That is no sign of overload.
+	Throttled time.Duration
 }
 
 // Waiter is a request that may have to wait for a place. If it does, exactly one of its methods is called, on a

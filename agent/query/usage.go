@@ -264,8 +264,8 @@ func (ex *execution) recordUsage() {
 
 // timeOnNode returns the time since the request has reached the node, which includes its wait in the socket.
 func (ex *execution) timeOnNode() time.Duration {
-	if arrived := ex.req.Ticket.Arrived; !arrived.IsZero() {
-		return max(ex.took, time.Since(arrived))
+	if t := &ex.req.Ticket; !t.Arrived.IsZero() {
+		return max(ex.took, time.Since(t.Arrived)) + t.Throttled
 	}
 	return ex.took
 }

@@ -151,6 +151,8 @@ func (t *timedConn) waited(now time.Time) (first, last time.Duration) {
 	return since(t.first), since(t.last)
 }
 
+func (t *timedConn) arrived() (first, last time.Time) { return t.first, t.last }
+
 func (t *timedConn) discount(d time.Duration) { t.discountedSince += d }
 
 // SinceLastData implements dataTimer. Unlike a timestamp, it need not be enabled before the data arrives.

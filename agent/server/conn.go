@@ -65,6 +65,7 @@ type conn struct {
 	data            dataTimer   // likewise
 	emptied         time.Time   // when a read has last left the socket empty
 	inStall         *arrivals   // set if the last read has followed a stall of the process
+	throttle        throttle
 
 	driver    atomic.Pointer[proto.Startup]
 	keyspace  atomic.Pointer[string]         // copy of the session's keyspace, for Clients
@@ -189,6 +190,7 @@ func (c *conn) readLoop(ctx context.Context) {
 		c.arrive(c.server.now(), n)
 		if n < len(room) {
 			c.emptied = c.begins
+			c.throttle.hasBacklog = false
 		}
 		c.decoder.Fill(n)
 		c.activity.Add(1)
@@ -242,6 +244,8 @@ func (c *conn) read(room []byte) (n int, err error) {
 type socketTimer interface {
 	// waited returns for how long the first byte of the last read may have been queued, and for how long its last has.
 	waited(now time.Time) (first, last time.Duration)
+	// arrived is like waited, but returns the times of arrival, and ignores what has been discounted.
+	arrived() (first, last time.Time)
 	// discount excludes some time, which has just passed, from the queueing time of the bytes that are still unread.
 	discount(d time.Duration)
 	// setBlocking says whether reads wait for data. Otherwise they fail with os.ErrDeadlineExceeded, which TLS survives.
@@ -275,6 +279,7 @@ func (c *conn) arrive(now time.Time, sizeBytes int) {
 	}
 	c.arrivals = arrivals{first: now.Add(-first), spread: first - last, sizeBytes: sizeBytes}
 	c.inStall = c.arrivalsInStall(now)
+	c.dateThrottledRead()
 	c.begins, c.sinceRead = now, 0
 	c.slice.begin()
 }

@@ -143,7 +143,10 @@ func (c *conn) awaitRate(r *rate.Limiter, role string) (warning string, _ *helen
 	if role != "" {
 		breached = fmt.Sprintf("Request breached limit of %d requests/second for role %s", int(r.Limit()), role)
 	}
-	if c.throwOnOverload || !c.hold(r.Allow) {
+
+	// If each request waited for the whole limit in turn, a client that keeps sending would never be served in time.
+	hasWaitedEnough := c.throttledTime() >= c.server.queue.waitLimit()
+	if c.throwOnOverload || hasWaitedEnough || !c.hold(r.Allow) {
 		return "", c.overloaded("%s. Server is currently in an overloaded state and cannot accept more requests.",
 			breached)
 	}
@@ -179,6 +182,7 @@ func (c *conn) wait(enter func() bool) bool {
 	if !c.ready || c.unauthenticated {
 		return false
 	}
+	c.beginThrottling()
 	defer c.discountBackpressure(c.server.now(), c.client.IsWaiting())
 	c.server.stats.Delayed.Add(1)
 	c.server.stats.Holding.Add(1)

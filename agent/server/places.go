@@ -13,7 +13,7 @@ import (
 
 // ticket returns the ticket of the request that the reader has taken last.
 func (c *conn) ticket() admission.Ticket {
-	return admission.Ticket{Client: c.client, Arrived: c.reachedNode()}
+	return admission.Ticket{Client: c.client, Arrived: c.reachedNode(), Throttled: c.throttledTime()}
 }
 
 // rejectEarly rejects a call if the connection sheds requests, and already has enough of its kind waiting to fill the

@@ -454,6 +454,7 @@ func TestBackpressureIsNoWork(t *testing.T) {
 type fixedWait struct{ wait time.Duration }
 
 func (w *fixedWait) waited(time.Time) (first, last time.Duration) { return w.wait, w.wait }
+func (w *fixedWait) arrived() (first, last time.Time)             { return time.Now(), time.Now() }
 func (w *fixedWait) setBlocking(bool)                             {}
 func (w *fixedWait) discount(d time.Duration)                     { w.wait -= d }
 

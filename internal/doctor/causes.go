@@ -12,18 +12,30 @@ import (
 
 // This file finds the nodes that cause failing and slow requests.
 
-// blame returns the nodes that are the likely cause of a kind of failure, and advice that names them.
-func (c *Cluster) blame(kind report.FailureKind) (names []string, advice string) {
+// blame returns the nodes that are the likely cause of some suffering, most of which is of one kind, and advice that
+// names them.
+func (c *Cluster) blame(s *suffering, kind report.FailureKind) (names []string, advice string) {
 	if kind == report.TombstonesFailure {
 		return nil, ""
 	}
 
-	// A restart that has passed must not hide an overload or a bug that goes on.
+	// A restart that has passed must not hide an overload or a bug that goes on. But after a long stall, a coordinator
+	// rejects the requests that have waited for it as overloaded.
+	isOverload := kind == report.OverloadedFailure && !c.hasStalled(largestFirst(s.byNode)[0])
 	names, advice = c.suspects()
-	if names != nil || kind == report.OverloadedFailure || kind == report.ServerFailure {
+	if names != nil || isOverload || kind == report.ServerFailure {
 		return names, advice
 	}
 	return c.formerSuspects()
+}
+
+func (c *Cluster) hasStalled(name string) bool {
+	return slices.ContainsFunc(c.responding(), func(n *Node) bool { return n.Name() == name && n.hadLongStall() })
+}
+
+// hadLongStall reports whether the node has recently stalled for long enough to make a request slow.
+func (n *Node) hadLongStall() bool {
+	return n.Host.Stalls != nil && n.Host.Stalls.AgeMillis < 1000*outageSeconds
 }
 
 // suspects returns the nodes that would explain failing or slow requests, and advice that names them.
@@ -167,8 +179,8 @@ func (c *Cluster) formerSuspects() (names []string, advice string) {
 	if len(causes) == 0 {
 		return nil, ""
 	}
-	return names, "The likely cause: " + list(causes) + ". That has ended, and this finding clears within two " +
-		"minutes unless it happens again. To find out why, on those nodes: journalctl -u helenus, and dmesg."
+	return names, "The likely cause: " + list(causes) + ". Unless that happens again, this finding clears within " +
+		"two minutes. To find out why, on those nodes: journalctl -u helenus, and dmesg."
 }
 
 // outageSeconds is the period that a report.Outage covers.
@@ -183,7 +195,7 @@ func (c *Cluster) formerImpairment(n *Node) string {
 	mostAgree := 2*seen.downWitnesses > len(c.responding())-1
 
 	switch stalls := n.Host.Stalls; {
-	case stalls != nil:
+	case n.hadLongStall():
 		total := (time.Duration(stalls.TotalMillis) * time.Millisecond).Round(time.Second)
 		return fmt.Sprintf("did not run for %v, in %s", total, count(stalls.Count, "stall"))
 	case hasRestarted || mostAgree:

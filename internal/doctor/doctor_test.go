@@ -272,7 +272,7 @@ func TestRules(t *testing.T) {
 		{func(_ *Cluster, n *Node) {
 			stallsRepeatedly(n)
 			suffers(n, 100, 0, report.TombstonesFailure, 20)
-		}, "critical failing-requests []; warning slow-node [10.0.0.2]", "purge the tombstones"},
+		}, "critical failing-requests []; warning slow-node [10.0.0.2]", "the table's tombstones"},
 		{func(c *Cluster, n *Node) {
 			n.Host.Stalls = &report.Stalls{Count: 1, TotalMillis: 3000, AgeMillis: 2000}
 			c.Nodes[0].Host.Blocked = []string{n.HostID}
@@ -297,7 +297,7 @@ func TestRules(t *testing.T) {
 			saw(c, 3, report.Outage{HostID: "id6", WasDown: true})
 			c.Nodes[0].Host.UptimeSeconds = 3600
 			c.Nodes[5].Host.Outages = []report.Outage{{HostID: "id1", WasDown: true}} // it was cut off
-		}, "critical failing-requests [10.0.0.6]", "10.0.0.6 was down or unreachable. That has ended"},
+		}, "critical failing-requests [10.0.0.6]", "10.0.0.6 was down or unreachable. Unless that happens again"},
 		{func(c *Cluster, n *Node) {
 			suffers(n, 100, 0, report.UnavailableFailure, 20)
 			for i := 2; i < len(c.Nodes); i++ { // most nodes have restarted, and remember nothing
@@ -317,6 +317,21 @@ func TestRules(t *testing.T) {
 			suffers(n, 100, 0, report.OverloadedFailure, 20)
 			saw(c, 5, report.Outage{HostID: "id6", WasDown: true})
 		}, "critical failing-requests []", "runbook.md#overload"},
+		{func(_ *Cluster, n *Node) {
+			suffers(n, 100, 0, report.OverloadedFailure, 20)
+			n.Host.Stalls = &report.Stalls{Count: 1, TotalMillis: 105_000, AgeMillis: 30_000}
+		}, "critical failing-requests [10.0.0.2]", "10.0.0.2 did not run for 1m45s"},
+		{func(_ *Cluster, n *Node) {
+			suffers(n, 100, 30, report.TimeoutFailure, 0)
+			n.Host.Stalls = &report.Stalls{Count: 70, TotalMillis: 63_000, AgeMillis: 1 << 40} // all were short
+		}, "warning slow-requests []", "ctl statements"},
+		{func(c *Cluster, n *Node) {
+			suffers(n, 100, 30, report.TimeoutFailure, 0)
+			for i := range c.Nodes {
+				limit := report.Setting{Name: "native_transport_max_requests_per_second_per_role", Value: "5"}
+				c.Nodes[i].Settings = append(c.Nodes[i].Settings, limit)
+			}
+		}, "warning slow-requests []", "a rate limit: native_transport_max_requests_per_second_per_role is 5 on"},
 
 		{func(_ *Cluster, n *Node) { n.Trouble = "rejects writes" },
 			"critical node-trouble [10.0.0.2]", "rejects writes"},

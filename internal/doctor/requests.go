@@ -93,9 +93,36 @@ var failureFixes = map[report.FailureKind]string{
 		"keyspace has enough replicas for the consistency level.",
 	report.OverloadedFailure: "Reduce the load of the clients that are rejected most, raise their rate limit if " +
 		"they have one, or add nodes; see docs/operations/runbook.md#overload.",
-	report.TombstonesFailure: "Read fewer deleted rows, or purge the tombstones; see docs/operations/sick-tables.md.",
-	report.ReplicaFailure:    "The clients' errors name the replicas that failed. Read the logs of those nodes.",
-	report.ServerFailure:     "Search the coordinators' logs for \"request failed\" and for panics.",
+	report.TombstonesFailure: "Follow the finding about the table's tombstones, or read fewer deleted rows; see " +
+		"docs/operations/sick-tables.md.",
+	report.ReplicaFailure: "The clients' errors name the replicas that failed. Read the logs of those nodes.",
+	report.ServerFailure:  "Search the coordinators' logs for \"request failed\" and for panics.",
+}
+
+// rateLimitAdvice names the rate limits that are in force. It returns "" if there is none.
+func (c *Cluster) rateLimitAdvice() string {
+	const ofNode, ofRole = "native_transport_max_requests_per_second", "native_transport_max_requests_per_second_per_role"
+
+	var limits []string
+	for _, n := range c.responding() {
+		values := map[string]string{}
+		for _, s := range n.Settings {
+			values[s.Name] = s.Value
+		}
+
+		if values["native_transport_rate_limiting_enabled"] == "true" {
+			limits = append(limits, ofNode+" is "+values[ofNode])
+		}
+		if limit := values[ofRole]; limit != "" && limit != "0" {
+			limits = append(limits, ofRole+" is "+limit)
+		}
+	}
+	if len(limits) == 0 {
+		return ""
+	}
+
+	slices.Sort(limits)
+	return "Check first whether these clients exceed a rate limit: " + list(slices.Compact(limits)) + " on a node. "
 }
 
 func failingRequests(c *Cluster) []report.Finding {
@@ -116,10 +143,13 @@ func failingRequests(c *Cluster) []report.Finding {
 		Why:      "Applications get these errors, unless a retry succeeds.",
 		Fix:      cmp.Or(failureFixes[kinds[0]], slowRequestsFix), // a newer node may know more kinds
 	}
+	if kinds[0] == report.OverloadedFailure {
+		f.Fix = c.rateLimitAdvice() + f.Fix
+	}
 	if slow := findSlow(c); slow.total >= sufferingMin {
 		f.Problem += " Others took over a second: " + slow.describe()
 	}
-	if nodes, cause := c.blame(kinds[0]); nodes != nil {
+	if nodes, cause := c.blame(s, kinds[0]); nodes != nil {
 		f.Nodes, f.Fix = nodes, cause
 	}
 	return []report.Finding{f}
@@ -136,12 +166,12 @@ func slowRequests(c *Cluster) []report.Finding {
 		return nil
 	}
 
-	nodes, cause := c.blame(report.TimeoutFailure) // what makes requests slow also makes them time out
+	nodes, cause := c.blame(s, report.TimeoutFailure) // what makes requests slow also makes them time out
 	return []report.Finding{{
 		Severity: report.Warning,
 		Nodes:    nodes,
 		Problem:  "Requests took over a second in the last two minutes: " + s.describe(),
 		Why:      "Applications wait for them, and their drivers may time out first.",
-		Fix:      cmp.Or(cause, slowRequestsFix),
+		Fix:      cmp.Or(cause, c.rateLimitAdvice()+slowRequestsFix),
 	}}
 }
