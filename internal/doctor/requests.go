@@ -143,14 +143,14 @@ func failingRequests(c *Cluster) []report.Finding {
 		Why:      "Applications get these errors, unless a retry succeeds.",
 		Fix:      cmp.Or(failureFixes[kinds[0]], slowRequestsFix), // a newer node may know more kinds
 	}
-	if kinds[0] == report.OverloadedFailure {
-		f.Fix = c.rateLimitAdvice() + f.Fix
-	}
 	if slow := findSlow(c); slow.total >= sufferingMin {
 		f.Problem += " Others took over a second: " + slow.describe()
 	}
 	if nodes, cause := c.blame(s, kinds[0]); nodes != nil {
 		f.Nodes, f.Fix = nodes, cause
+	}
+	if kinds[0] == report.OverloadedFailure {
+		f.Fix = c.rateLimitAdvice() + f.Fix
 	}
 	return []report.Finding{f}
 }
@@ -172,6 +172,6 @@ func slowRequests(c *Cluster) []report.Finding {
 		Nodes:    nodes,
 		Problem:  "Requests took over a second in the last two minutes: " + s.describe(),
 		Why:      "Applications wait for them, and their drivers may time out first.",
-		Fix:      cmp.Or(cause, c.rateLimitAdvice()+slowRequestsFix),
+		Fix:      c.rateLimitAdvice() + cmp.Or(cause, slowRequestsFix),
 	}}
 }

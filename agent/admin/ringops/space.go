@@ -139,7 +139,8 @@ func remedyFor(begun *meta.State, isAnyDown bool) func(*report.Receiver) string 
 		case isAnyDown:
 			return "Free some space there, give it " + disk + ", or first start or replace the nodes that are down"
 		}
-		return "Free some space there, give it " + disk + ", or add nodes first"
+		return "Free some space there, give it " + disk + ", or add nodes first. The sources send their garbage too, " +
+			"so ctl garbagecollect -g CELL on them may be enough"
 	}
 }
 

@@ -22,6 +22,8 @@ type churnedTable struct {
 	restoring
 	node     *sim.Node
 	capacity int64
+	// slowdown divides both the rate of writes and the upload limit.
+	slowdown time.Duration
 }
 
 const (
@@ -32,26 +34,32 @@ const (
 	churnedUploadTime = 50 * time.Second
 )
 
-func inChurnedTable(t *testing.T, test func(c churnedTable)) {
-	harness.Run(t, 1, scaledLayout(1), func(cluster *harness.Cluster) {
-		c := churnedTable{restoring: restoring{cluster}, node: cluster.Nodes[0]}
+func inChurnedTable(t *testing.T, compaction string, test func(c churnedTable)) {
+	layout := scaledLayout(1)
+	layout.Thresholds.Store.TableBytes = layout.Thresholds.Store.ShardBytes
+	harness.Run(t, 1, layout, func(cluster *harness.Cluster) {
+		c := churnedTable{restoring: restoring{cluster}, node: cluster.Nodes[0], slowdown: 1}
+		if compaction != sizeTiered {
+			c.slowdown = 3 // the other strategies write so much more that the simulated disk would not keep up
+		}
 		c.FillLarge(1, 0)
-		c.Define("ALTER TABLE large.t WITH gc_grace_seconds = 0 AND compaction = " + sizeTiered)
+		c.Define("ALTER TABLE large.t WITH gc_grace_seconds = 0 AND compaction = " + compaction)
 		c.writeKeys(c.Rand().Perm(churnedRows), c.insertKiB)
 		c.MustCtl(c.node, "flush large")
-		c.RunFor(5 * time.Second)
+		c.RunFor(5 * time.Second * c.slowdown * c.slowdown)
 
 		bytes := (&costBench{Cluster: cluster}).tableBytes(c.node)
 		c.capacity = bytes * (100 - overheadPercent) / 70
 		c.node.Disk().SetCapacity(c.capacity)
 		c.churnUntil(40*time.Second, func() bool { return false })
 		c.Operate(c.node, "/backup/enable", fmt.Sprintf(`{"url": %q, "archive_seconds": 1, "bytes_per_second": %d}`,
-			harness.RestoreURL, bytes/int64(churnedUploadTime/time.Second)))
+			harness.RestoreURL, bytes/int64(c.slowdown*churnedUploadTime/time.Second)))
 		test(c)
 	})
 }
 
-// churnUntil changes 100 rows per second, and deletes some of them. It reports whether done became true in time.
+// churnUntil changes 100 rows per second, and deletes some of them. It reports whether done became true in time. Both
+// the rate and the limit are subject to the slowdown.
 func (c churnedTable) churnUntil(limit time.Duration, done func() bool) bool {
 	for range limit / time.Second {
 		c.writeKeys(c.Rand().Perm(churnedRows)[:100], func(k int) string {
@@ -60,6 +68,7 @@ func (c churnedTable) churnUntil(limit time.Duration, done func() bool) bool {
 			}
 			return c.insertKiB(k)
 		})
+		c.RunFor((c.slowdown - 1) * time.Second)
 		if done() {
 			return true
 		}
@@ -79,9 +88,8 @@ func (c churnedTable) awaitBases() {
 	}
 }
 
-// wantExactRestore checks a restore to the present, which must combine base backups of several ranges.
-func (c churnedTable) wantExactRestore() {
-	q := report.RestoreRequest{Keyspace: "large", Table: "t", As: "restored", Time: c.point()}
+// planned returns each node's part in a restore of the table to a time.
+func (c churnedTable) planned(at int64) (parts []chain.TablePart) {
 	c.RunFor(5 * time.Second)
 	c.Do("plan", func(*sim.Actor) error {
 		u, _ := bucket.ParseURL(harness.RestoreURL)
@@ -92,13 +100,28 @@ func (c churnedTable) wantExactRestore() {
 		if err := catalog.Refresh(context.Background()); err != nil {
 			return err
 		}
-		plan, err := catalog.Plan(context.Background(), chain.Query{Time: q.Time, Keyspace: q.Keyspace})
-		hasRanges := func(p *chain.Part) bool { return len(p.Tables) > 0 && len(p.Tables[0].Starts) > 1 }
-		if err == nil && !slices.ContainsFunc(plan.Parts, hasRanges) {
-			c.Errorf("the restore uses no base backup of a token range")
+		plan, err := catalog.Plan(context.Background(), chain.Query{Time: at, Keyspace: "large"})
+		if err != nil {
+			return err
 		}
-		return err
+
+		for _, p := range plan.Parts {
+			parts = append(parts, p.Tables...)
+		}
+		return nil
 	})
+	if len(parts) == 0 {
+		c.T.Fatal("no restore can be planned")
+	}
+	return parts
+}
+
+// wantExactRestore checks a restore to the present, which must combine base backups of several ranges.
+func (c churnedTable) wantExactRestore() {
+	q := report.RestoreRequest{Keyspace: "large", Table: "t", As: "restored", Time: c.point()}
+	if !slices.ContainsFunc(c.planned(q.Time), func(p chain.TablePart) bool { return len(p.Starts) > 1 }) {
+		c.Errorf("the restore uses no base backup of a token range")
+	}
 
 	c.node.Disk().SetCapacity(1 << 30)
 	c.restore(q)
@@ -109,18 +132,24 @@ func TestBaseBackupEndsUnderOverwrites(t *testing.T) {
 	testenv.NeedLong(t)
 	never := func() bool { return false }
 
-	t.Run("the first one", func(t *testing.T) {
-		inChurnedTable(t, func(c churnedTable) {
-			began := time.Now()
-			c.awaitBases()
-			t.Logf("took %v, and %v without writes", time.Since(began), churnedUploadTime)
-			c.RunJob(c.node, "/backup/prune", "{}", "")
-			c.wantExactRestore()
+	for _, strategy := range []struct{ name, compaction string }{
+		{"size-tiered", sizeTiered},
+		{"leveled", "{'class': 'LeveledCompactionStrategy', 'min_sstable_size': 4096}"},
+		{"unified", "{'class': 'UnifiedCompactionStrategy', 'sstable_growth': '0', 'min_sstable_size': '8KiB'}"},
+	} {
+		t.Run(strategy.name, func(t *testing.T) {
+			inChurnedTable(t, strategy.compaction, func(c churnedTable) {
+				began := time.Now()
+				c.awaitBases()
+				t.Logf("took %v, and %v without writes", time.Since(began), c.slowdown*churnedUploadTime)
+				c.RunJob(c.node, "/backup/prune", "{}", "")
+				c.wantExactRestore()
+			})
 		})
-	})
+	}
 
 	t.Run("a kill and a join", func(t *testing.T) {
-		inChurnedTable(t, func(c churnedTable) {
+		inChurnedTable(t, sizeTiered, func(c churnedTable) {
 			c.churnUntil(churnedUploadTime/2, never)
 			c.KillAndWait(c.node)
 			c.RestartAndWait(c.node)
@@ -134,7 +163,7 @@ func TestBaseBackupEndsUnderOverwrites(t *testing.T) {
 
 	// The newest base backups of the later ranges are then parts of one of the whole ring, as release 0.6.0 makes them.
 	t.Run("half of the second one", func(t *testing.T) {
-		inChurnedTable(t, func(c churnedTable) {
+		inChurnedTable(t, sizeTiered, func(c churnedTable) {
 			c.node.Disk().SetCapacity(1 << 30)
 
 			// One SSTable of the first base backup has these rows all over the ring. They are purged before the
@@ -146,6 +175,7 @@ func TestBaseBackupEndsUnderOverwrites(t *testing.T) {
 			c.MustCtl(c.node, "compact large")
 			c.writeKeys(purged, c.insertKiB)
 			c.RunJob(c.node, "/backup/now", "{}", "")
+			first := c.planned(c.point())[0].From
 			c.writeKeys(purged, func(k int) string { return fmt.Sprintf("DELETE FROM large.t WHERE k = %d", k) })
 			c.RunFor(time.Minute)
 			c.MustCtl(c.node, "flush large")
@@ -159,6 +189,9 @@ func TestBaseBackupEndsUnderOverwrites(t *testing.T) {
 			c.churnUntil(churnedUploadTime/3, never)
 			c.Operate(c.node, "/backup/enable", `{"bytes_per_second": 1024}`)
 			c.RunJob(c.node, "/backup/prune", "{}", "")
+			if from := c.planned(c.point())[0].From; from != first {
+				c.Errorf("the restore begins at %v, and not with the first base backup at %v", from, first)
+			}
 			c.wantExactRestore()
 		})
 	})

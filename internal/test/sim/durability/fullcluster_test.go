@@ -31,10 +31,14 @@ type fullCluster struct {
 	acknowledged []int
 }
 
+func newFullCluster(r *harness.Cluster, table string) *fullCluster {
+	return &fullCluster{Cluster: r, table: table, nextKey: 1_000_000}
+}
+
 // fillEqualDisks gives the nodes disks that leave the fullest of them some spare bytes, and inserts rows until all
 // refuse them.
 func fillEqualDisks(r *harness.Cluster, table string, nodes []*sim.Node, spareBytes int64) *fullCluster {
-	c := &fullCluster{Cluster: r, table: table, nextKey: 1_000_000}
+	c := newFullCluster(r, table)
 	for _, n := range nodes {
 		volume := harness.Admin[report.Volumes](r, n, "/volumes", "").Volumes[0]
 		c.diskBytes = max(c.diskBytes, n.UsedBytes()+volume.HeadroomBytes+spareBytes)

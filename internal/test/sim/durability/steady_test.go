@@ -64,14 +64,18 @@ func TestSteadyStateShort(t *testing.T) {
 	testenv.Slow(t)
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
 
-	runSteadyState(t, testenv.Seed(0), steadyScale{
-		steps:             10,
+	runSteadyState(t, testenv.Seed(0), smallSteadyScale(10))
+}
+
+func smallSteadyScale(steps int) steadyScale {
+	return steadyScale{
+		steps:             steps,
 		stepTime:          25 * time.Second,
 		shardBytes:        128 << 10,
 		overwrittenRows:   14_000,
 		overwritesPerStep: 420,
 		jobsPerStep:       100,
-	})
+	}
 }
 
 // steadyScale is the size of a run.

@@ -102,6 +102,12 @@ func hardships() []hardship {
 			x.CutLinks(x.Nodes, sim.Fault{Kind: sim.Isolate, A: slices.Index(x.Nodes, n)}, true)
 			return []*sim.Node{n}, func() {}
 		}},
+		{"rate limit", func(x *trial) ([]*sim.Node, func()) {
+			const set = "config set --persist native_transport_"
+			x.MustCtl(x.anyNode(), set+"max_requests_per_second 1")
+			x.MustCtl(x.anyNode(), set+"rate_limiting_enabled true")
+			return nil, func() { x.MustCtl(x.anyNode(), set+"rate_limiting_enabled false") }
+		}},
 	}
 }
 

@@ -57,6 +57,11 @@ func fills() []fill {
 
 // fillAndGetOut fills one node or all of the first datacenter, while the clients go on.
 func (o *operator) fillAndGetOut() {
+	if o.draw("a node dies while all are full", 3) == 0 {
+		o.loseNodeWhileAllAreFull()
+		return
+	}
+
 	f, full := fills()[o.draw("fill", len(fills()))], o.nodesIn("dc1")
 	if o.draw("one full node", 2) == 0 {
 		full = []*sim.Node{o.anyOf(full)}
@@ -93,6 +98,66 @@ func (o *operator) fillAndGetOut() {
 
 	leaveHeadroom(o.Cluster, o.Nodes...)
 	o.Must(o.Nodes[0], helenus.All, "INSERT INTO near.ballast (k) VALUES (-1)")
+	o.Define("DROP TABLE near.ballast")
+	o.AwaitStable(5 * time.Minute)
+}
+
+// loseNodeWhileAllAreFull fills the disks of the first datacenter, and replaces one of its nodes on a disk of the same
+// size. A join or a DELETE must then make the cluster writable.
+func (o *operator) loseNodeWhileAllAreFull() {
+	o.T.Logf("at %v: all disks fill up, and a node dies", o.Elapsed().Round(time.Millisecond))
+	leaveHeadroom(o.Cluster, o.Nodes...)
+	o.Define(ballastTable("near"))
+	c := newFullCluster(o.Cluster, "near.ballast")
+	for i := 0; i < 6*ballastRows/50 && !o.T.Failed(); i++ {
+		if err := c.insert(helenus.LocalQuorum, 50); err != nil {
+			o.Errorf("insert the ballast: %v", err)
+		}
+	}
+	o.FlushAll()
+	o.RunFor(10 * time.Second)
+
+	// The nodes own unequal shares, so only disks that fit those shares are full together. A node
+	// that owns next to nothing has no headroom, and cannot be full.
+	full := slices.DeleteFunc(o.nodesIn("dc1"), func(n *sim.Node) bool { return n.UsedBytes() < diskBytes/6 })
+	o.retry("filling the disks", func() error {
+		enterHeadroom(o.Cluster, 16<<10, full...)
+		o.RunFor(5 * time.Second)
+		findings := fullDiskFindings(o.Cluster)
+		if slices.ContainsFunc(full, func(n *sim.Node) bool { return findingOf(findings, n) == nil }) {
+			return fmt.Errorf("the doctor reports only %+v", findings)
+		}
+		return nil
+	})
+
+	dead := o.anyOf(full)
+	usage, _ := dead.Disk().DiskUsage("/") // the root exists
+	c.diskBytes = int64(usage.Total)
+	o.T.Logf("%s dies, and had used %d of %d bytes", dead.Name(), dead.UsedBytes(), c.diskBytes)
+	o.lostDisks = true
+	o.timeline.LoseDisk(o.now())
+	o.LoseAll(dead)
+
+	dead.Options.Thresholds.StreamUnitBytes = wholeUnitBytes
+	fresh := o.addReplacement(dead)
+	fresh.Disk().SetCapacity(c.diskBytes)
+	c.awaitReplacement(fresh)
+	o.T.Logf("its replacement uses %d bytes", fresh.UsedBytes())
+
+	if o.draw("a join ends the shortage", 2) == 0 {
+		o.T.Log("a node joins each rack")
+		for range o.layout.Racks { // new nodes take the racks in turn
+			o.addNode("dc1").Disk().SetCapacity(2 * c.diskBytes)
+		}
+		o.AwaitStable(10 * time.Minute)
+		o.balanceByBytes() // their tokens may be random
+	} else {
+		o.T.Log("most rows are deleted")
+		c.deleteMost()
+	}
+	c.awaitWritable()
+
+	leaveHeadroom(o.Cluster, o.Nodes...)
 	o.Define("DROP TABLE near.ballast")
 	o.AwaitStable(5 * time.Minute)
 }
@@ -153,10 +218,14 @@ func (o *operator) followFirstAdvice(findings []report.Finding) (advised []*sim.
 	}
 	o.AwaitStable(5 * time.Minute)
 	if mustBalance {
-		// The command asks before it runs a plan that leaves some node beyond the tolerance.
-		o.RunUntil(10*time.Minute, o.launch(command{line: "ctl balance run --by bytes --yes"}, o.Nodes[0]).ended.Load)
+		o.balanceByBytes()
 	}
 	return advised
+}
+
+func (o *operator) balanceByBytes() {
+	// The command asks before it runs a plan that leaves some node beyond the tolerance.
+	o.RunUntil(10*time.Minute, o.launch(command{line: "ctl balance run --by bytes --yes"}, o.Nodes[0]).ended.Load)
 }
 
 func (o *operator) followOnNode(n *sim.Node, advice string) {

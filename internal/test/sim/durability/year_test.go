@@ -414,6 +414,9 @@ func (y *year) shrink() {
 			return
 		}
 		y.T.Logf("at %v: %s leaves", y.Elapsed().Round(time.Second), n.Name())
+
+		// Its roomy disk has half as much garbage as data. The receivers would have to take that too, and a margin.
+		y.MustCtl(n, "garbagecollect -g CELL ks")
 		y.startPlannedWork(terminal{fleet: &fleet{Cluster: y.Cluster}, host: n}, "decommission")
 		y.discard(n)
 		y.awaitHealing("a decommission", y.checkWhole)
