@@ -41,9 +41,8 @@ func TestRestoreAfterLosingCluster(t *testing.T) {
 	s.bulk.Keyspace = "k"
 	from := s.startObjectStore()
 	s.install()
-	for _, m := range s.servers[3:5] {
-		s.join(m, "")
-	}
+	s.join(s.servers[3], "--rack zone-a ")
+	s.join(s.servers[4], "--rack zone-b ")
 	s.createOrders("'datacenter1': 3", s.members)
 	s.desk.Run(superuserCQL + `"` + strings.Join(s.timeline.Tables(), "; ") + `"`)
 	setup := s.bulkLoad(preset.Insert, 0, 1)
@@ -162,7 +161,7 @@ func markTime() time.Time {
 func (s *backupSite) live() (times []time.Time) {
 	mark := func() { times = append(times, markTime()) }
 	mark()
-	s.join(s.servers[5], "")
+	s.join(s.servers[5], "--rack zone-c ")
 	mark()
 	s.insist(s.timeline.Thin)
 	s.insist(s.timeline.Truncate)
