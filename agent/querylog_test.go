@@ -48,14 +48,14 @@ func TestFullQueryLog(t *testing.T) {
 	for line := range bytes.Lines(auditFiles(t, disk, report.QueryLogName)) {
 		var q report.LoggedQuery
 		must(nil, json.Unmarshal(line, &q))
-		fmt.Fprintln(&got, q.User, q.Keyspace, q.BatchKind, q.Query, q.Values, q.Truncated)
+		fmt.Fprintln(&got, q.User, q.Keyspace, q.BatchKind, q.Query, q.Values, len(q.Bound), q.Redacted, q.Truncated)
 	}
-	const want = `cassandra ks  INSERT INTO t (k, v) VALUES (?, ?) [1 'it''s'] false
-cassandra ks  INSERT INTO t (k, v) VALUES (?, ?) [1 (10000 bytes)] true
-cassandra ks LOGGED INSERT INTO t (k, v) VALUES (?, ?) [1 null] false
-cassandra ks LOGGED DELETE FROM ks.t WHERE k = ? [1] false
-cassandra ks  UPDATE t SET password = ? WHERE k = ? [] false
-cassandra ks  CREATE ROLE ann WITH PASSWORD = ? AND LOGIN = ? [] false
+	const want = `cassandra ks  INSERT INTO t (k, v) VALUES (?, ?) [1 'it''s'] 2 false false
+cassandra ks  INSERT INTO t (k, v) VALUES (?, ?) [1 (10000 bytes)] 0 false true
+cassandra ks LOGGED INSERT INTO t (k, v) VALUES (?, ?) [1 null] 2 false false
+cassandra ks LOGGED DELETE FROM ks.t WHERE k = ? [1] 1 false false
+cassandra ks  UPDATE t SET password = ? WHERE k = ? [] 0 true false
+cassandra ks  CREATE ROLE ann WITH PASSWORD = ? AND LOGIN = ? [] 0 true false
 `
 	if got.String() != want {
 		t.Errorf("logged\n%s\nwant\n%s", &got, want)

@@ -35,7 +35,8 @@ func (ex *execution) logQueries(err *helenus.Error) {
 
 	q := audit.Query{Started: ex.started, Took: ex.engine.opts.Now().Sub(ex.started), User: ex.auditUser(),
 		Source: req.Session.Client, Protocol: req.Session.Version, Consistency: req.Params.Consistency,
-		Serial: req.Params.SerialConsistency, Timestamp: ex.timestamp, PageSize: req.Params.PageSize}
+		Serial: req.Params.SerialConsistency, Timestamp: ex.timestamp, PageSize: req.Params.PageSize,
+		Page: len(req.Params.PagingState) > 0}
 	if err != nil {
 		q.Error = errorKind(err.Code)
 	}
@@ -51,11 +52,16 @@ func (ex *execution) logQueries(err *helenus.Error) {
 			values = req.Batch[i].Values
 		}
 		q.Text, q.Keyspace = s.text, s.keyspace
-		if aboutRoles || mentionsPassword(s.text) {
+		q.Redacted = aboutRoles || mentionsPassword(s.text)
+		if q.Redacted {
 			q.Text = parse.HideValues(s.text)
 			values = nil
 		}
 		q.Values, q.Truncated = appendLiterals(q.Values[:0], values, s.markers)
+		q.Bound = q.Bound[:0]
+		for _, v := range values[:len(q.Values)] {
+			q.Bound = append(q.Bound, audit.BoundValue{Bytes: v.Bytes, Unset: v.Unset})
+		}
 		ex.engine.opts.Audit.LogQuery(&q)
 	}
 }

@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"encoding/base64"
 	"encoding/hex"
 	"net/netip"
 	"strconv"
@@ -23,12 +24,22 @@ type Query struct {
 	BatchKind           string
 	Keyspace            string // the default keyspace
 	Text                string
-	Values              []string // the bound values, as CQL literals
-	Truncated           bool     // the caller has left out some of the values
+	Values              []string     // the bound values, as CQL literals
+	Bound               []BoundValue // the same values, as the client sent them
+	Truncated           bool         // the caller has left out some of the values
+	Page                bool         // the request asked for a page after the first
+	Redacted            bool         // Text has lost its literals, and no values are logged
 	Error               string
 }
 
-// ValuesBytesMax limits the bound values of one statement, after escaping. It keeps a line below queueBytesMin.
+// BoundValue is a value in the encoding of the native protocol. A nil Bytes is null.
+type BoundValue struct {
+	Bytes []byte
+	Unset bool
+}
+
+// ValuesBytesMax limits both forms of the bound values of one statement together, after escaping. It keeps a line below
+// queueBytesMin.
 const ValuesBytesMax = 32 << 10
 
 // appendJSON appends the statement as one line, which report.LoggedQuery can decode.
@@ -55,7 +66,18 @@ func (q *Query) appendJSON(b []byte, host string) []byte {
 	b = appendField(b, `,"batch_kind":"`, q.BatchKind, nameBytesMax, &truncated)
 	b = appendField(b, `,"keyspace":"`, q.Keyspace, nameBytesMax, &truncated)
 	b = appendField(b, `,"query":"`, q.Text, OperationBytesMax, &truncated)
-	b = appendValues(b, q.Values, &truncated)
+	if q.Redacted {
+		b = append(b, `,"redacted":true`...)
+	} else {
+		end := len(b) + ValuesBytesMax
+		b = appendValues(b, q.Values, &truncated)
+		if !truncated {
+			b = appendBound(b, q.Bound, end)
+		}
+	}
+	if q.Page {
+		b = append(b, `,"page":true`...)
+	}
 	b = appendField(b, `,"error":"`, q.Error, errorBytesMax, &truncated)
 	return appendEnd(b, truncated)
 }
@@ -76,4 +98,29 @@ func appendValues(b []byte, values []string, truncated *bool) []byte {
 		start = `,"`
 	}
 	return append(b, ']')
+}
+
+// appendBound appends the field "bound" if all of it fits before the offset end. A replay has no use for a part.
+func appendBound(b []byte, values []BoundValue, end int) []byte {
+	if len(values) == 0 {
+		return b
+	}
+	without := len(b)
+	b = append(b, `,"bound":[`...)
+	for _, v := range values {
+		switch {
+		case v.Unset:
+			b = append(b, `"unset",`...)
+		case v.Bytes == nil:
+			b = append(b, `null,`...)
+		default:
+			b = base64.StdEncoding.AppendEncode(append(b, '"'), v.Bytes)
+			b = append(b, `",`...)
+		}
+		if len(b) > end {
+			return b[:without]
+		}
+	}
+	b[len(b)-1] = ']'
+	return b
 }

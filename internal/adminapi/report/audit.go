@@ -61,6 +61,9 @@ type LoggedQuery struct {
 	Keyspace    string    `json:"keyspace,omitempty"`
 	Query       string    `json:"query,omitempty"`
 	Values      []string  `json:"values,omitempty"`
+	Bound       []*string `json:"bound,omitempty"` // the values in base64; nil for null, and "unset" for unset
+	Page        bool      `json:"page,omitempty"`
+	Redacted    bool      `json:"redacted,omitempty"`
 	Error       string    `json:"error,omitempty"`
 	Truncated   bool      `json:"truncated,omitempty"`
 	Count       int       `json:"count,omitempty"` // of dropped statements
