@@ -141,6 +141,9 @@ func schemaVersion(ctx context.Context, conn *client.Conn) (string, error) {
 	return string(rows[0][0]), nil
 }
 
+// DriverName is the name with which the connections of a run introduce themselves.
+const DriverName = "helenus-stress"
+
 // connectMax is the timeout for opening a connection.
 const connectMax = 10 * time.Second
 
@@ -152,7 +155,7 @@ func (c *Config) connect(ctx context.Context, address string) (*client.Conn, err
 		Username:    c.Username,
 		Password:    c.Password,
 		InFlightMax: min(2*c.Depth, depthMax),
-		DriverName:  "helenus-stress",
+		DriverName:  DriverName,
 		Version:     c.Version,
 	}
 	if c.LZ4 {

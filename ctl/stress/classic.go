@@ -31,7 +31,7 @@ const classicCommand = "classic"
 const builtinCommand = "builtin"
 
 // ownCommands lists the subcommands that have ctl's own syntax.
-var ownCommands = []string{builtinCommand, "explain", "init", "capacity", "compare"}
+var ownCommands = []string{builtinCommand, "explain", "init", "capacity", "compare", "replay"}
 
 // routeClassic recognizes a cassandra-stress command line, and rewrites it to "stress classic -- ...". The double dash
 // keeps pflag from parsing options such as -rate. Other command lines are returned unchanged.

@@ -92,6 +92,9 @@ builtin is a load with ordinary flags, three replicas and LOCAL_QUORUM.`,
 		cli.Define("compare FIRST.json SECOND.json | compare --nodes FIRST --nodes SECOND COMMAND LINE",
 			"Compare the performance of two runs or two clusters", "ctl stress compare old.json new.json\n"+
 				"ctl stress compare --nodes 10.0.0.1 --nodes 10.1.0.1 read -rate threads=50", compareCmd(c)),
+		cli.Define("replay DIRECTORY...", "Replay full query logs as a load, or compare two clusters' results for them",
+			"ctl stress replay logs/node1 logs/node2 --node 10.1.0.1 --speed 2 --html replay.html\n"+
+				"ctl stress replay logs/node1 logs/node2 --node 10.1.0.1 --compare 10.0.0.1", replayCmd(c)),
 		cli.Define(builtinCommand, "Run the built-in load, which verifies what it reads",
 			"ctl stress builtin write -n 100k", builtinCmd(c)))
 	return cmd
@@ -265,8 +268,12 @@ func (f *stressFlags) complete(kind string) error {
 		}
 	}
 
-	f.cfg.Addresses = nil
-	nodes := f.nodes
+	f.cfg.Addresses = withCQLPort(f.nodes)
+	return f.mix(kind)
+}
+
+// withCQLPort returns contact points as host:port.
+func withCQLPort(nodes []string) (addresses []string) {
 	if len(nodes) == 0 {
 		nodes = []string{"127.0.0.1"} // unless campaignEnv finds ctl's node
 	}
@@ -274,10 +281,9 @@ func (f *stressFlags) complete(kind string) error {
 		if _, _, err := net.SplitHostPort(node); err != nil {
 			node = net.JoinHostPort(strings.Trim(node, "[]"), "9042")
 		}
-		f.cfg.Addresses = append(f.cfg.Addresses, node)
+		addresses = append(addresses, node)
 	}
-
-	return f.mix(kind)
+	return addresses
 }
 
 // mix sets the operation mix, and the default length of a run that has no limit.

@@ -72,8 +72,10 @@ type Campaign struct {
 	seeds     *ops.Seeds        // see loadSpec.Resume
 	ranges    *ops.Ranges       // likewise
 	workers   []*worker
+	replayed  stress.Load // if set, it replaces the load of the settings
 	// clientLoad is the load on the busiest client in the last run.
 	clientLoad ClientLoad
+	legend     []string // explains the names of the kinds in the reports
 }
 
 // Run executes a command line.
@@ -431,7 +433,10 @@ func (l ClientLoad) String() string {
 
 // run runs a load on the workers, or on this machine if there are none.
 func (c *Campaign) run(ctx context.Context, spec loadSpec, cfg stress.Config) (res *stress.Result, err error) {
-	cfg.Load, err = c.load(spec)
+	cfg.Load = c.replayed
+	if cfg.Load == nil {
+		cfg.Load, err = c.load(spec)
+	}
 	if err != nil {
 		return nil, err
 	}

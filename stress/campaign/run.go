@@ -171,7 +171,7 @@ func (c *Campaign) measure(ctx context.Context, cfg stress.Config) (*stress.Resu
 	c.logs.result(watch.series)
 	if !c.Log.NoSummary {
 		var gc *report.Collections
-		if c.Preset == nil {
+		if c.Preset == nil && c.replayed == nil {
 			gc = new(report.Collections)
 		}
 		report.Results(c.out, res, c.Rate.Throttle > 0, gc)
@@ -280,7 +280,7 @@ func (w *watcher) follow(ctx context.Context, load loadSpec, cfg stress.Config) 
 	res, err := c.run(ctx, load, cfg)
 	c.bar.Show("")
 	w.series.Server = o.end()
-	w.series.Notes = c.notes(w.series.Server)
+	w.series.Notes = append(c.notes(w.series.Server), c.legend...)
 	if res != nil {
 		w.series.End(res)
 	}

@@ -1,0 +1,256 @@
+package replay
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"helenus"
+	"helenus/internal/cql/client"
+	"helenus/internal/cql/proto"
+	"helenus/internal/token"
+	"helenus/stress"
+)
+
+// A Load reads ahead by this much, so that operations need not wait for the disk.
+const (
+	readyMax      = 4096
+	readyBytesMax = 16 << 20
+)
+
+// Load is a stress.Load that sends the requests of a plan once. It needs protocol v5, in which a request has a
+// keyspace.
+type Load struct {
+	plan     *Plan
+	conn     *client.Conn // only to build requests
+	keyspace string
+
+	ready      chan *request
+	readyBytes *semaphore.Weighted
+	stop       context.CancelFunc
+	reading    sync.WaitGroup
+	readErr    error
+
+	timestamp atomic.Int64 // of the latest write
+	unset     atomic.Int64
+}
+
+// NewLoad prepares the plan's statements on conn, and starts to read the log. The caller must close the Load.
+func NewLoad(ctx context.Context, plan *Plan, conn *client.Conn) (*Load, error) {
+	l := &Load{plan: plan, conn: conn, ready: make(chan *request, readyMax),
+		readyBytes: semaphore.NewWeighted(readyBytesMax)}
+	for _, s := range plan.statements.all {
+		if s.skip != "" || (s.read == nil && !plan.opts.Writes) {
+			continue
+		}
+		// A statement that the node rejects is sent as text, so that each of its requests counts as an error.
+		prepared, err := conn.Prepare(ctx, s.text, s.keyspace)
+		if err != nil && !isFromNode(err) {
+			return nil, err
+		}
+		s.prepared = prepared
+		if prepared != nil && l.keyspace == "" {
+			l.keyspace = s.table.Keyspace
+		}
+	}
+
+	ctx, l.stop = context.WithCancel(ctx)
+	started := make(chan struct{})
+	l.reading.Go(func() { l.readErr = l.read(ctx, sync.OnceFunc(func() { close(started) })) })
+	<-started // otherwise filling the buffers would count as latency of the first operations
+	return l, nil
+}
+
+func isFromNode(err error) bool {
+	_, ok := errors.AsType[*helenus.Error](err)
+	return ok
+}
+
+func (l *Load) read(ctx context.Context, started func()) error {
+	defer close(l.ready)
+	defer started()
+	for r, err := range l.plan.newStream().requests(ctx) {
+		if err != nil {
+			return err
+		}
+		started()
+		if err := l.readyBytes.Acquire(ctx, weight(r)); err != nil {
+			return err
+		}
+		select {
+		case l.ready <- r:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+func weight(r *request) int64 { return int64(min(r.SizeBytes(), readyBytesMax)) }
+
+// Close stops reading, and returns the error that ended the load before the end of the log, if any.
+func (l *Load) Close() error {
+	l.stop()
+	l.reading.Wait()
+	if errors.Is(l.readErr, context.Canceled) {
+		return nil
+	}
+	return l.readErr
+}
+
+// Keyspace returns the keyspace whose requests can be routed to their replicas. It may be empty.
+func (l *Load) Keyspace() string { return l.keyspace }
+
+// UnsetValues returns how many empty values of a Cassandra log were sent as unset.
+func (l *Load) UnsetValues() int64 { return l.unset.Load() }
+
+// Kinds implements stress.Load.
+func (l *Load) Kinds() (names []string) {
+	for _, k := range l.plan.Kinds {
+		names = append(names, k.Name)
+	}
+	return names
+}
+
+// Prepare implements stress.Load. It prepares all statements, because the kinds of batches share theirs.
+func (l *Load) Prepare(ctx context.Context, conn *client.Conn, _ int) error {
+	for _, s := range l.plan.statements.all {
+		if s.prepared == nil {
+			continue
+		}
+		// If the node rejects a statement by now, only the requests of that statement should fail.
+		if _, err := conn.Prepare(ctx, s.text, s.keyspace); err != nil && !isFromNode(err) {
+			return err
+		}
+	}
+	return nil
+}
+
+// NewOperation implements stress.Load.
+func (l *Load) NewOperation() stress.Operation { return &operation{load: l} }
+
+// nextTimestamp returns the current time, or later than every earlier result. With its recorded timestamp, a write
+// would lose against the data that is there, and against every replayed lightweight transaction.
+func (l *Load) nextTimestamp() helenus.Timestamp {
+	for {
+		last := l.timestamp.Load()
+		next := max(last+1, time.Now().UnixMicro())
+		if l.timestamp.CompareAndSwap(last, next) {
+			return helenus.Timestamp(next)
+		}
+	}
+}
+
+func (l *Load) encode(r *request) *proto.Request {
+	var out *proto.Request
+	switch first := r.statements[0]; {
+	case r.IsBatch:
+		out = &proto.Request{Header: proto.Header{Op: proto.OpBatch}, BatchType: r.BatchType}
+		for i, s := range r.statements {
+			item := proto.BatchItem{Values: r.Statements[i].Values}
+			if s.prepared != nil {
+				item.ID = s.prepared.ID
+			} else {
+				item.Text = []byte(s.text)
+			}
+			out.Batch = append(out.Batch, item)
+		}
+	case first.prepared != nil:
+		out = l.conn.ExecuteRequest(first.prepared, r.Statements[0].Values...)
+	default:
+		out = l.conn.QueryRequest(first.text, r.Statements[0].Values...)
+	}
+
+	params := &out.Params
+	if r.keyspace != "" && out.Op != proto.OpExecute {
+		params.Keyspace = []byte(r.keyspace)
+	}
+	params.Consistency = r.Consistency
+	if !l.plan.opts.Writes {
+		params.Consistency = withoutPaxos(r.Consistency)
+	}
+	if r.isRead() {
+		params.PageSize = r.PageSize
+		return out
+	}
+
+	params.Flags |= proto.ParamTimestamp
+	params.Timestamp = l.nextTimestamp()
+	if r.Serial.IsSerial() {
+		params.Flags |= proto.ParamSerial
+		params.Serial = r.Serial
+	}
+	return out
+}
+
+// operation is a request with its pages.
+type operation struct {
+	load        *Load
+	request     *request
+	sent        *proto.Request
+	pages, rows int
+}
+
+// Begin implements stress.Operation.
+func (o *operation) Begin(uint64) (kind int, _ *proto.Request) {
+	l := o.load
+	r, ok := <-l.ready
+	if !ok {
+		return 0, nil
+	}
+	l.readyBytes.Release(weight(r))
+	l.unset.Add(r.restoreUnset())
+	*o = operation{load: l, request: r, sent: l.encode(r)}
+	return l.plan.kind(r), o.sent
+}
+
+// HandleResponse implements stress.Operation.
+func (o *operation) HandleResponse(response *proto.Response) stress.OpResult {
+	if !o.request.isRead() {
+		return stress.OpResult{Partitions: 1, Rows: len(o.request.statements)}
+	}
+	o.pages++
+	o.rows += response.Rows.Count
+	if state := response.Rows.PagingState; state != nil && o.pages < o.request.pages {
+		o.sent.Params.PagingState = append(o.sent.Params.PagingState[:0], state...)
+		return stress.OpResult{Next: o.sent}
+	}
+	return stress.OpResult{Partitions: 1, Rows: o.rows}
+}
+
+// Where implements stress.Operation.
+func (o *operation) Where() string { return o.load.plan.where(o.request) }
+
+// Failed implements stress.ErrorMapper.
+func (o *operation) Failed(err error) error { return o.load.plan.redact(err) }
+
+// Ended implements stress.Ender. An idle operation would otherwise keep its record in memory.
+func (o *operation) Ended(error) { *o = operation{load: o.load} }
+
+// Token implements stress.Router.
+func (o *operation) Token() (int64, bool) {
+	s, values := o.request.statements[0], o.request.Statements[0].Values
+	if s.prepared == nil || len(s.prepared.KeyIndexes) == 0 || s.table.Keyspace != o.load.keyspace {
+		return 0, false
+	}
+	var key []byte
+	for _, i := range s.prepared.KeyIndexes {
+		if i >= len(values) {
+			return 0, false
+		}
+		part := values[i].Bytes
+		if len(s.prepared.KeyIndexes) == 1 {
+			key = part
+			break
+		}
+		key = binary.BigEndian.AppendUint16(key, uint16(len(part)))
+		key = append(append(key, part...), 0)
+	}
+	hash, _ := token.Murmur3(key)
+	return int64(hash), true
+}
