@@ -57,7 +57,7 @@ func replayCmd(c *cli.Context) *cobra.Command {
 	flags.StringSliceVar(&f.nodes, "node", nil,
 		"Contact points of the target, as host or host:port (default: the node that ctl manages, or 127.0.0.1)")
 	flags.StringVar(&f.options.Keyspace, "keyspace", "", "Keyspace of the statements that were logged without one")
-	flags.BoolVar(&f.options.ShowValues, "show-values", false, "Show values and error messages, which contain your data")
+	flags.BoolVar(&f.options.ShowValues, "show-values", false, "Show values and error messages (may contain data)")
 	flags.DurationVarP(&f.duration, "duration", "d", 0, "Stop after this long (default: at the end of the log)")
 
 	flags.StringVar(&f.speedText, "speed", "1", "Multiple of the recorded pace, or max for unthrottled")

@@ -251,24 +251,27 @@ func (c *comparer) attempt(ctx context.Context, r *request, now time.Time) (find
 	if err := both.Wait(); err != nil {
 		return finding{}, err
 	}
+	return c.judge(r, target, reference), nil
+}
 
+func (c *comparer) judge(r *request, target, reference *result) finding {
 	switch {
 	case reference.err != nil:
-		return c.failure(Inconclusive, "the reference", reference.err), nil
+		return c.failure(Inconclusive, "the reference", reference.err)
 	case target.err != nil:
-		return c.failure(Failed, "the target", target.err), nil
+		return c.failure(Failed, "the target", target.err)
 	}
 
 	s := r.statements[0]
 	rules := rulesFor(s.read, usesIndex(s, c.indexed))
 	switch d := rules.compare(target, reference); {
 	case d == difference{}:
-		return finding{outcome: Equal}, nil
+		return finding{outcome: Equal}
 	case rules.isArbitrary(r, target, reference):
 		return finding{Skipped, difference{what: "the rows differ, which a vector search or a part of an index " +
-			"query allows"}}, nil
+			"query allows"}}
 	default:
-		return finding{Different, d}, nil
+		return finding{Different, d}
 	}
 }
 
