@@ -110,6 +110,9 @@ func (c *cluster) read(ctx context.Context, r *request, now time.Time) (*result,
 			return &result{err: err}, ctx.Err()
 		}
 
+		if len(res.rows) > 0 && len(page.Columns) != len(res.columns) {
+			return &result{err: errors.New("the columns changed between two pages")}, nil
+		}
 		res.columns = page.Columns
 		for _, row := range rows {
 			res.rows = append(res.rows, row)
