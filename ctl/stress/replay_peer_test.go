@@ -1,6 +1,7 @@
 package stress
 
 import (
+	"net"
 	"testing"
 
 	"helenus/internal/test/peer"
@@ -15,7 +16,7 @@ func TestReplayOfCassandraLog(t *testing.T) {
 		"--add-exports jdk.compiler/com.sun.tools.javac.file=ALL-UNNAMED "+
 		"--add-opens jdk.compiler/com.sun.tools.javac=ALL-UNNAMED --add-opens java.base/java.lang.reflect=ALL-UNNAMED")
 	cassandra := peer.Start(t, peer.Options{YAML: testagent.LongTimeouts})
-	production := &shop{t: t, address: cassandra.Address() + ":9042"}
+	production := &shop{t: t, address: net.JoinHostPort(cassandra.Address(), "9042")}
 	production.createTables()
 	log := t.TempDir()
 	cassandra.Nodetool(t, "enablefullquerylog", "--path", log)
