@@ -221,7 +221,9 @@ func (f *replayFlags) runLoad(
 	return withExitCode(err)
 }
 
-func (f *replayFlags) runComparison(ctx context.Context, c *cli.Context, plan *replay.Plan, target stress.Config) error {
+func (f *replayFlags) runComparison(
+	ctx context.Context, c *cli.Context, plan *replay.Plan, target stress.Config,
+) error {
 	reference, err := f.reference(c)
 	if err != nil {
 		return err
