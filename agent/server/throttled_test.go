@@ -2,18 +2,24 @@ package server
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
 // TestWaitBehindRateLimit sends at once what the limit allows in half a minute.
 func TestWaitBehindRateLimit(t *testing.T) {
-	const sent, perSecond, waitMax = 150, 5, 10 * time.Second
+	const (
+		sent      = 150
+		perSecond = 5
+		waitMax   = 10 * time.Second
+	)
 	limit := func(o *Options) { o.RequestsPerSecond, o.WaitMax = perSecond, waitMax }
 	inBubble(t, limit, func(h *harness) {
 		nc := h.raw("10.0.0.1")
 		defer nc.Close()
 		send(nc, queries(sent, "park"))
 		time.Sleep(2 * waitMax)
+		synctest.Wait()
 
 		rejected := int(h.server.stats.Overloaded.Load())
 		started := h.engine.takeParked(h.T, sent-rejected)

@@ -66,7 +66,8 @@ func replayCmd(c *cli.Context) *cobra.Command {
 	flags.StringVar(&f.html, "html", "", "Write a self-contained HTML report to this file")
 	flags.StringVar(&f.json, "json", "", "Write the results to this JSON file")
 	flags.StringVar(&f.csv, "csv", "", "Write the intervals to this CSV file")
-	flags.StringVar(&f.write, "write", "", "Also send the writes; give the `name` of a cluster to be discarded")
+	flags.StringVar(&f.write, "write", "",
+		"Also send the writes; give the `name` of a cluster to be discarded")
 	flags.StringVar(&f.admin, "admin", "",
 		"Admin API of a target node for --write, as host:port (default: port 7199 of the first contact point)")
 

@@ -194,8 +194,9 @@ func (c *Cluster) formerImpairment(n *Node) string {
 	hasRestarted := n.Host.UptimeSeconds < outageSeconds && seen.downWitnesses > 0
 	mostAgree := 2*seen.downWitnesses > len(c.responding())-1
 
-	switch stalls := n.Host.Stalls; {
+	switch {
 	case n.hadLongStall():
+		stalls := n.Host.Stalls
 		total := (time.Duration(stalls.TotalMillis) * time.Millisecond).Round(time.Second)
 		return fmt.Sprintf("did not run for %v, in %s", total, count(stalls.Count, "stall"))
 	case hasRestarted || mostAgree:

@@ -23,7 +23,7 @@ type churnedTable struct {
 	node     *sim.Node
 	capacity int64
 	// slowdown divides both the rate of writes and the upload limit.
-	slowdown time.Duration
+	slowdown int64
 }
 
 const (
@@ -46,17 +46,19 @@ func inChurnedTable(t *testing.T, compaction string, test func(c churnedTable)) 
 		c.Define("ALTER TABLE large.t WITH gc_grace_seconds = 0 AND compaction = " + compaction)
 		c.writeKeys(c.Rand().Perm(churnedRows), c.insertKiB)
 		c.MustCtl(c.node, "flush large")
-		c.RunFor(5 * time.Second * c.slowdown * c.slowdown)
+		c.RunFor(c.slowed(c.slowed(5 * time.Second)))
 
 		bytes := (&costBench{Cluster: cluster}).tableBytes(c.node)
 		c.capacity = bytes * (100 - overheadPercent) / 70
 		c.node.Disk().SetCapacity(c.capacity)
 		c.churnUntil(40*time.Second, func() bool { return false })
 		c.Operate(c.node, "/backup/enable", fmt.Sprintf(`{"url": %q, "archive_seconds": 1, "bytes_per_second": %d}`,
-			harness.RestoreURL, bytes/int64(c.slowdown*churnedUploadTime/time.Second)))
+			harness.RestoreURL, bytes/int64(c.slowed(churnedUploadTime)/time.Second)))
 		test(c)
 	})
 }
+
+func (c churnedTable) slowed(d time.Duration) time.Duration { return d * time.Duration(c.slowdown) }
 
 // churnUntil changes 100 rows per second, and deletes some of them. It reports whether done became true in time. Both
 // the rate and the limit are subject to the slowdown.
@@ -68,7 +70,7 @@ func (c churnedTable) churnUntil(limit time.Duration, done func() bool) bool {
 			}
 			return c.insertKiB(k)
 		})
-		c.RunFor((c.slowdown - 1) * time.Second)
+		c.RunFor(c.slowed(time.Second) - time.Second)
 		if done() {
 			return true
 		}
@@ -141,7 +143,7 @@ func TestBaseBackupEndsUnderOverwrites(t *testing.T) {
 			inChurnedTable(t, strategy.compaction, func(c churnedTable) {
 				began := time.Now()
 				c.awaitBases()
-				t.Logf("took %v, and %v without writes", time.Since(began), c.slowdown*churnedUploadTime)
+				t.Logf("took %v, and %v without writes", time.Since(began), c.slowed(churnedUploadTime))
 				c.RunJob(c.node, "/backup/prune", "{}", "")
 				c.wantExactRestore()
 			})

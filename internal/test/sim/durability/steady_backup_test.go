@@ -37,7 +37,11 @@ func TestSteadyBackup(t *testing.T) {
 				return sample.baseAge().Seconds() * float64(bytesPerSecond) / float64(s.diskBytes[sample.node])
 			}},
 		})
-		change := report.BackupChange{URL: new(backupURL), BytesPerSecond: &bytesPerSecond, BaseSeconds: new(int64(300))}
+		change := report.BackupChange{
+			URL:            new(backupURL),
+			BytesPerSecond: &bytesPerSecond,
+			BaseSeconds:    new(int64(300)),
+		}
 		s.Operate(s.Nodes[0], "/backup/enable", harness.JSON(change))
 
 		for step := 0; step < scale.steps && !r.T.Failed(); step++ {
