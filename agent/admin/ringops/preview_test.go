@@ -18,7 +18,7 @@ func TestMovementMustFitOnDisk(t *testing.T) {
 	}
 	const want = "the data would not fit: 10.0.0.3 would receive about 12 GiB and has 12.5 GiB free, but reserves 1 " +
 		"GiB for flushes and compactions. Free some space there, give it data volumes of at least 20 GiB, or add " +
-		"nodes first"
+		"nodes first. The sources send their garbage too, so ctl garbagecollect -g CELL on them may be enough"
 	if err := checkReceivers(append(fits,
 		report.Receiver{Address: "10.0.0.3", Bytes: 12 << 30, ReserveBytes: 1 << 30,
 			FreeBytes: free(25 << 29), NeededDiskBytes: 20 << 30}), remedy); err == nil || err.Error() != want {
