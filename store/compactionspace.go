@@ -170,21 +170,22 @@ func (c *Compactor) cancelLargeMerges() {
 // already. The flush of a snapshot often starts one, whose output would take the space that is left for writes. The
 // caller has references to the SSTables.
 func (t *table) cancelCopiesOf(pinned []*sstable.Table) {
-	t.store.Compactor.mu.Lock()
-	running := slices.Clone(t.store.Compactor.running)
-	t.store.Compactor.mu.Unlock()
+	t.mu.Lock()
+	running := slices.Clone(t.running)
+	t.mu.Unlock()
 
 	for _, c := range running {
 		work := c.kind.work()
 		isBackground := work == diskbudget.Merge || work == diskbudget.Reclaim
-		if c.table != t || !isBackground {
+		if !isBackground {
 			continue
 		}
 
 		inputs := filesNamed(pinned, c.task.Inputs)
 		task := diskbudget.Task{Work: work, Phase: diskbudget.Continuing, IsMove: c.task.Move,
 			InputBytes: compact.Bytes(inputs), EstimatedBytes: c.task.Gain.Written}
-		if _, ok := errors.AsType[*pinnedError](c.checkFits(inputs, task)); ok {
+		err := c.checkFits(inputs, task)
+		if _, isKeptByPins := errors.AsType[*pinnedError](err); isKeptByPins {
 			t.mu.Lock()
 			c.cancelLocked()
 			t.mu.Unlock()

@@ -42,8 +42,8 @@ type Bucket interface {
 type Object struct {
 	Name string // the whole name, including the prefix that was listed
 	Size int64
-	// MayBeArchived means that the object's storage class can keep it from being read. Only Probe tells whether it
-	// does: an operator may have retrieved the object, and in some stores a class of such a name is readable.
+	// MayBeArchived means that the object's storage class can keep it from being read. Only Probe reports whether
+	// it does: an operator may have retrieved the object, and in some stores a class of such a name is readable.
 	MayBeArchived bool
 }
 

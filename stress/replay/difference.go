@@ -15,7 +15,7 @@ import (
 // difference is the first difference between two results. The zero value means that they are equal.
 type difference struct {
 	what string // has no data
-	// values has the data of both sides. It also tells whether a repeated read shows the same difference.
+	// values has the data of both sides. A repeated read with the same values has the same difference.
 	values string
 }
 

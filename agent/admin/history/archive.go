@@ -169,7 +169,8 @@ func (r *Recorder) encode(tables bool) []byte {
 	return codec.Append(nil, subjects)
 }
 
-// encodeBeginning returns the body of the file of a node that starts now, with one unknown step.
+// encodeBeginning returns the body of the file of a node that starts now, with one unknown step: the one that
+// is in progress, and so ends after now.
 func (r *Recorder) encodeBeginning() []byte {
 	now := r.opts.Now()
 	begin := func(step time.Duration) savedTrack {
