@@ -15,7 +15,7 @@ import (
 // WritePriority says how much of a volume's headroom a write may use.
 type WritePriority = diskbudget.Priority
 
-// The priorities, from the lowest to the highest.
+// The priorities.
 const (
 	AddsData   = diskbudget.AddsData
 	ServesRead = diskbudget.ServesRead

@@ -121,6 +121,7 @@ func (s *Store) measureSpace(needs spaceNeeds) ([]VolumeSpace, error) {
 		h.DeleteBytes = cmp.Or(s.opts.DeleteBytes, diskbudget.DeleteShare(dataBytes)/int64(len(volumes)))
 		if volumes[i].hasLog {
 			h.LogBytes = s.log.GrowthBytes(min(s.opts.LogBytesMax, dataBytes))
+			h.LaterLogBytes = max(0, h.LogBytes-s.log.BytesFor(0))
 		}
 	}
 	return volumes, nil

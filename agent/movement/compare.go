@@ -203,7 +203,7 @@ func (m *Mover) compare(ctx context.Context, o copyParams, b *batch, s *step) (e
 				"the sources differ in a cell of %s", bytesize.Format(int64(len(mutation))))
 		}
 		stored.Store(true)
-		return m.opts.Replica.WriteFetched(o.planned, mutation, !o.skipViews)
+		return m.opts.Replica.WriteFetched(o.planned, mutation, o.priority, !o.skipViews)
 	}
 
 	hasViews := len(m.opts.Metadata.State().Schema.ViewsOf(b.table)) > 0

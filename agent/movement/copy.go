@@ -18,6 +18,7 @@ import (
 	"helenus/internal/assert"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
+	"helenus/internal/diskbudget"
 	"helenus/internal/meta"
 	"helenus/internal/pause"
 	"helenus/internal/ring"
@@ -71,6 +72,7 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 		damaged:   map[origin]damage{},
 		unflushed: map[origin]bool{},
 		report:    m.setWaiting,
+		priority:  m.priorityOfCopy(ctx, s),
 	}
 
 	if s.IsReplacing(m.opts.Self) {
@@ -115,6 +117,20 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 		m.opts.Log.Info("streaming for movement finished", "movement", began, "bytes", done)
 	}
 	return nil
+}
+
+// priorityOfCopy returns how much of this node's headroom its copy for the current movement may use.
+func (m *Mover) priorityOfCopy(ctx context.Context, s *meta.State) store.WritePriority {
+	if s.IsReplacing(m.opts.Self) {
+		return store.Replaces
+	}
+
+	// Only a node that is short of space asks its sources for the size, because a sliver fits on any other.
+	if m.opts.Store.IsShortOfSpace() &&
+		diskbudget.IsSliver(m.space.ReceivedBytes(ctx, s, m.opts.Self), m.opts.Store.LoadBytes()) {
+		return store.Replaces
+	}
+	return store.AddsData
 }
 
 // promise keeps the disk space for what a replacement has yet to receive.
@@ -179,7 +195,8 @@ type copyParams struct {
 	ingest func(*store.Incoming) error
 	// skipViews keeps the rows that a comparison of sources stores from updating views.
 	skipViews bool
-	// failIfFull and creditBytes are as in stream.Copy.
+	// priority, failIfFull and creditBytes are as in stream.Copy.
+	priority    store.WritePriority
 	failIfFull  bool
 	creditBytes int64
 	promise     *promise // nil unless this node is a replacement
@@ -416,7 +433,7 @@ func (m *Mover) prepareSource(ctx context.Context, o copyParams, a *attempt, s *
 	}
 
 	if s.node.HostID != m.opts.Self {
-		if err := m.opts.Paxos.Fetch(ctx, targetOf(s.node), o.epoch, wanted); err != nil {
+		if err := m.opts.Paxos.Fetch(ctx, targetOf(s.node), o.epoch, wanted, o.priority); err != nil {
 			return err
 		}
 	}
@@ -504,6 +521,7 @@ func (m *Mover) fetch(ctx context.Context, o copyParams, b *batch, onProgress fu
 		Ranges:      rangesOf(b.parts),
 		Operation:   o.operation,
 		Ingest:      o.ingest,
+		Priority:    o.priority,
 		FailIfFull:  o.failIfFull,
 		CreditBytes: o.creditBytes,
 		// No range is streamed before it has been compared in this attempt, with this primary source. So each unit
@@ -516,7 +534,6 @@ func (m *Mover) fetch(ctx context.Context, o copyParams, b *batch, onProgress fu
 	}
 
 	if o.promise != nil {
-		c.Priority = store.Replaces
 		c.Stored = o.promise.fulfill
 	}
 
@@ -560,7 +577,7 @@ func (m *Mover) Fetch(
 	ctx, cancel := m.contextWhile(ctx, keep)
 	defer cancel()
 	source := wire.Target{ID: from, Addr: n.Broadcast}
-	if err := m.opts.Paxos.Fetch(ctx, source, s.Epoch, tableRanges{table: ranges}); err != nil {
+	if err := m.opts.Paxos.Fetch(ctx, source, s.Epoch, tableRanges{table: ranges}, store.AddsData); err != nil {
 		return err
 	}
 	ranges, err := m.compareIfShortOfSpace(ctx, s, source, t, ranges)

@@ -57,7 +57,9 @@ func (l *copyLog) note(what string, ranges []token.Range) error {
 
 func nameOf(n wire.Target) string { return name(int(n.ID[0]) - 1) }
 
-func (l *copyLog) Fetch(_ context.Context, from wire.Target, _ meta.Epoch, wanted tableRanges) error {
+func (l *copyLog) Fetch(
+	_ context.Context, from wire.Target, _ meta.Epoch, wanted tableRanges, _ store.WritePriority,
+) error {
 	return l.note("rounds of "+nameOf(from), wanted[schema.TableID{1}])
 }
 

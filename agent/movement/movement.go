@@ -38,6 +38,7 @@ type Store interface {
 	Ingest(ctx context.Context, in *store.Incoming) error
 	Space() (free, reserve int64, err error)
 	CheckSpaceFor(bytes int64) error
+	IsShortOfSpace() bool
 	RefetchCredit() int64
 	LoadBytes() int64
 	PromiseToReplacement(bytes int64)
@@ -91,7 +92,8 @@ type Streams interface {
 
 // PaxosState is the state of lightweight transactions. *paxos.Acceptor implements it.
 type PaxosState interface {
-	Fetch(ctx context.Context, from wire.Target, epoch meta.Epoch, wanted map[schema.TableID][]token.Range) error
+	Fetch(ctx context.Context, from wire.Target, epoch meta.Epoch, wanted map[schema.TableID][]token.Range,
+		p store.WritePriority) error
 	Cleanup(ctx context.Context, s *meta.State) (store.CleanupResult, error)
 }
 

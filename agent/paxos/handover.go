@@ -320,15 +320,18 @@ func requestsFor(wanted map[schema.TableID][]token.Range) (requests []*Range) {
 //
 // The caller must go on to copy or compare that node's rows of all these ranges, because the rounds count as applied
 // here if they are applied there. If it cannot, it must start these ranges again: rounds first, and then rows.
+//
+// p is the priority with which those rows are stored on a full disk.
 func (a *Acceptor) Fetch(
 	ctx context.Context, from wire.Target, epoch meta.Epoch, wanted map[schema.TableID][]token.Range,
+	p store.WritePriority,
 ) error {
 	for _, m := range requestsFor(wanted) {
 		assert.Invariant(m.Right.IsMin() || m.Left.Less(m.Right), "paxos: a request for rounds wraps around the ring")
 		// A movement can last longer than its starting epoch stays usable: after a recovery of the metadata, replicas
 		// reject older epochs. Use an epoch that is still accepted.
 		m.Epoch = max(epoch, a.opts.States.State().Epoch.IncarnationStart())
-		if err := a.fetchRange(ctx, from, m); err != nil {
+		if err := a.fetchRange(ctx, from, m, p); err != nil {
 			return fmt.Errorf("paxos: fetch rounds from %s: %w", from, err)
 		}
 	}
@@ -340,7 +343,7 @@ func (a *Acceptor) Fetch(
 	return nil
 }
 
-func (a *Acceptor) fetchRange(ctx context.Context, from wire.Target, m *Range) error {
+func (a *Acceptor) fetchRange(ctx context.Context, from wire.Target, m *Range, p store.WritePriority) error {
 	for more := true; more; more = len(m.After.Key) > 0 {
 		page, err := ask[Records](ctx, a, from, VerbRecords, m)
 		if err != nil {
@@ -350,7 +353,7 @@ func (a *Acceptor) fetchRange(ctx context.Context, from wire.Target, m *Range) e
 		if err != nil {
 			return err
 		}
-		if err := a.storeFetched(ctx, m.Epoch, fetched); err != nil {
+		if err := a.storeFetched(ctx, m.Epoch, fetched, p); err != nil {
 			return err
 		}
 		if err := a.reapply(ctx, m, page.Last.Key, fetched); err != nil {
@@ -411,7 +414,9 @@ func (a *Acceptor) decodeRecords(page *Records) (out []fetchedRecord, err error)
 //
 // It also counts towards majorities while it waits for the source's rows, which may never arrive. If it reported a
 // round as applied, the next round would omit that update too early.
-func (a *Acceptor) storeFetched(ctx context.Context, epoch meta.Epoch, fetched []fetchedRecord) (err error) {
+func (a *Acceptor) storeFetched(
+	ctx context.Context, epoch meta.Epoch, fetched []fetchedRecord, p store.WritePriority,
+) (err error) {
 	l := a.opts.Ledger
 	s := a.opts.States.State()
 	dropApplied := func(r *row.Row) {
@@ -434,11 +439,11 @@ func (a *Acceptor) storeFetched(ctx context.Context, epoch meta.Epoch, fetched [
 		}
 		kept = append(kept, update)
 	}
-	return a.storeInParts(ctx, epoch, kept)
+	return a.storeInParts(ctx, epoch, kept, p)
 }
 
 // storeInParts stores updates in as many mutations as they need. Each round has fitted into one, but a page need not.
-func (a *Acceptor) storeInParts(ctx context.Context, epoch meta.Epoch, updates [][]byte) error {
+func (a *Acceptor) storeInParts(ctx context.Context, epoch meta.Epoch, updates [][]byte, p store.WritePriority) error {
 	const lengthBytes = binary.MaxVarintLen64 // for each update, and for their number
 	for len(updates) > 0 {
 		n := 1
@@ -446,7 +451,7 @@ func (a *Acceptor) storeInParts(ctx context.Context, epoch meta.Epoch, updates [
 		for ; n < len(updates) && size+len(updates[n])+lengthBytes <= a.opts.Store.MutationBytesMax(); n++ {
 			size += len(updates[n]) + lengthBytes
 		}
-		if err := a.store(ctx, epoch, row.AppendMutation(nil, updates[:n]...)); err != nil {
+		if err := a.store(ctx, epoch, row.AppendMutation(nil, updates[:n]...), p); err != nil {
 			return err
 		}
 		updates = updates[n:]
@@ -476,9 +481,9 @@ func ask[T any](ctx context.Context, a *Acceptor, from wire.Target, v wire.VerbI
 	return response, err
 }
 
-func (a *Acceptor) store(ctx context.Context, epoch meta.Epoch, mutation []byte) error {
+func (a *Acceptor) store(ctx context.Context, epoch meta.Epoch, mutation []byte, p store.WritePriority) error {
 	done := make(chan error, 1)
-	a.persist(replica.LocalWrite{Epoch: epoch, Mutation: mutation, IsCopy: true}, func(err error) { done <- err })
+	a.persist(replica.LocalWrite{Epoch: epoch, Mutation: mutation, Priority: p}, func(err error) { done <- err })
 	select {
 	case err := <-done:
 		return err

@@ -27,7 +27,7 @@ func (c *nodes) copyToLast(unmerged bool) {
 	for _, n := range c.all[:len(c.all)-1] {
 		sources = append(sources, n.target)
 	}
-	keep := func(mutation []byte) error { return to.replica.WriteFetched(epoch, mutation, true) }
+	keep := func(mutation []byte) error { return to.replica.WriteFetched(epoch, mutation, store.AddsData, true) }
 	if err := to.repairs.CompareSources(to.ctx, sources, epoch, c.def.ID, all, unmerged, keep); err != nil {
 		c.Fatal(err)
 	}

@@ -9,9 +9,6 @@ import (
 // priorityOf returns how much of a full disk's headroom a write may use; see internal/diskbudget/doc.go. Deletes are
 // recognized by their contents, so they count as such on every path: as hints, batches, repairs and Paxos commits.
 func (r *Replica) priorityOf(w *LocalWrite) store.WritePriority {
-	if w.IsCopy && r.opts.States.State().IsReplacing(r.opts.Self) {
-		return store.Replaces
-	}
 	if w.Priority >= store.Deletes || !r.opts.Store.IsShortOfSpace() {
 		return w.Priority
 	}

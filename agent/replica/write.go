@@ -28,7 +28,6 @@ type LocalWrite struct {
 	Repair   meta.RepairID
 	Stamp    Stamp
 	Priority store.WritePriority // the least that the write has; see priorityOf
-	IsCopy   bool                // the write belongs to the copy of a movement, and has the priority of its streams
 	Plain    bool                // see store.PendingWrite; ignored if Began is set
 	// SkipDropped is as in store.PendingWrite. Set it if other replicas get the same mutation, or if it is a hint.
 	// A DROP would otherwise cost this replica the updates for the other tables, which nobody sends again. The write
@@ -114,10 +113,10 @@ func (r *Replica) ApplyHint(w *LocalWrite) {
 
 // WriteFetched applies rows that this node has read from the sources of a copy, and waits for it. The rows may be old,
 // so the caller must hold the table's purge horizon from before it has read them. planned is an epoch in which this
-// node replicates the rows.
-func (r *Replica) WriteFetched(planned meta.Epoch, mutation []byte, updateViews bool) error {
+// node replicates the rows, and p is the priority of the copy's streams.
+func (r *Replica) WriteFetched(planned meta.Epoch, mutation []byte, p store.WritePriority, updateViews bool) error {
 	done := make(WriteResult, 1)
-	r.Write(&LocalWrite{Epoch: planned, Mutation: mutation, Owner: done, IsCopy: true, fetched: true,
+	r.Write(&LocalWrite{Epoch: planned, Mutation: mutation, Owner: done, Priority: p, fetched: true,
 		noViews: !updateViews, Deadline: time.Now().Add(copyWaitMax)})
 	return <-done
 }

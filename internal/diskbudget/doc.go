@@ -36,8 +36,9 @@
 //     deletes. That is the share of reads.
 //   - Healing and ctl recover, which replace old data slice by slice, may use the part for compaction, while the share
 //     of reads lasts.
-//   - Deletes, and the copy of a replacement, may use the part for deletes and half of the part for compaction. The
-//     other half is enough for one step at a time.
+//   - The copy of a replacement may use the part for deletes and half of the part for compaction. The other half is
+//     enough for one step at a time. So may any movement that gives a node at most 0.5% of its data; see IsSliver.
+//   - Deletes may use as much, and the part for the commit log except for three segments.
 //   - Flushes, compaction, cleanup, outgoing streams, metadata changes, DROP and TRUNCATE may use all free space.
 //
 // While the node is full, background compactions share the part for compaction, so that several of them cannot take the
@@ -130,7 +131,8 @@
 //     deletes too, until the change is undone.
 //   - A flush in progress counts twice. So if the memtables take much of the free space, a load that outruns the
 //     flushes is refused early, for a few seconds.
-//   - If a replacement only just fits, it has no space for tombstones, and only a join or a larger volume relieves it.
+//   - If a replacement only just fits, and its commit log is on another volume, it has no space for tombstones. Only a
+//     join or a larger volume then relieves it.
 //   - The base backup of a full node may not fit on equal machines. ctl backup status warns of that.
 //   - A volume that holds only the commit log has no headroom. It needs twice commitlog_total_space.
 //   - Cassandra's disk guardrail is separate, and off by default. As in Cassandra, it counts garbage, and refuses

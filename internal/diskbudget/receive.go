@@ -12,6 +12,14 @@ func KeptBytes(p Priority, receivedBytes, keptNow int64) int64 {
 	return keptNow + DeleteShare(max(receivedBytes, 0))
 }
 
+// dataPerSliver is the least data of a node per byte of a sliver. A sliver takes a tenth of the part for deletes.
+const dataPerSliver = 10 * dataPerDeleteShare
+
+// IsSliver reports whether all that a node receives in a movement is so little that it may use the headroom, as the
+// copy of a replacement does. A move that relieves full nodes of a large keyspace often gives them a range of a small
+// one with other replicas. The planner's samples are too coarse to show that, so the move would wait for ever.
+func IsSliver(receivedBytes, dataBytes int64) bool { return receivedBytes <= dataBytes/dataPerSliver }
+
 // MarginBytes returns how much more must be free before a movement that an operator can postpone. Its sources take
 // writes and compact between the check and the streams, so a movement that barely fits could wait for space for ever.
 func MarginBytes(receivedBytes int64) int64 { return receivedBytes / 10 }

@@ -12,6 +12,8 @@ type Headroom struct {
 
 	// StepBytes is the part of CompactionBytes that one step takes: half of it, unless the tables are small.
 	StepBytes int64
+	// LaterLogBytes is the part of LogBytes that lies beyond the log's next three segments.
+	LaterLogBytes int64
 }
 
 // Bytes returns the size of the whole headroom.
@@ -20,13 +22,16 @@ func (h Headroom) Bytes() int64 { return h.FlushBytes + h.LogBytes + h.Compactio
 // Priority says how much of the Headroom a write may use.
 type Priority uint8
 
-// The priorities, from the lowest to the highest.
+// The priorities.
 const (
 	AddsData   Priority = iota // none of it
 	ServesRead                 // half of Headroom.DeleteBytes: a read repair, or a step to finish a Paxos round
-	Deletes                    // as much as Replaces, or no DELETE could relieve a replacement that has used its share
+	// Deletes may use as much as Replaces, and Headroom.LaterLogBytes. Otherwise no DELETE could relieve a replacement
+	// that has only just fitted.
+	Deletes
 	// Replaces is for the copy of a dead node. If that did not fit on an equal disk, a full cluster could neither
 	// replace the node nor add another. It leaves only the parts for flushes, the commit log and one compaction step.
+	// A copy for which IsSliver holds has this priority too.
 	Replaces
 	// Essential is for a small write that removes a stored batch, on which the start of a node can depend. The store
 	// attempts it however full the disk is.
@@ -39,10 +44,19 @@ func (h Headroom) KeptBy(p Priority) int64 {
 	case ServesRead:
 		return h.Bytes() - h.DeleteBytes/2
 	case Deletes, Replaces, Essential:
-		return h.FlushBytes + h.LogBytes + h.StepBytes
+		return h.urgentBytes(p) + h.StepBytes
 	default:
 		return h.Bytes()
 	}
+}
+
+// urgentBytes returns what the writes of a priority must leave for flushes and the commit log. Once only deletes are
+// accepted, only they make the log grow, and each of them is charged for that.
+func (h Headroom) urgentBytes(p Priority) int64 {
+	if p == Deletes || p == Essential {
+		return h.FlushBytes + h.LogBytes - h.LaterLogBytes
+	}
+	return h.FlushBytes + h.LogBytes
 }
 
 // Space is a measurement of one volume.
@@ -62,7 +76,7 @@ func (s Space) SpareBytesFor(p Priority) int64 {
 	spare := s.FreeBytes + s.TemporaryBytes - h.KeptBy(p)
 
 	// A step may be larger than the headroom, and a flush cannot wait for its end.
-	return min(spare, s.FreeBytes-h.FlushBytes-h.LogBytes)
+	return min(spare, s.FreeBytes-h.urgentBytes(p))
 }
 
 // After returns the space that is left once writes have taken some bytes.

@@ -48,15 +48,16 @@ func TestLevel(t *testing.T) {
 }
 
 func TestSpareBytesFor(t *testing.T) {
-	headroom := Headroom{FlushBytes: 1, LogBytes: 9, CompactionBytes: 50, StepBytes: 25, DeleteBytes: 40}
+	headroom := Headroom{FlushBytes: 1, LogBytes: 9, LaterLogBytes: 6, CompactionBytes: 50, StepBytes: 25,
+		DeleteBytes: 40}
 	for _, tt := range []struct {
 		free, temporary int64
 		want            [5]int64 // by priority
 	}{
-		{100, 0, [5]int64{0, 20, 65, 65, 65}},
-		{70, 0, [5]int64{-30, -10, 35, 35, 35}},
-		{70, 30, [5]int64{0, 20, 60, 60, 60}},
-		{20, 200, [5]int64{10, 10, 10, 10, 10}}, // flushes and the log cannot wait for the end of a step
+		{100, 0, [5]int64{0, 20, 71, 65, 71}},
+		{70, 0, [5]int64{-30, -10, 41, 35, 41}},
+		{70, 30, [5]int64{0, 20, 66, 60, 66}},
+		{20, 200, [5]int64{10, 10, 16, 10, 16}}, // flushes and the log cannot wait for the end of a step
 	} {
 		s := Space{FreeBytes: tt.free, TemporaryBytes: tt.temporary, Headroom: headroom}
 		for p, want := range tt.want {

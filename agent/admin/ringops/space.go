@@ -91,6 +91,11 @@ func (a *Admin) receivers(ctx context.Context, begun *meta.State, copies []meta.
 			r.ReclaimableBytes = usage.ReclaimableBytes
 		}
 
+		// The margin keeps the streams from coming to another conclusion.
+		if !r.Fits() && diskbudget.IsSliver(r.Bytes+diskbudget.MarginBytes(r.Bytes), usage.SSTableBytes()) {
+			r.ReserveBytes = usage.ReplacementHeadroomBytes()
+		}
+
 		if !r.Fits() {
 			r.NeededDiskBytes = diskbudget.AdvisedBytes(max(usage.DataDiskBytes(), *r.FreeBytes)+r.MissingBytes(),
 				r.Bytes)

@@ -37,7 +37,7 @@ type Copy struct {
 	FailIfFull bool
 	// CreditBytes is how much of the headroom the copy may use; see store.Store.RefetchCredit.
 	CreditBytes int64
-	// Priority is store.Replaces for the copy of a replacement, and otherwise zero.
+	// Priority says how much of the headroom the copy may use.
 	Priority store.WritePriority
 	// Stored, if not nil, is called with the disk space of each received file, and with its negative if the file is
 	// discarded. That can be much less than the bytes of the stream; see sstable.Excerpt.StoredBytes.

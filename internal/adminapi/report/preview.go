@@ -45,7 +45,7 @@ type Receiver struct {
 	// ReclaimableBytes is the garbage that the node would free for the data. It is 0 if the free space is enough.
 	ReclaimableBytes int64 `json:"reclaimable_bytes,omitempty"`
 	// ReserveBytes must stay free. It is the headroom, with a margin if the movement can be postponed. A replacement
-	// keeps only a part of its headroom.
+	// keeps only a part of its headroom, and so does a full node that receives next to nothing.
 	ReserveBytes int64 `json:"reserve_bytes,omitempty"`
 	// NeededDiskBytes is a size of the data volumes with which the data would fit. It is 0 if it fits already.
 	NeededDiskBytes int64 `json:"needed_disk_bytes,omitempty"`

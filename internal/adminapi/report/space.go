@@ -29,6 +29,22 @@ func (v Volumes) DataDiskBytes() (bytes int64) {
 	return bytes
 }
 
+// SSTableBytes returns the size of the live SSTables.
+func (v Volumes) SSTableBytes() (bytes int64) {
+	for _, one := range v.Volumes {
+		bytes += one.NeededBytes + one.GarbageBytes
+	}
+	return bytes
+}
+
+// ReplacementHeadroomBytes returns the sum of that field of the volumes.
+func (v Volumes) ReplacementHeadroomBytes() (bytes int64) {
+	for _, one := range v.Volumes {
+		bytes += one.ReplacementHeadroomBytes
+	}
+	return bytes
+}
+
 // Volume is a file system that holds data, the commit log or hints. Its Parts add up to TotalBytes.
 type Volume struct {
 	Directory  string `json:"directory"`             // the first of the node's directories on it

@@ -104,9 +104,7 @@ func (c *fullCluster) awaitReplacement(n *sim.Node) {
 		c.RunFor(time.Second)
 	}
 	if isReplacing() {
-		for _, n := range c.Nodes {
-			c.T.Log(n.Name(), c.MustCtl(n, "diskusage"))
-		}
+		c.logDisks()
 		c.T.Fatalf(
 			"the replacement does not end:\n%s%s",
 			c.MustCtl(c.coordinator(), "status"),
@@ -116,12 +114,26 @@ func (c *fullCluster) awaitReplacement(n *sim.Node) {
 	c.AwaitStable(time.Minute)
 }
 
+func (c *fullCluster) logDisks() {
+	for _, n := range c.Nodes {
+		c.T.Log(n.Name(), c.MustCtl(n, "diskusage"))
+		c.T.Log(c.Operate(n, "/volumes", ""))
+		c.T.Log(sim.Tail(n.Log()))
+	}
+}
+
 // deleteMost deletes three quarters of the rows that were sent.
 func (c *fullCluster) deleteMost() {
 	isDeleted := func(k int) bool { return k%4 != 0 }
 	for k := 1_000_001; k <= c.nextKey && !c.T.Failed(); k++ {
-		if isDeleted(k) {
-			c.Must(c.coordinator(), helenus.LocalQuorum, fmt.Sprintf("DELETE FROM %s WHERE k = %d", c.table, k))
+		if !isDeleted(k) {
+			continue
+		}
+
+		text := fmt.Sprintf("DELETE FROM %s WHERE k = %d", c.table, k)
+		if _, err := c.Query(c.coordinator(), helenus.LocalQuorum, text); err != nil {
+			c.logDisks()
+			c.Errorf("%s: %v", text, err)
 		}
 	}
 	c.acknowledged = slices.DeleteFunc(c.acknowledged, isDeleted)

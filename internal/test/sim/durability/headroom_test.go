@@ -238,6 +238,33 @@ func TestOneFullNodeIsRelieved(t *testing.T) {
 	}
 }
 
+// TestFullNodesReceiveOnlySlivers raises the replication factors of a tiny keyspace and of a larger one.
+func TestFullNodesReceiveOnlySlivers(t *testing.T) {
+	harness.Run(t, 1, headroomLayout(), func(r *harness.Cluster) {
+		r.SetInstantReads(true)
+		n := r.Nodes[0]
+		const replication = " WITH replication = {'class': 'NetworkTopologyStrategy', 'dc1': %d}"
+		r.Define(fmt.Sprintf("CREATE KEYSPACE tiny"+replication, 1), "CREATE TABLE tiny.t (k int PRIMARY KEY)",
+			fmt.Sprintf("CREATE KEYSPACE larger"+replication, 1), ballastTable("larger"), ballastTable("ks"))
+		for k := range 20 { // their Paxos records have to move too
+			r.Must(n, helenus.Quorum, fmt.Sprintf("INSERT INTO tiny.t (k) VALUES (%d) IF NOT EXISTS", k))
+		}
+		writeBallast(r, "larger", 0, 30)
+		writeBallast(r, "ks", 0, 2*ballastRows)
+		enterHeadroom(r, deleteShareBytes*5/8, r.Nodes...)
+
+		_, err := r.Query(n, helenus.One, fmt.Sprintf("ALTER KEYSPACE larger"+replication, 3))
+		r.WantError("the larger keyspace", err, "the data would not fit")
+
+		r.Define(fmt.Sprintf("ALTER KEYSPACE tiny"+replication, 3))
+		r.AwaitStable(time.Minute)
+		for _, replica := range r.Nodes {
+			r.WantOwnRows(replica, "tiny.t", 20)
+		}
+		leaveHeadroom(r, r.Nodes...)
+	})
+}
+
 const ballastRowBytes = 8 << 10
 
 func ballastTable(keyspace string) string {
