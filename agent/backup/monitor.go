@@ -92,10 +92,14 @@ func (b *Backup) check(ctx context.Context, settings report.BackupSettings, how 
 	if how == newObjects && last != nil && last.ArchivedObjects != "" {
 		found.archived = last.ArchivedObjects
 	}
+	if how == newObjects && last != nil && last.MissingOlder != "" {
+		found.missingOlder = last.MissingOlder
+	}
 
 	newest, held := found.newest, found.held
 	h := &report.BackupHealth{Checked: b.opts.Clock.Now().UTC().Truncate(time.Second), Restorable: timeOf(newest),
-		ObjectsSeen: timeOf(found.seen), Missing: found.missing, ArchivedObjects: found.archived}
+		ObjectsSeen: timeOf(found.seen), Missing: found.missing, MissingOlder: found.missingOlder,
+		ArchivedObjects: found.archived}
 	switch {
 	case settings.Diverged != nil:
 		h.Diverged, h.Problem = true, settings.Diverged.Problem()
@@ -108,6 +112,7 @@ func (b *Backup) check(ctx context.Context, settings report.BackupSettings, how 
 			h.Restorable = last.Restorable
 			h.ObjectsSeen = last.ObjectsSeen
 			h.Missing = last.Missing
+			h.MissingOlder = last.MissingOlder
 			h.ArchivedObjects = last.ArchivedObjects
 		}
 	case found.unrestorable, newest == 0 && found.missing != "":
@@ -166,6 +171,9 @@ func (b *Backup) listAll(ctx context.Context, settings report.BackupSettings) (_
 	if err != nil {
 		return nil, err
 	}
+	if err := l.catalog.RefreshCheckingFiles(ctx); err != nil {
+		return nil, err
+	}
 	if err := l.found.findNewest(ctx, l.catalog); err != nil {
 		return nil, err
 	}
@@ -177,6 +185,11 @@ func (b *Backup) listAll(ctx context.Context, settings report.BackupSettings) (_
 		return nil, err
 	}
 	l.found.archived = archived.Problem()
+	missing, err := l.catalog.FindMissingObjects(ctx, b.opts.Clock.Now().Unix()-settings.RetentionSeconds)
+	if err != nil {
+		return nil, err
+	}
+	l.found.missingOlder = missing.Problem()
 	l.ended = time.Now()
 	l.took = l.ended.Sub(began)
 	return l, nil
@@ -222,6 +235,7 @@ type inspection struct {
 	seen         int64
 	missing      string // describes an object that a restore to the newest time would have used
 	unrestorable bool   // it cannot do without the missing objects
+	missingOlder string // see chain.MissingObjects.Problem
 	archived     string // see chain.ArchivedObjects.Problem
 }
 
@@ -230,7 +244,9 @@ func (ins *inspection) isDisputedBy(h *report.BackupHealth) bool {
 	if h == nil {
 		return false
 	}
-	return (h.Missing == "") != (ins.missing == "") || (h.ArchivedObjects == "") != (ins.archived == "")
+	differ := func(a, b string) bool { return (a == "") != (b == "") }
+	return differ(h.Missing, ins.missing) || differ(h.MissingOlder, ins.missingOlder) ||
+		differ(h.ArchivedObjects, ins.archived)
 }
 
 // findNewest reads what the nodes have uploaded since the last call, and computes the newest restorable time.
@@ -513,6 +529,11 @@ func (b *Backup) Metrics() []metrics.Metric {
 				reported := h != nil && h.Diverged
 				diverged := reported || (u != nil && u.divergence() != nil)
 				return flag(diverged), h != nil
+			}),
+		gauge("backup_degraded", "1 while some restore times need objects that the bucket has lost or archived.",
+			metrics.None, func() (float64, bool) {
+				h := b.Health()
+				return flag(h != nil && h.HasUnreadableObjects()), h != nil
 			}),
 		gauge("backup_drill_failing", "1 if the last drill has failed, or the scheduled drills are not running.",
 			metrics.None, func() (float64, bool) {

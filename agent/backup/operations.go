@@ -153,8 +153,8 @@ func (b *Backup) status(ctx context.Context, _ report.Empty) (report.BackupStatu
 		out.CheckAgeSeconds = max(0, b.opts.Clock.Now().Unix()-out.Health.Checked.Unix())
 		return out, nil
 	}
-	wasArchived := announced != nil && announced.ArchivedObjects != ""
-	if h.Missing+h.ArchivedObjects != "" || wasArchived { // the leader may not look for another hour
+	wasUnreadable := announced != nil && announced.MissingOlder+announced.ArchivedObjects != ""
+	if h.HasUnreadableObjects() || wasUnreadable { // the leader may not look for another hour
 		b.publishHealth(ctx, h)
 	}
 	out.Health = b.withDrill(*h)
@@ -216,6 +216,8 @@ func (b *Backup) now(ctx context.Context, _ report.BackupJobRequest, p *job.Prog
 				summary := "restorable to " + chain.FormatTime(h.Restorable.Unix())
 				if h.ArchivedObjects != "" {
 					summary += ", but older times need archived objects; see ctl backup status"
+				} else if h.MissingOlder != "" {
+					summary += ", but older times need lost objects; see ctl backup status"
 				}
 				p.SetSummary(summary)
 				return nil

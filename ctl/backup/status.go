@@ -57,6 +57,8 @@ func verdict(s report.BackupStatus) (code int, text string) {
 		return cli.ExitWarning, "WARNING: " + h.ArchivedObjects
 	case h.Missing != "":
 		return cli.ExitWarning, "WARNING: the bucket has lost objects of a replica; run ctl backup now: " + h.Missing
+	case h.MissingOlder != "":
+		return cli.ExitWarning, "WARNING: " + h.MissingOlder
 	case h.DrillProblem() != "":
 		return cli.ExitWarning, "WARNING: " + h.DrillProblem()
 	case slices.ContainsFunc(s.Nodes, func(n report.BackupNode) bool { return n.IsBaseLate }):
@@ -92,7 +94,7 @@ func printStatus(w io.Writer, s report.BackupStatus, verdict string) {
 	if s.CheckAgeSeconds > 0 {
 		printField(w, "Checked", ago(&h.Checked))
 	}
-	if h.ObjectsSeen != nil && h.Missing+h.ArchivedObjects == "" {
+	if h.ObjectsSeen != nil && !h.HasUnreadableObjects() {
 		printField(w, "Objects seen", ago(h.ObjectsSeen))
 	}
 	if d := h.Drill; d != nil && d.State == report.Failed {

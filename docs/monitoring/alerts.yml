@@ -411,6 +411,16 @@ groups:
         annotations:
           summary: The backup uploads of {{ $labels.instance }} fail or lag behind
           do: ctl backup status shows the error. Check the node's credentials, and its network path or mount.
+      - alert: HelenusBackupDegraded
+        expr: >-
+          max by (job, cluster_name, cluster_id) (
+            helenus:node * on (job, instance) group_right (cluster_name, cluster_id) helenus_backup_degraded
+          ) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Some restore times need objects that the bucket has lost or archived
+          do: ctl backup status names the times. Exempt the backup from the bucket's lifecycle rules.
       - alert: HelenusBackupDrillFailing
         expr: >-
           max by (job, cluster_name, cluster_id) (

@@ -13,7 +13,7 @@ import (
 func backupCurrent(c *Cluster) []report.Finding {
 	h := c.Backup
 	switch {
-	case h == nil, h.Checked.IsZero(), h.Diverged, h.Problem+h.Missing+h.ArchivedObjects == "":
+	case h == nil, h.Checked.IsZero(), h.Diverged, h.Problem == "" && !h.HasUnreadableObjects():
 		return nil
 	case h.Problem == "" && h.ArchivedObjects != "":
 		return []report.Finding{{
@@ -21,6 +21,13 @@ func backupCurrent(c *Cluster) []report.Finding {
 			Problem:  "The backup cannot be read in full: " + h.ArchivedObjects + ".",
 			Why:      "A restore to those times does without a replica or fails, and a retrieval takes hours.",
 			Fix:      "Remove the lifecycle rule that archives objects. Then upload them again: ctl backup now",
+		}}
+	case h.Problem == "" && h.Missing == "":
+		return []report.Finding{{
+			Severity: report.Warning,
+			Problem:  "The backup cannot be read in full: " + h.MissingOlder + ".",
+			Why:      "A restore to those times does without a replica or fails.",
+			Fix:      "Check that no lifecycle rule expires objects. A versioned bucket can undelete them.",
 		}}
 	case h.Problem == "":
 		return []report.Finding{{

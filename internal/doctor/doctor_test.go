@@ -441,6 +441,7 @@ func TestRules(t *testing.T) {
 		{func(c *Cluster, _ *Node) { c.Backup.Diverged, c.Backup.Problem = true, "rolled back" },
 			"critical backup-diverged []", "--new-history"},
 		{func(c *Cluster, _ *Node) { c.Backup.Missing = "x" }, "warning backup []", "ctl backup now"},
+		{func(c *Cluster, _ *Node) { c.Backup.MissingOlder = "x" }, "warning backup []", "undelete"},
 		{func(_ *Cluster, n *Node) { n.Backup.Problem = "denied" }, "warning backup-upload [10.0.0.2]", "denied"},
 		{func(c *Cluster, _ *Node) { c.Backup.Drill = &report.Restore{State: report.Failed, Error: "wrong key"} },
 			"warning backup-drill []", "failed: wrong key"},

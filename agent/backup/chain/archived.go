@@ -21,21 +21,26 @@ import (
 // ArchivedObjects describes the objects in an archive storage class that a restore could need. The zero value means
 // that there are none.
 type ArchivedObjects struct {
-	// Affected spans the times at which a restore needs one of them, or must do without that replica.
-	Affected Window
+	unreadable
 	// IsOngoing means that Affected reaches the end of a chain, so that later times will be affected too.
 	IsOngoing bool
-	Example   string // the name of one
+}
+
+// unreadable describes objects that a restore cannot read.
+type unreadable struct {
+	// Affected spans the times at which a restore needs one of them, or must do without that replica.
+	Affected Window
+	Example  string // the name of one, or of its directory
 }
 
 // add notes that the restores to the times after one second and up to another need an object.
-func (a *ArchivedObjects) add(name string, after, until int64) {
+func (u *unreadable) add(name string, after, until int64) {
 	switch {
 	case after >= until:
-	case a.Example == "":
-		*a = ArchivedObjects{Affected: Window{after + 1, until}, Example: name}
+	case u.Example == "":
+		*u = unreadable{Affected: Window{after + 1, until}, Example: name}
 	default:
-		a.Affected = Window{min(a.Affected.From, after+1), max(a.Affected.To, until)}
+		u.Affected = Window{min(u.Affected.From, after+1), max(u.Affected.To, until)}
 	}
 }
 

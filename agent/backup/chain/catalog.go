@@ -107,15 +107,16 @@ const listingSpreadMax = 5 * time.Second
 // Refresh reads what the nodes have uploaded since the last call. It does not notice objects that were deleted since;
 // open a new Catalog for that.
 func (c *Catalog) Refresh(ctx context.Context) error {
+	refresh := func(ctx context.Context, one *chain) error { return one.refresh(ctx, c.bucket, math.MaxUint64) }
 	began := time.Now()
-	if err := c.refreshChains(ctx); err != nil || time.Since(began) <= listingSpreadMax {
+	if err := c.refreshChains(ctx, refresh); err != nil || time.Since(began) <= listingSpreadMax {
 		return err
 	}
 	// The chains that were listed first would look as if their nodes had stopped, and the latest time would be refused.
-	return c.refreshChains(ctx)
+	return c.refreshChains(ctx, refresh)
 }
 
-func (c *Catalog) refreshChains(ctx context.Context) error {
+func (c *Catalog) refreshChains(ctx context.Context, refresh func(context.Context, *chain) error) error {
 	hosts, err := c.listHosts(ctx)
 	if err != nil {
 		return err
@@ -129,7 +130,7 @@ func (c *Catalog) refreshChains(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(listingsMax)
 	for _, one := range c.chains {
-		g.Go(func() error { return one.refresh(ctx, c.bucket, math.MaxUint64) })
+		g.Go(func() error { return refresh(ctx, one) })
 	}
 	return g.Wait()
 }

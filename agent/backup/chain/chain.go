@@ -196,6 +196,8 @@ type chain struct {
 	breaks    map[schema.TableID][]Break
 	// accept, if set, sees each base backup with its files, and reports whether to add it.
 	accept func(*Base) bool
+	// unlisted has a file of each base backup for which Catalog.RefreshCheckingFiles has not found all.
+	unlisted map[baseID]File
 
 	last            uint64   // the highest number so far
 	lastSeen        []string // the names with that number; see add

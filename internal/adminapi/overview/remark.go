@@ -96,8 +96,10 @@ func (c *Cluster) Remarks() []Remark {
 			warnings = append(warnings, Remark{Warning, "Feed " + h.Summary() + ".", "See ctl feed status."})
 		}
 	}
-	if h := c.Backup; h != nil && !h.Checked.IsZero() && h.Problem+h.Missing+h.ArchivedObjects+h.DrillProblem() != "" {
-		warnings = append(warnings, Remark{Warning, "Backup: " + h.Summary() + ".", "See ctl backup status."})
+	if h := c.Backup; h != nil && !h.Checked.IsZero() {
+		if h.Problem+h.DrillProblem() != "" || h.HasUnreadableObjects() {
+			warnings = append(warnings, Remark{Warning, "Backup: " + h.Summary() + ".", "See ctl backup status."})
+		}
 	}
 
 	// Report each address once. A replacement node can have the same address as the dead node.

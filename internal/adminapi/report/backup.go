@@ -72,6 +72,8 @@ type BackupHealth struct {
 	// Missing describes one that did not. If other replicas cannot make up for it, Restorable is null.
 	ObjectsSeen *time.Time `json:"objects_seen,omitempty"`
 	Missing     string     `json:"missing,omitempty"`
+	// MissingOlder describes the lost objects that any time within the retention needs, and the times that they affect.
+	MissingOlder string `json:"missing_older,omitempty"`
 	// ArchivedObjects describes the objects in an archive storage class, and the restore times that they affect.
 	ArchivedObjects string `json:"archived_objects,omitempty"`
 	// Diverged means that Problem is a BackupDivergence, which needs an operator's choice.
@@ -80,6 +82,11 @@ type BackupHealth struct {
 	// scheduled intervals.
 	Drill        *Restore `json:"drill,omitempty"`
 	DrillOverdue bool     `json:"drill_overdue,omitempty"`
+}
+
+// HasUnreadableObjects reports whether a restore to some time needs an object that is lost or archived.
+func (h *BackupHealth) HasUnreadableObjects() bool {
+	return h.Missing+h.MissingOlder+h.ArchivedObjects != ""
 }
 
 // Summary returns the line about the backup in ctl status and the console.
@@ -97,6 +104,8 @@ func (h *BackupHealth) Summary() string {
 		text += "; objects are in an archive storage class"
 	} else if h.Missing != "" {
 		text += "; objects of one replica are missing"
+	} else if h.MissingOlder != "" {
+		text += "; objects of older times are missing"
 	}
 	if problem := h.DrillProblem(); problem != "" {
 		text += "; " + problem

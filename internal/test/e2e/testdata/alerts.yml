@@ -48,6 +48,7 @@ tests:
       - {series: 'helenus_feed_failing{job="helenus", instance="a"}', values: '0x60 1x90'}
       - {series: 'helenus_backup_diverged{job="helenus", instance="a"}', values: '0x60 1x90'}
       - {series: 'helenus_backup_failing{job="helenus", instance="a"}', values: '0x60 1x90'}
+      - {series: 'helenus_backup_degraded{job="helenus", instance="a"}', values: '0x60 1x90'}
       - {series: 'helenus_backup_drill_failing{job="helenus", instance="a"}', values: '0x60 1x90'}
     promql_expr_test:
       - expr: ALERTS
@@ -87,6 +88,7 @@ tests:
           - {labels: '{alertname="HelenusFeedFailing"}', value: 1}
           - {labels: '{alertname="HelenusBackupDiverged"}', value: 1}
           - {labels: '{alertname="HelenusBackupUploadFailing"}', value: 1}
+          - {labels: '{alertname="HelenusBackupDegraded"}', value: 1}
           - {labels: '{alertname="HelenusBackupDrillFailing"}', value: 1}
           - {labels: '{alertname="HelenusAuditLogFailing"}', value: 1}
           - {labels: '{alertname="HelenusFailedLogins"}', value: 1}
