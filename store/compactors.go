@@ -220,7 +220,9 @@ func (c *Compactor) run(ctx context.Context) {
 		}
 
 		c.reclaimer.noteRunning()
-		backlog := max(c.backlog(), c.reclaimer.urgency())
+		waiting, urgency := c.backlog(), c.reclaimer.urgency()
+		order.isReclaimBehind = urgency > waiting
+		backlog := max(waiting, urgency)
 		s.opts.Listener.CompactionBacklog(backlog)
 		s.opts.Scheduler.SetBacklog(elastic.Compaction, backlog)
 	}
@@ -230,12 +232,15 @@ func (c *Compactor) run(ctx context.Context) {
 type turns struct {
 	table   int  // the index of the table whose strategy is asked first
 	reclaim bool // reclaiming comes before the strategies
+	// isReclaimBehind is set while reclaiming is more urgent than the strategies' backlog. It then gets every worker
+	// that becomes free. Merges that wait raise that backlog, so they are not starved.
+	isReclaimBehind bool
 }
 
 // next registers a background compaction, or returns nil if none is needed. The strategies and reclaiming take turns,
 // because under load either could keep all workers busy.
 func (c *Compactor) next(order *turns) (one *compaction) {
-	order.reclaim = order.reclaim || c.reclaimer.lacksWorker()
+	order.reclaim = order.reclaim || order.isReclaimBehind || c.reclaimer.lacksWorker()
 	if order.reclaim {
 		if one = c.reclaimer.next(); one != nil {
 			order.reclaim = false

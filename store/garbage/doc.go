@@ -79,9 +79,10 @@
 //
 // # When writes outrun reclaiming
 //
-// Reclaiming and the strategies take turns for the concurrent_compactors. The default compaction_throughput does not
-// limit reclaiming, but an operator's own limit does, and so does disabled compaction. As a volume's free space falls
-// below its garbage, compactions give way to clients less and less (see internal/elastic).
+// Reclaiming and the strategies take turns for the concurrent_compactors. As a volume's free space falls below its
+// garbage, reclaiming becomes urgent. It then gets every worker that becomes free, unless the strategies are further
+// behind, and compactions give way to clients less and less (see internal/elastic). The default compaction_throughput
+// does not limit reclaiming, but an operator's own limit does, and so does disabled compaction.
 //
 // If the volume reaches its headroom nevertheless, the node refuses writes that add data until reclaiming has caught
 // up.
