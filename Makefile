@@ -194,10 +194,11 @@ test-steady:
 		go -C $$dir test -vet=off -timeout 24h -parallel $(or $(PARALLEL),1) -v -run '^TestSteadyState$$'
 
 # Look for races between real threads: run a checked load for LENGTH= without the race detector, and again with it.
-# COVER=1 prints how much of the request path it has reached. Linux only.
+# COVER=1 prints how much of the request path it has reached. Linux only. In CI the output is not verbose, so that
+# the cause of a failure follows its FAIL line, and is not buried before the nodes' logs.
 test-concurrency:
 	$(if $(COVER),rm -rf $(BIN)/cover && mkdir -p $(BIN)/cover)
-	go test ./internal/test/e2e -vet=off -count=1 -timeout 3h -v \
+	go test ./internal/test/e2e -vet=off -count=1 -timeout 3h $(if $(CI),,-v) \
 		-run '^Test(Concurrency|PipelinedWrites)$$' -concurrency=$(or $(LENGTH),30s) \
 		$(if $(COVER),-concurrency-cover=$(abspath $(BIN)/cover))
 	$(if $(COVER),go tool covdata percent -i $(BIN)/cover)
