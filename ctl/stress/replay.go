@@ -17,7 +17,6 @@ import (
 	"helenus/stress/campaign"
 	"helenus/stress/classic"
 	"helenus/stress/fql"
-	"helenus/stress/preset"
 	"helenus/stress/replay"
 )
 
@@ -134,9 +133,7 @@ func (f *replayFlags) run(ctx context.Context, c *cli.Context, paths []string) e
 			"and discard that copy afterwards.\n", f.write)
 	}
 
-	s := classic.Preset(&preset.Config{})
-	s.Preset = nil
-	s.Line = "replay"
+	s := classic.Replay()
 	s.Nodes.Addresses = withCQLPort(f.nodes)
 	s.Nodes.Listed = len(f.nodes) > 0
 	s.Rate.Threads = f.inFlight

@@ -18,6 +18,7 @@ import (
 	"helenus/internal/textfile"
 	"helenus/stress/capacity"
 	"helenus/stress/classic"
+	"helenus/stress/replay"
 	"helenus/stress/sizing"
 )
 
@@ -36,13 +37,15 @@ for a pass, 2 for a failure, and 3 if the result is inconclusive.
 For several tables, give a need file: a list named tables, in which each has a profile and the
 flags from --rate to --pop as keys. A table is measured again only if its workload has changed.
 
+Further arguments are the directories of a full query log. Its reads then run on the cluster at
+--host, which must have a copy of the data, and the plan has the log's skew and at least its rates.
+
 With --from, it writes a need file and its profiles for a running Cassandra or Helenus cluster,
 from that cluster's schema and statistics. It sends no load, and reads no rows.
 
 With --live, it sends no load, and reports the headroom of the cluster from its own history.
 
 -o also accepts tfvars, for the Terraform module.`,
-		Args:              cli.MaxArgs(1),
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error { return f.from.applyConfig(cmd, c) },
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if f.from.given() {
@@ -57,33 +60,39 @@ With --live, it sends no load, and reports the headroom of the cluster from its 
 			case f.live:
 				return f.assess(cmd.Context(), c)
 			}
-			return f.size(cmd, c, args[0])
+			return f.size(cmd, c, args[0], args[1:])
 		},
 	}
 	f.register(cmd.Flags())
 	f.from.register(cmd.Flags())
-	return cli.Define("size PROFILE | MEASUREMENT | NEED | --from HOST | --live",
+	return cli.Define("size (PROFILE | MEASUREMENT | NEED) [LOG...] | --from HOST | --live",
 		"Find and verify a cluster for a workload, or report the headroom of a running one",
 		"ctl size orders.yaml --ops insert=1,recent=4 --rate 50k --slo 'p99<20ms' --data 2b\n"+
 			"ctl size orders.size.json --rate 200k --data 3TiB --growth 5GiB -o tfvars\n"+
 			"ctl size orders.size.json --rate 50k --data 2b --type m7i.2xlarge --nodes-per-zone 3 --verify\n"+
-			"ctl size --from 10.0.0.1\nctl size sizing/need.yaml\nctl size --live", cmd)
+			"ctl size --from 10.0.0.1\nctl size sizing/need.yaml\nctl size sizing/need.yaml logs/* -h 10.1.0.1\n"+
+			"ctl size --live", cmd)
 }
 
-func (f *sizeFlags) size(cmd *cobra.Command, c *cli.Context, file string) error {
+func (f *sizeFlags) size(cmd *cobra.Command, c *cli.Context, file string, logs []string) error {
 	catalog, err := f.catalog()
 	if err != nil {
 		return err
 	}
-	tables, err := f.readTables(cmd, file)
+	tables, err := f.readTables(cmd, file, len(logs) > 0)
 	if err != nil {
 		return err
 	}
 	for _, t := range tables {
+		t.RaiseToLog = !cmd.Flags().Changed("rate")
 		f.need.Tables = append(f.need.Tables, &t.Table)
 	}
+	log, err := f.scanLog(cmd.Context(), c, logs, tables)
+	if err != nil {
+		return err
+	}
 
-	if err := f.measure(cmd.Context(), c, tables); err != nil {
+	if err := f.measure(cmd.Context(), c, tables, log); err != nil {
 		return err
 	}
 	if f.verify {
@@ -151,10 +160,11 @@ func membersOf(n operation.Node) func(id string) operation.Node {
 	return func(id string) operation.Node { return cli.Member(n, id) }
 }
 
-// measure measures the tables that have no measurement yet, and saves the results.
-func (f *sizeFlags) measure(ctx context.Context, c *cli.Context, tables []*tableFlags) error {
+// measure measures the tables that have no measurement yet, and the reads of the log if there is one. It saves the
+// results.
+func (f *sizeFlags) measure(ctx context.Context, c *cli.Context, tables []*tableFlags, log *replay.Plan) error {
 	missing := slices.DeleteFunc(slices.Clone(tables), func(t *tableFlags) bool { return t.Measurement != nil })
-	if len(missing) == 0 {
+	if len(missing) == 0 && log == nil {
 		return nil
 	}
 
@@ -182,15 +192,22 @@ func (f *sizeFlags) measure(ctx context.Context, c *cli.Context, tables []*table
 		if err != nil {
 			return cli.Errorf("measure %s: %v", file, err)
 		}
-
-		if err := writeFile(
-			t.save,
-			func(w io.Writer) error { return cli.Encode(w, "json", t.Measurement) },
-		); err != nil {
-			return cli.Errorf("save the measurement: %v", err)
+		if err := t.saveMeasurement(c); err != nil {
+			return err
 		}
-		fmt.Fprintf(c.Err, "Saved the measurement as %s\n\n", t.save)
 	}
+
+	if log == nil {
+		return nil
+	}
+	return f.measureLog(ctx, c, cluster, tables, log)
+}
+
+func (t *tableFlags) saveMeasurement(c *cli.Context) error {
+	if err := writeFile(t.save, func(w io.Writer) error { return cli.Encode(w, "json", t.Measurement) }); err != nil {
+		return cli.Errorf("save the measurement: %v", err)
+	}
+	fmt.Fprintf(c.Err, "Saved the measurement as %s\n\n", t.save)
 	return nil
 }
 

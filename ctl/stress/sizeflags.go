@@ -31,6 +31,7 @@ type sizeFlags struct {
 	running                          *pflag.FlagSet // the flags that apply to both a measurement and a verification
 	machines, html, save, node       string
 	saved                            string // the file that holds the measurements, or that names their files
+	logKeyspace                      string
 	types                            []string
 	live, verify, printMachines, yes bool
 }
@@ -55,7 +56,7 @@ func newTableFlags() *tableFlags {
 		"rate",
 		"",
 		"Peak `number` of operations per second, such as 50k, "+
-			"or east=30k,west=20k",
+			"or east=30k,west=20k (default: that of the log)",
 	)
 	define(flags, &t.Replicas, byDatacenter(parseReplicas), "replicas", "3", "Replication `factor`, or east=3,west=2")
 	define(flags, &t.Data, parseAmount, "data", "", "Initial `amount` of data, for one replica: rows (2b) or bytes on "+
@@ -78,9 +79,11 @@ func newTableFlags() *tableFlags {
 	return t
 }
 
-func (t *tableFlags) check() error {
+// check validates the flags, once the table's file has been read. A log can take the place of the rate.
+func (t *tableFlags) check(hasLog bool) error {
+	hasLog = hasLog || (t.Measurement != nil && t.Logged != nil)
 	switch {
-	case t.Rates == nil:
+	case t.Rates == nil && !hasLog:
 		return errors.New("--rate is required: the peak number of operations per second, such as 50k")
 	case t.Replicas.Max() == 0:
 		return errors.New("--replicas must be at least 1 in some datacenter")
@@ -134,6 +137,7 @@ func (f *sizeFlags) register(flags *pflag.FlagSet) {
 	}
 	define(m, &x.Sample, parseAmount, "sample", "128MiB", "The `amount` of data to measure on")
 	m.StringVar(&f.save, "save", "", "File for the measurement (default: the profile's name with .size.json)")
+	m.StringVar(&f.logKeyspace, "keyspace", "", "Keyspace of the statements that were logged without one")
 	m.BoolVarP(&f.yes, "yes", "y", false, "Measure without asking, even if the cluster is in use")
 	flags.AddFlagSet(m)
 
@@ -156,9 +160,14 @@ func (f *sizeFlags) check(c *cli.Context, cmd *cobra.Command, args []string) err
 			"unknown output format %q; use text, json, yaml or, without --live or --verify, tfvars",
 			c.Output,
 		)
-	case planning != (len(args) == 1):
+	case planning != (len(args) > 0):
 		return cli.Usagef("give one of a profile, a saved measurement, a need file, --from and --live; " +
 			"ctl stress example prints profiles")
+	case len(args) > 1 && f.verify:
+		return cli.Usagef("--verify takes no log, because it needs a cluster without data; run ctl size with the log " +
+			"first")
+	case len(args) < 2 && f.logKeyspace != "":
+		return cli.Usagef("--keyspace requires a full query log")
 	case f.printMachines:
 		return allowOnly(cmd, "--print-machines", func(name string) bool { return name == "print-machines" })
 	case f.live:

@@ -244,7 +244,7 @@ func nextSteps(file string) (string, error) {
 		return "", cli.Error(err)
 	}
 	list, _ := tablesOf(data) // readNeed rejects an empty list
-	tables, err := readNeed(file, list)
+	tables, err := readNeed(file, list, false /* hasLog */)
 	if err != nil {
 		return "", err
 	}
@@ -265,18 +265,21 @@ func nextSteps(file string) (string, error) {
 		}
 	}
 
-	var warning string
-	size := "ctl size " + escape.Shell(file)
+	var warning, flags string
 	if need.Survive != sizing.ZoneFailure {
 		warning = "\nA table's replicas cannot survive the failure of a zone. Change them, or keep --survive below.\n"
-		size += " --survive " + string(need.Survive)
+		flags = " --survive " + string(need.Survive)
 	}
 
 	return fmt.Sprintf(
 		"%s\nWrote the need and the profiles. Check them, and then measure them on a Helenus cluster:\n\n"+
-			"    ctl up --nodes %d\n    %s\n",
+			"    ctl up --nodes %d\n    ctl size %s%s\n\n"+
+			"That assumes no skew, so it may find too large a cluster. For the real skew, give it the full query\n"+
+			"logs of the nodes, and a Helenus cluster with a copy of the data:\n\n"+
+			"    ctl size %[3]s logs/* -h COPY%[4]s\n",
 		warning,
 		nodes,
-		size,
+		escape.Shell(file),
+		flags,
 	), nil
 }

@@ -61,7 +61,8 @@ func TestSizeFromNextSteps(t *testing.T) {
 		}
 		file := filepath.Join(f.dir, survey.NeedFile)
 		want := "    ctl up --nodes " + c.nodes + "\n    ctl size '" + file + "'" + c.flags + "\n"
-		if got, err := nextSteps(file); err != nil || !strings.HasSuffix(got, want) {
+		withLog := "    ctl size '" + file + "' logs/* -h COPY" + c.flags + "\n"
+		if got, err := nextSteps(file); err != nil || !strings.Contains(got, want) || !strings.HasSuffix(got, withLog) {
 			t.Errorf("%v at %s: %v\n%swant\n%s", c.replicas, c.level, err, got, want)
 		}
 	}

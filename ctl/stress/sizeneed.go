@@ -23,7 +23,7 @@ import (
 
 // readTables returns the tables of ctl size's argument, which is a need file, a profile or a saved measurement. Tables
 // that still have to be measured have no Measurement.
-func (f *sizeFlags) readTables(cmd *cobra.Command, file string) ([]*tableFlags, error) {
+func (f *sizeFlags) readTables(cmd *cobra.Command, file string, hasLog bool) ([]*tableFlags, error) {
 	data, err := readFileOrURL(file)
 	if err != nil {
 		return nil, cli.Error(err)
@@ -37,18 +37,25 @@ func (f *sizeFlags) readTables(cmd *cobra.Command, file string) ([]*tableFlags, 
 		if err != nil {
 			return nil, err
 		}
-		return readNeed(file, list)
+		return readNeed(file, list, hasLog)
 	}
 
 	t := f.table
-	if err := t.check(); err != nil {
-		return nil, cli.UsageError(err)
-	}
 	t.save = cmp.Or(f.save, measurementFile(path.Base(file)))
 	if err := t.read(file, data); err != nil {
 		return nil, cli.Error(err)
 	}
+	if err := t.check(hasLog); err != nil {
+		return nil, cli.UsageError(err)
+	}
 
+	if t.Measurement != nil && hasLog {
+		t.save = cmp.Or(f.save, file)
+		f.saved = t.save
+		return []*tableFlags{t}, allowOnly(cmd, "a saved measurement", func(name string) bool {
+			return !slices.Contains([]string{"ops", "cl", "pop", "sample", "trial", "clients"}, name)
+		})
+	}
 	if t.Measurement != nil {
 		return []*tableFlags{t}, allowOnly(cmd, "a saved measurement", func(name string) bool {
 			return f.measuring.Lookup(name) == nil && (f.verify || f.running.Lookup(name) == nil)
@@ -77,9 +84,12 @@ func tablesOf(data []byte) (list yaml.Node, isNeed bool) {
 }
 
 // readNeed reads the tables of a need file, and the measurements that were saved for them.
-func readNeed(file string, list yaml.Node) (tables []*tableFlags, err error) {
+func readNeed(file string, list yaml.Node, hasLog bool) (tables []*tableFlags, err error) {
 	for _, entry := range list.Items() {
 		t, err := readNeedEntry(filepath.Dir(file), entry)
+		if err == nil {
+			err = t.check(hasLog)
+		}
 		if err == nil && slices.ContainsFunc(tables, func(other *tableFlags) bool { return other.save == t.save }) {
 			err = errors.New("this profile is listed twice; copy it to another name")
 		}
@@ -125,7 +135,7 @@ func readNeedEntry(dir string, entry yaml.Node) (*tableFlags, error) {
 	t.save = measurementFile(name)
 
 	data, err := textfile.Read(name)
-	if err = cmp.Or(err, t.check()); err == nil {
+	if err == nil {
 		err = t.read(name, data)
 	}
 
@@ -136,6 +146,8 @@ func readNeedEntry(dir string, entry yaml.Node) (*tableFlags, error) {
 		return nil, errors.New("ops, cl and pop do not apply to a saved measurement")
 	case t.Measurement == nil:
 		t.reuseMeasurement()
+	default:
+		t.save = name // where the misses of a log are added
 	}
 	return t, nil
 }

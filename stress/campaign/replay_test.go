@@ -14,7 +14,6 @@ import (
 	"helenus/stress"
 	"helenus/stress/classic"
 	"helenus/stress/fql"
-	"helenus/stress/preset"
 	"helenus/stress/replay"
 )
 
@@ -54,8 +53,7 @@ func TestReplayKeepsThePace(t *testing.T) {
 		}
 
 		for speed, seconds := range map[float64]float64{1: 20, 4: 5} {
-			s := classic.Preset(&preset.Config{})
-			s.Preset = nil
+			s := classic.Replay()
 			s.Nodes.Addresses = []string{address}
 			s.Rate.Threads = 4
 			s.Log.Interval = time.Second

@@ -287,3 +287,13 @@ func Preset(cfg *preset.Config) *Settings {
 	}
 	return s
 }
+
+// Replay returns the settings for the replay of a full query log.
+func Replay() *Settings {
+	s := Preset(&preset.Config{})
+	s.Preset = nil
+	s.Line = "replay"
+	s.Mode.Version = 5   // a request has a keyspace only from this version on
+	s.Errors.Retries = 0 // a repeated write could be applied twice
+	return s
+}

@@ -183,6 +183,11 @@ func (p *Profile) TableNames() []string {
 	return slices.Compact([]string{bare(p.Table), unquoted(p.Table)})
 }
 
+// KeyspaceNames is like TableNames, for the keyspace.
+func (p *Profile) KeyspaceNames() []string {
+	return slices.Compact([]string{bare(p.Keyspace), unquoted(p.Keyspace)})
+}
+
 // MakesType reports whether a statement is CREATE TYPE.
 func (p *Profile) MakesType(cql string) bool {
 	words := strings.Fields(cql)

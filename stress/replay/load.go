@@ -2,7 +2,6 @@ package replay
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"sync"
 	"sync/atomic"
@@ -13,7 +12,6 @@ import (
 	"helenus"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
-	"helenus/internal/token"
 	"helenus/stress"
 )
 
@@ -26,9 +24,10 @@ const (
 // Load is a stress.Load that sends the requests of a plan once. It needs protocol v5, in which a request has a
 // keyspace.
 type Load struct {
-	plan     *Plan
-	conn     *client.Conn // only to build requests
-	keyspace string
+	plan      *Plan
+	selection Selection
+	conn      *client.Conn // only to build requests
+	keyspace  string
 
 	ready      chan *request
 	readyBytes *semaphore.Weighted
@@ -36,16 +35,18 @@ type Load struct {
 	reading    sync.WaitGroup
 	readErr    error
 
-	timestamp atomic.Int64 // of the latest write
-	unset     atomic.Int64
+	timestamp  atomic.Int64 // of the latest write
+	unset      atomic.Int64
+	covered    atomic.Int64
+	lacksToken atomic.Bool
 }
 
-// NewLoad prepares the plan's statements on conn, and starts to read the log. The caller must close the Load.
-func NewLoad(ctx context.Context, plan *Plan, conn *client.Conn) (*Load, error) {
-	l := &Load{plan: plan, conn: conn, ready: make(chan *request, readyMax),
+// NewLoad prepares the selected statements on conn, and starts to read the log. The caller must close the Load.
+func NewLoad(ctx context.Context, plan *Plan, selection Selection, conn *client.Conn) (*Load, error) {
+	l := &Load{plan: plan, selection: selection, conn: conn, ready: make(chan *request, readyMax),
 		readyBytes: semaphore.NewWeighted(readyBytesMax)}
 	for _, s := range plan.statements.all {
-		if s.skip != "" || (s.read == nil && !plan.opts.Writes) {
+		if s.skip != "" || (s.read == nil && !plan.opts.Writes) || !selection.hasStatement(s) {
 			continue
 		}
 		// A statement that the node rejects is sent as text, so that each of its requests counts as an error.
@@ -74,11 +75,22 @@ func isFromNode(err error) bool {
 func (l *Load) read(ctx context.Context, started func()) error {
 	defer close(l.ready)
 	defer started()
+	var covered int64
 	for r, err := range l.plan.newStream().requests(ctx) {
 		if err != nil {
 			return err
 		}
 		started()
+		if !l.selection.hasStatement(r.statements[0]) {
+			continue
+		}
+		covered++
+		if !l.isInShare(r) {
+			continue
+		}
+		r.covers = covered
+		covered = 0
+
 		if err := l.readyBytes.Acquire(ctx, weight(r)); err != nil {
 			return err
 		}
@@ -89,6 +101,17 @@ func (l *Load) read(ctx context.Context, started func()) error {
 		}
 	}
 	return nil
+}
+
+func (l *Load) isInShare(r *request) bool {
+	if l.selection.isAll() {
+		return true
+	}
+	token, ok := r.token()
+	if !ok {
+		l.lacksToken.Store(true)
+	}
+	return !ok || l.selection.hasToken(token)
 }
 
 func weight(r *request) int64 { return int64(min(r.SizeBytes(), readyBytesMax)) }
@@ -108,6 +131,12 @@ func (l *Load) Keyspace() string { return l.keyspace }
 
 // UnsetValues returns how many empty values of a Cassandra log were sent as unset.
 func (l *Load) UnsetValues() int64 { return l.unset.Load() }
+
+// Covered returns how many reads of the selected table have begun, or have been left out by the selected share.
+func (l *Load) Covered() int64 { return l.covered.Load() }
+
+// HasTokens reports whether all reads of the selected table so far have had a known token.
+func (l *Load) HasTokens() bool { return !l.lacksToken.Load() }
 
 // Kinds implements stress.Load.
 func (l *Load) Kinds() (names []string) {
@@ -205,6 +234,7 @@ func (o *operation) Begin(uint64) (kind int, _ *proto.Request) {
 	}
 	l.readyBytes.Release(weight(r))
 	l.unset.Add(r.restoreUnset())
+	l.covered.Add(r.covers)
 	*o = operation{load: l, request: r, sent: l.encode(r)}
 	return l.plan.kind(r), o.sent
 }
@@ -234,23 +264,8 @@ func (o *operation) Ended(error) { *o = operation{load: o.load} }
 
 // Token implements stress.Router.
 func (o *operation) Token() (int64, bool) {
-	s, values := o.request.statements[0], o.request.Statements[0].Values
-	if s.prepared == nil || len(s.prepared.KeyIndexes) == 0 || s.table.Keyspace != o.load.keyspace {
+	if o.request.statements[0].table.Keyspace != o.load.keyspace {
 		return 0, false
 	}
-	var key []byte
-	for _, i := range s.prepared.KeyIndexes {
-		if i >= len(values) {
-			return 0, false
-		}
-		part := values[i].Bytes
-		if len(s.prepared.KeyIndexes) == 1 {
-			key = part
-			break
-		}
-		key = binary.BigEndian.AppendUint16(key, uint16(len(part)))
-		key = append(append(key, part...), 0)
-	}
-	hash, _ := token.Murmur3(key)
-	return int64(hash), true
+	return o.request.token()
 }

@@ -30,6 +30,7 @@ type Plan struct {
 	statements statementCache
 	kindOf     map[kindKey]int
 	pace       pace
+	traffic    trafficCounter
 }
 
 // Kind is the requests that differ only in their values.
@@ -60,7 +61,7 @@ func Scan(ctx context.Context, log *fql.Log, opts Options) (*Plan, error) {
 	p := &Plan{log: log, opts: opts, kindOf: map[kindKey]int{}, pace: pace{step: firstStep},
 		statements: statementCache{byText: map[[2]string]*statement{}}}
 	s := p.newStream()
-	s.skippedWrite = p.countSkippedWrite
+	s.isScan = true
 	for r, err := range s.requests(ctx) {
 		if err != nil {
 			return nil, fmt.Errorf("read the log: %w", err)

@@ -12,6 +12,7 @@ import (
 	adminapi "helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
+	"helenus/internal/cql/parse"
 	"helenus/internal/cql/proto"
 	"helenus/internal/cql/types"
 	"helenus/internal/test/sim"
@@ -109,9 +110,46 @@ func TestPaceOfALongLogIsBounded(t *testing.T) {
 	}
 }
 
+func TestTrafficIsThatOfTheBusiestMinute(t *testing.T) {
+	p := &Plan{}
+	add := func(second, count int, text string) {
+		record := single("ks", text)
+		record.Start = time.Unix(1_800_000_000+int64(second), 0)
+		r, _ := classify(Options{}, record)
+		for range count {
+			p.traffic.add(r)
+		}
+	}
+	check := func(table string, want Traffic) {
+		t.Helper()
+		if got := p.Traffic()[parse.QualifiedName{Keyspace: "ks", Name: table}]; got != want {
+			t.Errorf("%s has %+v, want %+v", table, got, want)
+		}
+	}
+	add(0, 60, "SELECT * FROM a")
+	add(10, 30, "DELETE FROM b WHERE k = 1")
+	check("a", Traffic{Reads: 60, ReadRate: 6})
+	add(70, 120, "SELECT * FROM a")
+	add(80, 60, "DELETE FROM a WHERE k = 1")
+	add(140, 90, "SELECT * FROM a")
+	check("a", Traffic{Reads: 270, ReadRate: 2, WriteRate: 1})
+	check("b", Traffic{WriteRate: 0.5})
+}
+
+func TestShareOfTheRingIsStriped(t *testing.T) {
+	s := Selection{Share: 0.25, Stripes: 4}
+	var got strings.Builder
+	for i := range int64(32) {
+		got.WriteString(map[bool]string{true: "x", false: "."}[s.hasToken((i-16)<<59+1<<58)])
+	}
+	if want := strings.Repeat("xx......", 4); got.String() != want {
+		t.Errorf("selected %s, want %s", &got, want)
+	}
+}
+
 func TestRules(t *testing.T) {
 	// In a result, rows are separated by spaces, and each has one int cell. "-" is null, and "_" is empty.
-	parse := func(text string) *result {
+	parseRows := func(text string) *result {
 		res := &result{columns: []proto.Column{{Name: "v", Type: types.Native(types.Int)}}}
 		for cell := range strings.FieldsSeq(text) {
 			value := map[string][]byte{"-": nil, "_": {}}[cell]
@@ -142,7 +180,7 @@ func TestRules(t *testing.T) {
 	} {
 		r, _ := classify(Options{}, single("ks", c.text))
 		rules := rulesFor(r.statements[0].read, c.usesIndex)
-		target, reference := parse(c.target), parse(c.reference)
+		target, reference := parseRows(c.target), parseRows(c.reference)
 		got := Different
 		if rules.compare(target, reference) == (difference{}) {
 			got = Equal

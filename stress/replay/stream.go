@@ -23,6 +23,7 @@ type request struct {
 	keyspace   string       // the default keyspace, if a statement needs one
 	pages      int          // how many pages the client fetched
 	identity   uint64       // a hash of the text and the values of a paged read
+	covers     int64        // 1, and the reads before it that the Share of a Selection has left out
 }
 
 func (r *request) isRead() bool { return !r.IsBatch && r.statements[0].read != nil }
@@ -93,8 +94,7 @@ const (
 type stream struct {
 	plan   *Plan
 	reader *fql.Reader
-	// skippedWrite, if set, is called for each write that Options.Writes excludes.
-	skippedWrite func(*request)
+	isScan bool // the first reading, which counts the traffic and the skipped writes in the plan
 
 	held      []*request
 	heldBytes int
@@ -143,17 +143,23 @@ func (s *stream) admit(record *fql.Record) {
 	if why == "" && r.isRead() && r.PageSize > 0 {
 		why = s.joinPages(r)
 	}
-	if why == skipWrite && s.skippedWrite != nil {
-		s.skippedWrite(r)
+	if s.isScan && why == skipWrite {
+		s.plan.countSkippedWrite(r)
+		s.plan.traffic.add(r)
 	}
 	if why != "" {
 		s.reader.Skipped.Add(why, record.Position, 1)
 		return
 	}
-	if r.pages > 0 {
-		s.held = append(s.held, r)
-		s.heldBytes += r.SizeBytes()
+	if r.pages == 0 {
+		return
 	}
+
+	if s.isScan {
+		s.plan.traffic.add(r)
+	}
+	s.held = append(s.held, r)
+	s.heldBytes += r.SizeBytes()
 }
 
 // classify returns the request, or why it must not be sent. With skipWrite it returns both.

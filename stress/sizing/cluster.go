@@ -176,6 +176,19 @@ func (c *Cluster) awaitCompactions(ctx context.Context, keyspace string) error {
 	return err
 }
 
+// awaitIdleDisks waits until the nodes have read nothing for a moment, but not for long, because they may have other
+// load. After a flush, a node reads a sample of the table to estimate its garbage.
+func (c *Cluster) awaitIdleDisks(ctx context.Context, keyspace string) error {
+	const moment, longest = 2 * time.Second, 30 * time.Second
+	for range longest / moment {
+		used, err := c.meter(ctx, keyspace, func() error { pause.For(ctx, moment); return ctx.Err() })
+		if err != nil || used.DiskReadBytes+used.BlockLoads == 0 {
+			return err
+		}
+	}
+	return nil
+}
+
 func (c *Cluster) compact(ctx context.Context, keyspace string) error {
 	_, err := askAll(c, func(n operation.Node) (report.Job, error) {
 		job, err := operation.Compact.Ask(ctx, n, report.CompactRequest{Keyspace: keyspace})

@@ -49,6 +49,20 @@
 // The method has two errors. Linux's page cache is not exactly LRU, and its share of the memory is assumed. A heavy
 // tail such as Zipf's is less skewed in a small sample than in real data, so its misses are overestimated.
 //
+// # A log gives the real skew
+//
+// MeasureLog takes the same curve from the reads of a full query log, on a copy of the real data. Nodes do not count
+// disk reads by table, so each table's reads run alone. The curve is scaled down to the sample, and replaces its own.
+//
+// The curve holds only until the copy's caches begin to evict. If they do, it is continued by a run of only the reads
+// in a part of the token ring, whose data fits. SSTables are sorted by token, so that part is a scale model of the
+// table. The misses are scaled up, but the operations are counted in the whole log, so it does not matter whether the
+// hottest partitions are in the part. This needs the token of every read, so it is not done for a table with index
+// queries, scans or keys in the statement's text.
+//
+// Beyond the end of the curve, misses are assumed to fall no further, and the plan warns of that. Rows that were
+// written during the recording count as misses, although a running node has them in memory.
+//
 // # CPU time depends on the rate
 //
 // A closed loop gives the CPU time per operation at saturation, and open loops give it at 10%, 30% and 60% of that

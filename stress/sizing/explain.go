@@ -76,6 +76,9 @@ func (p *Plan) explain(need *Need, catalog *Catalog, loads []*demand) {
 		p.Warnings = append(p.Warnings, l.Warnings...)
 		p.Corrections = append(p.Corrections, l.corrections()...)
 		p.addMeasured(l.Measurement, l.warmup())
+		if l.Logged != nil {
+			p.explainLog(l)
+		}
 	}
 	limit := "at most " + percent(need.Utilization) + " utilization"
 	if need.Survive != NoFailure {
@@ -151,7 +154,10 @@ func (p *Plan) addAssumptions(need *Need, catalog *Catalog, loads []*demand) {
 	}
 
 	for _, l := range loads {
-		if l.Hot < 1 {
+		if l.logged != nil {
+			add("Hot data", "that of the log grows in proportion to the table of %v", l.Profile)
+		}
+		if l.hot() < 1 {
 			add("Hot data", "reads of %v touch only %v of its data (--hot)", l.Profile, percent(l.Hot))
 		}
 		if most := l.Table.Replicas.Max(); most > float64(l.Measurement.Replicas) {

@@ -73,6 +73,8 @@ type Measurement struct {
 	// half of its rows again. Both are empty if the mix has no SELECT, and the second also if it has nothing else.
 	Warmup            Warmup `json:"warmup"`
 	OverwrittenWarmup Warmup `json:"overwritten_warmup"`
+	// Logged, if set, replaces both with the misses of the application's own reads.
+	Logged *Logged `json:"log,omitempty"`
 
 	// These are no longer measured. They repeat the model's constants, for the readers of this version.
 	BlockMicros    float64 `json:"block_load_cpu_us"`
@@ -112,8 +114,8 @@ func ParseMeasurement(data []byte) (*Measurement, error) {
 	return m, m.check()
 }
 
-// workload returns what was measured.
-func (m *Measurement) workload() (w Workload, err error) {
+// Workload returns what was measured.
+func (m *Measurement) Workload() (w Workload, err error) {
 	w = Workload{Text: []byte(m.ProfileText), Mix: m.Mix, Consistency: m.Consistency, Replicas: m.Replicas}
 	w.Profile, err = profile.Parse(m.Profile, w.Text)
 	if err != nil {
@@ -126,7 +128,7 @@ func (m *Measurement) workload() (w Workload, err error) {
 // warnOfIgnoredSkew warns if the partitions were chosen evenly although the profile has a skewed key, as version 0.6.0
 // did without being asked.
 func (m *Measurement) warnOfIgnoredSkew() {
-	w, err := m.workload()
+	w, err := m.Workload()
 	if err != nil || m.Distribution != evenDistribution {
 		return // a verification reports the error
 	}
@@ -154,7 +156,14 @@ func (m *Measurement) check() error {
 		others = append(others, s.BlockLoads)
 		previous = s.Rate
 	}
-	for _, w := range []Warmup{m.Warmup, m.OverwrittenWarmup} {
+	warmups := []Warmup{m.Warmup, m.OverwrittenWarmup}
+	if m.Logged != nil {
+		if err := m.Logged.check(); err != nil {
+			return err
+		}
+		warmups = append(warmups, m.Logged.Warmup)
+	}
+	for _, w := range warmups {
 		var last WarmupPoint
 		for _, p := range w {
 			step := p.plus(-1, last)

@@ -139,6 +139,8 @@ type part struct {
 	merges, reclaims float64
 	// misses has the block loads and the disk reads, and risk has the latter with a smaller cache.
 	misses, risk WarmupPoint
+	// cachedOperations is the point of the warm-up at which the cache is full.
+	cachedOperations float64
 	// batching is the fraction of the measured saturated rate at which the measured nodes had as many messages for each
 	// peer as this node has when it is saturated.
 	batching float64
@@ -289,6 +291,7 @@ func (n *node) predictReads() {
 			continue
 		}
 		// What the block cache holds needs no disk read either.
+		p.cachedOperations = p.sampleOperations(max(inPages, inBlocks))
 		p.misses = p.missesWith(max(inPages, inBlocks))
 		p.misses.BlockLoads = p.missesWith(inBlocks).BlockLoads
 
@@ -307,11 +310,14 @@ func (n *node) predictReads() {
 func (p *part) readRate() float64 { return p.rate * p.share * p.replicaScale() }
 
 // scale returns how many times the node's data is larger than the whole sample.
-func (p *part) scale() float64 { return p.bytes * p.Hot / p.sampleBytes() }
+func (p *part) scale() float64 { return p.bytes * p.hot() / p.sampleBytes() }
+
+// sampleOperations returns the operations on the sample that correspond to the node's reads of some seconds.
+func (p *part) sampleOperations(seconds float64) float64 { return seconds * p.readRate() / p.scale() }
 
 // missesWith returns the misses per second of a cache that holds what was read in the last seconds.
 func (p *part) missesWith(seconds float64) WarmupPoint {
-	return WarmupPoint{}.plus(p.readRate(), p.warmup().missesAfter(seconds*p.readRate()/p.scale()))
+	return WarmupPoint{}.plus(p.readRate(), p.warmup().missesAfter(p.sampleOperations(seconds)))
 }
 
 // cacheSeconds returns for how long a block stays in an LRU cache after its last use, which is the same for all tables.
@@ -319,7 +325,7 @@ func (p *part) missesWith(seconds float64) WarmupPoint {
 func (n *node) cacheSeconds(cacheBytes float64, bytesOf func(WarmupPoint) float64) float64 {
 	fits := func(seconds float64) bool {
 		return cacheBytes >= sum(n.parts, func(p *part) float64 {
-			return p.scale() * bytesOf(p.warmup().after(seconds*p.readRate()/p.scale()))
+			return p.scale() * bytesOf(p.warmup().after(p.sampleOperations(seconds)))
 		})
 	}
 	low, high := 1e-6, 1e12

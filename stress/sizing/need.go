@@ -71,6 +71,8 @@ type Table struct {
 	Growth *Amount
 	TTL    *time.Duration // nil for that of the table
 	Hot    float64        // the part of the data over which the profile's reads are distributed
+	// RaiseToLog raises Rates, which may be nil, to the rate of Measurement.Logged.
+	RaiseToLog bool
 }
 
 // Need is what a cluster must do, and the assumptions that the user can replace.
@@ -127,7 +129,7 @@ func (n *Need) CheckAvailability(t *Table, w *Workload) error {
 
 // checkMeasuredAvailability is CheckAvailability for the workload of a table's measurement.
 func (n *Need) checkMeasuredAvailability(t *Table) error {
-	w, err := t.workload()
+	w, err := t.Workload()
 	if err != nil { // only a verification needs a valid profile
 		return n.checkLevel(t, t.Consistency)
 	}
@@ -167,13 +169,18 @@ type demand struct {
 	total  float64        // operations per second in all datacenters
 	copies float64        // replicas in all datacenters
 	sites  float64        // datacenters that have replicas
+	logged Warmup         // of the log's reads, if it applies
 }
 
 // loads checks the need, and returns the demand of each table.
 func (n *Need) loads() (all []*demand, err error) {
 	var operations []capacity.Operation
 	for _, t := range n.Tables {
+		t = n.atLoggedRate(t)
 		l := &demand{Table: t, need: n}
+		if t.hasLoggedMisses() {
+			l.logged = t.loggedWarmup().extend(t.sampleBytes())
+		}
 		for _, datacenter := range n.datacenters() {
 			l.total += t.Rates.in(datacenter)
 			l.copies += t.Replicas.in(datacenter)
@@ -263,10 +270,21 @@ func (de *demand) corrections() (all []string) {
 
 // warmup returns the curve that applies. Reads of rows that were overwritten meet versions in several SSTables.
 func (de *demand) warmup() Warmup {
+	if de.logged != nil {
+		return de.logged
+	}
 	if de.overwrites() && len(de.OverwrittenWarmup) > 0 {
 		return de.OverwrittenWarmup
 	}
 	return de.Warmup
+}
+
+// hot returns the part of the data to which the curve applies. A log's reads already show which part is read.
+func (de *demand) hot() float64 {
+	if de.logged != nil {
+		return 1
+	}
+	return de.Hot
 }
 
 // meanOver returns the highest mean rate during some time, as a fraction of the peak. Each day's operations are assumed

@@ -129,6 +129,12 @@ func Verify(ctx context.Context, c *Cluster, x Experiment, candidate *Answer, ex
 		v.result.NotShown = append(v.result.NotShown, sentence("The disk use had not leveled off, so its predicted "+
 			"peak of %v per node, and the cost of reclaiming garbage, were not shown.", size(candidate.UsedBytes)))
 	}
+	for _, t := range v.tables {
+		if t.part.logged != nil {
+			v.shorten("The reads of %v followed %v and --hot, not the log that the candidate is sized for. Replay the "+
+				"log on a copy to test its skew.", t.Profile.File, t.part.Distribution)
+		}
+	}
 	v.result.NotShown = append(v.result.NotShown, sentence("Hints, and a larger ring than these %v nodes, were not "+
 		"tried.", len(c.nodes)))
 	if failure := v.candidate.need.Survive; failure != NoFailure {

@@ -52,7 +52,7 @@ type verifiedTable struct {
 
 func (v *verifier) newTable(index int) (*verifiedTable, error) {
 	p := &v.candidate.parts[index]
-	w, err := p.workload()
+	w, err := p.Workload()
 	if err != nil {
 		return nil, err
 	}

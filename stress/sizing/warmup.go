@@ -70,6 +70,22 @@ func (w Warmup) extend(storedBytes float64) Warmup {
 	return append(w, last.plus((storedBytes-last.DiskBytes)/step.DiskBytes, step))
 }
 
+// continuedBy appends what a second warm-up of the same reads has read after the end of w. If the second is scaled up
+// from a part of the reads, that leaves out its coarse start, in which the nodes' own reads are scaled up too.
+func (w Warmup) continuedBy(second Warmup) Warmup {
+	if len(w) == 0 {
+		return second
+	}
+	last := w[len(w)-1]
+	offset := last.plus(-1, second.after(last.Operations))
+	for _, p := range second {
+		if p.Operations > last.Operations*math.Sqrt(warmupGrowth) { // a shorter step would be noisy
+			w = append(w, p.plus(1, offset))
+		}
+	}
+	return w
+}
+
 const (
 	warmupFirst    = 100 // partitions that are read up to the first point
 	warmupGrowth   = 1.5 // the ratio of the operations of two points
@@ -82,7 +98,7 @@ const (
 
 // warmUp empties the caches and measures how they fill. Only the reads run, because the reads of compactions would be
 // counted too. The result is empty if there are no reads.
-func (e *experiment) warmUp(ctx context.Context) (w Warmup, _ error) {
+func (e *experiment) warmUp(ctx context.Context) (Warmup, error) {
 	if e.reads == "" {
 		return nil, nil
 	}
@@ -95,41 +111,73 @@ func (e *experiment) warmUp(ctx context.Context) (w Warmup, _ error) {
 	if err := e.quiesce(ctx); err != nil {
 		return nil, err
 	}
+
+	var done int64
+	var firstLoads float64
+	w, _, err := e.fillCaches(ctx, func(count int64) (warmupStep, error) {
+		t, err := e.try(ctx, c, e.warmupProbe(count))
+		if err != nil {
+			return warmupStep{}, err
+		}
+		step := warmupStep{WarmupPoint: t.used.misses(), sent: count}
+		step.Operations = float64(max(t.Operations, 1)) / (1 - e.writeShare)
+		loads := step.BlockLoads / step.Operations
+		if done == 0 {
+			firstLoads = loads
+		}
+		done += count
+		if loads <= warmupComplete*firstLoads || float64(done*warmupBytesPerRead) > e.filledBytes {
+			step.end = EndComplete
+		}
+		return step, nil
+	})
+	return w, err
+}
+
+// warmupStep is what the nodes have read for some reads.
+type warmupStep struct {
+	WarmupPoint
+	sent int64
+	end  WarmupEnd // empty to go on
+}
+
+// fillCaches empties the caches, and measures how they fill with ever longer steps of reads. The result has at least
+// two points, unless the reads run out.
+func (e *experiment) fillCaches(
+	ctx context.Context, read func(count int64) (warmupStep, error),
+) (w Warmup, _ WarmupEnd, _ error) {
 	if err := e.cluster.emptyCaches(ctx, e.keyspace); err != nil {
-		return nil, err
+		return nil, "", err
 	}
 
 	var total WarmupPoint
-	for done := 0.0; !w.complete(done*warmupBytesPerRead > e.filledBytes); {
-		count := math.Ceil(max(done*(warmupGrowth-1), warmupFirst))
-		t, err := e.try(ctx, c, e.warmupProbe(int64(count)))
+	for done := int64(0); ; {
+		count := int64(math.Ceil(max(float64(done)*(warmupGrowth-1), warmupFirst)))
+		step, err := read(count)
 		if err != nil {
-			return nil, err
+			return nil, "", err
 		}
-		done += count
-		total = total.plus(1, e.missesOf(&t))
+		done += step.sent
+		total = total.plus(1, step.WarmupPoint)
+
+		// The slope of the last step is extrapolated, so a short one joins the step before it.
+		if 2*step.sent < count && len(w) > 0 {
+			w = w[:len(w)-1]
+		}
 		w = append(w, total)
+		if step.sent < count || (len(w) >= 2 && step.end != "") {
+			return w, step.end, nil
+		}
 	}
-	return w, nil
 }
 
-// complete reports whether a warm-up has enough points.
-func (w Warmup) complete(isLong bool) bool {
-	if len(w) < 2 {
-		return false
-	}
-	step := w[len(w)-1].plus(-1, w[len(w)-2])
-	return isLong || step.BlockLoads/step.Operations <= warmupComplete*w[0].BlockLoads/w[0].Operations
-}
-
-// missesOf returns what a trial of the reads alone has read.
-func (e *experiment) missesOf(t *trial) WarmupPoint {
+// misses returns what the nodes have read, without the number of operations.
+func (s *spent) misses() WarmupPoint {
 	return WarmupPoint{
-		Operations: float64(max(t.Operations, 1)) / (1 - e.writeShare),
-		BlockLoads: float64(t.used.BlockLoads),
-		BlockBytes: float64(t.used.BlockLoadBytes),
-		DiskReads:  t.used.diskReads,
-		DiskBytes:  float64(t.used.DiskReadBytes),
+		BlockLoads: float64(s.BlockLoads),
+		BlockBytes: float64(s.BlockLoadBytes),
+		DiskReads:  s.diskReads,
+		DiskBytes:  float64(s.DiskReadBytes),
 	}
 }
 
@@ -138,19 +186,30 @@ func (m *Measurement) finishWarmup(w Warmup, stored *spent) Warmup {
 	if len(w) == 0 {
 		return nil
 	}
-	last := w[len(w)-1]
-	if last.DiskReads == 0 {
-		m.warn("The nodes cannot count their disk reads, which needs Linux and a local block device. Each block " +
-			"that they load is assumed to take one read.")
-		for i := range w {
-			p := &w[i]
-			p.DiskReads = p.BlockLoads
-			if last.DiskBytes == 0 {
-				p.DiskBytes = p.BlockBytes * float64(stored.SSTableBytes) / float64(stored.UncompressedBytes)
-			}
-		}
+	if w.fillInDiskReads(stored) {
+		m.warn(uncountedDiskReads)
 	}
 	return w.extend(m.sampleBytes())
+}
+
+const uncountedDiskReads = "The nodes cannot count their disk reads, which needs Linux and a local block device. " +
+	"Each block that they load is assumed to take one read."
+
+// fillInDiskReads derives the disk reads from the block loads if the nodes have counted none, and reports whether it
+// did. stored gives the compression ratio.
+func (w Warmup) fillInDiskReads(stored *spent) bool {
+	last := w[len(w)-1]
+	if last.DiskReads > 0 {
+		return false
+	}
+	for i := range w {
+		p := &w[i]
+		p.DiskReads = p.BlockLoads
+		if last.DiskBytes == 0 {
+			p.DiskBytes = p.BlockBytes * float64(stored.SSTableBytes) / float64(max(stored.UncompressedBytes, 1))
+		}
+	}
+	return true
 }
 
 const (

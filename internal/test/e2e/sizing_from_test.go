@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -152,11 +153,11 @@ func (s *surveyed) near(table, what string, got, want, tolerance float64) {
 	}
 }
 
-// follow runs the last line that ctl size --from has printed. It adds flags that select this cluster, shorten the
+// follow runs the first ctl size that ctl size --from has printed. It adds flags that select this cluster, shorten the
 // measurement, and tolerate a busy machine.
 func (s *surveyed) follow(printed string) {
-	lines := strings.Split(strings.TrimSpace(printed), "\n")
-	cmd := exec.CommandContext(s.t.Context(), "sh", "-ec", lines[len(lines)-1]+" -h "+s.admin+
+	command := regexp.MustCompile(`(?m)^    ctl size .*`).FindString(printed)
+	cmd := exec.CommandContext(s.t.Context(), "sh", "-ec", command+" -h "+s.admin+
 		" -y --sample 5k --trial 1s --allow-busy --slo 'p99<10m'")
 	cmd.Dir = s.dir
 	cmd.Env = append(os.Environ(), "PATH="+s.dir+":"+os.Getenv("PATH"))

@@ -33,8 +33,8 @@ type sizedLab struct {
 func newSizedLab(t *testing.T, dir string, nodes int) *sizedLab {
 	l := &sizedLab{lab: &lab{t: t, binary: dir + "/helenus-agent", more: "num_tokens: 16\n" + faultTimeouts}, dir: dir}
 	var places []place
-	for range nodes / 3 {
-		places = append(places, racks("dc1", 3)...)
+	for i := range nodes {
+		places = append(places, racks("dc1", 3)[i%3])
 	}
 	l.begin(places...)
 	l.awaitUp()

@@ -254,7 +254,7 @@ func (c *cluster) assumptions() []string {
 		fmt.Sprintf("The mean rates of these %.0f seconds are the peak. Run this at the busiest time, or raise rate.",
 			c.seconds),
 		"The data does not grow, and expires only by its table's default TTL. Add growth or ttl if it does.",
-		"All data is equally likely to be read. Add hot if it is not.",
+		"There is no skew: all data is equally likely to be read. Give ctl size a full query log, or add hot.",
 	}
 	if c.cassandra {
 		all = append(all, "Every write is an insert, and every read is a SELECT * from one partition.",
