@@ -157,6 +157,7 @@ func (f *replayFlags) run(ctx context.Context, c *cli.Context, paths []string) e
 	if err != nil {
 		return withExitCode(err)
 	}
+	defer plan.Close()
 	printPlan(env.Out, plan)
 
 	target := stress.Config{Addresses: s.Nodes.Addresses, Dial: env.Dial, Username: s.Mode.User,

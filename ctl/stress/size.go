@@ -87,12 +87,13 @@ func (f *sizeFlags) size(cmd *cobra.Command, c *cli.Context, file string, logs [
 		t.RaiseToLog = !cmd.Flags().Changed("rate")
 		f.need.Tables = append(f.need.Tables, &t.Table)
 	}
-	log, err := f.scanLog(cmd.Context(), c, logs, tables)
-	if err != nil {
-		return err
-	}
 
-	if err := f.measure(cmd.Context(), c, tables, log); err != nil {
+	if len(logs) > 0 {
+		err = f.measureWithLog(cmd.Context(), c, tables, logs)
+	} else {
+		err = f.measure(cmd.Context(), c, tables, nil /* log */)
+	}
+	if err != nil {
 		return err
 	}
 	if f.verify {

@@ -14,23 +14,27 @@ import (
 	"helenus/stress/sizing"
 )
 
-// scanLog reads a full query log, and checks that it is about the tables. It returns nil without paths.
-func (f *sizeFlags) scanLog(
-	ctx context.Context, c *cli.Context, paths []string, tables []*tableFlags,
-) (plan *replay.Plan, _ error) {
-	if len(paths) == 0 {
-		return plan, nil
-	}
+// measureWithLog is measure with the full query log at some paths.
+func (f *sizeFlags) measureWithLog(ctx context.Context, c *cli.Context, tables []*tableFlags, paths []string) error {
 	log, err := fql.Open(paths)
 	if err != nil {
-		return nil, cli.Error(err)
+		return cli.Error(err)
 	}
-	plan, err = replay.Scan(ctx, log, replay.Options{Keyspace: f.logKeyspace})
+	plan, err := replay.Scan(ctx, log, replay.Options{Keyspace: f.logKeyspace})
 	if err != nil {
-		return nil, cli.Error(err)
+		return cli.Error(err)
 	}
-	printPlan(c.Err, plan)
+	defer plan.Close()
 
+	printPlan(c.Err, plan)
+	if err := checkLoggedTables(c, plan, tables); err != nil {
+		return err
+	}
+	return f.measure(ctx, c, tables, plan)
+}
+
+// checkLoggedTables checks that a log is about the tables, and warns of the other tables in it.
+func checkLoggedTables(c *cli.Context, plan *replay.Plan, tables []*tableFlags) (err error) {
 	var names []parse.QualifiedName
 	for _, t := range tables {
 		w := t.workload
@@ -38,21 +42,21 @@ func (f *sizeFlags) scanLog(
 			w, err = t.Workload()
 		}
 		if err != nil {
-			return nil, cli.Error(err)
+			return cli.Error(err)
 		}
 		names = append(names, sizing.LoggedTable(w.Profile, plan))
 	}
 
 	if others := sizing.UnsizedTables(plan, names); len(others) > 0 {
-		fmt.Fprintf(c.Err, "WARNING: the plan leaves out these tables and views of the log, which have no profile: %s\n",
+		fmt.Fprintf(c.Err, "WARNING: the plan leaves out the tables and views of the log that have no profile: %s\n",
 			escape.Line(strings.Join(others, ", ")))
 	}
 	traffic := plan.Traffic()
 	if !slices.ContainsFunc(names, func(name parse.QualifiedName) bool { return traffic[name] != replay.Traffic{} }) {
-		return nil, cli.Errorf("the log has no request for %v; a profile must name the keyspace and table of the "+
+		return cli.Errorf("the log has no request for %v; a profile must name the keyspace and table of the "+
 			"application", names)
 	}
-	return plan, nil
+	return nil
 }
 
 // measureLog adds the log's rates and misses to the measurement of each table.

@@ -37,7 +37,7 @@ func (c *Campaign) replay(ctx context.Context, plan *replay.Plan, speed float64)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = cmp.Or(closeReplay(load), err) }()
+	defer func() { err = cmp.Or(load.Close(), err) }()
 
 	for _, k := range plan.Kinds {
 		if k.Requests > 0 {
@@ -80,16 +80,9 @@ func (c *Campaign) startReplay(
 		c.discovery.keyspace = load.Keyspace()
 	}
 	if err := c.discovery.readRing(ctx, c.conn, &c.topology); err != nil {
-		return nil, errors.Join(errors.New("cannot route requests to their replicas"), err, closeReplay(load))
+		return nil, errors.Join(errors.New("cannot route requests to their replicas"), err, load.Close())
 	}
 	return load, nil
-}
-
-func closeReplay(load *replay.Load) error {
-	if err := load.Close(); err != nil {
-		return fmt.Errorf("read the log: %w", err)
-	}
-	return nil
 }
 
 // Reads sends the logged reads of one table piece by piece, and prints nothing.
@@ -141,7 +134,7 @@ func (r *Reads) Send(ctx context.Context, count int64, inFlight int) (sent, cove
 		return 0, 0, failure(ctx, res, nil)
 	}
 	if sent < count {
-		err = closeReplay(r.load)
+		err = r.load.Close()
 	}
 	return sent, r.load.Covered() - before, err
 }

@@ -52,6 +52,8 @@ func TestReplayKeepsThePace(t *testing.T) {
 			b.t.Fatal(err)
 		}
 
+		defer plan.Close()
+
 		for speed, seconds := range map[float64]float64{1: 20, 4: 5} {
 			s := classic.Replay()
 			s.Nodes.Addresses = []string{address}

@@ -168,7 +168,7 @@ func (c *comparer) compareReads(ctx context.Context, opts CompareOptions) error 
 	began := time.Now()
 	reported := began
 	var started int64
-	for r, err := range c.plan.newStream().requests(ctx) {
+	for r, err := range c.plan.spool.all(ctx) {
 		if err != nil {
 			if failure := workers.Wait(); failure != nil {
 				return failure
@@ -233,7 +233,7 @@ func (c *comparer) compareRead(ctx context.Context, r *request) error {
 	if found.outcome != Equal {
 		example.Where = c.plan.where(r)
 	}
-	c.count(c.plan.kind(r), example)
+	c.count(r.kind, example)
 	return nil
 }
 

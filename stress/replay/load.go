@@ -17,7 +17,7 @@ import (
 
 // A Load reads ahead by this much, so that operations need not wait for the disk.
 const (
-	readyMax      = 4096
+	readyMax      = 16 // chunks
 	readyBytesMax = 16 << 20
 )
 
@@ -29,22 +29,24 @@ type Load struct {
 	conn      *client.Conn // only to build requests
 	keyspace  string
 
-	ready      chan *request
+	ready      chan chunk
 	readyBytes *semaphore.Weighted
 	stop       context.CancelFunc
 	reading    sync.WaitGroup
 	readErr    error
 
+	mu      sync.Mutex
+	current []request // the rest of a chunk
+	covered int64
+
 	timestamp  atomic.Int64 // of the latest write
 	unset      atomic.Int64
-	covered    atomic.Int64
 	lacksToken atomic.Bool
 }
 
-// NewLoad prepares the selected statements on conn, and starts to read the log. The caller must close the Load.
+// NewLoad prepares the selected statements on conn, and starts to read the requests. The caller must close the Load.
 func NewLoad(ctx context.Context, plan *Plan, selection Selection, conn *client.Conn) (*Load, error) {
-	l := &Load{plan: plan, selection: selection, conn: conn, ready: make(chan *request, readyMax),
-		readyBytes: semaphore.NewWeighted(readyBytesMax)}
+	var keyspace string
 	for _, s := range plan.statements.all {
 		if s.skip != "" || (s.read == nil && !plan.opts.Writes) || !selection.hasStatement(s) {
 			continue
@@ -55,16 +57,22 @@ func NewLoad(ctx context.Context, plan *Plan, selection Selection, conn *client.
 			return nil, err
 		}
 		s.prepared = prepared
-		if prepared != nil && l.keyspace == "" {
-			l.keyspace = s.table.Keyspace
+		if prepared != nil && keyspace == "" {
+			keyspace = s.table.Keyspace
 		}
 	}
 
-	ctx, l.stop = context.WithCancel(ctx)
-	started := make(chan struct{})
-	l.reading.Go(func() { l.readErr = l.read(ctx, sync.OnceFunc(func() { close(started) })) })
-	<-started // otherwise filling the buffers would count as latency of the first operations
+	l := startLoad(ctx, plan, selection, conn)
+	l.keyspace = keyspace
 	return l, nil
+}
+
+func startLoad(ctx context.Context, plan *Plan, selection Selection, conn *client.Conn) *Load {
+	l := &Load{plan: plan, selection: selection, conn: conn, ready: make(chan chunk, readyMax),
+		readyBytes: semaphore.NewWeighted(readyBytesMax)}
+	ctx, l.stop = context.WithCancel(ctx)
+	l.reading.Go(func() { l.readErr = l.read(ctx) })
+	return l
 }
 
 func isFromNode(err error) bool {
@@ -72,35 +80,59 @@ func isFromNode(err error) bool {
 	return ok
 }
 
-func (l *Load) read(ctx context.Context, started func()) error {
+// read passes on the selected requests in chunks, because a wakeup for each would cost more than decoding it.
+func (l *Load) read(ctx context.Context) error {
 	defer close(l.ready)
-	defer started()
 	var covered int64
-	for r, err := range l.plan.newStream().requests(ctx) {
+	for c, err := range l.plan.spool.chunks(ctx) {
 		if err != nil {
 			return err
 		}
-		started()
-		if !l.selection.hasStatement(r.statements[0]) {
-			continue
-		}
-		covered++
-		if !l.isInShare(r) {
-			continue
-		}
-		r.covers = covered
-		covered = 0
 
-		if err := l.readyBytes.Acquire(ctx, weight(r)); err != nil {
+		selected := c.requests[:0]
+		for i := range c.requests {
+			r := &c.requests[i]
+			if !l.selection.hasStatement(r.statements[0]) {
+				continue
+			}
+			covered++
+			if l.isInShare(r) {
+				r.covers = covered
+				covered = 0
+				selected = append(selected, *r)
+			}
+		}
+		c.requests = selected
+
+		if err := l.readyBytes.Acquire(ctx, weight(c)); err != nil {
 			return err
 		}
 		select {
-		case l.ready <- r:
+		case l.ready <- c:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
 	return nil
+}
+
+// next returns the next request, or nil at the end.
+func (l *Load) next() *request {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for len(l.current) == 0 {
+		c, ok := <-l.ready
+		if !ok {
+			return nil
+		}
+		l.readyBytes.Release(weight(c))
+		l.current = c.requests
+	}
+
+	r := &l.current[0]
+	l.current = l.current[1:]
+	l.covered += r.covers
+	return r
 }
 
 func (l *Load) isInShare(r *request) bool {
@@ -114,7 +146,7 @@ func (l *Load) isInShare(r *request) bool {
 	return !ok || l.selection.hasToken(token)
 }
 
-func weight(r *request) int64 { return int64(min(r.SizeBytes(), readyBytesMax)) }
+func weight(c chunk) int64 { return int64(min(c.bytes, readyBytesMax)) }
 
 // Close stops reading, and returns the error that ended the load before the end of the log, if any.
 func (l *Load) Close() error {
@@ -133,7 +165,11 @@ func (l *Load) Keyspace() string { return l.keyspace }
 func (l *Load) UnsetValues() int64 { return l.unset.Load() }
 
 // Covered returns how many reads of the selected table have begun, or have been left out by the selected share.
-func (l *Load) Covered() int64 { return l.covered.Load() }
+func (l *Load) Covered() int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.covered
+}
 
 // HasTokens reports whether all reads of the selected table so far have had a known token.
 func (l *Load) HasTokens() bool { return !l.lacksToken.Load() }
@@ -175,11 +211,10 @@ func (l *Load) nextTimestamp() helenus.Timestamp {
 	}
 }
 
-func (l *Load) encode(r *request) *proto.Request {
-	var out *proto.Request
+func (l *Load) encode(r *request, out *proto.Request) {
 	switch first := r.statements[0]; {
 	case r.IsBatch:
-		out = &proto.Request{Header: proto.Header{Op: proto.OpBatch}, BatchType: r.BatchType}
+		*out = proto.Request{Header: proto.Header{Op: proto.OpBatch}, BatchType: r.BatchType}
 		for i, s := range r.statements {
 			item := proto.BatchItem{Values: r.Statements[i].Values}
 			if s.prepared != nil {
@@ -190,9 +225,9 @@ func (l *Load) encode(r *request) *proto.Request {
 			out.Batch = append(out.Batch, item)
 		}
 	case first.prepared != nil:
-		out = l.conn.ExecuteRequest(first.prepared, r.Statements[0].Values...)
+		*out = *l.conn.ExecuteRequest(first.prepared, r.Statements[0].Values...)
 	default:
-		out = l.conn.QueryRequest(first.text, r.Statements[0].Values...)
+		*out = *l.conn.QueryRequest(first.text, r.Statements[0].Values...)
 	}
 
 	params := &out.Params
@@ -205,7 +240,7 @@ func (l *Load) encode(r *request) *proto.Request {
 	}
 	if r.isRead() {
 		params.PageSize = r.PageSize
-		return out
+		return
 	}
 
 	params.Flags |= proto.ParamTimestamp
@@ -214,29 +249,30 @@ func (l *Load) encode(r *request) *proto.Request {
 		params.Flags |= proto.ParamSerial
 		params.Serial = r.Serial
 	}
-	return out
 }
 
 // operation is a request with its pages.
 type operation struct {
 	load        *Load
 	request     *request
-	sent        *proto.Request
+	sent        proto.Request
 	pages, rows int
 }
 
 // Begin implements stress.Operation.
 func (o *operation) Begin(uint64) (kind int, _ *proto.Request) {
 	l := o.load
-	r, ok := <-l.ready
-	if !ok {
+	r := l.next()
+	if r == nil {
 		return 0, nil
 	}
-	l.readyBytes.Release(weight(r))
-	l.unset.Add(r.restoreUnset())
-	l.covered.Add(r.covers)
-	*o = operation{load: l, request: r, sent: l.encode(r)}
-	return l.plan.kind(r), o.sent
+	if n := r.restoreUnset(); n > 0 {
+		l.unset.Add(n)
+	}
+	o.request = r
+	o.pages, o.rows = 0, 0
+	l.encode(r, &o.sent)
+	return r.kind, &o.sent
 }
 
 // HandleResponse implements stress.Operation.
@@ -248,7 +284,7 @@ func (o *operation) HandleResponse(response *proto.Response) stress.OpResult {
 	o.rows += response.Rows.Count
 	if state := response.Rows.PagingState; state != nil && o.pages < o.request.pages {
 		o.sent.Params.PagingState = append(o.sent.Params.PagingState[:0], state...)
-		return stress.OpResult{Next: o.sent}
+		return stress.OpResult{Next: &o.sent}
 	}
 	return stress.OpResult{Partitions: 1, Rows: o.rows}
 }

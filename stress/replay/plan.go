@@ -18,16 +18,16 @@ type Options struct {
 	ShowValues bool
 }
 
-// Plan is the result of the first reading of a log.
+// Plan is the result of reading a log.
 type Plan struct {
 	// Kinds are in the order of their first request.
 	Kinds    []*Kind
 	Requests int64 // to send; all pages of a read are one request
 	Skipped  fql.Skipped
 
-	log        *fql.Log
 	opts       Options
-	statements statementCache
+	statements *statementCache
+	spool      *spool
 	kindOf     map[kindKey]int
 	pace       pace
 	traffic    trafficCounter
@@ -56,24 +56,42 @@ const (
 	kindBytesMax = 8 << 10
 )
 
-// Scan reads a log, and plans its replay. It contacts no node.
-func Scan(ctx context.Context, log *fql.Log, opts Options) (*Plan, error) {
-	p := &Plan{log: log, opts: opts, kindOf: map[kindKey]int{}, pace: pace{step: firstStep},
-		statements: statementCache{byText: map[[2]string]*statement{}}}
-	s := p.newStream()
-	s.isScan = true
-	for r, err := range s.requests(ctx) {
-		if err != nil {
-			return nil, fmt.Errorf("read the log: %w", err)
-		}
-		p.Requests++
-		p.addKind(r).Requests++
-		p.pace.add(r.Start)
+// Scan reads a log, and plans its replay. It contacts no node. The caller must close the Plan.
+func Scan(ctx context.Context, log *fql.Log, opts Options) (_ *Plan, err error) {
+	p := &Plan{opts: opts, kindOf: map[kindKey]int{}, pace: pace{step: firstStep}, statements: newStatementCache()}
+	p.spool, err = newSpool(p.statements)
+	if err != nil {
+		return nil, err
 	}
-	p.Skipped = s.reader.Skipped
-	p.statements.frozen = true
+	if err := p.scan(ctx, log); err != nil {
+		p.Close()
+		return nil, err
+	}
 	return p, nil
 }
+
+func (p *Plan) scan(ctx context.Context, log *fql.Log) error {
+	s := p.newStream(log)
+	for r, err := range s.requests(ctx) {
+		if err != nil {
+			return fmt.Errorf("read the log: %w", err)
+		}
+		k := p.addKind(r)
+		k.Requests++
+		p.Requests++
+		p.pace.add(r.Start)
+
+		r.kind = k.index
+		if err := p.spool.add(r); err != nil {
+			return err
+		}
+	}
+	p.Skipped = s.reader.Skipped
+	return p.spool.flush()
+}
+
+// Close frees the temporary file of the requests.
+func (p *Plan) Close() { _ = p.spool.file.Close() } // its content is no longer needed
 
 // Duration returns how long the requests take at the recorded pace.
 func (p *Plan) Duration() time.Duration { return time.Duration(len(p.pace.counts)) * p.pace.step }
@@ -115,14 +133,6 @@ func (p *Plan) addKind(r *request) *Kind {
 	p.kindOf[key] = k.index
 	p.Kinds = append(p.Kinds, k)
 	return k
-}
-
-// kind returns the index in p.Kinds of a request of the second reading.
-func (p *Plan) kind(r *request) int {
-	if i, ok := p.kindOf[r.kindKey()]; ok {
-		return i
-	}
-	return len(p.Kinds) - 1
 }
 
 // where identifies a request in a message.

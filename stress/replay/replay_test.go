@@ -21,7 +21,7 @@ import (
 )
 
 func classify(opts Options, record *fql.Record) (*request, fql.Reason) {
-	s := stream{plan: &Plan{opts: opts, statements: statementCache{frozen: true}}}
+	s := stream{plan: &Plan{opts: opts, statements: newStatementCache()}}
 	return s.classify(record)
 }
 
@@ -72,7 +72,9 @@ func TestSerialReadsUseNoPaxos(t *testing.T) {
 		record.Consistency = level
 		r, _ := classify(Options{}, record)
 		load := Load{plan: &Plan{}, conn: &client.Conn{}}
-		if got := [2]helenus.Consistency{load.encode(r).Params.Consistency, comparedAt(level)}; got != want {
+		var sent proto.Request
+		load.encode(r, &sent)
+		if got := [2]helenus.Consistency{sent.Params.Consistency, comparedAt(level)}; got != want {
 			t.Errorf("%s is sent at %v, want %v", level, got, want)
 		}
 	}
@@ -88,7 +90,7 @@ func TestEmptyValuesOfCassandra(t *testing.T) {
 	if n := r.restoreUnset(); n != 0 {
 		t.Errorf("%d values of a Helenus log were changed", n)
 	}
-	record.EmptyMayBeUnset = true
+	r.EmptyMayBeUnset = true
 	if n, values := r.restoreUnset(), record.Statements[0].Values; n != 2 || !values[0].Unset || !values[1].Unset {
 		t.Errorf("%d values were changed: %v", n, values)
 	}

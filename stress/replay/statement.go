@@ -22,7 +22,8 @@ const (
 
 // statement is what the text of a statement and its default keyspace determine.
 type statement struct {
-	text string
+	text   string
+	number int // in the statementCache, from 1; 0 if it is not there
 	// keyspace is the default keyspace, or empty if the text names the keyspace of every table.
 	keyspace   string
 	skip       fql.Reason // if set, the statement is never sent, and the fields below may be unset
@@ -117,7 +118,10 @@ type statementCache struct {
 	byText map[[2]string]*statement
 	all    []*statement
 	bytes  int
-	frozen bool // it takes no more statements, so it is safe for concurrent use
+}
+
+func newStatementCache() *statementCache {
+	return &statementCache{byText: map[[2]string]*statement{}}
 }
 
 func (c *statementCache) get(text, keyspace string) *statement {
@@ -127,9 +131,10 @@ func (c *statementCache) get(text, keyspace string) *statement {
 	}
 	s := analyze(text, keyspace)
 	hasSpace := len(c.all) < cachedMax && c.bytes+len(text) <= cachedBytesMax
-	if !c.frozen && hasSpace && s.markers > 0 {
+	if hasSpace && s.markers > 0 {
 		c.byText[key] = s
 		c.all = append(c.all, s)
+		s.number = len(c.all)
 		c.bytes += len(text)
 	}
 	return s

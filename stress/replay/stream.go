@@ -18,9 +18,10 @@ import (
 
 // request is a record that may be sent.
 type request struct {
-	*fql.Record
+	fql.Record
 	statements []*statement // parallel to Record.Statements
 	keyspace   string       // the default keyspace, if a statement needs one
+	kind       int          // the index in Plan.Kinds
 	pages      int          // how many pages the client fetched
 	identity   uint64       // a hash of the text and the values of a paged read
 	covers     int64        // 1, and the reads before it that the Share of a Selection has left out
@@ -90,11 +91,10 @@ const (
 	heldBytesMax = 16 << 20
 )
 
-// stream is one reading of a log.
+// stream reads a log, and counts the traffic and the skipped writes in the plan.
 type stream struct {
 	plan   *Plan
 	reader *fql.Reader
-	isScan bool // the first reading, which counts the traffic and the skipped writes in the plan
 
 	held      []*request
 	heldBytes int
@@ -102,8 +102,8 @@ type stream struct {
 	seed      maphash.Seed
 }
 
-func (p *Plan) newStream() *stream {
-	return &stream{plan: p, reader: p.log.NewReader(), paged: map[uint64]*request{}, seed: maphash.MakeSeed()}
+func (p *Plan) newStream(log *fql.Log) *stream {
+	return &stream{plan: p, reader: log.NewReader(), paged: map[uint64]*request{}, seed: maphash.MakeSeed()}
 }
 
 // requests returns the requests to send, and ends after an error. It can be used once.
@@ -143,7 +143,7 @@ func (s *stream) admit(record *fql.Record) {
 	if why == "" && r.isRead() && r.PageSize > 0 {
 		why = s.joinPages(r)
 	}
-	if s.isScan && why == skipWrite {
+	if why == skipWrite {
 		s.plan.countSkippedWrite(r)
 		s.plan.traffic.add(r)
 	}
@@ -155,9 +155,7 @@ func (s *stream) admit(record *fql.Record) {
 		return
 	}
 
-	if s.isScan {
-		s.plan.traffic.add(r)
-	}
+	s.plan.traffic.add(r)
 	s.held = append(s.held, r)
 	s.heldBytes += r.SizeBytes()
 }
@@ -167,7 +165,7 @@ func (s *stream) classify(record *fql.Record) (*request, fql.Reason) {
 	if len(record.Statements) == 0 {
 		return nil, skipType
 	}
-	r := &request{Record: record, pages: 1}
+	r := &request{Record: *record, pages: 1}
 	for _, logged := range record.Statements {
 		st := s.plan.statements.get(logged.Text, cmp.Or(logged.Keyspace, s.plan.opts.Keyspace))
 		r.keyspace = cmp.Or(r.keyspace, st.keyspace)
