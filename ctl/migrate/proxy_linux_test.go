@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"fmt"
 	"net"
 	"os"
 	"os/exec"
@@ -16,7 +17,8 @@ import (
 )
 
 // TestThroughProxy follows the guide with the real zdm-proxy and the Python driver. Cassandra, Helenus, the proxy and
-// the operator each have a host, and both clusters need TLS and passwords.
+// the operator each have a host, and both clusters need TLS and passwords. At the end, Helenus is killed under
+// load, and Cassandra must have every acknowledged write.
 func TestThroughProxy(t *testing.T) {
 	program := testenv.ZDMProxy(t)
 	testenv.Need(t, testenv.Cassandra, "keytool")
@@ -67,6 +69,37 @@ func TestThroughProxy(t *testing.T) {
 	operator.Run(application + " resume 10.0.0.2")
 	operator.Run(application + " check 10.0.0.1 target.pem")
 	t.Log(operator.Run(migrate + "verify"))
+
+	// The way back: with Helenus down, writes fail at the proxy, and the clients connect to Cassandra directly.
+	killUnderLoad(t, target, operator, application+" outage 10.0.0.2")
+	t.Log(operator.Run(application+" back 10.0.0.4 source.pem", "Cassandra has all"))
+}
+
+// killUnderLoad kills the agent of target while the application writes, and waits until all of its writers have failed.
+func killUnderLoad(t *testing.T, target, operator *machine.Machine, application string) {
+	ended := make(chan error, 1)
+	go func() {
+		out, err := operator.Try(application)
+		if err != nil {
+			err = fmt.Errorf("%w\n%s", err, out)
+		}
+		ended <- err
+	}()
+	testagent.Eventually(t, "acknowledged writes", func() string {
+		if len(ended) > 0 {
+			t.Fatalf("the application has stopped before the outage: %v", <-ended)
+		}
+		if _, err := os.Stat(operator.Path("loaded")); err != nil {
+			return err.Error()
+		}
+		return ""
+	})
+
+	operator.Write("killing", "")
+	target.Kill()
+	if err := <-ended; err != nil {
+		t.Fatal(err)
+	}
 }
 
 // startSource runs Cassandra with TLS and passwords, and writes its certificate to a file.

@@ -1,10 +1,12 @@
 """application.py STEP HOST [CA] is the client of TestThroughProxy. It counts its rows in the file "rows"."""
 import faulthandler
+import itertools
 import os
 import pathlib
 import ssl
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from cassandra import InvalidRequest
 from cassandra.auth import PlainTextAuthProvider
@@ -47,6 +49,24 @@ def check(session):
     assert all(row.l == [7] for row in session.execute("SELECT l FROM shop.log"))
 
 
+def write_until_outage(session, first, stride):
+    """Returns the keys whose writes were acknowledged. Creates the file "loaded" once there are some."""
+    insert = session.prepare("INSERT INTO shop.orders (k, v, card) VALUES (?, 2, 'secret')")
+    append = session.prepare("UPDATE shop.log SET v = 2, l = l + [7] WHERE k = ?")
+    acknowledged = []
+    for key in itertools.count(first, stride):
+        try:
+            session.execute(insert, [key], timeout=20)
+            session.execute(append, [key], timeout=20)
+        except Exception:
+            if not os.path.exists("killing"):
+                raise
+            return acknowledged
+        acknowledged.append(key)
+        if len(acknowledged) == 30:
+            pathlib.Path("loaded").touch()
+
+
 if step == "login":
     connect("cassandra", "cassandra")
 elif step == "create":
@@ -80,6 +100,23 @@ elif step == "resume":
     app, end = connect(), rows + 20
     check(app)
     app.execute("UPDATE shop.log SET l[0] = 7 WHERE k = 0")
+    write(app, lambda: rows < end)
+elif step == "outage":
+    app, writers = connect(), 8
+    with ThreadPoolExecutor(writers) as pool:
+        results = pool.map(lambda i: write_until_outage(app, rows + i, writers), range(writers))
+        pathlib.Path("acknowledged").write_text(" ".join(str(key) for keys in results for key in keys))
+elif step == "back":
+    app = connect()
+    last = set(map(int, pathlib.Path("acknowledged").read_text().split()))
+    want = last | set(range(rows))
+    assert last, "no write was acknowledged before the outage"
+    orders = {row.k for row in app.execute("SELECT k FROM shop.orders")}
+    log = {row.k for row in app.execute("SELECT k, l FROM shop.log") if row.l == [7]}
+    assert want <= orders & log, f"Cassandra lacks the acknowledged writes {sorted(want - (orders & log))}"
+    print("Cassandra has all", len(last), "keys that were acknowledged before the outage")
+    rows = max(orders) + 1
+    end = rows + 20
     write(app, lambda: rows < end)
 else:
     check(connect())
