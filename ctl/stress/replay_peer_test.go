@@ -8,8 +8,7 @@ import (
 	"helenus/internal/test/testagent"
 )
 
-// TestReplayOfCassandraLog records the application on a real Cassandra. A replay of its writes makes the copy.
-func TestReplayOfCassandraLog(t *testing.T) {
+func newCassandraShop(t *testing.T) (*shop, *peer.Cassandra) {
 	// Cassandra's full query log needs these on Java 17.
 	t.Setenv("JDK_JAVA_OPTIONS", "--add-exports java.base/sun.nio.ch=ALL-UNNAMED "+
 		"--add-exports java.base/jdk.internal.ref=ALL-UNNAMED "+
@@ -18,6 +17,12 @@ func TestReplayOfCassandraLog(t *testing.T) {
 	cassandra := peer.Start(t, peer.Options{YAML: testagent.LongTimeouts})
 	production := &shop{t: t, address: net.JoinHostPort(cassandra.Address(), "9042")}
 	production.createTables()
+	return production, cassandra
+}
+
+// TestReplayOfCassandraLog records the application on a real Cassandra. A replay of its writes makes the copy.
+func TestReplayOfCassandraLog(t *testing.T) {
+	production, cassandra := newCassandraShop(t)
 	log := t.TempDir()
 	cassandra.Nodetool(t, "enablefullquerylog", "--path", log)
 	production.application()

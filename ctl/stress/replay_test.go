@@ -38,8 +38,14 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// newShop starts a Helenus process.
+// newShop starts a Helenus process, and creates the tables.
 func newShop(t *testing.T, binary string) *shop {
+	s := startHelenus(t, binary)
+	s.createTables()
+	return s
+}
+
+func startHelenus(t *testing.T, binary string) *shop {
 	var admin, cql, storage int
 	testagent.Ports(t, &admin, &cql, &storage)
 	dir := t.TempDir()
@@ -74,7 +80,6 @@ func newShop(t *testing.T, binary string) *shop {
 		_ = conn.Close()
 		return ""
 	})
-	s.createTables()
 	return s
 }
 
@@ -202,7 +207,7 @@ func TestReplay(t *testing.T) {
 	}
 }
 
-// testRehearsal follows docs/operations/rehearsal.md.
+// testRehearsal tries each mode of a replay, and each outcome of a comparison.
 func testRehearsal(t *testing.T, binary string) {
 	production, target := newShop(t, binary), newShop(t, binary)
 	log := production.record(func() {
