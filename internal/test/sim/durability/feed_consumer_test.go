@@ -353,6 +353,18 @@ func (c *consumer) compare(tables ...string) (err error) {
 	return err
 }
 
+// compareAfterPurging is like compare, once all replicas have purged what they may of a table, and a read has repaired
+// them. Until then, they can disagree about a write that is older than a purgeable tombstone; see
+// TestFeedOfBackdatedWrite. A lost event still shows, because replicas that agree need no repair.
+func (c *consumer) compareAfterPurging(table string) error {
+	c.r.FlushAll()
+	for _, n := range c.r.Nodes {
+		c.r.MustCtl(n, "compact ks "+table)
+	}
+	c.tableRows(table)
+	return c.compare(table)
+}
+
 func surplusRows(a, b map[string]bool) []string {
 	out := slices.DeleteFunc(slices.Sorted(maps.Keys(a)), func(text string) bool { return b[text] })
 	return out[:min(len(out), 10)]
@@ -373,6 +385,18 @@ func (c *consumer) matching(words string) []*feedEvent {
 		slices.Clone(c.events),
 		func(e *feedEvent) bool { return !strings.Contains(e.text, words) },
 	)
+}
+
+// lastEventsOf returns the text of a table's last events, for the message of a failure.
+func (c *consumer) lastEventsOf(table string) string {
+	const eventsMax = 300
+	events := c.matching(`"table":"` + table + `"`)
+
+	var text strings.Builder
+	for _, e := range events[max(0, len(events)-eventsMax):] {
+		text.WriteString(e.text)
+	}
+	return text.String()
 }
 
 func (c *consumer) wantEvents(words string, count int) {

@@ -3,6 +3,7 @@ package durability
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -226,8 +227,14 @@ func (x *trial) checkFeed() {
 	if err != nil && x.has(twoDatacenters) { // the comparison has brought the writes that only dc2 had to dc1
 		err = c.compare(x.feedTables()...)
 	}
+
+	// When the clocks jump by more than gc_grace_seconds, the next writes to ks.wide are backdated by as much.
+	if err != nil && x.has(twoDatacenters) && time.Until(x.now()) > 10*harness.Day {
+		x.T.Logf("before purging: %v", err)
+		err = errors.Join(c.compare(x.feedTables()[1:]...), c.compareAfterPurging("wide"))
+	}
 	if err != nil {
-		x.Errorf("%v", err)
+		x.Errorf("%v\nthe last events of ks.wide:\n%s", err, c.lastEventsOf("wide"))
 	}
 	x.T.Logf("the feed had %d events, %d scans and %d resolved times", len(c.matching("")), len(c.matching("scan_end")),
 		len(c.matching("resolved")))
