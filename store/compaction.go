@@ -293,7 +293,8 @@ func (c *compaction) run(ctx context.Context) error {
 
 	reason := cmp.Or(c.task.Reason, c.kind.String())
 	s.opts.Log.Info("compacted", "table", c.def.QualifiedName(), "reason", reason, "files", len(c.files),
-		"took", s.opts.Now().Sub(started), "tombstones_kept", c.tombstonesKept())
+		"input_bytes", c.bytes, "output_bytes", c.written, "took", s.opts.Now().Sub(started),
+		"tombstones_kept", c.tombstonesKept())
 	if c.kind.salvages() {
 		s.health.opts.Listener.HealthChanged() // a corrupt SSTable is gone
 	}

@@ -1,6 +1,7 @@
 package sstable
 
 import (
+	"cmp"
 	"fmt"
 	"hash/crc32"
 
@@ -71,14 +72,37 @@ func (w *componentWriter) writeThrough(p []byte) {
 
 // finish makes the file durable and closes it.
 func (w *componentWriter) finish() (blockSums, error) {
+	sums := w.end()
+	return sums, syncAndClose(w)
+}
+
+// end writes what is buffered, and returns the checksums. The caller must go on with syncAndClose, or with close.
+func (w *componentWriter) end() blockSums {
 	w.flush()
-	if w.err == nil {
-		if err := w.file.Sync(); err != nil {
-			w.err = fmt.Errorf("sstable: sync %s: %w", w.name, err)
+	return w.sums.finish()
+}
+
+// syncAndClose makes some ended components durable, closes all of them, and returns the first error of any.
+func syncAndClose(components ...*componentWriter) (err error) {
+	var files []vfs.Appender
+	for _, w := range components {
+		err = cmp.Or(err, w.err)
+		files = append(files, w.file)
+	}
+
+	if err == nil {
+		for i, err := range vfs.SyncAll(files) {
+			if err != nil {
+				components[i].err = fmt.Errorf("sstable: sync %s: %w", components[i].name, err)
+			}
 		}
 	}
-	w.close()
-	return w.sums.finish(), w.err
+
+	for _, w := range components {
+		w.close()
+		err = cmp.Or(err, w.err)
+	}
+	return err
 }
 
 func (w *componentWriter) close() {
@@ -202,15 +226,13 @@ func (w *dataWriter) padUncompressed(chunk []byte) []byte {
 	return w.packed[:n]
 }
 
-func (w *dataWriter) finish() (blockSums, error) {
+// end is like componentWriter.end.
+func (w *dataWriter) end() (blockSums, error) {
 	w.flushChunks()
 	if len(w.pending) > 0 {
 		w.writeChunk(w.codec, w.pending)
 	}
 	w.info.dataBytes = w.size()
-	sums, err := w.out.finish()
-	if w.err != nil {
-		err = w.err
-	}
-	return sums, err
+	sums := w.out.end()
+	return sums, cmp.Or(w.err, w.out.err)
 }

@@ -93,6 +93,7 @@ type Writer struct {
 	reported   int64
 	sums       checksums
 	copied     componentCopies
+	unsynced   []*componentWriter // complete, and still open
 	done       bool
 	from       *Meta // the source's metadata if rows are copied; nil if they are encoded
 }
@@ -329,8 +330,9 @@ func (w *Writer) Finish() (*Meta, error) {
 	w.summary.last = w.lastKey
 	meta, err := w.finish()
 	if err != nil {
-		w.data.out.close()
-		w.index.close()
+		for _, c := range w.unsynced {
+			c.close()
+		}
 		return nil, err
 	}
 	return meta, nil
@@ -351,15 +353,13 @@ func (w *Writer) discard() error {
 }
 
 func (w *Writer) finish() (*Meta, error) {
+	w.unsynced = append(w.unsynced, w.data.out, w.index)
 	var err error
-	w.sums[Data], err = w.data.finish()
+	w.sums[Data], err = w.data.end()
 	if err != nil {
 		return nil, err
 	}
-	w.sums[Index], err = w.index.finish()
-	if err != nil {
-		return nil, err
-	}
+	w.sums[Index] = w.index.end()
 
 	meta := w.meta()
 	if f := w.filter.filter(); f != nil {
@@ -389,7 +389,15 @@ func (w *Writer) finish() (*Meta, error) {
 	if err := w.writeComponent(Checksums, w.sums.encode(w.copied)); err != nil {
 		return nil, err
 	}
+	if err := w.syncComponents(); err != nil {
+		return nil, err
+	}
+
+	// TOC.txt marks the SSTable as complete, so a crash must not leave it beside components that are not.
 	if err := w.writeComponent(TOC, w.components()); err != nil {
+		return nil, err
+	}
+	if err := w.syncComponents(); err != nil {
 		return nil, err
 	}
 
@@ -397,6 +405,13 @@ func (w *Writer) finish() (*Meta, error) {
 		return nil, fmt.Errorf("sstable: sync %s: %w", w.opts.Dir, err)
 	}
 	return meta, nil
+}
+
+// syncComponents makes the components that have been written since its last call durable.
+func (w *Writer) syncComponents() error {
+	err := syncAndClose(w.unsynced...)
+	w.unsynced = nil
+	return err
 }
 
 func (w *Writer) components() []byte {
@@ -433,7 +448,7 @@ func (w *Writer) corrupt(offset int64, err error) error {
 	return &corruptError{w.opts.Descriptor.File(Data), offset, err}
 }
 
-// writeComponent writes a small component in one piece.
+// writeComponent writes a small component in one piece. It is durable after syncComponents.
 func (w *Writer) writeComponent(c Component, content []byte) error {
 	if err := w.opts.Limits.checkComponent(w.opts.Descriptor, c, int64(len(content))); err != nil {
 		return err
@@ -443,14 +458,15 @@ func (w *Writer) writeComponent(c Component, content []byte) error {
 		return err
 	}
 	out.write(content)
-	sums, err := out.finish()
+	w.unsynced = append(w.unsynced, out)
+	sums := out.end()
 	if c != Checksums && c != TOC {
 		w.sums[c] = sums
 	}
 	if isCopied(c) {
 		w.copied[c] = content
 	}
-	return err
+	return out.err
 }
 
 // Write writes all partitions of ps as one SSTable and closes ps. The Meta is nil if there were none.

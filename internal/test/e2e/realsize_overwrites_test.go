@@ -99,7 +99,7 @@ func (s *realSize) checkNoneRefused() {
 	for _, m := range s.members {
 		log := m.Log.String()
 		if strings.Contains(log, "writes were refused") || strings.Contains(log, "refusing writes") {
-			s.t.Errorf("%s has refused writes", m.Address)
+			s.t.Errorf("%s has refused writes:\n%s", m.Address, m.Run("sudo ctl diskusage"))
 		}
 	}
 }
