@@ -240,6 +240,21 @@ func TestOpenRejectsOtherFiles(t *testing.T) {
 	}
 }
 
+func TestFileWithSeveralNamesIsReadOnce(t *testing.T) {
+	path := writeLog(t, map[string][]byte{"a/a.cq4": query(1, "SELECT")}).nodes[0][0].path
+	t.Chdir(filepath.Dir(path))
+	if err := os.Symlink(".", "link"); err != nil {
+		t.Fatal(err)
+	}
+	l, err := Open([]string{path, path, ".", "link"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if records, _ := readAll(t, l); len(records) != 1 {
+		t.Errorf("read %d records, want 1", len(records))
+	}
+}
+
 func FuzzDecoders(f *testing.F) {
 	f.Add(slices.Concat(cassandraSample()...))
 	f.Add([]byte(helenusSample()[:1200]))

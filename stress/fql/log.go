@@ -42,7 +42,8 @@ func Open(paths []string) (*Log, error) {
 
 	l := &Log{}
 	nodeOf := map[string]int{}
-	for _, path := range slices.Compact(all) {
+	seen := map[string]bool{}
+	for _, path := range all {
 		info, err := os.Stat(path)
 		if err != nil {
 			return nil, err
@@ -50,6 +51,17 @@ func Open(paths []string) (*Log, error) {
 		if !info.Mode().IsRegular() {
 			return nil, fmt.Errorf("%s is not a regular file", path)
 		}
+
+		// A second name of a file would double its rates, and repeat its writes.
+		resolved, err := resolve(path)
+		if err != nil {
+			return nil, err
+		}
+		if seen[resolved] {
+			continue
+		}
+		seen[resolved] = true
+
 		dir := filepath.Dir(path)
 		if _, ok := nodeOf[dir]; !ok {
 			nodeOf[dir] = len(l.nodes)
@@ -58,6 +70,15 @@ func Open(paths []string) (*Log, error) {
 		l.nodes[nodeOf[dir]] = append(l.nodes[nodeOf[dir]], file{path, info.Size()})
 	}
 	return l, nil
+}
+
+// resolve returns the absolute path of a file, without symbolic links.
+func resolve(path string) (string, error) {
+	absolute, err := filepath.Abs(path)
+	if err != nil {
+		return "", err
+	}
+	return filepath.EvalSymlinks(absolute)
 }
 
 func list(path string) (files []string, err error) {
