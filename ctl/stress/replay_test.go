@@ -245,6 +245,8 @@ func testRehearsal(t *testing.T, binary string) {
 	renewTTL(production, target)
 	target.replay(0, compare, "total 6 0 0 0 13", "Verdict: EQUAL")
 	target.replay(cli.ExitUsage, log+" --compare "+target.address, "compared with itself")
+	otherSpelling := strings.Replace(target.address, ":", ":0", 1) // like a host name, but without a lookup
+	target.replay(cli.ExitUsage, log+" --compare "+otherSpelling, "compared with itself")
 
 	// One cell of the last page differs.
 	target.cql("UPDATE orders SET item = 'private coffee' WHERE id = 1 AND line = 7")

@@ -1,6 +1,7 @@
 package replay
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -123,11 +124,25 @@ func (c *comparer) connect(ctx context.Context) (*client.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if slices.ContainsFunc(members, func(m client.Member) bool { return m.Address == other.Addr() }) {
+	others, err := client.Members(ctx, other, other.Addr())
+	if err != nil {
+		return nil, fmt.Errorf("the reference: %w", err)
+	}
+	if slices.ContainsFunc(members, func(m client.Member) bool { return isSameNode(m, others[0]) }) {
 		return nil, fmt.Errorf("%s is a node of the target, which would be compared with itself", other.Addr())
 	}
 	c.indexed, err = indexedColumns(ctx, conn)
 	return conn, err
+}
+
+// isSameNode also recognizes a node under another name, whose results would always be equal. The host ID is not enough,
+// because a copy may have that of its original.
+func isSameNode(a, b client.Member) bool {
+	identity := func(m client.Member) [3]string {
+		return [3]string{hostID(m.Record), fmt.Sprint(cmp.Or(m.Record["peer"], m.Record["broadcast_address"])),
+			cmp.Or(m.Text("peer_port"), m.Text("broadcast_port"))}
+	}
+	return a.Address == b.Address || identity(a) == identity(b)
 }
 
 // prepareWrites finds the writes that the target does not support. PREPARE changes no data.
@@ -176,7 +191,7 @@ func (c *comparer) compareReads(ctx context.Context, opts CompareOptions) error 
 			return err
 		}
 		if ctx.Err() != nil {
-			return errors.Join(workers.Wait(), ctx.Err())
+			return cmp.Or(workers.Wait(), ctx.Err())
 		}
 		if opts.Duration > 0 && time.Since(began) >= opts.Duration {
 			break
@@ -267,6 +282,9 @@ func (c *comparer) judge(r *request, target, reference *result) finding {
 	switch d := rules.compare(target, reference); {
 	case d == difference{}:
 		return finding{outcome: Equal}
+	case d.isUncertain:
+		d.what += ", which a value that is computed from a TTL or the current time allows"
+		return finding{Skipped, d}
 	case rules.isArbitrary(r, target, reference):
 		return finding{Skipped, difference{what: "the rows differ, which a vector search or a part of an index " +
 			"query allows"}}

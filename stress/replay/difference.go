@@ -2,9 +2,9 @@ package replay
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 
@@ -17,33 +17,27 @@ type difference struct {
 	what string // has no data
 	// values has the data of both sides. A repeated read with the same values has the same difference.
 	values string
+	// isUncertain is set if only columns differ that may differ between equal clusters.
+	isUncertain bool
 }
-
-// volatileCall matches a call of a function that returns something else every time.
-var volatileCall = regexp.MustCompile(`(?i)\b(now|uuid|current_?(timestamp|date|time|timeuuid))\(\)`)
-
-// ttlSlack is how many seconds the TTLs of a cell may differ, because each cluster has timed the write itself.
-const ttlSlack = 2
 
 // rules say how the results of a read are compared.
 type rules struct {
-	unordered bool         // the products may return the rows in different orders
-	ignored   map[int]bool // by column
-	ttl       map[int]bool
+	unordered bool               // the products may return the rows in different orders
+	columns   map[int]columnRule // by selector; has only those that are not exact
+	// jsonValues is the number of selectors of a SELECT JSON whose values need different rules, or else 0.
+	jsonValues int
 }
 
 func rulesFor(read *parse.Select, usesIndex bool) rules {
-	r := rules{unordered: usesIndex && len(read.OrderBy) == 0, ignored: map[int]bool{}, ttl: map[int]bool{}}
+	r := rules{unordered: usesIndex && len(read.OrderBy) == 0, columns: map[int]columnRule{}}
 	for i, selector := range read.Columns {
-		if read.JSON {
-			i = 0 // the only column
+		if rule := ruleFor(selector.Expr); rule != exact {
+			r.columns[i] = rule
 		}
-		if volatileCall.MatchString(parse.ExprString(selector.Expr)) {
-			r.ignored[i] = true
-		}
-		if info, ok := selector.Expr.(*parse.CellInfo); ok && info.Kind == parse.TTL && !read.JSON {
-			r.ttl[i] = true
-		}
+	}
+	if read.JSON && len(r.columns) > 0 {
+		r.jsonValues = len(read.Columns)
 	}
 	return r
 }
@@ -51,47 +45,66 @@ func rulesFor(read *parse.Select, usesIndex bool) rules {
 // compare may reorder the rows.
 func (r rules) compare(target, reference *result) difference {
 	if a, b := describeColumns(target.columns), describeColumns(reference.columns); a != b {
-		return difference{"the names or types of the columns differ", bothSides(a, b)}
+		return difference{what: "the names or types of the columns differ", values: bothSides(a, b)}
 	}
+	if r.jsonValues == 0 {
+		return r.compareRows(target, reference)
+	}
+
+	a, isTargetValid := splitJSON(target, r.jsonValues)
+	b, isReferenceValid := splitJSON(reference, r.jsonValues)
+	if !isTargetValid || !isReferenceValid {
+		return rules{unordered: r.unordered}.compareRows(target, reference)
+	}
+	return r.compareRows(a, b)
+}
+
+func (r rules) compareRows(target, reference *result) difference {
 	if r.unordered {
 		slices.SortFunc(target.rows, r.order)
 		slices.SortFunc(reference.rows, r.order)
 	}
 
+	var found difference
 	common := min(len(target.rows), len(reference.rows))
 	for i := range common {
 		for column, spec := range target.columns {
 			a, b := target.rows[i][column], reference.rows[i][column]
-			if !r.isEqual(column, a, b) {
-				return difference{fmt.Sprintf("column %d of row %d differs", column+1, i+1),
-					spec.Name + ": " + bothSides(literal(spec, a), literal(spec, b))}
+			if r.isEqual(column, a, b) {
+				continue
 			}
+			d := difference{what: fmt.Sprintf("column %d of row %d differs", column+1, i+1),
+				values:      spec.Name + ": " + bothSides(literal(spec, a), literal(spec, b)),
+				isUncertain: r.columns[column] == uncertain}
+			if !d.isUncertain {
+				return d
+			}
+			found = cmp.Or(found, d)
 		}
 	}
 
 	switch {
 	case len(target.rows) > common:
-		return difference{"the target has more rows", r.describeRow(target, common)}
+		return difference{what: "the target has more rows", values: r.describeRow(target, common)}
 	case len(reference.rows) > common:
-		return difference{"the reference has more rows", r.describeRow(reference, common)}
+		return difference{what: "the reference has more rows", values: r.describeRow(reference, common)}
 	}
-	return difference{}
+	return found
 }
 
 func (r rules) isEqual(column int, a, b []byte) bool {
-	switch {
-	case r.ignored[column]:
+	switch r.columns[column] {
+	case ignored:
 		return true
-	case r.ttl[column] && len(a) == 4 && len(b) == 4:
-		gap := int64(binary.BigEndian.Uint32(a)) - int64(binary.BigEndian.Uint32(b))
-		return max(gap, -gap) <= ttlSlack
+	case ttl:
+		return areCloseTTLs(a, b, r.jsonValues > 0)
 	}
 	return (a == nil) == (b == nil) && bytes.Equal(a, b)
 }
 
 func (r rules) order(a, b [][]byte) int {
 	for column := range a {
-		if r.ignored[column] || r.ttl[column] {
+		if r.columns[column] != exact {
 			continue
 		}
 		if c := bytes.Compare(a[column], b[column]); c != 0 {
@@ -110,7 +123,7 @@ func (r rules) order(a, b [][]byte) int {
 func (r rules) describeRow(res *result, row int) string {
 	text := "the first is"
 	for column, spec := range res.columns {
-		if !r.ignored[column] {
+		if r.columns[column] != ignored {
 			text += " " + spec.Name + "=" + literal(spec, res.rows[row][column])
 		}
 	}

@@ -196,8 +196,8 @@ func TestRules(t *testing.T) {
 }
 
 // startNode starts a node in virtual time with the table ks.t, and returns a connection that counts as ctl's.
-func startNode(t *testing.T) (stress.Config, *client.Conn) {
-	node, err := sim.New(t, 1).NewNode(sim.Options{Unscheduled: true,
+func startNode(t *testing.T, seed uint64) (stress.Config, *client.Conn) {
+	node, err := sim.New(t, seed).NewNode(sim.Options{Unscheduled: true,
 		Settings: map[string]string{"cluster_name": "copy"}})
 	if err == nil {
 		err = node.Start()
@@ -237,7 +237,7 @@ func (a adminWithoutFeeds) Do(_ context.Context, _ *adminapi.Spec, request any) 
 
 func TestGuardChecksAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cfg, conn := startNode(t)
+		cfg, conn := startNode(t, 1)
 		local, err := conn.QueryRecords(t.Context(), "SELECT host_id FROM system.local")
 		if err != nil {
 			t.Fatal(err)
@@ -271,10 +271,54 @@ func TestGuardChecksAgain(t *testing.T) {
 	})
 }
 
+func TestComparisonOfTimeDependentColumns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		targetConfig, target := startNode(t, 1)
+		referenceConfig, reference := startNode(t, 2)
+		c := &comparer{plan: &Plan{Kinds: []*Kind{{}}}, target: newCluster(targetConfig, 200),
+			reference: newCluster(referenceConfig, 200)}
+		defer c.target.close()
+		defer c.reference.close()
+
+		// Row 1 has TTLs that are one second apart, row 2 has different TTLs, and row 3 has different values.
+		for conn, rows := range map[*client.Conn][][2]int{
+			target:    {{1, 9000}, {1, 9000}, {1, 9000}},
+			reference: {{1, 9001}, {1, 9010}, {2, 9000}},
+		} {
+			query(t, conn, "ALTER TABLE ks.t ADD m map<int, int>")
+			for i, row := range rows {
+				query(t, conn, fmt.Sprintf("UPDATE ks.t USING TTL %d SET v = %d, m[1] = 1 WHERE k = %d",
+					row[1], row[0], i+1))
+				query(t, conn, fmt.Sprintf("UPDATE ks.t SET m[2] = 2 WHERE k = %d", i+1))
+			}
+		}
+
+		for selectors, want := range map[string][3]Outcome{
+			"v, toTimestamp(now())":      {Equal, Equal, Different},
+			"JSON now(), v":              {Equal, Equal, Different},
+			"JSON v, ttl(v), ttl(m)":     {Equal, Different, Different},
+			"ttl(m)":                     {Equal, Different, Equal},
+			"(uuid(), v)":                {Skipped, Skipped, Skipped},
+			"(uuid(), k), v":             {Skipped, Skipped, Different},
+			"max(ttl(v)), max(v)":        {Skipped, Skipped, Different},
+			"JSON cast(ttl(v) AS float)": {Skipped, Skipped, Equal},
+			"((text) 'now()', v)":        {Equal, Equal, Different},
+		} {
+			for i, outcome := range want {
+				text := fmt.Sprintf("SELECT %s FROM t WHERE k = %d", selectors, i+1)
+				r, _ := classify(Options{}, single("ks", text))
+				if got, err := c.attempt(t.Context(), r, time.Now()); err != nil || got.outcome != outcome {
+					t.Errorf("%s: %+v, want %s: %v", text, got, outcome, err)
+				}
+			}
+		}
+	})
+}
+
 func TestComparisonUnderLiveWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		targetConfig, target := startNode(t)
-		referenceConfig, reference := startNode(t)
+		targetConfig, target := startNode(t, 1)
+		referenceConfig, reference := startNode(t, 2)
 		c := &comparer{plan: &Plan{Kinds: []*Kind{{}}}, target: newCluster(targetConfig, 200),
 			reference: newCluster(referenceConfig, 200)}
 		defer c.target.close()
