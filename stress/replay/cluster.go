@@ -135,6 +135,11 @@ func fetch(ctx context.Context, conn *client.Conn, query *proto.Request) (*proto
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	page, err := conn.Do(ctx, query)
+	if errors.Is(err, context.DeadlineExceeded) {
+		// A working node would have reported a timeout by now. If the connection stayed open, every remaining read
+		// would wait as long, and count as failed. Connecting again finds another node, or ends the comparison.
+		_ = conn.Close() // never fails
+	}
 	if err != nil {
 		return nil, nil, err
 	}

@@ -3,7 +3,9 @@ package replay
 import (
 	"context"
 	"fmt"
+	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -311,6 +313,48 @@ func TestComparisonOfTimeDependentColumns(t *testing.T) {
 					t.Errorf("%s: %+v, want %s: %v", text, got, outcome, err)
 				}
 			}
+		}
+	})
+}
+
+// frozenConn drops what is written while the node is frozen, so that the node never responds.
+type frozenConn struct {
+	net.Conn
+	isFrozen *atomic.Bool
+}
+
+func (c frozenConn) Write(data []byte) (int, error) {
+	if c.isFrozen.Load() {
+		return len(data), nil
+	}
+	return c.Conn.Write(data)
+}
+
+func TestComparisonEndsWhenAClusterFreezes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		targetConfig, _ := startNode(t, 1)
+		referenceConfig, _ := startNode(t, 2)
+		var isFrozen atomic.Bool
+		dial := targetConfig.Dial
+		targetConfig.Dial = func(ctx context.Context, address string) (net.Conn, error) {
+			conn, err := dial(ctx, address)
+			return frozenConn{conn, &isFrozen}, err
+		}
+		c := &comparer{plan: &Plan{Kinds: []*Kind{{}}}, target: newCluster(targetConfig, 200),
+			reference: newCluster(referenceConfig, 200)}
+		c.result.Kinds = []KindComparison{{Outcomes: map[Outcome]int64{}}}
+		defer c.target.close()
+		defer c.reference.close()
+		r, _ := classify(Options{}, single("ks", "SELECT v FROM t WHERE k = 1"))
+		if err := c.compareRead(t.Context(), r); err != nil {
+			t.Fatal(err)
+		}
+
+		isFrozen.Store(true)
+		began := time.Now()
+		err := c.compareRead(t.Context(), r)
+		if took := time.Since(began); !strings.Contains(fmt.Sprint(err), "no response") || took > time.Minute {
+			t.Errorf("after %s, with %v: %v", took, c.result.Kinds[0].Outcomes, err)
 		}
 	})
 }
