@@ -159,10 +159,12 @@ func TestOverloadDoesNotCollapse(t *testing.T) {
 		// can take longer than the timeout.
 		onset          = 5 * time.Second
 		onsetErrorsMax = 3 * 64
+		// The view updates of those writes take up to another write timeout, and their hints a second to be stored.
+		viewsLag = 3 * time.Second
 	)
-	// The rows do not compress, and are large enough for links on which the nodes' periodic messages of about 20 KB
-	// do not cause timeouts by themselves.
-	pad := make([]byte, 300)
+	// The rows do not compress, and are large enough for links that pass the nodes' periodic messages of about 20 KB
+	// within an eighth of the write timeout. Otherwise each of those would make a replica slow, and cause hints.
+	pad := make([]byte, 1500)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(pad) // never fails
 	insert := fmt.Sprintf("INSERT INTO ks.b (k, c, v, pad) VALUES (%%d, 0, 1, %#x)", pad)
 
@@ -193,7 +195,7 @@ func TestOverloadDoesNotCollapse(t *testing.T) {
 					r.Define(harness.CreateView)
 					r.AwaitSameView()
 				}
-				r.SetAllLinks(&sim.Link{Delay: time.Millisecond, BytesPerSecond: 40 << 10})
+				r.SetAllLinks(&sim.Link{Delay: time.Millisecond, BytesPerSecond: 160 << 10})
 				load := &traffic{statement: kind.statement, level: kind.level, through: r.Nodes[:3]}
 
 				const measures = 5 * time.Second
@@ -206,7 +208,12 @@ func TestOverloadDoesNotCollapse(t *testing.T) {
 					r.At(lasts/2, "kill", func() { r.Kill(victim) })
 				}
 				var atOnset, hints int
-				r.At(onset, "onset", func() { atOnset, hints = load.counts().failed, r.SumMetric("hints_stored") })
+				hintsFrom := onset
+				if kind.hasView {
+					hintsFrom += viewsLag
+				}
+				r.At(onset, "onset", func() { atOnset = load.counts().failed })
+				r.At(hintsFrom, "hints", func() { hints = r.SumMetric("hints_stored") })
 				inTime, total := offer(r, load, 3*capacity, lasts)
 				hints = r.SumMetric("hints_stored") - hints
 				t.Logf("capacity %d per second: %+v, %d errors at the onset, %d hints later", capacity, total, atOnset,
@@ -214,7 +221,7 @@ func TestOverloadDoesNotCollapse(t *testing.T) {
 
 				if kind.kills {
 					r.RestartAndWait(victim)
-				} else if atOnset > onsetErrorsMax || total.failed > atOnset || hints > total.succeeded/50 {
+				} else if atOnset > onsetErrorsMax || total.failed > atOnset || hints > total.succeeded/200 {
 					r.Errorf("the overload has caused %d errors at its onset, and then %d errors and %d hints: %v",
 						atOnset, total.failed-atOnset, hints, load.failure)
 				}
