@@ -12,6 +12,7 @@ import (
 	"helenus/agent/paxos"
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	"helenus/store"
 	"helenus/store/row"
 )
 
@@ -143,7 +144,8 @@ func TestPromisesAreHandedOver(t *testing.T) {
 		early := clock.New(func() time.Time { return time.Now().Add(ahead) })
 		old.acceptor.Store(paxos.New(paxos.Options{Clock: early}))
 		promised := early.Micros()
-		if err := fresh.acceptor.Load().Fetch(c.Context(), old.target, c.state.Epoch, nil); err != nil {
+		err := fresh.acceptor.Load().Fetch(c.Context(), old.target, c.state.Epoch, nil, store.AddsData)
+		if err != nil {
 			t.Fatal(err)
 		}
 		w, _ := c.newWrite(0, "ks", fmt.Sprintf("partition %d\nrow 1 live=5 v=x@5", c.key(0)))

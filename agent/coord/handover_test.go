@@ -120,7 +120,8 @@ func TestPageOfRoundsExceedsMutation(t *testing.T) {
 			}
 			c.state = c.apply(c.state, meta.BeginMovement{Leaving: []helenus.HostID{hostID(1)}})
 			c.publish(0, 1, 2, 3)
-			err := c.all[0].acceptor.Load().Fetch(c.Context(), c.all[1].target, c.state.Epoch, c.wholeTable())
+			err := c.all[0].acceptor.Load().Fetch(c.Context(), c.all[1].target, c.state.Epoch, c.wholeTable(),
+				store.AddsData)
 			if err != nil {
 				c.Errorf("%+v, limit %d: %v", x, c.all[0].store.MutationBytesMax(), err)
 			}

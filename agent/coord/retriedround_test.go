@@ -286,7 +286,7 @@ func (c *nodes) roundAt(i, k int) *paxos.PrepareResponse {
 func (c *nodes) fetchRounds(to, from int) {
 	c.Helper()
 	err := c.all[to].acceptor.Load().Fetch(c.Context(), c.all[from].target, c.state.Epoch,
-		map[schema.TableID][]token.Range{c.table("ks").ID: {token.Whole()}})
+		map[schema.TableID][]token.Range{c.table("ks").ID: {token.Whole()}}, store.AddsData)
 	if err != nil {
 		c.Fatal(err)
 	}
