@@ -1,8 +1,6 @@
 package e2e
 
 import (
-	"io"
-	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -12,6 +10,7 @@ import (
 	"time"
 
 	"helenus/ctl"
+	"helenus/ctl/adminclient"
 	"helenus/internal/test/testagent"
 	"helenus/internal/test/testenv"
 )
@@ -53,10 +52,9 @@ func TestBackupStatusNamesOlderLostTimes(t *testing.T) {
 
 	wantGauge := func(value string) {
 		t.Helper()
-		response := must(http.Get("http://" + p.host + ":" + strconv.Itoa(p.admin) + "/metrics"))
-		defer response.Body.Close()
-		if line := "\nhelenus_backup_degraded " + value + "\n"; !strings.Contains(
-			string(must(io.ReadAll(response.Body))), line) {
+		page := must(adminclient.New(p.host + ":" + strconv.Itoa(p.admin)).Metrics(t.Context()))
+		line := "\nhelenus_backup_degraded " + value + "\n"
+		if !strings.Contains(string(page), line) {
 			t.Errorf("the metrics lack %q", line)
 		}
 	}
