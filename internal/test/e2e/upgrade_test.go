@@ -118,7 +118,10 @@ func newUpgradeSite(t *testing.T, from peer.Previous) *upgradeSite {
 		s.desk.Run(fmt.Sprintf("ln -s '%s' %s; ssh %[2]s dpkg -i old", m.Programs, m.Address))
 	}
 	s.servers[0].Run("install -d -o helenus /mnt/backup /mnt/feed /mnt/registers")
-	s.install()
+	s.members = slices.Clone(s.servers[:3])
+	machine.InstallInDefaultRack(t, installFile, s.members)
+	s.logIn()
+	s.awaitRing(s.members...)
 	s.join(s.servers[3], "")
 	s.join(s.servers[4], "--rack rack2 ")
 	s.desk.Run("old/" + superuserCtl + "login shop")

@@ -311,6 +311,19 @@ func Blocks(text string) (blocks []string) {
 // those that install the package, and appends initFlags to init. It returns the commands that each server has run.
 func Install(t *testing.T, guide string, servers []*Machine, initFlags string) (setup []string) {
 	t.Helper()
+	return install(t, guide, servers, initFlags, true)
+}
+
+// InstallInDefaultRack is like Install, but leaves out --rack, as the guide of release 0.6.0 did.
+func InstallInDefaultRack(t *testing.T, guide string, servers []*Machine) {
+	t.Helper()
+	install(t, guide, servers, "", false)
+}
+
+var rackFlag = regexp.MustCompile(` --rack \S+`)
+
+func install(t *testing.T, guide string, servers []*Machine, initFlags string, hasRacks bool) (setup []string) {
+	t.Helper()
 	blocks := Blocks(Section(t, guide, "Create the cluster"))
 	if len(blocks) < 2 {
 		t.Fatalf("%s lacks the commands for the first host or for the others", guide)
@@ -323,10 +336,17 @@ func Install(t *testing.T, guide string, servers []*Machine, initFlags string) (
 			if strings.HasPrefix(line, "sudo helenus-agent init") {
 				line += " " + initFlags
 			}
+
+			wanted := []string{"rack " + zone + ". They cannot be changed"}
+			if !hasRacks {
+				line = rackFlag.ReplaceAllString(line, "")
+				wanted = nil
+			}
+
 			switch {
 			case strings.HasPrefix(line, "sudo apt "):
 			case strings.HasPrefix(line, "sudo helenus-agent "):
-				m.Run(line, "rack "+zone+". They cannot be changed")
+				m.Run(line, wanted...)
 				m.StartAgent()
 				setup = append(setup, line)
 			default:
