@@ -357,6 +357,9 @@ func (c *consumer) compare(tables ...string) (err error) {
 // them. Until then, they can disagree about a write that is older than a purgeable tombstone; see
 // TestFeedOfBackdatedWrite. A lost event still shows, because replicas that agree need no repair.
 func (c *consumer) compareAfterPurging(table string) error {
+	// The feed reads the row of each event. Between the compactions of two replicas, the repair of that read would
+	// write the tombstone back to the one that has purged it.
+	c.awaitResolved()
 	c.r.FlushAll()
 	for _, n := range c.r.Nodes {
 		c.r.MustCtl(n, "compact ks "+table)
