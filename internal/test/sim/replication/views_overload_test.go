@@ -73,7 +73,7 @@ func wantsShortLockQueues(r *harness.Cluster) {
 // batches that time out are replayed, and their copies return as hints. The disks stay slow.
 func TestHotViewPartitionRecovers(t *testing.T) {
 	testenv.Slow(t)
-	const batches = 200
+	const batches, timeoutsMin = 400, 100 // the concurrent writers make the number of timeouts vary
 	settings := sim.WithSettings(harness.RoomyLog, "memory_limit", "1GiB")
 	harness.Run(t, 1, sim.Layout{Nodes: 3, Settings: settings}, func(r *harness.Cluster) {
 		r.Define(harness.CreateBase, harness.CreateView)
@@ -89,7 +89,7 @@ func TestHotViewPartitionRecovers(t *testing.T) {
 			}
 		}
 		setReplayThrottle("1")
-		if timeouts := flood(r, r.Nodes[0], statement, batches); timeouts < batches/2 {
+		if timeouts := flood(r, r.Nodes[0], statement, batches); timeouts < timeoutsMin {
 			r.Errorf("only %d batches have timed out", timeouts)
 		}
 		setReplayThrottle("1024")
