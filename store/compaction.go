@@ -661,6 +661,7 @@ func (c *compaction) publish(old []*sstable.Table, result *compact.Result, fresh
 		t.publishLoss() // the loss of an input has ended with it, unless the step has recorded it for the table
 	}
 	t.retire(old, result.Retire())
+	c.temporaryBytes.Store(0) // the inputs count as free from now on
 	return announced
 }
 

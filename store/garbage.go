@@ -109,7 +109,8 @@ func (s *Store) Volumes() ([]Volume, error) {
 			volumes[i].CommitLogBytes = s.log.DiskBytes() - s.log.RetainedBytes()
 		}
 		for _, dir := range space.Dirs {
-			volumes[i].ObsoleteBytes += s.obsolete.bytesIn(dir)
+			obsoleteBytes, _ := s.obsolete.bytesIn(dir)
+			volumes[i].ObsoleteBytes += obsoleteBytes
 			volumes[i].SnapshotBytes += s.Snapshots.exclusive.bytesIn(dir)
 			indexOf[path.Clean(dir)] = i
 		}

@@ -58,6 +58,10 @@ func TestPinKeepsOnlyItsSSTable(t *testing.T) {
 
 		volumes, err := x.Volumes()
 		must(t, err)
+		if free := volumes[0].ReplacedBytes; free != 0 {
+			t.Errorf("%d pinned bytes count as free", free)
+		}
+
 		before := x.usedBytes()
 		base.Export.Close()
 		heldBytes := before - x.usedBytes()
@@ -65,6 +69,34 @@ func TestPinKeepsOnlyItsSSTable(t *testing.T) {
 			t.Errorf("an SSTable of %d bytes has held %d, and %d were shown", pinnedBytes, heldBytes, shown)
 		}
 	}, "enabled", "false")
+}
+
+// TestReadKeepsInputsOfCompaction checks that the end of a compaction does not make the node refuse writes while a read
+// still uses the inputs, and that it does if a snapshot has them too.
+func TestReadKeepsInputsOfCompaction(t *testing.T) {
+	for _, hasSnapshot := range []bool{false, true} {
+		inGarbageLab(t, func(x *garbageLab) {
+			x.reopen(func(o *Options) { o.LogBytesMax = 256 << 10 })
+			x.put(0, labRows, math.MaxInt32, 0)
+			if hasSnapshot {
+				x.takeSnapshot()
+			}
+
+			read := x.table(x.def.ID).acquireVersion()
+			defer read.release()
+			must(x.t, x.Compact(x.t.Context(), x.def.ID))
+
+			for range 2 { // the first attempt makes the commit log shrink
+				volumes, err := x.Volumes()
+				must(x.t, err)
+				headroom := volumes[0].Headroom
+				x.setFreeSpace(headroom.Bytes() - headroom.CompactionBytes/2)
+			}
+			if isAccepted := x.offer(labRows, AddsData); isAccepted == hasSnapshot {
+				x.t.Errorf("a write is accepted: %t; snapshot: %t", isAccepted, hasSnapshot)
+			}
+		}, "enabled", "false")
+	}
 }
 
 // TestMergesBesideSnapshot has four small SSTables in a snapshot, and four more after it.

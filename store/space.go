@@ -97,6 +97,10 @@ func (s *Store) ShardBytes() int64 { return cmp.Or(s.opts.ShardBytes, diskbudget
 func (s *Store) measureSpace(needs spaceNeeds) ([]VolumeSpace, error) {
 	var volumes []VolumeSpace
 	for _, dir := range s.opts.dataDirs() {
+		// The bytes of a step are temporary, then replaced, and then free. Reading them in another order could miss a
+		// step that ends meanwhile, and refuse writes for no reason.
+		temporaryBytes := s.Compactor.temporaryBytesIn(dir)
+		_, replacedBytes := s.obsolete.bytesIn(dir)
 		u, err := s.opts.FS.DiskUsage(dir)
 		if err != nil {
 			return nil, fmt.Errorf("store: read the size of %s: %w", dir, err)
@@ -109,7 +113,8 @@ func (s *Store) measureSpace(needs spaceNeeds) ([]VolumeSpace, error) {
 				FreeBytes: int64(min(u.Free, freeBytesMax)), hasLog: u.Volume == s.logVolume})
 		}
 		volumes[i].Dirs = append(volumes[i].Dirs, dir)
-		volumes[i].TemporaryBytes += s.Compactor.temporaryBytesIn(dir)
+		volumes[i].TemporaryBytes += temporaryBytes
+		volumes[i].ReplacedBytes += replacedBytes
 	}
 
 	dataBytes := s.LoadBytes() + needs.flushBytes

@@ -193,7 +193,7 @@ type Store struct {
 	stop           context.CancelFunc
 	stats          Stats
 	totalFileBytes atomic.Int64 // total SSTable size of all tables
-	obsolete       dirBytes     // the replaced SSTables that are still open, including those of dropped tables
+	obsolete       obsoleteFiles
 	// flushedStalls is the number of commit log stalls that flushUnlogged has made up for.
 	flushedStalls atomic.Uint64
 	health        health

@@ -47,8 +47,9 @@
 // becomes full, keeps its completed steps, and begins again when writes resume. Small merges, expired SSTables and the
 // compactions that an operator requests do not wait.
 //
-// The output of a running compaction step counts as free, because its inputs are about to be deleted. So does the
-// commit log that waits for a backup or a changefeed, which is dropped only when flushes or compactions need its space.
+// The output of a running compaction step counts as free, because its inputs are about to be deleted. After the step,
+// so do the inputs that a read or another step still uses, unless they are pinned. The commit log that waits for a
+// backup or a changefeed counts as free too, and is dropped only when flushes or compactions need its space.
 //
 // A replica recognizes a delete by its contents, so it also accepts one as a hint, in a logged batch, or from a repair.
 // A batch that also inserts is no delete. A Paxos proposal and the update of a view carry their priority, because they

@@ -64,7 +64,9 @@ type Space struct {
 	FreeBytes int64
 	// TemporaryBytes is the output of the running compaction steps, which will free at least as much when they end.
 	TemporaryBytes int64
-	Headroom       Headroom
+	// ReplacedBytes are the inputs of finished steps that only wait for running reads and steps to end.
+	ReplacedBytes int64
+	Headroom      Headroom
 }
 
 // SpareBytes returns the space outside the headroom. It is negative inside.
@@ -73,7 +75,7 @@ func (s Space) SpareBytes() int64 { return s.SpareBytesFor(AddsData) }
 // SpareBytesFor returns how much the writes of a priority may still add.
 func (s Space) SpareBytesFor(p Priority) int64 {
 	h := s.Headroom
-	spare := s.FreeBytes + s.TemporaryBytes - h.KeptBy(p)
+	spare := s.FreeBytes + s.TemporaryBytes + s.ReplacedBytes - h.KeptBy(p)
 
 	// A step may be larger than the headroom, and a flush cannot wait for its end.
 	return min(spare, s.FreeBytes-h.urgentBytes(p))
