@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/pause"
 	"helenus/internal/test/testenv"
 	"helenus/internal/token"
 	"helenus/internal/vfs/vfstest"
@@ -338,6 +339,49 @@ func TestSlowMergesLeaveAWorkerForReclaiming(t *testing.T) {
 		must(x.t, err)
 		if v := volumes[0]; v.GarbageBytes > v.FreeBytes || len(x.Compactor.Running()) == 0 {
 			x.t.Errorf("%+v beside %d merges", v, len(x.Compactor.Running()))
+		}
+	}, "min_threshold", "32")
+}
+
+// TestUrgentReclaimingGetsEveryWorker has one merge waiting, and many times as much garbage as free space.
+func TestUrgentReclaimingGetsEveryWorker(t *testing.T) {
+	inGarbageLab(t, func(x *garbageLab) {
+		x.put(0, 4*labRows, math.MaxInt32, 0)
+		must(x.t, x.Compact(x.t.Context(), x.def.ID))
+
+		o := x.opts
+		o.Compactors = 2
+		o.LogBytesMax = 256 << 10
+		o.ReclaimThrottle = func(ctx context.Context, _ int64) error {
+			pause.For(ctx, time.Second)
+			return ctx.Err()
+		}
+		overwritten, merged := x.def, x.otherTable("a")
+		x.restart(o, overwritten, merged)
+		x.Compactor.SetEnabled(overwritten.ID, false)
+		x.Compactor.SetEnabled(merged.ID, false)
+
+		x.put(0, 3*labRows, math.MaxInt32, 0)
+		x.def = merged
+		for i := range 4 {
+			x.put(10*i, 10*(i+1), math.MaxInt32, 0)
+		}
+		x.leaveSpare(x.LoadBytes() / 100)
+		time.Sleep(time.Hour)
+
+		x.Compactor.SetEnabled(overwritten.ID, true)
+		time.Sleep(time.Second / 2)
+		x.Compactor.SetEnabled(merged.ID, true)
+		for x.Stats().Reclaims.Load() < 4 {
+			time.Sleep(time.Second)
+		}
+		if x.fileCount() != 4 {
+			x.t.Error("the merge has got a worker while reclaiming was urgent")
+		}
+
+		time.Sleep(time.Hour)
+		if x.fileCount() != 1 {
+			x.t.Errorf("%d SSTables still wait for their merge", x.fileCount())
 		}
 	}, "min_threshold", "32")
 }
