@@ -93,14 +93,21 @@ func (c *counter) RequestDone(r *Request) {
 // hotPath prepares a statement on a node and gives what executes it, with one
 // Request, on a coordinator that does nothing; maybe for a role with permissions.
 func hotPath(t testing.TB, authorize bool, log *audit.Log, text string, values ...Value) func() {
-	n := newNode(t, false)
-	to := newNodeTarget(n)
-	for _, text := range []string{
-		"CREATE KEYSPACE q WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}",
-		"USE q",
+	setup := []string{
 		"CREATE TABLE t (k text, c int, v text, b blob, PRIMARY KEY (k, c))",
 		"INSERT INTO t (k, c, v, b) VALUES ('key', 1, 'value', 0x0102)",
-	} {
+	}
+	return hotPathAfter(t, setup, authorize, log, text, values...)
+}
+
+// hotPathAfter is like hotPath. The statements of setup must create the table t, and write one partition.
+func hotPathAfter(t testing.TB, setup []string, authorize bool, log *audit.Log, text string, values ...Value) func() {
+	n := newNode(t, false)
+	to := newNodeTarget(n)
+	for _, text := range append([]string{
+		"CREATE KEYSPACE q WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}",
+		"USE q",
+	}, setup...) {
 		if got := to.do(ask{text: text, cl: helenus.One}); got.err != nil {
 			t.Fatalf("%s: %v", text, got.err)
 		}
@@ -218,5 +225,43 @@ func BenchmarkExecute(b *testing.B) {
 				}
 			})
 		}
+	}
+}
+
+// BenchmarkJSON inserts a nested document, and selects a page of 100 such documents or of 100 flat rows.
+func BenchmarkJSON(b *testing.B) {
+	const (
+		rows     = 100
+		document = `{"k": 1, "c": %d, "id": "5f0c7d2e-3b1a-4c8e-9f6d-2a7b8c9d0e1f", "at": "2026-03-01 10:15:30.250Z",
+			"name": "Standing desk with an oak top", "price": 419.5, "tags": ["new", "sale", "office", "wood"],
+			"sizes": {"width": 160, "height": 120, "depth": 80},
+			"addresses": [{"street": "12 North Road", "city": "Leeds", "zip": 10115},
+				{"street": "7 Mill Lane", "city": "York", "zip": 20095}]}`
+	)
+	setup := []string{
+		"CREATE TYPE address (street text, city text, zip int)",
+		"CREATE TABLE t (k int, c int, id uuid, at timestamp, name text, price double, tags frozen<set<text>>, " +
+			"sizes frozen<map<text, int>>, addresses frozen<list<address>>, PRIMARY KEY (k, c))",
+	}
+	for c := range rows {
+		setup = append(setup, fmt.Sprintf("INSERT INTO t JSON '"+document+"'", c))
+	}
+
+	key := types.AppendInt(nil, 1)
+	for _, s := range []struct {
+		name, text string
+		value      []byte
+	}{
+		{"insert", "INSERT INTO t JSON ?", fmt.Appendf(nil, document, 0)},
+		{"select nested", "SELECT JSON * FROM t WHERE k = ?", key},
+		{"select flat", "SELECT JSON c, id, at, name, price FROM t WHERE k = ?", key},
+	} {
+		b.Run(s.name, func(b *testing.B) {
+			run := hotPathAfter(b, setup, false, nil, s.text, Value{Bytes: s.value})
+			b.ReportAllocs()
+			for b.Loop() {
+				run()
+			}
+		})
 	}
 }
