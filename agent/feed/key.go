@@ -72,7 +72,7 @@ func isAmbiguous(c *schema.Column, v []byte) bool {
 	}
 	// What follows finds only keys whose text would be distinct, such as the decimal 1.10. Consumers have stored them.
 	var parsed []byte
-	value, err := types.DecodeJSON(string(t.AppendJSON(nil, v)))
+	value, err := types.DecodeJSON(t.AppendJSON(nil, v))
 	if err == nil {
 		parsed, err = t.FromJSON(time.UTC, value)
 	}

@@ -155,7 +155,7 @@ func (c *compiler) selectors(p *selectPlan, s *parse.Select) error {
 	}
 
 	if s.JSON {
-		p.outputs = []expr.Expr{&expr.RowToJSON{Columns: specs, Values: p.outputs}}
+		p.outputs = []expr.Expr{expr.RowToJSON(specs, p.outputs)}
 		specs = []ColumnSpec{{Keyspace: t.Keyspace, Table: t.Name, Name: "[json]", Type: types.Native(types.Text)}}
 	}
 

@@ -32,6 +32,7 @@ type Env struct {
 	// OnRow is set while a statement's values are evaluated for one of its rows, which happens once for each row.
 	OnRow     bool
 	json      jsonDocument
+	jsonRow   []byte // the buffer in which SELECT JSON formats a row
 	unique    uniqueSeries
 	generated map[generatedKey][]byte // results of generatedExprs in this execution
 }

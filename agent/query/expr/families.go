@@ -147,7 +147,7 @@ func fromJSON(name string) func(args []*types.Type, want *types.Type) (*Function
 			if err := x.Reserve(jsonTreeBytes(v[0])); err != nil {
 				return nil, err
 			}
-			decoded, err := types.DecodeJSON(string(v[0]))
+			decoded, err := types.DecodeJSON(v[0])
 			if err != nil {
 				return nil, functionFailed(name, "Could not decode JSON string '"+string(v[0])+"': "+err.Error())
 			}
@@ -218,30 +218,4 @@ func euclidean(a, b []float32) float32 {
 		apart[i] = a[i] - b[i]
 	}
 	return 1 / (1 + dot(apart, apart))
-}
-
-// RowToJSON is the one column of SELECT JSON.
-type RowToJSON struct {
-	Columns []ColumnSpec
-	Values  []Expr
-}
-
-// Eval implements Expr.
-func (j *RowToJSON) Eval(x *Env, r *Row) (Value, error) {
-	b, held := []byte{'{'}, x.ChargedBytes()
-	for i, value := range j.Values {
-		v, err := value.Eval(x, r)
-		if err != nil {
-			return v, err
-		}
-		if i > 0 {
-			b = append(b, ", "...)
-		}
-		b = append(types.AppendJSONName(b, j.Columns[i].Name), ": "...)
-		if b, err = x.appendJSON(b, j.Columns[i].Type, v.Bytes); err != nil {
-			return v, err
-		}
-		x.Release(held)
-	}
-	return Value{Bytes: append(b, '}')}, nil
 }

@@ -166,7 +166,7 @@ func (s *jsonSize) addElements(m *Meter, t *types.Type, v []byte) error {
 func addJSONString[S string | []byte](s *jsonSize, text S) {
 	s.bytes = s.bytes + len(text)
 	s.quotes = s.quotes + 2
-	for i := range len(text) {
+	for i := types.PlainJSONPrefix(text); i < len(text); i++ {
 		switch c := text[i]; {
 		case c == '"' || c == '\\':
 			s.bytes, s.quotes = s.bytes+1, s.quotes+2

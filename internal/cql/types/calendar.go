@@ -306,16 +306,31 @@ func namedZone(name string) (*time.Location, bool) {
 	return zone, err == nil
 }
 
-// appendTimestamp formats a timestamp like 2023-11-14T22:13:20.123Z. As in Cassandra, a year before 1 AD is printed as
-// a positive year BC with nothing to mark it, and a year after 9999 gets a plus sign.
-func appendTimestamp(b []byte, millis int64) []byte {
+// appendTimestamp formats a timestamp like 2023-11-14T22:13:20.123Z, if separator is T. As in Cassandra, a year before
+// 1 AD is printed as a positive year BC with nothing to mark it, and a year after 9999 gets a plus sign.
+func appendTimestamp(b []byte, millis int64, separator byte) []byte {
 	at := time.UnixMilli(millis).UTC()
-	year := int64(at.Year())
+	year, month, day := at.Date()
 	if year <= 0 {
 		year = 1 - year
 	}
-	return at.AppendFormat(appendYear(b, year), "-01-02T15:04:05.000Z")
+	b = append(appendDay(b, year, month, day), separator)
+
+	hour, minute, second := at.Clock()
+	b = append(appendTwoDigits(b, hour), ':')
+	b = append(appendTwoDigits(b, minute), ':')
+	b = append(appendTwoDigits(b, second), '.')
+	return append(appendPadded(b, int64(at.Nanosecond())/int64(time.Millisecond), 3), 'Z')
 }
+
+func appendDay(b []byte, year int, month time.Month, day int) []byte {
+	b = append(appendYear(b, int64(year)), '-')
+	b = append(appendTwoDigits(b, int(month)), '-')
+	return appendTwoDigits(b, day)
+}
+
+// appendTwoDigits formats a number from 0 to 99.
+func appendTwoDigits(b []byte, n int) []byte { return append(b, '0'+byte(n/10), '0'+byte(n%10)) }
 
 func appendYear(b []byte, year int64) []byte {
 	if year < 0 {
@@ -328,7 +343,7 @@ func appendYear(b []byte, year int64) []byte {
 }
 
 func appendPadded(b []byte, v int64, width int) []byte {
-	digits := strconv.FormatInt(v, 10)
+	digits := strconv.AppendInt(make([]byte, 0, 20), v, 10)
 	for n := len(digits); n < width; n++ {
 		b = append(b, '0')
 	}
@@ -336,8 +351,8 @@ func appendPadded(b []byte, v int64, width int) []byte {
 }
 
 func appendDate(b []byte, v uint32) []byte {
-	at := time.Unix((int64(v)-dateZero)*secondsPerDay, 0).UTC()
-	return at.AppendFormat(appendYear(b, int64(at.Year())), "-01-02")
+	year, month, day := time.Unix((int64(v)-dateZero)*secondsPerDay, 0).UTC().Date()
+	return appendDay(b, year, month, day)
 }
 
 func appendTime(b []byte, nanos int64) []byte {

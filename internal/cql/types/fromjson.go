@@ -2,106 +2,11 @@ package types
 
 import (
 	"encoding/json"
-	"errors"
-	"io"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 )
-
-// JSONObject is a decoded JSON object with its members in source order. A repeated name replaces the earlier value.
-type JSONObject []JSONMember
-
-// JSONMember is a name with its value: nil, bool, string, json.Number, []any or
-// JSONObject.
-type JSONMember struct {
-	Name  string
-	Value any
-}
-
-// unique merges the members that have the same name, in place. The first keeps its position and takes the last value.
-func (o JSONObject) unique() JSONObject {
-	out := o[:0]
-	at := make(map[string]int)
-	for _, m := range o {
-		if i, repeated := at[m.Name]; repeated {
-			out[i].Value = m.Value
-			continue
-		}
-		at[m.Name] = len(out)
-		out = append(out, m)
-	}
-	return out
-}
-
-// Names returns the object with its names normalized as CQL identifiers: double-quoted names keep their case, and
-// others become lower case.
-func (o JSONObject) Names() JSONObject {
-	var out JSONObject
-	for _, m := range o {
-		if n := len(m.Name); n > 1 && m.Name[0] == '"' && m.Name[n-1] == '"' {
-			out = append(out, JSONMember{m.Name[1 : n-1], m.Value})
-		} else {
-			out = append(out, JSONMember{strings.ToLower(m.Name), m.Value})
-		}
-	}
-	return out.unique()
-}
-
-// jsonDepthMax bounds how deep values may be nested.
-const jsonDepthMax = 512
-
-// DecodeJSON decodes the first JSON value in text. Like Cassandra, it ignores anything after that value.
-func DecodeJSON(text string) (any, error) {
-	d := json.NewDecoder(strings.NewReader(text))
-	d.UseNumber()
-	v, err := decodeJSON(d, 0)
-	if errors.Is(err, io.EOF) {
-		err = errors.New("unexpected end of JSON input")
-	}
-	return v, err
-}
-
-func decodeJSON(d *json.Decoder, depth int) (any, error) {
-	if depth > jsonDepthMax {
-		return nil, errors.New("nested too deep")
-	}
-
-	token, err := d.Token()
-	if err != nil {
-		return nil, err
-	}
-	switch token {
-	case json.Delim('['):
-		list := []any{}
-		for d.More() {
-			v, err := decodeJSON(d, depth+1)
-			if err != nil {
-				return nil, err
-			}
-			list = append(list, v)
-		}
-		_, err = d.Token()
-		return list, err
-	case json.Delim('{'):
-		object := JSONObject{}
-		for d.More() {
-			name, err := d.Token()
-			if err != nil {
-				return nil, err
-			}
-			v, err := decodeJSON(d, depth+1)
-			if err != nil {
-				return nil, err
-			}
-			object = append(object, JSONMember{name.(string), v})
-		}
-		_, err = d.Token()
-		return object.unique(), err
-	}
-	return token, nil
-}
 
 // FromJSON converts a result of DecodeJSON to a value of type t; nil is null. Strings are parsed as constants of t or,
 // for collections, as nested JSON. zone is the default time zone. The error is a ValueError.
@@ -231,13 +136,13 @@ func javaClass(v any) string {
 		if strings.ContainsAny(v.String(), ".eE") {
 			return "Double"
 		}
-		if _, err := strconv.ParseInt(v.String(), 10, 32); err == nil {
-			return "Integer"
-		}
-		if _, err := strconv.ParseInt(v.String(), 10, 64); err == nil {
+		switch n, err := strconv.ParseInt(v.String(), 10, 64); {
+		case err != nil:
+			return "BigInteger"
+		case n != int64(int32(n)):
 			return "Long"
 		}
-		return "BigInteger"
+		return "Integer"
 	case []any:
 		return "ArrayList"
 	case JSONObject:
@@ -279,7 +184,7 @@ func javaText(v any) string {
 
 func (t *Type) compositeFromJSON(zone *time.Location, v any) ([]byte, error) {
 	if text, ok := v.(string); ok {
-		inner, err := DecodeJSON(text)
+		inner, err := DecodeJSON([]byte(text))
 		if err != nil {
 			return nil, badValue("Error decoding JSON string: %s", err.Error())
 		}
@@ -308,7 +213,7 @@ func (t *Type) compositeFromJSON(zone *time.Location, v any) ([]byte, error) {
 			javaText(v))
 	}
 
-	var values [][]byte
+	values := make([][]byte, 0, len(list))
 	for i, e := range list {
 		if e == nil && t.Kind != Tuple {
 			return nil, badValue("Invalid null element in %s", strings.ReplaceAll(t.Kind.String(), "vector", "list"))
@@ -331,7 +236,7 @@ func (t *Type) mapFromJSON(zone *time.Location, v any) ([]byte, error) {
 	if !ok {
 		return nil, t.unexpectedJSON(v)
 	}
-	var values [][]byte
+	values := make([][]byte, 0, 2*len(object))
 	for _, m := range object {
 		if m.Value == nil {
 			return nil, ValueError("Invalid null value in map")
@@ -355,10 +260,10 @@ func (t *Type) fieldsFromJSON(zone *time.Location, v any) ([]byte, error) {
 		return nil, t.unexpectedJSON(v)
 	}
 	values := make([][]byte, len(t.Elems))
-	positions := t.FieldPositions()
+	fields := nameIndex{names: t.FieldNames}
 	for _, m := range object.Names() {
-		i, known := positions[m.Name]
-		if !known {
+		i := fields.find(m.Name)
+		if i < 0 {
 			return nil, badValue("Unknown field '%s' in value of user defined type %s", m.Name, t.Name)
 		}
 		b, err := t.Elems[i].FromJSON(zone, m.Value)
@@ -383,7 +288,7 @@ func (t *Type) Compose(values [][]byte) []byte {
 			pairs = append(pairs, [2][]byte{values[i], values[i+1]})
 		}
 		slices.SortStableFunc(pairs, func(a, b [2][]byte) int { return t.Elems[0].Compare(a[0], b[0]) })
-		values = values[:0:0]
+		values = make([][]byte, 0, len(values))
 		for i, p := range pairs {
 			if i+1 < len(pairs) && t.Elems[0].Compare(p[0], pairs[i+1][0]) == 0 {
 				continue

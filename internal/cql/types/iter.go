@@ -133,11 +133,21 @@ func EncodeCollection(t *Type, values [][]byte) []byte {
 	if t.Kind == Map {
 		n /= 2
 	}
-	return appendAll(AppendCount(nil, n), values)
+	return appendAll(AppendCount(make([]byte, 0, sizeOfCount+elementsSize(values)), n), values)
 }
 
 // EncodeFields serializes a tuple or user type. A nil field is null.
-func EncodeFields(values [][]byte) []byte { return appendAll([]byte{}, values) }
+func EncodeFields(values [][]byte) []byte {
+	return appendAll(make([]byte, 0, elementsSize(values)), values)
+}
+
+// elementsSize returns the number of bytes that appendAll appends.
+func elementsSize(values [][]byte) (size int) {
+	for _, v := range values {
+		size += sizeOfCount + len(v)
+	}
+	return size
+}
 
 func appendAll(dst []byte, values [][]byte) []byte {
 	for _, v := range values {

@@ -26,7 +26,7 @@ func FuzzJSON(f *testing.F) {
 		if err != nil {
 			return
 		}
-		decoded, err := DecodeJSON(text)
+		decoded, err := DecodeJSON([]byte(text))
 		if err != nil {
 			return
 		}
@@ -41,7 +41,7 @@ func FuzzJSON(f *testing.F) {
 		if !json.Valid(shown) {
 			t.Fatalf("%s as %s: shown as %s", text, typ, shown)
 		}
-		again, err := DecodeJSON(string(shown))
+		again, err := DecodeJSON(shown)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -59,13 +59,54 @@ func TestWideJSONObject(t *testing.T) {
 	for i := range members {
 		fmt.Fprintf(&text, `"k%06d":1,`, i)
 	}
-	v, err := DecodeJSON(`{` + text.String() + `"k000000":2,"K000001":3}`)
+	v, err := DecodeJSON([]byte(`{` + text.String() + `"k000000":2,"K000001":3}`))
 	if err != nil {
 		t.Fatal(err)
 	}
 	o := v.(JSONObject).Names()
 	if got := fmt.Sprint(len(o), o[:3]); got != "200000 [{k000000 2} {k000001 3} {k000002 1}]" {
 		t.Errorf("field count and first fields = %s, want 200000 [{k000000 2} {k000001 3} {k000002 1}]", got)
+	}
+}
+
+func TestDecodeJSON(t *testing.T) {
+	for text, want := range map[string]string{
+		`{"a": 1, "b\u0041": [true, null, -1.5e3], "a": "x"} rest`: "{a=x, bA=[true, null, -1500.0]}",
+		`["", "\"", "\\", "a\nb", "\ud83d\ude00"]`:                 "[, \", \\, a\nb, \U0001F600]",
+		"[\"\xff\", \"\\ud800\"]":                                  "[\ufffd, \ufffd]",
+		``:                                                         "unexpected end of JSON input",
+		`{"a": "b`:                                                 "unexpected end of JSON input",
+		`[1,]`:                                                     "invalid character ',' at start of value",
+		`{1: 2}`:                                                   "object member name must be a string",
+		strings.Repeat("[", 1000):                                  "nested too deep",
+	} {
+		input := []byte(text)
+		v, err := DecodeJSON(input)
+		got := javaText(v)
+		if err != nil {
+			got = err.Error()
+		}
+		if got != want || string(input) != text {
+			t.Errorf("%.40q: got %q, want %q; the input is now %.40q", text, got, want, input)
+		}
+	}
+}
+
+// TestPlainJSONPrefix puts every byte at every place of a word, and behind the last whole word.
+func TestPlainJSONPrefix(t *testing.T) {
+	const length = 19
+	for c := range 256 {
+		for at := range length {
+			text := []byte(strings.Repeat("!", length))
+			text[at] = byte(c)
+			want := length
+			if c < ' ' || c > 0x7f || c == '"' || c == '\\' {
+				want = at
+			}
+			if got := PlainJSONPrefix(text); got != want {
+				t.Fatalf("%q: got %d, want %d", text, got, want)
+			}
+		}
 	}
 }
 

@@ -1,7 +1,6 @@
 package types
 
 import (
-	"bytes"
 	"encoding/binary"
 	"encoding/hex"
 	"math"
@@ -26,7 +25,7 @@ func (t *Type) Text(v []byte) []byte {
 	if len(v) == 0 {
 		return nil
 	}
-	return bytes.Trim(t.appendScalar(nil, v), "'")
+	return t.appendUnquoted(nil, v)
 }
 
 // appendLiteral formats a value, which must be valid.
@@ -62,6 +61,15 @@ func appendQuoted(b []byte, s string) []byte {
 
 func (t *Type) appendScalar(b, v []byte) []byte {
 	switch t.Kind {
+	case Timestamp, Date, Time, Inet:
+		return append(t.appendUnquoted(append(b, '\''), v), '\'')
+	}
+	return t.appendUnquoted(b, v)
+}
+
+// appendUnquoted formats a scalar that is neither a text nor a blob.
+func (t *Type) appendUnquoted(b, v []byte) []byte {
+	switch t.Kind {
 	case TinyInt, SmallInt, Int, BigInt, Counter:
 		return strconv.AppendInt(b, signedWord(v), 10)
 	case Boolean:
@@ -79,20 +87,16 @@ func (t *Type) appendScalar(b, v []byte) []byte {
 	case Duration:
 		d, _ := DurationFromBytes(v)
 		return append(b, d.String()...)
-	}
-
-	b = append(b, '\'')
-	switch t.Kind {
 	case Timestamp:
-		b = appendTimestamp(b, signedWord(v))
+		return appendTimestamp(b, signedWord(v), 'T')
 	case Date:
-		b = appendDate(b, binary.BigEndian.Uint32(v))
+		return appendDate(b, binary.BigEndian.Uint32(v))
 	case Time:
-		b = appendTime(b, signedWord(v))
+		return appendTime(b, signedWord(v))
 	case Inet:
-		b = append(b, formatInet(v)...)
+		return append(b, formatInet(v)...)
 	}
-	return append(b, '\'')
+	return b
 }
 
 func appendUUID(b, v []byte) []byte {

@@ -1,7 +1,6 @@
 package types
 
 import (
-	"bytes"
 	"encoding/binary"
 	"fmt"
 	"math"
@@ -38,21 +37,15 @@ func (t *Type) appendJSONScalar(b, v []byte) []byte {
 		if n.f != n.f || math.IsInf(n.f, 0) {
 			return append(b, "null"...)
 		}
-		return t.appendScalar(b, v)
+		return t.appendUnquoted(b, v)
 	case Boolean, TinyInt, SmallInt, Int, BigInt, Counter, VarInt, Decimal:
-		return t.appendScalar(b, v)
+		return t.appendUnquoted(b, v)
 	case Timestamp:
-		at := appendTimestamp(nil, signedWord(v))
-		b = append(b, '"')
-		b = append(b, bytes.Replace(at, []byte("T"), []byte(" "), 1)...)
-		return append(b, '"')
-	}
-	if t.Kind == Blob || t.Kind == Custom {
+		return append(appendTimestamp(append(b, '"'), signedWord(v), ' '), '"')
+	case Blob, Custom:
 		return append(t.appendLiteral(append(b, '"'), v), '"')
 	}
-	b = append(b, '"')
-	b = append(b, t.Text(v)...)
-	return append(b, '"')
+	return append(t.appendUnquoted(append(b, '"'), v), '"')
 }
 
 func (t *Type) appendJSONArray(b, v []byte) []byte {
@@ -83,10 +76,10 @@ func (t *Type) appendJSONMap(b, v []byte) []byte {
 		if i > 0 {
 			b = append(b, ", "...)
 		}
-		if key := t.Elems[0].AppendJSON(nil, k); key[0] == '"' {
-			b = append(b, key...)
-		} else {
-			b = AppendJSONString(b, key)
+		start := len(b)
+		b = t.Elems[0].AppendJSON(b, k)
+		if b[start] != '"' {
+			b = AppendJSONString(b[:start], string(b[start:]))
 		}
 		value, _ := it.Next()
 		b = t.Elems[1].AppendJSON(append(b, ": "...), value)
@@ -115,13 +108,30 @@ func AppendJSONName(b []byte, name string) []byte {
 	return AppendJSONString(b, name)
 }
 
+// PlainJSONPrefix returns the number of leading bytes of s that are ASCII, and need no escaping in a JSON string.
+func PlainJSONPrefix[S string | []byte](s S) int {
+	const ones, highBits = 0x0101010101010101, 0x8080808080808080
+	n := 0
+	for ; n+8 <= len(s); n += 8 {
+		// Each subtraction sets the high bit of an ASCII byte that is smaller than its part of the subtrahend.
+		word := binary.LittleEndian.Uint64([]byte(s[n : n+8]))
+		control := word - ' '*ones
+		quote := (word ^ '"'*ones) - ones
+		backslash := (word ^ '\\'*ones) - ones
+		if (word|control|quote|backslash)&highBits != 0 {
+			break
+		}
+	}
+	for n < len(s) && s[n] >= ' ' && s[n] < utf8.RuneSelf && s[n] != '"' && s[n] != '\\' {
+		n++
+	}
+	return n
+}
+
 // AppendJSONString appends s as a JSON string, escaping only what is required.
 func AppendJSONString[S string | []byte](b []byte, s S) []byte {
 	b = append(b, '"')
-	plain := 0 // most strings need no escaping, and are copied in one piece
-	for plain < len(s) && s[plain] >= ' ' && s[plain] < utf8.RuneSelf && s[plain] != '"' && s[plain] != '\\' {
-		plain++
-	}
+	plain := PlainJSONPrefix(s) // most strings need no escaping, and are copied in one piece
 	b = append(b, s[:plain]...)
 
 	for _, c := range string(s[plain:]) {
