@@ -70,6 +70,7 @@ type CSVReader struct {
 
 	nextLine func() (string, error)
 	bytesMax int
+	width    int // the number of fields in the last record
 }
 
 // NewCSVReader returns a reader of the lines that nextLine returns, as LineReader.Next does.
@@ -80,7 +81,7 @@ func NewCSVReader(d Dialect, nextLine func() (string, error)) *CSVReader {
 // Next returns the next record, or io.EOF. Any other error is a *LineError for the line on which the record starts.
 func (r *CSVReader) Next() (Record, error) {
 	first := r.Line + 1
-	p := recordParser{Dialect: r.Dialect}
+	p := recordParser{Dialect: r.Dialect, fields: make([]string, 0, r.width)}
 	var text strings.Builder
 	for {
 		line, err := r.nextLine()
@@ -105,6 +106,7 @@ func (r *CSVReader) Next() (Record, error) {
 			return Record{Line: first, Text: line}, nil
 		}
 		if p.addLine(line) {
+			r.width = len(p.fields)
 			return Record{p.fields, first, text.String(), p.hasRunawayQuote}, nil
 		}
 	}
@@ -143,6 +145,19 @@ func (p *recordParser) addLine(line string) bool {
 	content := TrimLineEnd(line)
 	isEscaped := false
 	for i := 0; i < len(content); i++ {
+		if p.state == atFieldStart && content[i] != p.Quote {
+			// Most fields have nothing to unescape, and need no memory besides the line.
+			field, _, hasMore := strings.Cut(content[i:], string([]byte{p.Delimiter}))
+			if strings.IndexByte(field, p.Escape) < 0 {
+				p.fields = append(p.fields, field)
+				if !hasMore {
+					return true
+				}
+				i += len(field)
+				continue
+			}
+		}
+
 		switch c := content[i]; {
 		case isEscaped:
 			p.field = append(p.field, c)

@@ -42,7 +42,7 @@ func (r *LineReader) Next() (string, error) {
 		}
 
 		part, _ := r.in.Peek(r.in.Buffered()) // buffered bytes cause no error
-		end := bytes.IndexAny(part, lineEnds)
+		end := indexLineEnd(part)
 		if end >= 0 {
 			part = part[:end+1]
 		}
@@ -66,6 +66,18 @@ func (r *LineReader) Next() (string, error) {
 }
 
 const lineEnds = "\r\n"
+
+// indexLineEnd is bytes.IndexAny for lineEnds, but several times faster.
+func indexLineEnd(text []byte) int {
+	lf := bytes.IndexByte(text, '\n')
+	if lf >= 0 {
+		text = text[:lf]
+	}
+	if cr := bytes.IndexByte(text, '\r'); cr >= 0 {
+		return cr
+	}
+	return lf
+}
 
 // TrimLineEnd returns a line without its line end.
 func TrimLineEnd(line string) string {

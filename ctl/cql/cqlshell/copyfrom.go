@@ -10,22 +10,12 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
-	"helenus"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
 	"helenus/internal/cql/types"
 	"helenus/internal/textfile"
-)
-
-// Limits on an import: concurrent requests, and errors printed.
-const (
-	importsMax      = 128
-	importErrorsMax = 10
 )
 
 // importer is the state of a running COPY FROM. A row that fails is reported and saved, and does not stop the others.
@@ -40,7 +30,7 @@ type importer struct {
 
 	files, skipped int
 
-	mu       sync.Mutex // guards the following, and error output
+	// While a file is being imported, the following belong to its rowSender.
 	imported int
 	rejected rowFile
 	unknown  rowFile // counter rows that may or may not have been applied
@@ -183,9 +173,24 @@ func (im *importer) importInput(ctx context.Context, in *copyInput) error {
 			"them too, they become part of the text values.\n", in.name)
 	}
 
-	var writes errgroup.Group
-	writes.SetLimit(importsMax)
-	defer func() { _ = writes.Wait() }() // each outcome is noted, not returned
+	// The rows are sent by another goroutine, so that none of them waits while a pipe or a terminal has no input.
+	rows := make(chan importRow, 2*chunkRowsMax)
+	stopped := make(chan struct{})
+	var sendErr error
+	go func() {
+		defer close(stopped)
+		sender := rowSender{importer: im, file: in.name, window: windowMin}
+		sendErr = sender.run(ctx, rows)
+	}()
+
+	readErr := im.readRows(in, rows, stopped)
+	close(rows)
+	<-stopped
+	return cmp.Or(sendErr, readErr)
+}
+
+// readRows passes on the rows of a file until it ends, or stopped is closed.
+func (im *importer) readRows(in *copyInput, rows chan<- importRow, stopped <-chan struct{}) error {
 	for {
 		r, err := in.next()
 		if errors.Is(err, io.EOF) {
@@ -194,34 +199,24 @@ func (im *importer) importInput(ctx context.Context, in *copyInput) error {
 		if err != nil {
 			return err
 		}
-		if err := im.reasonToStop(ctx); err != nil {
-			_ = writes.Wait() // they also print
-			fmt.Fprintf(im.shell.opts.Err, "%s:%d:The import stopped before this row.\n", in.name, r.Line)
-			return err
-		}
 
-		values, err := im.bind(r)
-		if err != nil {
-			im.note(&im.rejected, in.name, r, err)
-			continue
-		}
-		writes.Go(func() error {
-			im.write(ctx, in.name, r, values)
+		row := importRow{line: r.Line, text: r.Text}
+		row.request, row.err = im.bind(r)
+		select {
+		case <-stopped: // checked first, or a terminal would be read until the channel is full
 			return nil
-		})
+		default:
+		}
+		select {
+		case rows <- row:
+		case <-stopped:
+			return nil
+		}
 	}
 }
 
-// reasonToStop returns an error if no further row should be sent. At a node that has stopped responding, every
-// remaining row would wait for the request timeout in turn.
-func (im *importer) reasonToStop(ctx context.Context) error {
-	im.mu.Lock()
-	defer im.mu.Unlock()
-	return cmp.Or(ctx.Err(), im.shell.conn.Err(), im.timeout)
-}
-
-// bind returns the values of the statement for a row.
-func (im *importer) bind(r textfile.Record) ([]proto.Value, error) {
+// bind returns the request that writes a row.
+func (im *importer) bind(r textfile.Record) (*proto.Request, error) {
 	switch err := im.encoding.Check(r.Text); {
 	case err != nil:
 		return nil, fmt.Errorf("%w; correct it, or name the file's encoding, as in WITH ENCODING = 'cp1252'", err)
@@ -246,46 +241,10 @@ func (im *importer) bind(r textfile.Record) ([]proto.Value, error) {
 			values[marker] = client.Unset()
 		}
 	}
-	return values, nil
-}
 
-func (im *importer) write(ctx context.Context, file string, r textfile.Record, values []proto.Value) {
 	request := im.shell.conn.ExecuteRequest(im.statement, values...)
 	request.Params.Consistency = im.shell.consistency
-	ctx, cancel := withLimit(ctx, im.shell.opts.RequestTimeout)
-	defer cancel()
-	_, err := im.shell.conn.DoPrepared(ctx, im.statement, request)
-
-	failed := &im.rejected
-	if im.isCounter && !hadNoEffect(err) {
-		failed = &im.unknown
-	}
-	im.note(failed, file, r, err)
-}
-
-// hadNoEffect reports whether an error shows that the node has not started a write.
-func hadNoEffect(err error) bool {
-	e, ok := errors.AsType[*helenus.Error](err)
-	return ok && slices.Contains([]helenus.ErrorCode{helenus.CodeInvalid, helenus.CodeUnauthorized,
-		helenus.CodeUnavailable, helenus.CodeOverloaded, helenus.CodeBootstrapping, helenus.CodeUnprepared}, e.Code)
-}
-
-// note counts a row, and saves it in failed if it has an error.
-func (im *importer) note(failed *rowFile, file string, r textfile.Record, err error) {
-	im.mu.Lock()
-	defer im.mu.Unlock()
-	if err == nil {
-		im.imported++
-		return
-	}
-	if errors.Is(err, context.DeadlineExceeded) {
-		im.timeout = err
-	}
-
-	failed.add(r.Text)
-	if failed.rows <= importErrorsMax {
-		fmt.Fprintf(im.shell.opts.Err, "%s:%d:%s\n", file, r.Line, errorText(err))
-	}
+	return request, nil
 }
 
 // rowFile collects rows as they were written, so that they can be corrected and imported. The first row creates it.

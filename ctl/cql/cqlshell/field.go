@@ -84,16 +84,15 @@ func (f *fieldFormat) parse(t *types.Type, field string) ([]byte, error) {
 }
 
 func (f *fieldFormat) parseScalar(t *types.Type, text string) ([]byte, error) {
-	isNumber := strings.Trim(text, "-0123456789") == "" && strings.LastIndexByte(text, '-') <= 0
 	switch {
 	case isText(t):
 	case text == emptyValue:
 		return []byte{}, t.Validate([]byte{})
 	case t.Kind == types.Timestamp:
 		return f.parseTimestamp(t, text)
-	case t.Kind == types.Date && isNumber: // CQL would take 20240301 for a number of days
+	case t.Kind == types.Date && isInteger(text): // CQL would take 20240301 for a number of days
 		return nil, fmt.Errorf("%q is not a date; write it as 2024-03-01", text)
-	case t.Kind == types.Time && isNumber: // and 100000 for nanoseconds
+	case t.Kind == types.Time && isInteger(text): // and 100000 for nanoseconds
 		return nil, fmt.Errorf("%q is not a time; write it as 10:00:00", text)
 	case t.Kind == types.TinyInt && !strings.HasPrefix(text, "0x"): // ParseBare would read 1e as hexadecimal
 		return t.ParseConstant(types.IntegerConst, text)
@@ -101,7 +100,27 @@ func (f *fieldFormat) parseScalar(t *types.Type, text string) ([]byte, error) {
 	return t.ParseBare(text)
 }
 
+func isInteger(text string) bool {
+	return strings.Trim(text, "-0123456789") == "" && strings.LastIndexByte(text, '-') <= 0
+}
+
 var leadingDate = regexp.MustCompile(`^\d{4}-\d\d-\d\d`)
+
+// hasMissingDay reports whether a valid timestamp of CQL starts with a day that its month does not have.
+func hasMissingDay(text string) bool {
+	if len(text) < len(time.DateOnly) {
+		return false
+	}
+	date := text[:len(time.DateOnly)]
+	if day := date[len("2006-01-"):]; day <= "28" || !leadingDate.MatchString(date) {
+		return false
+	}
+	_, err := time.Parse(time.DateOnly, date)
+	return err != nil
+}
+
+// secondBehindUTC is a time zone that shifts every timestamp that has no zone of its own.
+var secondBehindUTC = time.FixedZone("", -1)
 
 func (f *fieldFormat) parseTimestamp(t *types.Type, text string) ([]byte, error) {
 	if f.timeFormat != nil {
@@ -116,15 +135,13 @@ func (f *fieldFormat) parseTimestamp(t *types.Type, text string) ([]byte, error)
 		return nil, fmt.Errorf("%w; see DATETIMEFORMAT", err)
 	}
 	// CQL would take February 30 for the last day of that month.
-	if date := leadingDate.FindString(text); date != "" {
-		if _, err := time.Parse(time.DateOnly, date); err != nil {
-			return nil, fmt.Errorf("%q is not a timestamp; the month has no such day", text)
-		}
+	if hasMissingDay(text) {
+		return nil, fmt.Errorf("%q is not a timestamp; the month has no such day", text)
 	}
 
 	if !f.assumedUTC {
 		// The text has no zone if its meaning follows the default zone.
-		shifted, _ := t.ParseConstantIn(time.FixedZone("", -1), types.StringConst, text)
+		shifted, _ := t.ParseConstantIn(secondBehindUTC, types.StringConst, text)
 		millis, _ := types.ReadBigInt(v)
 		shiftedMillis, _ := types.ReadBigInt(shifted)
 		f.assumedUTC = shiftedMillis-millis == time.Second.Milliseconds()

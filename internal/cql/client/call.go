@@ -38,8 +38,18 @@ func (c *Conn) Go(call *Call) error {
 // sendLocked sends a request. The caller must hold c.mu, and must have checked that a stream ID is free. sendLocked
 // releases c.mu.
 func (c *Conn) sendLocked(call *Call) error {
+	err := c.bufferLocked(call)
+	later := c.reading || c.writing
+	c.mu.Unlock()
+	if err == nil && !later {
+		c.flush()
+	}
+	return err
+}
+
+// bufferLocked gives a request a stream ID, which must be free, and encodes it for the next flush.
+func (c *Conn) bufferLocked(call *Call) error {
 	if c.err != nil {
-		defer c.mu.Unlock()
 		return c.err
 	}
 	stream := c.free[len(c.free)-1]
@@ -50,11 +60,6 @@ func (c *Conn) sendLocked(call *Call) error {
 	c.pending[stream] = call
 	req := call.Request
 	c.w.End(req.AppendBody(c.w.Begin(req.HeaderFor(c.version, stream)), c.version), nil)
-	later := c.reading || c.writing
-	c.mu.Unlock()
-	if !later {
-		c.flush()
-	}
 	return nil
 }
 
@@ -245,6 +250,8 @@ func (c *Conn) lockWithFreeStream(ctx context.Context) error {
 	for c.err == nil && len(c.free) == 0 {
 		c.waiting++
 		c.mu.Unlock()
+		c.flush() // the requests that hold the stream IDs may be those that Start has buffered
+
 		var err error
 		select {
 		case <-c.freed:

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math"
 	"math/rand/v2"
 	"net"
@@ -20,6 +21,7 @@ import (
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
 	"helenus/internal/cql/types"
+	"helenus/internal/test/testagent"
 )
 
 // copyNode starts a node with the keyspace f, in an empty working directory.
@@ -220,6 +222,79 @@ func TestShellCopiesSeveralFiles(t *testing.T) {
 	}
 	if info, err := os.Stat("import_f_t.err.1"); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("the rejected rows are not private: %v, %v", info, err)
+	}
+}
+
+// TestShellImportsLongFileInOrder checks that the last row of a key wins, and that a row which the shell or the node
+// rejects affects no other.
+func TestShellImportsLongFileInOrder(t *testing.T) {
+	const keys, versions = 1250, 4
+	n, conn := copyNode(t)
+	n.mustRun(t, "CREATE TABLE f.t (k int PRIMARY KEY, a int, l list<int>);")
+	bad := map[int]string{701: ",1,[1]", 702: "0,x,[1]", 3001: ",2,[2]"} // by line
+	var file strings.Builder
+	for i := range keys * versions {
+		// The values of a key fall to 0, because the greater one would win between equal timestamps.
+		fmt.Fprintln(&file, cmp.Or(bad[i+1], fmt.Sprintf("%d,%d,[%[2]d]", i/versions, versions-1-i%versions)))
+	}
+	writeExactly(t, "in", file.String())
+
+	out, ok := n.script(t, "COPY f.t FROM 'in' WITH ERRFILE = 'failed';")
+	for _, want := range []string{"in:701:InvalidRequest", "in:702:column a", "in:3001:InvalidRequest", "4997 rows imported"} {
+		if ok || !strings.Contains(out, want) {
+			t.Errorf("success: %v; no %q in:\n%s", ok, want, out)
+		}
+	}
+	if got := fmt.Sprint(slices.Sorted(slices.Values(lines(t, "failed")))); got != "[,1,[1] ,2,[2] 0,x,[1]]" {
+		t.Errorf("the rejected rows are %s", got)
+	}
+	stored := sortedRows(t, conn, "f.t", (*types.Type).FormatLiteral)
+	if got := strings.Count(stored, " 0 [0]"); got != keys {
+		t.Errorf("%d of %d keys have the values of their last rows: %.200s", got, keys, stored)
+	}
+}
+
+// linesFunc is an input whose lines a function produces.
+type linesFunc func() (string, error)
+
+// Line implements cqlshell.Lines.
+func (f linesFunc) Line(string) (string, error) { return f() }
+
+// TestShellImportsFromPausingPipe checks that rows are written while the input pauses. The table is then altered, so
+// that the node refuses the next rows as unprepared. Each must still be added exactly once.
+func TestShellImportsFromPausingPipe(t *testing.T) {
+	const before, rows = 15, 1000
+	n, conn := copyNode(t)
+	n.mustRun(t, "CREATE TABLE f.t (k int PRIMARY KEY, n counter);")
+	stored := func() string { return sortedRows(t, conn, "f.t", (*types.Type).FormatLiteral) }
+
+	line := 0
+	input := linesFunc(func() (string, error) {
+		if line == before {
+			testagent.Eventually(t, "the rows before the pause", func() string {
+				return strings.TrimPrefix(stored()+".", fmt.Sprintf("1 %d.", before))
+			})
+			n.mustRun(t, "ALTER TABLE f.t ADD other counter;")
+		}
+		line++
+		if line > rows {
+			return "", io.EOF
+		}
+		return "1,1\n", nil
+	})
+
+	var out strings.Builder
+	sh, err := cqlshell.New(t.Context(), cqlshell.Options{Out: &out, Err: &out, Rows: input,
+		In: cqlshell.Text([]byte("COPY f.t FROM STDIN;")),
+		Connect: func(ctx context.Context, _ cqlshell.Login) (*client.Conn, error) {
+			return client.Connect(ctx, n.addr, client.Config{Consistency: helenus.One, Dial: new(anyPort).Dial})
+		}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer sh.Close()
+	if ok, _ := sh.Run(t.Context()); !ok || stored() != "1 1000 null" {
+		t.Errorf("success: %v; the table has %s\n%s", ok, stored(), &out)
 	}
 }
 
