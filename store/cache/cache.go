@@ -22,9 +22,10 @@ type Key struct {
 }
 
 const (
-	slabMax  = 1 << 20
+	orderMin = 9 // the smallest slot has 512 bytes
+	orderMax = 20
+	slabMax  = 1 << orderMax
 	slabMin  = 64 << 10
-	classMin = 9 // 512 bytes
 	shardMax = 64
 	perShard = 8 * slabMax // minimum capacity of a shard
 	noSlot   = -1
@@ -32,10 +33,10 @@ const (
 
 // Cache is a block cache. It is safe for concurrent use.
 type Cache struct {
-	budget   *budget.Budget
-	slabSize int
-	shards   []shard
-	nextFile atomic.Uint64
+	budget    *budget.Budget
+	slabOrder uint8 // a slab, and thus the largest block, has 2^slabOrder bytes
+	shards    []shard
+	nextFile  atomic.Uint64
 }
 
 // Stats holds cumulative counters and the current usage.
@@ -57,12 +58,14 @@ func New(b *budget.Budget) *Cache {
 	for slab > slabMin && b.Limit()/n/slab < 8 {
 		slab /= 2
 	}
-	c := &Cache{budget: b, slabSize: int(slab), shards: make([]shard, n)}
+	c := &Cache{budget: b, slabOrder: orderOf(int(slab)), shards: make([]shard, n)}
 	for i := range c.shards {
 		c.shards[i].init(c)
 	}
 	return c
 }
+
+func (c *Cache) slabBytes() int { return 1 << c.slabOrder }
 
 // NextFile returns a new file number for use in Keys.
 func (c *Cache) NextFile() uint64 { return c.nextFile.Add(1) }
@@ -86,7 +89,7 @@ func (c *Cache) Get(k Key) (Handle, bool) {
 		return Handle{}, false
 	}
 	s.hits++
-	s.use[s.slabs[s.slots[i].slab].class-classMin].hits++
+	s.slots[i].addHits(1)
 	h := s.pinLocked(i)
 	s.mu.Unlock()
 	return h, true
@@ -105,13 +108,12 @@ func (c *Cache) Contains(k Key) bool {
 // Reserve allocates a pinned block of size bytes that is not yet visible to Get. It always succeeds: if the cache has
 // no space, it returns heap memory that Insert will not cache.
 func (c *Cache) Reserve(k Key, size int) Handle {
-	if class := classOf(size); 1<<class <= c.slabSize {
+	if order := orderOf(size); order <= c.slabOrder {
 		s := &c.shards[c.shardOf(k)]
 		s.mu.Lock()
-		if i := s.allocLocked(class); i != noSlot {
+		if i := s.allocLocked(order); i != noSlot {
 			s.slots[i].size = int32(size)
-			s.slots[i].pins = 1
-			h := Handle{shard: s, slot: i, data: s.bytesLocked(i)}
+			h := s.pinLocked(i)
 			s.mu.Unlock()
 			return h
 		}
@@ -132,13 +134,12 @@ func (c *Cache) Insert(k Key, h Handle) Handle {
 	assert.Invariant(s == &c.shards[c.shardOf(k)],
 		"cache: block inserted under a different key than it was reserved for")
 	if i, ok := s.entries[k]; ok {
-		s.freeLocked(h.slot)
+		s.unpinLocked(h.slot)
 		return s.pinLocked(i)
 	}
 	slot := &s.slots[h.slot]
 	slot.key = k
-	slot.cached = true
-	slot.recent = true
+	s.admitLocked(h.slot)
 	s.entries[k] = h.slot
 	s.usedBytes += int64(slot.size)
 	s.inserts++
@@ -159,13 +160,15 @@ func (c *Cache) Drop(k Key, which func(block []byte) bool) {
 
 // Clear removes all blocks. Pinned blocks are freed when they are released. It visits every entry under its shard's
 // lock, so it is only for an operator's command. The blocks of a deleted file need no removal: nothing reads them
-// again, so the CLOCK hand evicts them in its second round.
+// again, so they run out of credit.
 func (c *Cache) Clear() {
 	for i := range c.shards {
 		s := &c.shards[i]
 		s.mu.Lock()
-		for _, slot := range s.entries {
-			s.dropLocked(slot)
+		for _, queue := range []int32{probationQueue, mainQueue} {
+			for s.next(byState, queue) != queue {
+				s.dropLocked(s.next(byState, queue))
+			}
 		}
 		s.mu.Unlock()
 	}
@@ -183,7 +186,7 @@ func (c *Cache) Stats() Stats {
 		st.Inserts += s.inserts
 		st.InsertedBytes += s.insertedBytes
 		st.Entries += len(s.entries)
-		st.BytesMapped += int64(len(s.slabs)) * int64(c.slabSize)
+		st.BytesMapped += int64(s.mappedBytes())
 		st.BytesUsed += s.usedBytes
 		s.mu.Unlock()
 	}
@@ -198,9 +201,9 @@ func (c *Cache) Close() {
 		for i := range s.links {
 			s.unlinkLocked(i)
 		}
-		for _, sl := range s.slabs {
-			unmap(sl.mem)
-			c.budget.Release(int64(c.slabSize))
+		for _, slab := range s.slabs {
+			unmap(slab)
+			c.budget.Release(int64(len(slab)))
 		}
 		s.init(c)
 		s.mu.Unlock()
@@ -228,14 +231,7 @@ func (h *Handle) Release() {
 		return
 	}
 	s.mu.Lock()
-	slot := &s.slots[h.slot]
-	if slot.pins <= 0 {
-		assert.That(false, "cache: released more often than pinned")
-	}
-	slot.pins--
-	if slot.pins == 0 && !slot.cached {
-		s.freeLocked(h.slot)
-	}
+	s.unpinLocked(h.slot)
 	s.mu.Unlock()
 	*h = Handle{}
 }

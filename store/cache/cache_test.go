@@ -23,7 +23,7 @@ func pattern(dst []byte, k Key) {
 	}
 }
 
-func sizeOf(k Key) int { return 1 + int(k.hash()>>7)%40000 }
+func sizeOf(k Key) int { return 1 + int(k.hash()>>7)%40000>>(k.Block%8) }
 
 func load(c *Cache, k Key) Handle {
 	if h, ok := c.Get(k); ok {
@@ -172,7 +172,7 @@ func TestHotSmallBlocksStay(t *testing.T) {
 			}
 		}
 	}
-	// The small blocks fit in 2 of the 4 MiB. Plain CLOCK would give them only a sixth of the cache.
+	// The small blocks fit in 2 of the 4 MiB. Plain LRU would give them only a sixth of the cache.
 	if hits*10 < small*9 {
 		t.Errorf("%d of %d small blocks were hit", hits, small)
 	}
@@ -230,32 +230,20 @@ func TestStatsVisitsNoEntry(t *testing.T) {
 }
 
 // TestBlocksOfDeletedFilesAreEvicted fills the cache with frequently read blocks that are then never read again. The
-// blocks of the next file have the same or another size class.
+// blocks of the next file have the same or another size.
 func TestBlocksOfDeletedFilesAreEvicted(t *testing.T) {
 	const cacheBytes = 8 << 20
 	for _, deletedBytes := range []int{2 << 10, 16 << 10, 64 << 10} {
 		c := New(budget.New("cache", cacheBytes))
-		readAll := func(file uint64, blockBytes, totalBytes int) (misses int) {
-			for block := range uint64(totalBytes / blockBytes) {
-				k := Key{file, block}
-				h, hit := c.Get(k)
-				if !hit {
-					h = c.Insert(k, c.Reserve(k, blockBytes))
-					misses++
-				}
-				h.Release()
-			}
-			return misses
-		}
 		for range 20 {
-			readAll(1, deletedBytes, cacheBytes)
+			touchAll(c, 1, deletedBytes, cacheBytes)
 		}
 
 		const rounds = 12
 		for range rounds {
-			readAll(2, 16<<10, cacheBytes*3/4)
+			touchAll(c, 2, 16<<10, cacheBytes*3/4)
 		}
-		if misses := readAll(2, 16<<10, cacheBytes*3/4); misses > 0 {
+		if misses := touchAll(c, 2, 16<<10, cacheBytes*3/4); misses > 0 {
 			t.Errorf("deleted blocks of %d bytes: %d misses after %d rounds", deletedBytes, misses, rounds)
 		}
 	}

@@ -1,289 +1,147 @@
 package cache
 
 import (
-	"math/bits"
-	"slices"
-
+	"helenus/internal/assert"
 	"helenus/internal/checked"
 )
 
-// shard is a part of the cache with its own lock. Its memory consists of slabs, each of which is divided into blocks of
-// one size class. Within a class, blocks are evicted by the CLOCK algorithm, an approximation of LRU.
-//
-// Slabs move between the classes: a class that evicts heavily takes a slab from the class with the fewest hits per
-// slab. This keeps small, frequently used entries (index segments) from being displaced by large ones (data chunks).
+// shard is a part of the cache with its own lock. space.go places its blocks in memory, and evict.go chooses which of
+// them stay.
 type shard struct {
 	mu    checked.Mutex
 	cache *Cache
 
 	// entries and slots contain no pointers, so the garbage collector does not scan them.
-	entries    map[Key]int32
-	slots      []slot
-	unused     []int32 // indexes of slots no slab owns
-	slabs      []slab
-	free       [slabClasses][]int32
-	hands      [slabClasses]hand
-	nextVictim int // the last slab considered for reassignment
-	use        [slabClasses]classUsage
-	links      map[int32]*link // by slot, for the blocks that have a Shortcut
-	usedBytes  int64           // the size of the blocks in entries
+	entries   map[Key]int32
+	slots     []slot
+	unused    []int32         // indexes of slots that are on no list
+	links     map[int32]*link // by slot, for the blocks that have a Shortcut
+	usedBytes int64           // the size of the blocks in entries
+
+	slabs     [][]byte
+	freeBytes int // of the slabs
+
+	probationBytes int // the space of the blocks on probationQueue
+	ghosts         ghosts
 
 	hits, misses, evictions uint64
 	inserts, insertedBytes  uint64
 }
 
-// slabClasses is the number of size classes: the powers of two from 2^classMin to slabMax.
-const slabClasses = 12
-
+// slot is a part of a slab, which is free or holds one block.
 type slot struct {
 	key    Key
 	slab   int32
 	offset int32
-	size   int32
+	size   int32 // of the block
 	pins   int32
-	cached bool // the block is listed in shard.entries
-	recent bool // the CLOCK reference bit
-	linked bool // the block is listed in shard.links
+	order  uint8 // the slot has 2^order bytes
+	state  slotState
+	credit uint8 // see evict.go
+	linked bool  // the block is listed in shard.links
+	lists  [2]neighbors
 }
 
-// classUsage measures how well a size class uses its slabs; see takeSlabLocked.
-type classUsage struct {
-	slabs int
-	hits  int // recent hits; halved periodically
-}
+type slotState uint8
 
-// worse reports whether u has fewer hits per slab than o.
-func (u classUsage) worse(o classUsage) bool { return u.hits*o.slabs < o.hits*u.slabs }
+const (
+	private     slotState = iota // only Handles know the block: it is not yet inserted, or has been dropped
+	free                         // on the free list of its order
+	onProbation                  // in entries, and on probationQueue
+	established                  // in entries, and on mainQueue
+)
 
-type slab struct {
-	mem   []byte
-	class int
-	slots []int32
-}
+func (s *slot) isCached() bool { return s.state == onProbation || s.state == established }
 
-// hand is the CLOCK hand of a size class.
-type hand struct {
-	slab, slot int
-	evictions  int // since a slab was last taken for this class
-}
+func (s *slot) spaceBytes() int { return 1 << s.order }
+
+// listKind selects one of the two circular lists that a slot can be on.
+type listKind int
+
+const (
+	byAddress listKind = iota // allSlots
+	byState                   // a free list or a queue, from oldest to newest
+)
+
+type neighbors struct{ previous, next int32 }
+
+// The first slots of a shard have no memory. They are the heads of its lists.
+const (
+	allSlots = iota
+	probationQueue
+	mainQueue
+	firstFreeList
+	listHeads = firstFreeList + orderMax - orderMin + 1
+)
 
 func (s *shard) init(c *Cache) {
 	s.cache = c
-	s.entries, s.links = make(map[Key]int32), make(map[int32]*link)
-	s.usedBytes = 0
-	s.slots = nil
+	s.entries = make(map[Key]int32)
+	s.links = make(map[int32]*link)
 	s.unused = nil
+	s.usedBytes = 0
 	s.slabs = nil
-	s.free = [slabClasses][]int32{}
-	s.hands = [slabClasses]hand{}
-	s.use = [slabClasses]classUsage{}
+	s.freeBytes = 0
+	s.probationBytes = 0
+	s.ghosts = ghosts{}
+
+	s.slots = make([]slot, listHeads)
+	for i := range int32(listHeads) {
+		s.slots[i].lists = [2]neighbors{{i, i}, {i, i}}
+	}
 }
 
-// classOf returns the exponent of the block size for size bytes.
-func classOf(size int) int { return max(classMin, bits.Len(uint(max(size, 1)-1))) }
+func (s *shard) next(kind listKind, i int32) int32 { return s.slots[i].lists[kind].next }
+
+func (s *shard) previous(kind listKind, i int32) int32 { return s.slots[i].lists[kind].previous }
+
+// insertBefore puts slot i on the list of another slot. If that is the head, i becomes the last.
+func (s *shard) insertBefore(kind listKind, i, other int32) {
+	previous := s.previous(kind, other)
+	s.slots[i].lists[kind] = neighbors{previous, other}
+	s.slots[previous].lists[kind].next = i
+	s.slots[other].lists[kind].previous = i
+}
+
+func (s *shard) remove(kind listKind, i int32) {
+	n := s.slots[i].lists[kind]
+	s.slots[n.previous].lists[kind].next = n.next
+	s.slots[n.next].lists[kind].previous = n.previous
+}
 
 func (s *shard) bytesLocked(i int32) []byte {
-	sl := &s.slots[i]
-	return s.slabs[sl.slab].mem[sl.offset : sl.offset+sl.size : sl.offset+sl.size]
+	at := &s.slots[i]
+	return s.slabs[at.slab][at.offset : at.offset+at.size : at.offset+at.size]
 }
 
 func (s *shard) pinLocked(i int32) Handle {
 	s.slots[i].pins++
-	s.slots[i].recent = true
 	return Handle{shard: s, slot: i, data: s.bytesLocked(i)}
 }
 
-// allocLocked returns a free slot of the class, mapping a new slab or evicting if necessary. It returns noSlot if it
-// cannot.
-func (s *shard) allocLocked(class int) int32 {
-	c := class - classMin
-	if len(s.free[c]) == 0 && !s.growLocked(class) {
-		h := &s.hands[c]
-		// Try to take a slab from another class after every two slabs' worth of evictions.
-		if h.evictions > 2*(s.cache.slabSize>>class) || !s.evictLocked(class) {
-			h.evictions = 0
-			for i := range s.links {
-				s.collectHitsLocked(i)
-			}
-			if !s.takeSlabLocked(class) && !s.evictLocked(class) {
-				return noSlot
-			}
-			for i := range s.use {
-				s.use[i].hits /= 2
-			}
-		}
+func (s *shard) unpinLocked(i int32) {
+	at := &s.slots[i]
+	if at.pins <= 0 {
+		assert.That(false, "cache: released more often than pinned")
 	}
-	list := s.free[c]
-	i := list[len(list)-1]
-	s.free[c] = list[:len(list)-1]
-	return i
-}
-
-// growLocked maps one more slab if the budget allows.
-func (s *shard) growLocked(class int) bool {
-	c := s.cache
-	share := c.budget.Limit() / int64(len(c.shards))
-	if int64(len(s.slabs)+1)*int64(c.slabSize) > max(share, int64(c.slabSize)) || !c.budget.Charge(int64(c.slabSize)) {
-		return false
+	at.pins--
+	if at.pins == 0 && !at.isCached() {
+		s.freeLocked(i)
 	}
-	mem, err := mapAnonymous(c.slabSize)
-	if err != nil {
-		c.budget.Release(int64(c.slabSize))
-		return false
-	}
-	s.slabs = append(s.slabs, slab{mem: mem})
-	s.splitSlabLocked(len(s.slabs)-1, class)
-	return true
-}
-
-// splitSlabLocked divides a slab into blocks of a class.
-func (s *shard) splitSlabLocked(index, class int) {
-	sl := &s.slabs[index]
-	sl.class, sl.slots = class, sl.slots[:0]
-	s.use[class-classMin].slabs++
-	for off := 0; off < len(sl.mem); off += 1 << class {
-		var i int32
-		if n := len(s.unused); n > 0 {
-			i, s.unused = s.unused[n-1], s.unused[:n-1]
-		} else {
-			i = int32(len(s.slots))
-			s.slots = append(s.slots, slot{})
-		}
-		s.slots[i] = slot{slab: int32(index), offset: int32(off)}
-		sl.slots = append(sl.slots, i)
-		s.free[class-classMin] = append(s.free[class-classMin], i)
-	}
-}
-
-// evictLocked evicts one unpinned block of the class.
-func (s *shard) evictLocked(class int) bool {
-	if len(s.slabs) == 0 {
-		return false
-	}
-
-	h := &s.hands[class-classMin]
-	// Two passes, since the first may only clear the recent bits.
-	for visited := 0; visited <= 2*len(s.slabs); {
-		if h.slab >= len(s.slabs) {
-			h.slab, h.slot = 0, 0
-		}
-		sl := &s.slabs[h.slab]
-		if sl.class != class || h.slot >= len(sl.slots) {
-			h.slab, h.slot = h.slab+1, 0
-			visited++
-			continue
-		}
-
-		i := sl.slots[h.slot]
-		h.slot++
-		at := &s.slots[i]
-		if at.pins > 0 || !at.cached {
-			continue
-		}
-
-		if at.linked {
-			s.collectHitsLocked(i)
-		}
-		if at.recent {
-			at.recent = false
-			continue
-		}
-
-		s.evictions++
-		h.evictions++
-		s.dropLocked(i)
-		return true
-	}
-	return false
 }
 
 // dropLocked removes a block from the index, and frees it unless it is pinned.
 func (s *shard) dropLocked(i int32) {
+	s.dequeueLocked(i)
 	at := &s.slots[i]
 	delete(s.entries, at.key)
 	s.usedBytes -= int64(at.size)
-	at.cached = false
+
+	// The Shortcut is cleared before the memory can be reused, or its readers would take other bytes for the block.
 	if at.linked {
 		s.unlinkLocked(i)
 	}
 	if at.pins == 0 {
 		s.freeLocked(i)
 	}
-}
-
-func (s *shard) freeLocked(i int32) {
-	at := &s.slots[i]
-	checked.Poison(slices.Clip(s.bytesLocked(i)))
-	*at = slot{slab: at.slab, offset: at.offset}
-	c := s.slabs[at.slab].class - classMin
-	s.free[c] = append(s.free[c], i)
-}
-
-// takeSlabLocked reassigns an unpinned slab from a class with fewer hits per slab, evicting its blocks.
-func (s *shard) takeSlabLocked(class int) bool {
-	var tried [slabClasses]bool
-	tried[class-classMin] = true
-	for range s.use {
-		worst := -1
-		for c, u := range s.use {
-			isCandidate := !tried[c] && u.slabs > 0
-			if isCandidate && (worst < 0 || u.worse(s.use[worst])) {
-				worst = c
-			}
-		}
-		if worst < 0 {
-			break
-		}
-		// Normally the other class must have fewer hits per slab than this one. There are two exceptions. A class
-		// without any hits always gives up a slab. A class without any slabs may always take one, because it could not
-		// have had hits.
-		mine, least := s.use[class-classMin], s.use[worst]
-		if mine.slabs > 0 && least.hits > 0 && !least.worse(mine) {
-			break
-		}
-		if s.takeFromLocked(worst+classMin, class) {
-			return true
-		}
-		tried[worst] = true
-	}
-	return false
-}
-
-// takeFromLocked reassigns one unpinned slab of class from, chosen round-robin.
-func (s *shard) takeFromLocked(from, class int) bool {
-	for range s.slabs {
-		s.nextVictim = (s.nextVictim + 1) % len(s.slabs)
-		sl := &s.slabs[s.nextVictim]
-		if sl.class != from || s.pinnedLocked(sl) {
-			continue
-		}
-		for _, i := range sl.slots {
-			if s.slots[i].cached {
-				s.evictions++
-				s.dropLocked(i)
-			}
-		}
-		old := from - classMin
-		s.use[old].slabs--
-		kept := s.free[old][:0]
-		for _, i := range s.free[old] {
-			if int(s.slots[i].slab) != s.nextVictim {
-				kept = append(kept, i)
-			}
-		}
-		s.free[old] = kept
-		s.unused = append(s.unused, sl.slots...)
-		s.splitSlabLocked(s.nextVictim, class)
-		return true
-	}
-	return false
-}
-
-func (s *shard) pinnedLocked(sl *slab) bool {
-	for _, i := range sl.slots {
-		if s.slots[i].pins > 0 {
-			return true
-		}
-	}
-	return false
 }

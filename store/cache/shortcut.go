@@ -9,13 +9,14 @@ import (
 // Shortcut reads one cached block without a lock or a pin. It is meant for bloom filters and summaries, of which every
 // lookup reads a few words: Get and Release would cost several times as much as that.
 //
-// The read is optimistic. The cache clears the Shortcut before it reuses the block's memory, and never unmaps that
+// The read is optimistic. The cache changes the Shortcut before it reuses the block's memory, and never unmaps that
 // memory before Close. A reader that finds the Shortcut unchanged after reading has therefore seen only its block.
 //
 // The zero Shortcut leads nowhere. It is safe for concurrent use.
 type Shortcut struct{ to atomic.Pointer[link] }
 
-// link connects a Shortcut with a block. A link is never reused, so comparing pointers detects every eviction.
+// link connects a Shortcut with a block. A link is never reused, so comparing pointers detects every eviction or
+// move.
 type link struct {
 	words Words
 	from  *Shortcut
@@ -23,7 +24,7 @@ type link struct {
 }
 
 // linkHitsMax stops the counting, so that readers on different cores do not keep writing to the same cache line.
-const linkHitsMax = 256
+const linkHitsMax = creditMax / hitCredit
 
 // Words is a block that is read as little-endian 64-bit integers.
 type Words []atomic.Uint64
@@ -40,7 +41,7 @@ func (w Words) At(i int) uint64 {
 	return binary.LittleEndian.Uint64(b[:])
 }
 
-// Read calls fn with the block and reports whether it was cached all the while. If it was not, fn may have seen
+// Read calls fn with the block and reports whether it stayed in its place all the while. If not, fn may have seen
 // arbitrary words, and the caller must discard what fn has computed.
 func (s *Shortcut) Read(fn func(Words)) bool {
 	v := s.to.Load()
@@ -65,7 +66,7 @@ func (h *Handle) Link(from *Shortcut) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if at := &s.slots[h.slot]; at.cached && !at.linked {
+	if at := &s.slots[h.slot]; at.isCached() && !at.linked {
 		v := &link{words: WordsOf(h.data), from: from}
 		at.linked, s.links[h.slot] = true, v
 		from.to.Store(v)
@@ -80,10 +81,13 @@ func (s *shard) unlinkLocked(i int32) {
 	s.slots[i].linked = false
 }
 
-// collectHitsLocked credits a block and its size class with the reads through its Shortcut.
-func (s *shard) collectHitsLocked(i int32) {
-	if n := s.links[i].hits.Swap(0); n > 0 {
-		s.slots[i].recent = true
-		s.use[s.slabs[s.slots[i].slab].class-classMin].hits += int(n)
-	}
+// relinkLocked makes the Shortcut of a block that has been moved lead to its new place.
+func (s *shard) relinkLocked(i int32) {
+	s.collectHitsLocked(i)
+	old := s.links[i]
+	s.links[i] = &link{words: WordsOf(s.bytesLocked(i)), from: old.from}
+	old.from.to.CompareAndSwap(old, s.links[i])
 }
+
+// collectHitsLocked credits a block with the reads through its Shortcut.
+func (s *shard) collectHitsLocked(i int32) { s.slots[i].addHits(int(s.links[i].hits.Swap(0))) }

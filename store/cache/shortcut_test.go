@@ -37,12 +37,12 @@ func TestShortcutDetectsReuse(t *testing.T) {
 	}
 }
 
-// TestShortcutReadsKeepBlocks checks that reads without a lock protect blocks from eviction, both within their size
-// class and against a class that needs slabs.
+// TestShortcutReadsKeepBlocks checks that reads without a lock protect blocks from eviction, by blocks of the same
+// size and of another.
 func TestShortcutReadsKeepBlocks(t *testing.T) {
 	for _, otherSize := range []int{4 << 10, 16 << 10} {
 		c := New(budget.New("cache", 1<<20))
-		for i := range uint64(1000) { // After this, the CLOCK hand no longer finds all blocks equally recent.
+		for i := range uint64(1000) {
 			insertWord(c, 1<<20+i, 4<<10, nil)
 		}
 		var used, unused Shortcut
