@@ -2,6 +2,15 @@ package compress
 
 import "encoding/binary"
 
+// Limits of the LZ4 block format: a match is at least four bytes long and starts at least twelve bytes before the end
+// of the block. The last five bytes of a block must be literals.
+const (
+	lz4MatchMin  = 4
+	lz4StartEnd  = 12
+	lz4TailBytes = 5
+	lz4Nibble    = 15 // a length nibble of 15 is followed by extra length bytes
+)
+
 // LZ4Recut recompresses data whose chunk boundaries have shifted, so that each new chunk consists of the end of one old
 // LZ4 chunk and the start of the next. It reuses the matches of the two old chunks instead of searching for new ones. A
 // match that refers to data before the start of the new chunk cannot be reused, so this works well only for data with
@@ -68,4 +77,51 @@ func (r *LZ4Recut) Compress(dst, src []byte) (int, error) {
 	take(r.first, r.Tail-len(src))
 	take(r.second, r.Tail)
 	return lz4Literals(dst, d, src[anchor:], 0), nil
+}
+
+// lz4Sequence writes the literals from anchor to s and a match of n bytes.
+func lz4Sequence(dst []byte, d int, src []byte, anchor, s, offset, n int) int {
+	n -= lz4MatchMin
+	l := s - anchor
+	if l < lz4Nibble+255 && s+16 <= len(src) && d+2+l+16 <= len(dst) {
+		dst[d] = byte(min(l, lz4Nibble)<<4 | min(n, lz4Nibble))
+		d++
+		if l >= lz4Nibble {
+			dst[d] = byte(l - lz4Nibble)
+			d++
+		}
+		// Copy 16 bytes at a time. Later output overwrites the excess.
+		for i := 0; i < l; i += 16 {
+			*(*[16]byte)(dst[d+i:]) = *(*[16]byte)(src[anchor+i:])
+		}
+		d += l
+	} else {
+		d = lz4Literals(dst, d, src[anchor:s], min(n, lz4Nibble))
+	}
+	binary.LittleEndian.PutUint16(dst[d:], uint16(offset))
+	d += 2
+	if n >= lz4Nibble {
+		d = lz4Length(dst, d, n-lz4Nibble)
+	}
+	return d
+}
+
+// lz4Literals writes a sequence's token, which includes the match length, followed by the literals.
+func lz4Literals(dst []byte, d int, literals []byte, match int) int {
+	dst[d] = byte(min(len(literals), lz4Nibble)<<4 | match)
+	d++
+	if len(literals) >= lz4Nibble {
+		d = lz4Length(dst, d, len(literals)-lz4Nibble)
+	}
+	return d + copy(dst[d:], literals)
+}
+
+// lz4Length writes the extra bytes of a length that does not fit in its nibble.
+func lz4Length(dst []byte, d, n int) int {
+	for ; n >= 255; n -= 255 {
+		dst[d] = 255
+		d++
+	}
+	dst[d] = byte(n)
+	return d + 1
 }

@@ -7,10 +7,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/pierrec/lz4/v4"
-
 	"helenus/internal/test/cputime"
 )
+
+const sampleBytesMax = 64 << 10
 
 // samples are blocks that are typical of SSTables.
 func samples() map[string][]byte {
@@ -34,28 +34,20 @@ func samples() map[string][]byte {
 	for i := range noise {
 		noise[i] = byte(r.Uint32())
 	}
-	return map[string][]byte{"rows": rows[:16<<10], "rows64": rows[:lz4FastMax], "rows4": rows[:4<<10],
+	return map[string][]byte{"rows": rows[:16<<10], "rows64": rows[:sampleBytesMax], "rows4": rows[:4<<10],
 		"text": text[:16<<10], "numbers": numbers[:16<<10],
-		"json": json[:16<<10], "json64": json[:lz4FastMax], "zeros": make([]byte, 16<<10), "noise": noise}
+		"json": json[:16<<10], "json64": json[:sampleBytesMax], "zeros": make([]byte, 16<<10), "noise": noise}
 }
 
-// TestLZ4Ratio checks that our compression ratio is within two percent of the library's.
-func TestLZ4Ratio(t *testing.T) {
-	for name, in := range samples() {
-		dst := make([]byte, lz4.CompressBlockBound(len(in)))
-		theirs, err := lz4.CompressBlock(in, dst, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		ours := lz4Fast(dst, in)
-		t.Logf("%s: %d bytes, library %d, ours %d: %.3f", name, len(in), theirs, ours, float64(ours)/float64(theirs))
-		if float64(ours) > 1.02*float64(theirs) {
-			t.Errorf("%s: %d bytes become %d, the library makes %d", name, len(in), ours, theirs)
-		}
+func compressLZ4(t testing.TB, dst, src []byte) []byte {
+	n, err := LZ4Block().Compress(dst, src)
+	if err != nil {
+		t.Fatal(err)
 	}
+	return dst[:n]
 }
 
-// FuzzLZ4 sends what we compress through the library's decompressor.
+// FuzzLZ4 checks that a block depends only on its input, and has a form that Cassandra's decompressor accepts.
 func FuzzLZ4(f *testing.F) {
 	for _, in := range samples() {
 		f.Add(in, uint8(1))
@@ -70,20 +62,19 @@ func FuzzLZ4(f *testing.F) {
 		f.Add(in, uint8(1))
 	}
 	f.Fuzz(func(t *testing.T, in []byte, times uint8) {
-		in = bytes.Repeat(in, max(1, min(int(times), lz4FastMax/max(1, len(in)))))
-		if len(in) > lz4FastMax {
-			in = in[:lz4FastMax]
+		in = bytes.Repeat(in, max(1, min(int(times), sampleBytesMax/max(1, len(in)))))
+		if len(in) > sampleBytesMax {
+			in = in[:sampleBytesMax]
 		}
-		dst := make([]byte, lz4.CompressBlockBound(len(in)))
-		n := lz4Fast(dst, in)
-		again := make([]byte, len(dst))
-		if m := lz4Fast(again, in); m != n || !bytes.Equal(dst[:n], again[:n]) {
-			t.Fatalf("%d bytes, then %d: not the same", n, m)
+		bound := LZ4Block().CompressBound(len(in))
+		packed := compressLZ4(t, make([]byte, bound), in)
+		if again := compressLZ4(t, make([]byte, bound), in); !bytes.Equal(packed, again) {
+			t.Fatalf("%d bytes, then %d: not the same", len(packed), len(again))
 		}
-		lz4Rules(t, dst[:n], len(in))
+		lz4Rules(t, packed, len(in))
 		out := make([]byte, len(in))
-		if m, err := (lz4Block{}).Decompress(out, dst[:n]); err != nil || m != len(in) || !bytes.Equal(out, in) {
-			t.Fatalf("%d bytes became %d and back %d, %v", len(in), n, m, err)
+		if m, err := (lz4Block{}).Decompress(out, packed); err != nil || m != len(in) || !bytes.Equal(out, in) {
+			t.Fatalf("%d bytes became %d and back %d, %v", len(in), len(packed), m, err)
 		}
 	})
 }
@@ -125,15 +116,14 @@ func lz4Rules(t *testing.T, b []byte, size int) {
 // BenchmarkLZ4Blocks reports CPU time, which is more stable than wall time on a shared machine.
 func BenchmarkLZ4Blocks(b *testing.B) {
 	for name, in := range samples() {
-		dst, out := make([]byte, lz4.CompressBlockBound(len(in))), make([]byte, len(in))
-		packed := bytes.Clone(dst[:lz4Fast(dst, in)])
+		dst, out := make([]byte, LZ4Block().CompressBound(len(in))), make([]byte, len(in))
+		packed := bytes.Clone(compressLZ4(b, dst, in))
 		for _, bench := range []struct {
 			name string
 			do   func()
 		}{
-			{"library", func() { _, _ = lz4.CompressBlock(in, dst, nil) }},
-			{"ours", func() { lz4Fast(dst, in) }},
-			{"decompress", func() { _, _ = lz4.UncompressBlock(packed, out) }},
+			{"compress", func() { _, _ = LZ4Block().Compress(dst, in) }},
+			{"decompress", func() { _, _ = LZ4Block().Decompress(out, packed) }},
 		} {
 			b.Run(name+"/"+bench.name, func(b *testing.B) {
 				b.SetBytes(int64(len(in)))
