@@ -3,7 +3,8 @@
 // A Key identifies a block, and a Handle pins it in memory until Release. The cache does no I/O: after a miss, the
 // caller calls Reserve, fills the block, and calls Insert.
 //
-// The cache is sharded by key. Each shard has its own lock, and no code holds two at once.
+// The cache is sharded by key. Each shard has its own lock, and no code holds two at once. Within a shard, blocks of
+// all sizes share the memory (space.go) and one order of eviction (evict.go).
 package cache
 
 import (
