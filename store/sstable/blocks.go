@@ -98,11 +98,8 @@ func (f *blockFile) get(i int64, o *ReadOptions) (cache.Handle, error) {
 	if h, ok := f.cache.Get(k); ok {
 		return h, nil
 	}
-	if o.NonBlocking {
-		if f.cachedReader == nil || o.Pages == nil || *o.Pages <= 0 {
-			return cache.Handle{}, ErrWouldBlock
-		}
-		*o.Pages--
+	if err := f.chargeLoad(o); err != nil {
+		return cache.Handle{}, err
 	}
 	h := f.cache.Reserve(k, f.blockLen(i))
 	if f.noteRead != nil && !o.NonBlocking && f.needsDevice(i) {
@@ -113,6 +110,18 @@ func (f *blockFile) get(i int64, o *ReadOptions) (cache.Handle, error) {
 		return cache.Handle{}, err
 	}
 	return f.cache.Insert(k, h), nil
+}
+
+// chargeLoad is called before a read of the file. It returns ErrWouldBlock if a NonBlocking read may not even try.
+func (f *blockFile) chargeLoad(o *ReadOptions) error {
+	if !o.NonBlocking {
+		return nil
+	}
+	if f.cachedReader == nil || o.pagesLeft() <= 0 {
+		return ErrWouldBlock
+	}
+	*o.Pages--
+	return nil
 }
 
 // needsDevice reports whether a block is known not to be in the page cache, or there is none.
@@ -172,7 +181,7 @@ type spanReader struct {
 const spanAheadBytes = 64 << 10
 
 // read returns the bytes between two positions. They are valid until the next call.
-func (r *spanReader) read(f *blockFile, from, to int64) ([]byte, error) {
+func (r *spanReader) read(f *blockFile, from, to int64, nonBlocking bool) ([]byte, error) {
 	start := from / f.blockSize * f.blockSize
 	end := min((to+f.blockSize-1)/f.blockSize*f.blockSize, f.size)
 	if had := int64(len(r.raw)); !r.ahead || start < r.checked.from || end > r.from+had {
@@ -183,13 +192,13 @@ func (r *spanReader) read(f *blockFile, from, to int64) ([]byte, error) {
 		r.raw = slices.Grow(r.raw[:0], int(n))[:n]
 		r.from = start
 		r.checked = span{start, start}
-		if err := f.readAt(r.raw, start, false); err != nil {
+		if err := f.readAt(r.raw, start, nonBlocking); err != nil {
 			r.raw = r.raw[:0]
 			return nil, err
 		}
 	}
 	for at := max(start, r.checked.to); at < end; at += f.blockSize {
-		stored, err := f.locate(at/f.blockSize, false)
+		stored, err := f.locate(at/f.blockSize, nonBlocking)
 		if err != nil {
 			return nil, err
 		}
@@ -291,6 +300,7 @@ type window struct {
 	buf     []byte
 	pos     int64 // file position of buf[0]
 	handle  cache.Handle
+	pinned  int64 // the block that handle holds, or noBlock
 	joined  []byte
 	meter   *row.Meter // is asked before joined grows beyond joinedKeepBytes; may be nil
 	metered int        // what meter has been charged for joined
@@ -319,6 +329,7 @@ func (w *window) open(f *blockFile, o ReadOptions) {
 	w.file = f
 	w.buf = nil
 	w.pos = 0
+	w.pinned = noBlock
 	w.opts = o
 	w.ahead.raw, w.ahead.index = w.ahead.raw[:0], -1
 	w.ahead.limit(0, readAheadBytes)
@@ -329,6 +340,7 @@ const joinedKeepBytes = 128 << 10
 
 func (w *window) close() {
 	w.handle.Release()
+	w.pinned = noBlock
 	w.dropJoined()
 	w.buf = nil
 	w.opts = ReadOptions{}
@@ -429,12 +441,17 @@ func (w *window) load(i int64) ([]byte, error) {
 	if w.opts.Sequential && w.file.resident == nil {
 		return w.ahead.load(w.file, i, w.opts.Only != nil)
 	}
+
+	// Besides costing time, another lookup would make the cache take the block for a frequently read one.
+	if i == w.pinned {
+		return w.handle.Bytes(), nil
+	}
 	h, err := w.get(i)
 	if err != nil {
 		return nil, err
 	}
 	w.handle.Release()
-	w.handle = h
+	w.handle, w.pinned = h, i
 	return h.Bytes(), nil
 }
 

@@ -21,9 +21,13 @@ const (
 	chunkIndexMagic = "HelenusS"
 	chunkEntryBytes = 16
 
-	// rescansMax is how often lookups search cached chunks before one reads Index.db instead. A cached index segment
-	// finds a key faster, so this limits the time that frequently read keys lose to about one device read.
-	rescansMax = 32
+	// Searching a chunk is faster than building an index segment, but slower than using a cached one. So one in
+	// missesPerSegment lookups that find no segment builds it, and frequently read keys soon have theirs.
+	missesPerSegment = 32
+
+	// smallPartitionBytes is the mean size of partitions from which segments are always worth building. They are then
+	// tiny beside the data, and lead to the promoted indexes.
+	smallPartitionBytes = 4 << 10
 )
 
 // chunkIndexBuilder collects the entries of a chunk index.
@@ -120,7 +124,13 @@ var errUseIndex = errors.New("the lookup needs Index.db")
 func (t *Table) findInChunk(p *partition, segment int, want pointLookup) (bool, error) {
 	// In a corrupt SSTable, Index.db proves that a key is absent even if its chunk cannot be read.
 	chunks, nonBlocking := &t.summary.chunks, p.window.opts.NonBlocking
-	if chunks.count == 0 || t.Corruption() != nil || t.isIndexInPageCache(segment, nonBlocking) {
+	if chunks.count == 0 || t.Corruption() != nil {
+		return false, errUseIndex
+	}
+
+	isSegmentDue := t.segmentMisses.Add(1)%missesPerSegment == 0
+	wantsSegment := isSegmentDue || t.data.size >= t.Keys()*smallPartitionBytes
+	if wantsSegment && t.isIndexInPageCache(segment, nonBlocking) {
 		return false, errUseIndex
 	}
 
@@ -134,7 +144,12 @@ func (t *Table) findInChunk(p *partition, segment int, want pointLookup) (bool, 
 	}
 
 	// The last partition that starts in the chunk may be large, and then needs its promoted index.
-	if end-from > min(2*t.data.blockSize, joinedKeepBytes) || t.isRescannedOften(from, nonBlocking) {
+	if end-from > min(2*t.data.blockSize, joinedKeepBytes) {
+		return false, errUseIndex
+	}
+	// A NonBlocking lookup just tries the chunk. If it gave up for a segment that needs the device, a cached read would
+	// have to wait behind all cold reads.
+	if !nonBlocking && t.isChunkDearer(from/t.data.blockSize, segment, isSegmentDue) {
 		return false, errUseIndex
 	}
 
@@ -176,18 +191,22 @@ func (t *Table) isIndexInPageCache(segment int, nonBlocking bool) bool {
 	return err == nil && t.index.cachedReader.IsCached(from, int(min(end-from, segmentReadBytes)))
 }
 
-// isRescannedOften counts a lookup if its chunk is in the block cache, and reports whether it should read Index.db.
-// A NonBlocking lookup never does, because a cached read would then have to wait behind all cold reads.
-func (t *Table) isRescannedOften(offset int64, nonBlocking bool) bool {
-	if nonBlocking || !t.data.cache.Contains(t.data.blockKey(offset/t.data.blockSize)) {
-		return false
+// isChunkDearer reports whether a lookup should read Index.db although the chunk index has led it to a chunk.
+func (t *Table) isChunkDearer(chunk int64, segment int, isSegmentDue bool) bool {
+	// A key that is read often is worth one device read for its segment.
+	if t.data.cache.Contains(t.data.blockKey(chunk)) {
+		return isSegmentDue
 	}
-	return t.rescans.Add(1)%rescansMax == 0
+	// If the key is absent, an index in the page cache saves the device read.
+	return t.data.needsDevice(chunk) && t.isIndexInPageCache(segment, false)
 }
 
 // search returns the offset of a key's partition, if the partition starts in [from, end).
 func (p *partition) search(from, end int64, key row.Key) (start int64, found bool, err error) {
 	partitioner := p.table.opts.Partitioner
+	p.decoder.unordered = true
+	defer func() { p.decoder.unordered = false }()
+
 	p.window.seek(from)
 	for p.window.pos < end {
 		start = p.window.pos
@@ -213,15 +232,21 @@ func (p *partition) skipPartition() error {
 		return err
 	}
 
+	w := &p.window
 	for {
+		b, err := w.peek(1)
+		if err != nil {
+			return err
+		}
+		if b[0] == flagEnd {
+			w.skip(1)
+			return nil
+		}
+
 		if err := p.peekHead(&p.decoder, &p.head, 0); err != nil {
 			return err
 		}
-		if p.head.end {
-			p.window.seek(p.window.pos + 1)
-			return nil
-		}
-		p.window.seek(p.window.pos + int64(p.head.total))
+		w.seek(w.pos + int64(p.head.total))
 	}
 }
 

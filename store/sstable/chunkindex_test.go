@@ -142,7 +142,7 @@ func TestColdRowIsReadWithoutIndex(t *testing.T) {
 	}
 
 	// A key that blocking reads look up often gets its index segment, which finds it faster.
-	for range rescansMax {
+	for range missesPerSegment {
 		w.get(tab, rows[0].PartitionKey, allRows(), ReadOptions{})
 	}
 	if !w.cache.Contains(tab.segmentKey(0)) {

@@ -138,11 +138,12 @@ func (b *filterBuilder) add(key []byte) {
 	if b.bloom == nil {
 		return
 	}
-	h := HashKey(key)
+	h, positions := HashKey(key), b.positions
 	for range b.bloom.hashes {
-		b.positions = append(b.positions, b.bloom.position(h.base))
+		positions = append(positions, b.bloom.position(h.base))
 		h.base += h.inc
 	}
+	b.positions = positions
 	if len(b.positions) >= filterBatch {
 		b.filter()
 	}
@@ -151,9 +152,10 @@ func (b *filterBuilder) add(key []byte) {
 // filter sets the bits that are still pending and returns the filter, which then contains all keys added so far.
 func (b *filterBuilder) filter() *bloomFilter {
 	if b.bloom != nil {
-		set := b.bloom.bits.BitSet()
+		// A call of BitSet.Set for each bit would take twice as long.
+		words := b.bloom.bits.BitSet().Words()
 		for _, p := range b.positions {
-			set.Set(uint(p))
+			words[p>>6] |= 1 << (p & 63)
 		}
 		b.positions = b.positions[:0]
 	}
@@ -302,7 +304,7 @@ func (t *Table) checkFilter() error {
 		var err error
 		if piece != nil {
 			piece = piece[from:to]
-		} else if piece, err = r.read(f.file, from, to); err != nil {
+		} else if piece, err = r.read(f.file, from, to, false); err != nil {
 			return err
 		}
 

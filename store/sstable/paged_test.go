@@ -265,33 +265,13 @@ func TestContentIDIsComputedOnce(t *testing.T) {
 	}
 }
 
-// cachedFilterFS has only the Filter.db files in its page cache.
-type cachedFilterFS struct{ vfs.FS }
-
-type cachedFile struct{ vfs.File }
-
-func (fs cachedFilterFS) OpenRead(name string) (vfs.File, error) {
-	f, err := fs.FS.OpenRead(name)
-	if err != nil || !strings.HasSuffix(name, string(Filter)) {
-		return f, err
-	}
-	return cachedFile{f}, nil
-}
-
-func (cachedFile) IsCached(int64, int) bool { return true }
-
-func (f cachedFile) ReadCachedAt(b []byte, offset int64) error {
-	_, err := f.ReadAt(b, offset)
-	return err
-}
-
 // TestFilterInPageCacheNeedsNoBlockCache looks up keys while the block cache can keep nothing, as when concurrent reads
 // have pinned all its slabs.
 func TestFilterInPageCacheNeedsNoBlockCache(t *testing.T) {
 	w, d, keys := pagedSSTable(t, true, 12_000)
 	w.cache = cache.New(budget.New("cache", 0))
 	read := w.countReads()
-	w.fs = cachedFilterFS{w.fs}
+	w.addPageCache(Filter)
 	tab := w.open(d)
 	defer tab.Unref()
 

@@ -31,19 +31,17 @@ func (s indexSegment) location(i int) (pos int64, inIndex bool) {
 }
 
 // find returns the index of the first entry whose prefix is at least prefix.
+//
+// A segment is seldom in the CPU's cache, so each step of a binary search would wait for memory. The addresses of a scan
+// are known in advance, and the CPU loads them at the same time. Eight prefixes take one cache line.
 func (s indexSegment) find(prefix uint64) int {
-	lo := 0
-	n := s.len()
-	for n > 0 {
-		half := n / 2
-		if s.prefix(lo+half) < prefix {
-			lo += half + 1
-			n -= half + 1
-		} else {
-			n = half
+	i := 0
+	for _, stride := range [...]int{256, 8, 1} {
+		for i+stride <= s.len() && s.prefix(i+stride-1) < prefix {
+			i += stride
 		}
 	}
-	return lo
+	return i
 }
 
 // segmentBuilder builds index segments and holds reusable buffers.
@@ -59,11 +57,11 @@ type segmentBuilder struct {
 const segmentReadBytes = 32 << 10
 
 // segment returns the segment of the given summary entry, pinned in the cache. It builds the segment on a miss.
-func (t *Table) segment(at int, nonBlocking bool) (cache.Handle, error) {
+func (t *Table) segment(at int, o *ReadOptions) (cache.Handle, error) {
 	if h, ok := t.opts.Keys.Get(t.segmentKey(at)); ok {
 		return h, nil
 	}
-	return t.buildSegment(at, nonBlocking)
+	return t.buildSegment(at, o)
 }
 
 func (t *Table) segmentKey(at int) cache.Key {
@@ -71,16 +69,16 @@ func (t *Table) segmentKey(at int) cache.Key {
 }
 
 // buildSegment is segment after a miss.
-func (t *Table) buildSegment(at int, nonBlocking bool) (cache.Handle, error) {
-	if nonBlocking {
-		return cache.Handle{}, ErrWouldBlock
+func (t *Table) buildSegment(at int, o *ReadOptions) (cache.Handle, error) {
+	if err := t.index.chargeLoad(o); err != nil {
+		return cache.Handle{}, err
 	}
 	m, _ := t.segmentBuilders.Get().(*segmentBuilder)
 	if m == nil {
 		m = new(segmentBuilder)
 	}
 	defer t.segmentBuilders.Put(m)
-	if err := m.read(t, at); err != nil {
+	if err := m.read(t, at, o.NonBlocking); err != nil {
 		return cache.Handle{}, err
 	}
 	k := t.segmentKey(at)
@@ -89,16 +87,19 @@ func (t *Table) buildSegment(at int, nonBlocking bool) (cache.Handle, error) {
 	return t.opts.Keys.Insert(k, h), nil
 }
 
-func (s *segmentBuilder) read(t *Table, at int) error {
+func (s *segmentBuilder) read(t *Table, at int, nonBlocking bool) error {
 	s.prefixes, s.locations = s.prefixes[:0], s.locations[:0]
-	from, end, err := t.summary.segment(at, false)
+	from, end, err := t.summary.segment(at, nonBlocking)
 	if err != nil {
 		return err
 	}
 	if end-from > segmentReadBytes {
+		if nonBlocking {
+			return ErrWouldBlock
+		}
 		return s.readLarge(t, from, end)
 	}
-	b, err := s.index.read(t.index, from, end)
+	b, err := s.index.read(t.index, from, end, nonBlocking)
 	if err != nil {
 		return err
 	}
@@ -136,17 +137,17 @@ func (s *segmentBuilder) readWanted(t *Table, at int, ranges []token.Range) erro
 		return err
 	}
 	if end-from > segmentReadBytes {
-		return s.read(t, at)
+		return s.read(t, at, false)
 	}
 
 	s.prefixes, s.locations = s.prefixes[:0], s.locations[:0]
-	b, err := s.index.read(t.index, from, end)
+	b, err := s.index.read(t.index, from, end, false)
 	if err != nil {
 		return err
 	}
 	s.starts = appendEntryStarts(s.starts[:0], b)
 	if len(s.starts) == 0 {
-		return s.read(t, at) // malformed; let read report the error
+		return s.read(t, at, false) // malformed; let read report the error
 	}
 
 	for rest := s.starts; len(rest) > 0; rest = rest[1:] {
@@ -283,7 +284,7 @@ func (t *Table) find(p *partition, at int, want pointLookup) (bool, error) {
 		if !errors.Is(err, errUseIndex) {
 			return found, err
 		}
-		if h, err = t.buildSegment(at, p.window.opts.NonBlocking); err != nil {
+		if h, err = t.buildSegment(at, &p.window.opts); err != nil {
 			return false, err
 		}
 	}

@@ -37,6 +37,13 @@ type ReadOptions struct {
 	Table *schema.Table
 }
 
+func (o *ReadOptions) pagesLeft() int {
+	if o.Pages == nil {
+		return 0
+	}
+	return *o.Pages
+}
+
 // partition iterates over the rows of one partition in an SSTable, forward or in reverse. It implements row.Partition,
 // and is reused from one partition to the next.
 type partition struct {

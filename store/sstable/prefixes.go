@@ -17,7 +17,7 @@ func (t *Table) AppendPrefixes(dst []uint64, first, last uint64) ([]uint64, erro
 		return dst, err
 	}
 	for at := max(from, 0); at < t.summary.count; at++ {
-		if err := m.read(t, at); err != nil {
+		if err := m.read(t, at, false); err != nil {
 			return dst, err
 		}
 		for _, prefix := range m.prefixes {

@@ -101,7 +101,7 @@ func (r *tableRange) nextSegment() (bool, error) {
 
 	if r.builder == nil {
 		r.prefetchIndex()
-		h, err := r.table.segment(r.at+1, r.partition.window.opts.NonBlocking)
+		h, err := r.table.segment(r.at+1, &r.partition.window.opts)
 		if err != nil {
 			return false, err
 		}
@@ -112,7 +112,7 @@ func (r *tableRange) nextSegment() (bool, error) {
 		if r.only != nil {
 			err = r.builder.readWanted(r.table, r.at+1, r.only)
 		} else {
-			err = r.builder.read(r.table, r.at+1)
+			err = r.builder.read(r.table, r.at+1, false)
 		}
 		if err != nil {
 			return false, err

@@ -84,8 +84,8 @@ type Table struct {
 	largest        atomic.Pointer[largestPartitions]
 	summed         atomic.Pointer[totals] // nil until computed
 	falsePositives atomic.Uint64
-	rescans        atomic.Int32 // see isRescannedOften
-	labelMutex     lock.Mutex   // serializes changes to level, repaired and pending; held during I/O
+	segmentMisses  atomic.Uint32 // see findInChunk
+	labelMutex     lock.Mutex    // serializes changes to level, repaired and pending; held during I/O
 	level          atomic.Int32
 	repaired       atomic.Int64
 	pending        atomic.Bool // see PendingRepair
@@ -369,6 +369,7 @@ func (t *Table) Get(key row.Key, filter *row.Filter, o ReadOptions) (row.Partiti
 	}
 
 	p := t.partition(o)
+	pagesBefore := o.pagesLeft()
 	want := pointLookup{key, filter, v}
 	found, err := t.find(p, at, want)
 	if !found && err == nil && prefix == key.Prefix {
@@ -386,7 +387,11 @@ func (t *Table) Get(key row.Key, filter *row.Filter, o ReadOptions) (row.Partiti
 		return p, nil
 	case missing == noBlock:
 		t.falsePositives.Add(1)
-	case !o.NonBlocking && t.Corruption() == nil:
+	case t.Corruption() != nil:
+	case o.NonBlocking && o.pagesLeft() < pagesBefore:
+		// Only a blocking read can load the filter. Without one, each absent key would go on loading a block in vain.
+		err = ErrWouldBlock
+	case !o.NonBlocking:
 		_ = t.filter.load(missing) // The lookup is complete without it, and an error is recorded as corruption.
 	}
 	return nil, errors.Join(err, p.Close())
