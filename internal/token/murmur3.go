@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"math/bits"
+	"slices"
 	"strconv"
 )
 
@@ -85,10 +86,18 @@ func (s *Murmur3Stream) Sum(rest []byte) (h1, h2 uint64) {
 // signedTail combines up to 8 trailing bytes into a little-endian word. Each byte is sign-extended before it is XORed
 // in, so a byte of 0x80 or greater inverts all higher bytes of the word.
 func signedTail(b []byte) (k uint64) {
-	for i, c := range b {
-		k ^= uint64(int64(int8(c))) << (8 * uint(i))
+	if len(b) == 8 {
+		k = binary.LittleEndian.Uint64(b)
+	} else {
+		for _, c := range slices.Backward(b) {
+			k = k<<8 | uint64(c)
+		}
 	}
-	return k
+
+	// The product has in each byte the number of sign bits below it. A byte is inverted if that number is odd.
+	const lowBits = 0x0101010101010101
+	signsBelow := (k >> 7 & lowBits << 8) * lowBits
+	return k ^ (signsBelow&lowBits)*0xff
 }
 
 func mixK1(k uint64) uint64 { return bits.RotateLeft64(k*murmurC1, 31) * murmurC2 }

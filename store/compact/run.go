@@ -421,7 +421,11 @@ type progress struct {
 	seeks bool  // the first report follows a seek, whose distance is not progress
 }
 
-func (p *progress) report() {
+// progressSteps is about how often a job of small partitions reports its progress.
+const progressSteps = 10_000
+
+// report passes on the bytes that have been read since the last report, unless they are fewer than stepBytes.
+func (p *progress) report(stepBytes int64) {
 	if p.job.Progress == nil {
 		return
 	}
@@ -431,6 +435,9 @@ func (p *progress) report() {
 	}
 	if p.seeks {
 		p.last, p.seeks = now, false
+	}
+	if stepBytes > 0 && now-p.last < stepBytes {
+		return
 	}
 	read := min(now-p.last, p.left)
 	p.last, p.left = now, p.left-read
@@ -453,10 +460,11 @@ func (c *cancellable) Next() (row.Partition, error) {
 		return nil, err
 	}
 	p, err := c.Partitions.Next()
-	c.progress.report()
 	if p == nil || err != nil {
+		c.progress.report(0)
 		return nil, err
 	}
+	c.progress.report(c.progress.total / progressSteps)
 	c.one = cancellablePartition{Partition: p, parent: c}
 	return &c.one, nil
 }
@@ -474,7 +482,7 @@ func (p *cancellablePartition) Next() (*row.Unfiltered, error) {
 		if err := p.parent.ctx.Err(); err != nil {
 			return nil, err
 		}
-		p.parent.progress.report()
+		p.parent.progress.report(0)
 	}
 	return p.Partition.Next()
 }

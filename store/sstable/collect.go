@@ -122,12 +122,12 @@ func (c *collector) rowCells(r *row.Row, cells []row.Cell) {
 // cover extends the SSTable's range of clusterings to include the given position. For a range tombstone bound, size is
 // the bound's number of components. For a row, size is negative.
 func (c *collector) cover(at *row.Clustering, size int) {
-	if c.minOrder == nil || bytes.Compare(at.Order, c.minOrder) < 0 {
+	if c.meta.MinClustering == nil || bytes.Compare(at.Order, c.minOrder) < 0 {
 		c.minOrder = append(c.minOrder[:0], at.Order...)
 		c.minSize = size
 		c.meta.MinClustering = keepValues(c.meta.MinClustering, at.Values)
 	}
-	if c.maxOrder == nil || bytes.Compare(at.Order, c.maxOrder) > 0 {
+	if c.meta.MaxClustering == nil || bytes.Compare(at.Order, c.maxOrder) > 0 {
 		c.maxOrder = append(c.maxOrder[:0], at.Order...)
 		c.maxSize = size
 		c.meta.MaxClustering = keepValues(c.meta.MaxClustering, at.Values)

@@ -1,7 +1,6 @@
 package sstable
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -36,13 +35,21 @@ const (
 // ErrTooLarge is returned by a writer for data that would exceed Limits.
 var ErrTooLarge = errors.New("too large for an SSTable")
 
-func (l Limits) component() int64 {
-	return cmp.Or(l.ComponentBytes, min(4*l.ValueBytes, componentBytesMax), componentBytesMax)
+// limitOr is cmp.Or without its loop over a slice, which shows in profiles because each row is checked against limits.
+func limitOr(limit, otherwise int64) int64 {
+	if limit != 0 {
+		return limit
+	}
+	return otherwise
 }
 
-func (l Limits) writer() int64 { return min(cmp.Or(l.WriterBytes, componentBytesMax), l.component()) }
+func (l Limits) component() int64 {
+	return limitOr(l.ComponentBytes, limitOr(min(4*l.ValueBytes, componentBytesMax), componentBytesMax))
+}
 
-func (l Limits) row() int64 { return cmp.Or(l.RowBytes, rowBytesMax) }
+func (l Limits) writer() int64 { return min(limitOr(l.WriterBytes, componentBytesMax), l.component()) }
+
+func (l Limits) row() int64 { return limitOr(l.RowBytes, rowBytesMax) }
 
 // ToolValueBytesMax is the Limits.ValueBytes outside of a node. It is the default of Cassandra's max_value_size.
 const ToolValueBytesMax = 256 << 20

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
@@ -481,8 +482,16 @@ func (r *rowDecoder) readCell(c *byteCursor, f *fileColumn, keep bool) (err erro
 		return errFlags
 	}
 
-	l := &r.row.Liveness
-	out := row.Cell{Column: f.position, Timestamp: l.Timestamp, LocalTime: row.NoDeletionTime}
+	// The cell is built in its place beyond the end of the row, because copying it would take as long as decoding it.
+	count := len(r.row.Cells)
+	if count == cap(r.row.Cells) {
+		r.row.Cells = slices.Grow(r.row.Cells, 1)
+	}
+	out, l := &r.row.Cells[:count+1][count], &r.row.Liveness
+	*out = row.Cell{}
+	out.Column = f.position
+	out.Timestamp = l.Timestamp
+	out.LocalTime = row.NoDeletionTime
 	if flags&cellRowTimestamp == 0 {
 		out.Timestamp = int64(c.uvint()) + r.bases.MinTimestamp
 	}
@@ -544,6 +553,6 @@ func (r *rowDecoder) readCell(c *byteCursor, f *fileColumn, keep bool) (err erro
 			out.PathOrder = r.bytes[from:len(r.bytes):len(r.bytes)]
 		}
 	}
-	r.row.Cells = append(r.row.Cells, out)
+	r.row.Cells = r.row.Cells[:count+1]
 	return nil
 }
