@@ -233,6 +233,10 @@ func (e refusedError) Unwrap() error { return e.error }
 // IsRefused reports whether a write has certainly had no effect, because the disk was already full or failed.
 func IsRefused(err error) bool { return errors.As(err, new(refusedError)) }
 
+// IsRefusedByTable reports whether a write has failed because one of its tables does not exist or cannot be flushed.
+// Unless SkipDropped was set, it has had no effect.
+func IsRefusedByTable(err error) bool { return IsDropped(err) || isUnflushable(err) }
+
 // findTargets resolves the table of each update. It fails if writes are refused, or if a table does not exist and
 // SkipDropped is not set.
 func (w *PendingWrite) findTargets() (err error) {

@@ -23,8 +23,8 @@ import (
 // while other nodes still have it. It would then continue from an older version of the shard, which the other nodes
 // ignore, and updates would be lost.
 //
-// Updates of one partition that wait for its lock are applied as a group, with one read and one sync. The first of them
-// stores the sum of their deltas, so they all succeed or fail together.
+// Updates of one partition that wait for its lock are applied as a group (see groupMember). The first of them stores the
+// sum of their deltas.
 type Count struct {
 	Planned  meta.Epoch  // epoch of the State that the update was planned with
 	State    *meta.State // the State of epoch Planned, or a newer one
@@ -46,13 +46,11 @@ type Count struct {
 	followers []*Count           // the other updates of the group that this one leads
 	group     *row.CounterUpdate // the sum of the group; &update if there are no followers
 	stored    []byte             // the mutation of the whole group
+	earliest  time.Time          // the earliest Deadline in the group
 }
 
-// A group has at most groupCountsMax updates and groupBytesMax of mutations, unless it has only one.
-const (
-	groupCountsMax = 256
-	groupBytesMax  = 32 << 10
-)
+func (c *Count) mutationBytes() int       { return len(c.Mutation) }
+func (c *Count) startDeadline() time.Time { return c.Deadline }
 
 // CountOwner is notified when a Count completes.
 type CountOwner interface {
@@ -130,15 +128,13 @@ func (c *Count) startRead(locked bool) {
 func (c *Count) formGroup() (err error) {
 	defer assert.Recover(&err)
 	c.group = &c.update
+	c.earliest = c.Deadline
 	if !c.update.OnlyIncrements() {
 		return nil
 	}
 
-	now := time.Now()
-	sizeBytes := len(c.Mutation)
-	bytesMax := min(groupBytesMax, c.replica.opts.Store.MutationBytesMax()/2)
 	behindDeletion := false
-	c.followers = c.queue.takeCounts(groupCountsMax-1, func(o *Count) bool {
+	c.followers, c.earliest = takeFollowers(c.queue, c, c.replica.opts.Store.MutationBytesMax(), func(o *Count) bool {
 		if o.Table().ID != c.Table().ID || !bytes.Equal(o.Key().Bytes, c.Key().Bytes) {
 			return false
 		}
@@ -147,12 +143,7 @@ func (c *Count) formGroup() (err error) {
 		// The read and the write are checked only against the plan of the first update, so all updates must have the
 		// same plan.
 		samePlan := o.Planned == c.Planned && o.Table() == c.Table() && o.Self == c.Self
-		fits := sizeBytes+len(o.Mutation) <= bytesMax && now.Before(o.Deadline)
-		if behindDeletion || !samePlan || !fits {
-			return false
-		}
-		sizeBytes += len(o.Mutation)
-		return true
+		return samePlan && !behindDeletion
 	})
 
 	if len(c.followers) == 0 {
@@ -198,13 +189,7 @@ func (c *Count) ReadDone(err error) {
 		c.finish(err)
 		return
 	}
-	deadline := c.Deadline
-	for _, o := range c.followers {
-		if o.Deadline.Before(deadline) {
-			deadline = o.Deadline
-		}
-	}
-	c.write = LocalWrite{Epoch: c.Planned, Mutation: c.stored, Deadline: deadline, Owner: c}
+	c.write = LocalWrite{Epoch: c.Planned, Mutation: c.stored, Deadline: c.earliest, Owner: c}
 	c.replica.Write(&c.write)
 }
 

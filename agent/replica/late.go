@@ -86,7 +86,7 @@ func checkNewBatch(s *meta.State, w *LocalWrite) error {
 }
 
 // Window limits how many late writes a sender has in flight. A limit in bytes is not enough, because the writes to one
-// partition of a table with views take one commit log sync each. Too many of those would time out at every attempt, and
+// partition of a table with views may take one commit log sync each. Too many of those would time out at every attempt, and
 // make the partition's other writes time out too. The zero value is the smallest window.
 type Window struct {
 	doublings uint8

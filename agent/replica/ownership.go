@@ -64,6 +64,17 @@ func (r *Replica) checkKeyOf(s *meta.State, t *schema.Table, key []byte) error {
 	return nil
 }
 
+// isOnlyReplica reports whether a write to a partition of a table in s goes to this node, and to no other.
+func (r *Replica) isOnlyReplica(s *meta.State, id schema.TableID, key []byte) bool {
+	p := placementOf(s, s.Schema.Table(id))
+	if p == nil {
+		return false
+	}
+	tok := s.Partitioner.Token(key)
+	replicas := p.Replicas(tok)
+	return len(replicas) == 1 && replicas[0].HostID == r.opts.Self && p.SecondWriteSet(tok) == nil
+}
+
 // checkMutation returns an error if this node does not replicate every partition of a write, or if the write
 // needs a later definition than the one in s.
 func (r *Replica) checkMutation(s *meta.State, w *LocalWrite) error {

@@ -27,8 +27,21 @@ type LockQueue struct {
 type lockWaiter struct {
 	resume func(locked bool) // nil once the waiter has left the queue
 	timer  *time.Timer
-	count  *Count // set if the operation is a counter update, which the lock's holder may take over
+	member groupMember // nil if the lock's holder cannot take the operation over
 }
+
+// groupMember is an operation that can share one read and one sync with others of its kind. The holder of the lock then
+// leads the group, whose members all succeed or fail together.
+type groupMember interface {
+	mutationBytes() int
+	startDeadline() time.Time // the operation must not enter the commit log after this
+}
+
+// A group has at most groupMembersMax operations and groupBytesMax of mutations, unless it has only one.
+const (
+	groupMembersMax = 256
+	groupBytesMax   = 32 << 10
+)
 
 func (l *partitionLocks) of(k row.Key) *LockQueue { return &l.queues[l.index(k)] }
 
@@ -48,13 +61,13 @@ func (r *Replica) LockWaiters() (count int64) {
 // Enter calls resume once: with true when it holds the lock, in FIFO order, or with false at the deadline. After true,
 // resume must arrange for Leave to be called.
 //
-// A partition with views takes only one write per commit log sync, and the copy of a large row holds its lock for
+// A partition with views takes only one group per commit log sync, and the copy of a large row holds its lock for
 // minutes. A waiter that stayed beyond its deadline would keep its memory and stall the barrier for that long.
 func (q *LockQueue) Enter(deadline time.Time, panics *assert.Panics, resume func(locked bool)) {
 	q.enter(deadline, panics, resume, nil)
 }
 
-func (q *LockQueue) enter(deadline time.Time, panics *assert.Panics, resume func(locked bool), count *Count) {
+func (q *LockQueue) enter(deadline time.Time, panics *assert.Panics, resume func(locked bool), m groupMember) {
 	q.mu.Lock()
 	if !q.busy {
 		q.busy = true
@@ -63,7 +76,7 @@ func (q *LockQueue) enter(deadline time.Time, panics *assert.Panics, resume func
 		return
 	}
 	defer q.mu.Unlock()
-	w := &lockWaiter{resume: resume, count: count}
+	w := &lockWaiter{resume: resume, member: m}
 	place := q.waiting.PushBack(w)
 	w.timer = time.AfterFunc(time.Until(deadline), func() {
 		defer panics.Contain("replica")
@@ -85,20 +98,38 @@ func (q *LockQueue) removeLocked(place *list.Element) (resume func(locked bool))
 	return resume
 }
 
-// takeCounts removes from the first waiters the counter updates that accept returns true for. They are never resumed.
-// The caller must hold the lock.
-func (q *LockQueue) takeCounts(waiters int, accept func(*Count) bool) (taken []*Count) {
+// takeFollowers removes the operations that join the group of leader, which holds the lock, from the first waiters. They
+// are never resumed. canJoin sees the operations of the leader's type in their order, also those that do not fit any
+// more. The deadline is the earliest of the group.
+func takeFollowers[T groupMember](
+	q *LockQueue, leader T, mutationBytesMax int, canJoin func(T) bool,
+) (followers []T, deadline time.Time) {
+	deadline = leader.startDeadline()
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for place := q.waiting.Front(); place != nil && waiters > 0; waiters-- {
-		next := place.Next()
-		if c := place.Value.(*lockWaiter).count; c != nil && accept(c) {
-			q.removeLocked(place)
-			taken = append(taken, c)
-		}
-		place = next
+	if q.waiting.Len() == 0 {
+		return nil, deadline
 	}
-	return taken
+
+	now := time.Now()
+	freeBytes := min(groupBytesMax, mutationBytesMax/2) - leader.mutationBytes()
+	next := q.waiting.Front()
+	for seen := 1; next != nil && seen < groupMembersMax; seen++ {
+		place := next
+		next = place.Next()
+		o, isSameKind := place.Value.(*lockWaiter).member.(T)
+		if !isSameKind || !canJoin(o) || o.mutationBytes() > freeBytes || !now.Before(o.startDeadline()) {
+			continue
+		}
+
+		q.removeLocked(place)
+		followers = append(followers, o)
+		freeBytes -= o.mutationBytes()
+		if o.startDeadline().Before(deadline) {
+			deadline = o.startDeadline()
+		}
+	}
+	return followers, deadline
 }
 
 // Leave passes the lock to the next waiter, on a new goroutine: the caller may be the commit log, which must not block,

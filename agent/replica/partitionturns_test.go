@@ -36,6 +36,46 @@ func TestWaitersLeaveAtTheirDeadline(t *testing.T) {
 	})
 }
 
+type testMember struct {
+	name     string
+	bytes    int
+	deadline time.Time
+}
+
+func (m *testMember) mutationBytes() int       { return m.bytes }
+func (m *testMember) startDeadline() time.Time { return m.deadline }
+
+func TestTakeFollowers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var q LockQueue
+		in := func(d time.Duration) time.Time { return time.Now().Add(d) }
+		leader := &testMember{"leader", 10, in(time.Minute)}
+		var resumed []string
+		for _, m := range []*testMember{
+			leader,
+			{"fits", 50, in(time.Hour)},
+			{"too large", 50, in(time.Hour)},
+			{"expired", 1, in(0)},
+			{"rejected", 1, in(time.Hour)},
+			{"urgent", 40, in(time.Second)},
+		} {
+			q.enter(in(time.Hour), nil, func(bool) { resumed = append(resumed, m.name) }, m)
+		}
+
+		followers, deadline := takeFollowers(&q, leader, 200, func(m *testMember) bool { return m.name != "rejected" })
+		if len(followers) != 2 || followers[1].name != "urgent" || !deadline.Equal(in(time.Second)) {
+			t.Errorf("the followers are %v, with the deadline %v", followers, deadline)
+		}
+		for range 4 {
+			q.Leave(nil)
+			synctest.Wait()
+		}
+		if want := []string{"leader", "too large", "expired", "rejected"}; !slices.Equal(resumed, want) || q.busy {
+			t.Errorf("%q were resumed, want %q and a free lock", resumed, want)
+		}
+	})
+}
+
 func TestWindow(t *testing.T) {
 	var w Window
 	for i, step := range []struct {

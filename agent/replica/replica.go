@@ -96,6 +96,7 @@ type Replica struct {
 	writePool     checked.Pool // *servedWrite
 	forwardedPool checked.Pool // *forwarded
 	readPool      checked.Pool // *servedRead
+	feedPool      checked.Pool // *matview.Feed
 }
 
 // Stats count the reads that had to wait for the disk, and the requests that were refused.

@@ -182,7 +182,7 @@ func (v *viewedWrite) deriveFrom(in *ingestion) (err error) {
 		if p := &v.parts[i]; in.affects(*p) {
 			err = in.files.Read(v.replica.ctx, p.feed.Command(), func(ps row.Partitions) (err error) {
 				p.sourceChanges, err = p.feed.Pieces(ps, v.replica.ViewLimits())
-				v.addCopies(&p.feed, in.files)
+				v.addCopies(p.feed, in.files)
 				return err
 			})
 		}

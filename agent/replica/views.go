@@ -1,14 +1,12 @@
 package replica
 
 import (
-	"encoding/binary"
 	"slices"
 	"time"
 
 	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
-	"helenus/internal/field"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
 	"helenus/store"
@@ -20,6 +18,9 @@ import (
 // serialized. Each write first reads the rows that it changes, and computes the view updates from the old and new
 // values. The view updates are written to system.batches in the same mutation as the base update. The coordinator then
 // sends them to the views' replicas. If this node dies before that, batchlog replay sends them.
+//
+// Writes that wait for the same partition are applied as a group, with one read, one mutation and one batch. If this
+// node is the only replica of all view updates, they go into that mutation themselves, and need no batch.
 //
 // View updates that are too large for that mutation are staged first: they are written as batches without a version
 // column, which replay ignores. The base write then adds the versions, so the base update and the batches still take
@@ -58,6 +59,7 @@ type viewedWrite struct {
 	write   *LocalWrite
 	state   *meta.State
 	id      [16]byte // ID of the first batch
+	key     []byte   // the partition key, if the write can be part of a group
 	parts   []viewedUpdate
 	queues  []int // indexes in partitionLocks.queues, sorted
 	at      int   // the index of the next lock in queues while locking, and then of the next update in parts
@@ -67,6 +69,10 @@ type viewedWrite struct {
 	stored  store.PendingWrite
 
 	deadline time.Time // see LocalWrite.Deadline
+
+	members      []*viewedWrite // the group that this write leads, which begins with itself
+	firstMember  [1]*viewedWrite
+	localChanges [][]byte // mutations of the views that are stored with the write, instead of in a batch
 }
 
 // isBackground reports whether the write is a hint or a replayed batch, or comes from a repair or a stream.
@@ -77,7 +83,7 @@ func (w *LocalWrite) isBackground() bool {
 // viewedUpdate is one update of a table with views.
 type viewedUpdate struct {
 	views   []*schema.Table // not empty
-	feed    matview.Feed
+	feed    *matview.Feed
 	changes [][]byte // mutations of the views
 	// sourceChanges are more of them, derived from streamed SSTables instead of this node's rows.
 	sourceChanges [][]byte
@@ -95,6 +101,7 @@ func (r *Replica) newViewedWrite(w *LocalWrite, deadline time.Time) (*viewedWrit
 
 	var v *viewedWrite
 	m := row.ReadMutation(w.Mutation)
+	hasOneUpdate := m.Len() == 1
 	for update, ok := m.Next(); ok; update, ok = m.Next() {
 		table, key, err := row.PeekUpdate(update)
 		if err != nil {
@@ -111,13 +118,23 @@ func (r *Replica) newViewedWrite(w *LocalWrite, deadline time.Time) (*viewedWrit
 
 		if v == nil {
 			v = &viewedWrite{replica: r, write: w, state: s, id: r.views.NewID()}
+			v.members = append(v.firstMember[:0], v)
 		}
 		now := types.TimeUUIDMicros(v.id) / 1e6
-		v.parts = append(v.parts, viewedUpdate{views: views})
-		if err := v.parts[len(v.parts)-1].feed.Reset(update, base, views, s.Partitioner, now); err != nil {
+		feed, _ := r.feedPool.Get().(*matview.Feed)
+		if feed == nil {
+			feed = new(matview.Feed)
+		}
+		v.parts = append(v.parts, viewedUpdate{views: views, feed: feed})
+		if err := feed.Reset(update, base, views, s.Partitioner, now); err != nil {
 			return nil, err
 		}
 		v.relayIfMoving(base, key, update)
+		// An update of another table could fail the whole group. Relays are sent one at a time, so a group's would
+		// hold back its view updates.
+		if hasOneUpdate && feed.CanJoin() && len(v.update.Batches) == 0 {
+			v.key = key
+		}
 		v.queues = append(v.queues, r.partitionLocks.index(row.Key{Prefix: s.Partitioner.Prefix(key), Bytes: key}))
 	}
 
@@ -142,11 +159,12 @@ func (v *viewedWrite) enterQueues(locked bool) {
 	}
 	if v.at == len(v.queues) {
 		v.at = 0
+		v.formGroup()
 		v.readStreamed()
 		return
 	}
 	v.at++
-	v.replica.partitionLocks.queues[v.queues[v.at-1]].Enter(v.deadline, v.replica.opts.Panics, v.enterQueues)
+	v.replica.partitionLocks.queues[v.queues[v.at-1]].enter(v.deadline, v.replica.opts.Panics, v.enterQueues, v)
 }
 
 // readNext reads the rows that the next update changes.
@@ -171,7 +189,7 @@ func (v *viewedWrite) Partitions(ps row.Partitions) (err error) {
 	p := &v.parts[v.at]
 	p.changes, err = p.feed.Pieces(ps, v.replica.ViewLimits())
 	if err == nil {
-		v.addCopies(&p.feed, nil)
+		v.addCopies(p.feed, nil)
 	}
 	return err
 }
@@ -198,11 +216,61 @@ func (r *Replica) ViewLimits() matview.Limits {
 
 // applyAll applies the write together with the changes of the views.
 func (v *viewedWrite) applyAll() {
-	if err := v.makeBatches(); err != nil {
+	var changes [][]byte
+	for i := range v.parts {
+		changes = append(changes, v.parts[i].changes...)
+		changes = append(changes, v.parts[i].sourceChanges...)
+	}
+	v.releaseFeeds()
+
+	if v.canStoreLocally(changes) {
+		v.localChanges = changes
+		v.commit(false)
+		return
+	}
+	v.applyWithBatches(changes)
+}
+
+// releaseFeeds is called when the view updates have been derived. It releases the rows, which may be many.
+func (v *viewedWrite) releaseFeeds() {
+	for _, o := range v.members {
+		for i := range o.parts {
+			if feed := o.parts[i].feed; feed.IsSmall() {
+				v.replica.feedPool.Put(feed)
+			}
+		}
+		o.parts = nil
+	}
+}
+
+// canStoreLocally reports whether the changes of the views fit into the write's mutation, and have no other replica
+// than this node. The write entered the barrier before it read v.state, so a movement that adds a replica waits for it
+// as for any write to the views.
+func (v *viewedWrite) canStoreLocally(changes [][]byte) bool {
+	size := v.groupBytes()
+	for _, mutation := range changes {
+		size += len(mutation)
+	}
+	if len(v.copies) > 0 || len(v.update.Batches) > 0 || size > v.replica.opts.Store.MutationBytesMax() {
+		return false
+	}
+
+	isLocal := true
+	for _, mutation := range changes {
+		eachPartition(mutation, func(id schema.TableID, key []byte) {
+			isLocal = isLocal && v.replica.isOnlyReplica(v.state, id, key)
+		})
+	}
+	return isLocal
+}
+
+// applyWithBatches applies the write together with batches that hold the changes of the views.
+func (v *viewedWrite) applyWithBatches(changes [][]byte) {
+	if err := v.makeBatches(changes); err != nil {
 		v.finish(err)
 		return
 	}
-	size := len(v.write.Mutation)
+	size := v.groupBytes()
 	for _, b := range v.update.Batches {
 		size += 2*len(b.Mutation) + 128 // an upper bound: each update gets a cell of its own
 	}
@@ -221,13 +289,8 @@ func (v *viewedWrite) applyAll() {
 	}()
 }
 
-// makeBatches packs the changes of all parts into few batches.
-func (v *viewedWrite) makeBatches() error {
-	var changes [][]byte
-	for i := range v.parts {
-		changes = append(changes, v.parts[i].changes...)
-		changes = append(changes, v.parts[i].sourceChanges...)
-	}
+// makeBatches packs changes into few batches.
+func (v *viewedWrite) makeBatches(changes [][]byte) error {
 	mutations, err := row.PackMutations(changes, v.replica.ViewLimits().PieceBytes)
 	if err != nil {
 		return err
@@ -239,7 +302,6 @@ func (v *viewedWrite) makeBatches() error {
 		}
 		v.update.Batches = append(v.update.Batches, b)
 	}
-	v.parts = nil // release the rows, which may be many
 	return nil
 }
 
@@ -280,33 +342,25 @@ type stagedWrite chan error
 // WriteDone implements store.WriteOwner.
 func (s stagedWrite) WriteDone(w *store.PendingWrite) { s <- w.Err }
 
-// commit applies the base write and the batches in one mutation. If the batches have been staged, the mutation adds
-// only their versions.
+// commit applies the base writes and the batches or local changes in one mutation. If the batches have been staged, the
+// mutation adds only their versions.
 func (v *viewedWrite) commit(staged bool) {
-	v.stored.Mutation = v.write.Mutation
-	v.stored.Plain = v.write.isPlain() && len(v.update.Batches) == 0
+	var err error
+	if v.stored.Mutation, err = v.joinMutations(staged); err != nil {
+		v.finish(err)
+		return
+	}
+
+	// Local changes need the sync as well. Otherwise a flush could save the table's part of a record that a crash loses.
+	changesViews := len(v.update.Batches) > 0 || len(v.localChanges) > 0
+	needsSync := func(o *viewedWrite) bool { return !o.write.isPlain() }
+	v.stored.Plain = !changesViews && !slices.ContainsFunc(v.members, needsSync)
 	v.stored.Priority = v.replica.priorityOf(v.write)
 	v.stored.Deadline = v.deadline
 	v.stored.Owner = v
-	// If the store skips an update, the write fails, and batchlog replay sends the view updates of the others.
-	v.stored.SkipDropped = v.write.SkipDropped
-
-	if len(v.update.Batches) > 0 {
-		t := v.state.Schema.Find("system", "batches")
-		all := [][]byte{v.write.Mutation}
-		for _, b := range v.update.Batches {
-			if staged {
-				b.Mutation = nil
-			}
-			all = append(all, appendBatchRow(nil, t, b.ID, BatchStart(v.state, b.ID).Epoch, b.Mutation, true))
-		}
-		updates, err := row.Updates(all...)
-		if err != nil {
-			v.finish(err)
-			return
-		}
-		v.stored.Mutation = row.AppendMutation(nil, updates...)
-	}
+	// If the store skips an update, the write fails, and batchlog replay sends the view updates of the others. With
+	// local changes it must apply nothing, so that the write can be repeated; see WriteDone.
+	v.stored.SkipDropped = v.write.SkipDropped && len(v.localChanges) == 0
 
 	// The write is counted before the check, so the writes to a view that it misses will wait for it.
 	v.write.storingCounter = v.replica.storing.enter()
@@ -316,6 +370,24 @@ func (v *viewedWrite) commit(staged bool) {
 		return
 	}
 	v.replica.opts.Store.Apply(&v.stored)
+}
+
+// joinMutations returns the mutation that commit applies. The updates of the members stay apart in it, because a
+// changefeed publishes each of them.
+func (v *viewedWrite) joinMutations(staged bool) ([]byte, error) {
+	all := make([][]byte, 0, len(v.members)+len(v.localChanges)+len(v.update.Batches))
+	for _, o := range v.members {
+		all = append(all, o.write.Mutation)
+	}
+	all = append(all, v.localChanges...)
+	for _, b := range v.update.Batches {
+		if staged {
+			b.Mutation = nil
+		}
+		t := v.state.Schema.Find("system", "batches")
+		all = append(all, appendBatchRow(nil, t, b.ID, BatchStart(v.state, b.ID).Epoch, b.Mutation, true))
+	}
+	return row.JoinMutations(all)
 }
 
 // viewsDifferIn reports whether the write would update other views, or other definitions of them, in a later State.
@@ -337,26 +409,47 @@ func (v *viewedWrite) viewsDifferIn(s *meta.State) (differ bool) {
 // startOver derives the view updates again. A later write may have overtaken this one, and sent a row to a new view or
 // a cell to a new column. These updates would leave that row without a dead marker, or replace it without that cell.
 func (v *viewedWrite) startOver(s *meta.State) {
-	if v.write.Epoch < s.WritersEpoch {
-		// This node may have given up the partition, and would no longer relay the write.
-		v.finish(v.replica.outdated(v.write.Epoch, s.WritersEpoch))
-		return
-	}
 	v.release()
-	v.replica.storeWithViews(v.write, v.deadline)
+	for _, o := range v.members {
+		if o.write.Epoch < s.WritersEpoch {
+			// This node may have given up the partition, and would no longer relay the write.
+			o.write.Err = v.replica.outdated(o.write.Epoch, s.WritersEpoch)
+			v.replica.endWrite(o.write)
+			continue
+		}
+		v.replica.storeWithViews(o.write, o.deadline)
+	}
 }
 
 // WriteDone implements store.WriteOwner.
 func (v *viewedWrite) WriteDone(stored *store.PendingWrite) {
 	v.replica.noteBatches(stored)
 	v.replica.storing.leave(v.write.storingCounter)
+
+	// A view that has been dropped, or that refuses writes, must not fail the writes to its table.
+	if len(v.localChanges) > 0 && store.IsRefusedByTable(stored.Err) {
+		changes := v.localChanges
+		v.localChanges = nil
+		go func() { // WriteDone must not start a write: see store.WriteOwner
+			defer v.replica.opts.Panics.Contain("replica")
+			v.applyWithBatches(changes)
+		}()
+		return
+	}
 	if stored.Err != nil || len(v.update.Batches) == 0 {
 		v.finish(stored.Err)
 		return
 	}
+
 	v.release()
-	v.replica.barrier.leave(v.write.counter)
-	v.update.Done = func() { v.write.Owner.WriteDone(v.write) }
+	for _, o := range v.members {
+		v.replica.barrier.leave(o.write.counter)
+	}
+	v.update.Done = func() {
+		for _, o := range v.members {
+			o.write.Owner.WriteDone(o.write)
+		}
+	}
 	go func() { // WriteDone must not start a write: see store.WriteOwner
 		defer v.replica.opts.Panics.Contain("replica")
 		v.replica.views.UpdateViews(&v.update)
@@ -364,10 +457,11 @@ func (v *viewedWrite) WriteDone(stored *store.PendingWrite) {
 }
 
 func (v *viewedWrite) finish(err error) {
-	v.write.Err = err
 	v.release()
-	v.replica.barrier.leave(v.write.counter)
-	v.write.Owner.WriteDone(v.write)
+	for _, o := range v.members {
+		o.write.Err = err
+		v.replica.endWrite(o.write)
+	}
 }
 
 // release gives up the write's staged batches and partition locks, once it has been applied or never will be.
@@ -378,64 +472,4 @@ func (v *viewedWrite) release() {
 	for _, q := range v.queues {
 		v.replica.partitionLocks.queues[q].Leave(v.replica.opts.Panics)
 	}
-}
-
-// BatchVersion is the value of the version column in system.batches. In this version, each element of the mutations
-// column is a row.Mutation with a single update, followed by the batch's meta.WriteStart.Epoch unless that is 0.
-const BatchVersion = 1
-
-// BatchStart returns the start of the batch with an ID, if it is coordinated with s.
-func BatchStart(s *meta.State, id [16]byte) meta.WriteStart {
-	return s.WriteStartAt(types.TimeUUIDMicros(id) / 1000)
-}
-
-// SplitBatchElement returns the parts of an element of the mutations column. It returns a malformed one as the mutation.
-func SplitBatchElement(element []byte) (mutation []byte, began meta.Epoch) {
-	r := field.Read(element)
-	r.Uvint() // the number of updates
-	r.Block()
-	end := len(element) - r.Len()
-	began = meta.Epoch(r.Uvint())
-	if !r.OK() || r.Len() > 0 {
-		return element, 0
-	}
-	return element[:end], began
-}
-
-// AppendBatch appends a mutation that adds a batch to table t, which is system.batches. began is its
-// meta.WriteStart.Epoch.
-func AppendBatch(dst []byte, t *schema.Table, id [16]byte, began meta.Epoch, mutation []byte) []byte {
-	return appendBatchRow(dst, t, id, began, mutation, true)
-}
-
-// appendBatchRow is like AppendBatch, but writes the version column only if version is set. With a nil mutation it
-// writes only the version.
-func appendBatchRow(dst []byte, t *schema.Table, id [16]byte, began meta.Epoch, mutation []byte, version bool) []byte {
-	micros := types.TimeUUIDMicros(id)
-	var b row.Builder
-	b.Reset()
-	b.Begin(t, id[:])
-	b.BeginRow()
-	cell := func(name string, path, value []byte) {
-		b.Cell(t.Column(name), row.Cell{Timestamp: micros, LocalTime: row.NoDeletionTime, Path: path, Value: value})
-	}
-	if version {
-		cell("version", nil, types.AppendInt(nil, BatchVersion))
-	}
-	m := row.ReadMutation(mutation)
-	for i := uint32(0); ; i++ {
-		update, ok := m.Next()
-		if !ok {
-			break
-		}
-		path := append([]byte(nil), id[:]...)
-		binary.BigEndian.PutUint32(path[12:], i)
-		element := row.AppendMutation(nil, update)
-		if began != 0 {
-			element = types.AppendUnsignedVInt(element, uint64(began))
-		}
-		cell("mutations", path, element)
-	}
-	b.EndRow()
-	return b.Finish(dst)
 }

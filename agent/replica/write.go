@@ -92,7 +92,7 @@ func (r *Replica) Write(w *LocalWrite) {
 		w.Err = w.Check()
 	}
 	if w.Err != nil {
-		r.endUnstored(w)
+		r.endWrite(w)
 		return
 	}
 	r.applyWrite(w)
@@ -150,7 +150,7 @@ func (r *Replica) applyWrite(w *LocalWrite) {
 	// tombstones, so applying the rows could resurrect them.
 	if w.Repair != (meta.RepairID{}) && !r.opts.States.State().ServesRepair(w.Repair, w.Epoch) {
 		w.Err = Failed(ReasonOutdated, "repair %s has ended or was cancelled", w.Repair)
-		r.endUnstored(w)
+		r.endWrite(w)
 		return
 	}
 
@@ -168,7 +168,7 @@ func (r *Replica) applyWrite(w *LocalWrite) {
 		w.Mutation, refused, w.Err = FilterLateWrite(r.opts.States.State(), w.Mutation, w.Began)
 		r.stats.Outdated.Add(uint64(refused))
 		if w.Err != nil || len(w.Mutation) == 0 {
-			r.endUnstored(w)
+			r.endWrite(w)
 			return
 		}
 	}
@@ -176,8 +176,8 @@ func (r *Replica) applyWrite(w *LocalWrite) {
 	r.storeWithViews(w, w.startDeadline())
 }
 
-// endUnstored ends a write that has entered the barrier, and does not reach the store.
-func (r *Replica) endUnstored(w *LocalWrite) {
+// endWrite ends a write that has entered the barrier.
+func (r *Replica) endWrite(w *LocalWrite) {
 	r.barrier.leave(w.counter)
 	w.Owner.WriteDone(w)
 }

@@ -27,6 +27,14 @@
 // the two view keys is stale. So for every stale key, at least one replica writes a dead marker. model_test.go checks
 // this for every order of updates and repairs.
 //
+// The updates that wait for a partition are applied as a group, with one read, one sync and one batch (Feed.Join). The
+// view gets the last version of each row, and a dead marker for every key that a member has written. Suppose that a group
+// moves Ada to Rome and then to Bern. Another replica may have only the first update, and have sent her row under Rome,
+// so that row needs its dead marker although this replica never stores it.
+//
+// If a node is the only replica of all view updates of a write, it puts them into the base update's mutation. That
+// replaces rules 3 and 4, because there is nothing left to send after a crash.
+//
 // A write checks again which views exist as it enters the store. Otherwise it would write no dead marker for a view
 // that was created meanwhile.
 //
@@ -103,8 +111,10 @@
 //
 //   - An update reads before it writes, and stores its view updates a second time. With three replicas, each view
 //     replica receives every update three times. make bench-peer LOADS=insert,insert-view measures the CPU cost.
-//   - A replica applies the updates of one partition one commit log sync at a time, also in periodic mode. make
-//     bench-peer WHAT=Shapes LOADS=viewed measures that. An update that still waits at its deadline becomes a hint.
+//   - A replica applies one group of a partition per commit log sync, also in periodic mode. make bench-peer
+//     WHAT=Shapes LOADS=viewed measures that. An update that still waits at its deadline becomes a hint.
+//   - A group has up to 256 updates and 32 KiB. These take a sync of their own: range and partition deletions, writes
+//     to several partitions or tables, lightweight transactions, and writes to a partition that the node is giving up.
 //   - An update waits up to 100 ms for its views to reach LOCAL_QUORUM, and longer while they have a backlog (see
 //     agent/coord).
 //   - TRUNCATE and topology changes wait for the copy of a large row, which may take up to five minutes.

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"helenus"
+	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/token"
@@ -22,15 +23,18 @@ type Feed struct {
 	views []*schema.Table
 	now   int64
 
-	update  row.Update
-	command row.Command
-	keys    [1]row.Key
+	update        row.Update
+	joined        []*row.Update // see Join
+	deletesRanges bool          // update deletes the partition or a range of rows
+	command       row.Command
+	keys          [1]row.Key
 
 	arena   row.Arena
 	needed  row.Row    // see neededCells
-	written version    // the update
+	written version    // the update and the joined ones
 	winners []row.Cell // see updateSameKey
 	merger  row.RowMerger
+	writes  row.RowMerger // merges the writes to one row
 	builder row.Builder
 	parts   [][]byte // components of the partition key
 	values  [][]byte // components of the clustering
@@ -40,6 +44,7 @@ type Feed struct {
 	pieces       [][]byte // finished mutations
 	copies       []*Copy
 	builtBytes   int // estimated size of the data in builder
+	derivedBytes int // the size of the stored rows and the pieces since Reset
 	limits       Limits
 }
 
@@ -61,6 +66,9 @@ func (f *Feed) Reset(b []byte, base *schema.Table, views []*schema.Table, p toke
 	f.base = base
 	f.views = views
 	f.now = now
+	f.joined = nil
+	f.copies = nil
+	f.derivedBytes = 0
 	f.arena.Reset()
 	if err := f.update.Reset(b, base, p); err != nil {
 		return err
@@ -79,6 +87,17 @@ func (f *Feed) Reset(b []byte, base *schema.Table, views []*schema.Table, p toke
 	return f.setAffectedSlices()
 }
 
+// IsSmall reports whether the Feed has handled little data since Reset. Otherwise it should not be kept for reuse,
+// because it holds on to its buffers, its update and its results.
+func (f *Feed) IsSmall() bool {
+	const bytesMax = 16 << 10
+	size := f.update.Size() + f.derivedBytes
+	if static := f.update.StaticRow(); static != nil {
+		size += static.Size()
+	}
+	return size <= bytesMax && len(f.joined) == 0 && len(f.copies) == 0
+}
+
 // SelectColumns adds the columns of base that its view v has to a selection that began with row.NoColumns.
 func SelectColumns(f *row.Filter, base, v *schema.Table) {
 	for _, col := range base.Regulars {
@@ -92,6 +111,7 @@ func SelectColumns(f *row.Filter, base, v *schema.Table) {
 func (f *Feed) setAffectedSlices() error {
 	var affected []row.Slice
 	inRange := false // the last slice is a range deletion that has not ended yet
+	f.deletesRanges = !f.update.Deletion().IsLive()
 	for {
 		u, err := f.update.Next()
 		if err != nil {
@@ -110,6 +130,7 @@ func (f *Feed) setAffectedSlices() error {
 			continue
 		}
 
+		f.deletesRanges = true
 		inRange = !u.Marker.After.IsLive()
 		at := row.Clustering{Order: f.arena.Bytes(u.Marker.Bound.Order), Values: f.arena.Bytes(u.Marker.Bound.Values)}
 		if n := len(affected); n > 0 && !u.Marker.Before.IsLive() {
@@ -141,6 +162,28 @@ func (f *Feed) selectWritten(r *row.Row) {
 	}
 }
 
+// CanJoin reports whether the update changes only rows that it names, and so can take part in a Join.
+func (f *Feed) CanJoin() bool { return !f.deletesRanges }
+
+// Join makes f derive the view updates of the others too, with one read. They leave the views as the updates would, one
+// after the other. All Feeds must have been Reset for the same partition and views, and be able to join.
+func (f *Feed) Join(others []*Feed) {
+	filter := &f.command.Filter
+	for _, o := range others {
+		assert.That(f.CanJoin() && o.CanJoin() && o.base == f.base && bytes.Equal(o.keys[0].Bytes, f.keys[0].Bytes),
+			"matview: Join of a range deletion or of another partition")
+		f.joined = append(f.joined, &o.update)
+		filter.Slices = append(filter.Slices, o.command.Filter.Slices...)
+		for i, isSelected := range o.command.Filter.Regulars {
+			filter.Regulars[i] = filter.Regulars[i] || isSelected
+		}
+	}
+
+	// Each slice is one row, so two of them are either equal or disjoint.
+	slices.SortFunc(filter.Slices, func(a, b row.Slice) int { return bytes.Compare(a.Start, b.Start) })
+	filter.Slices = slices.CompactFunc(filter.Slices, func(a, b row.Slice) bool { return bytes.Equal(a.Start, b.Start) })
+}
+
 // Command returns the read that fetches the existing base rows that the update affects, or nil if it affects none. The
 // read is needed even for a view that has the same primary key columns as the base table. A written row may already be
 // shadowed by an earlier range deletion, which the view does not know about if the row did not exist at that time.
@@ -154,25 +197,41 @@ func (f *Feed) Command() *row.Command {
 // version is an update that has been copied into memory. build walks it beside the existing rows, in clustering order.
 type version struct {
 	deletion row.Deletion
-	rows     []row.Row
+	rows     []*row.Row // has a row once for each joined update that writes it
 	markers  []row.Marker
 
 	next, marker int
 	open         row.Deletion
 }
 
-// read copies p into v.
-func (v *version) read(p row.Partition, a *row.Arena) error {
+// read copies an update into v, and the rows of the updates that have joined it.
+func (v *version) read(update *row.Update, joined []*row.Update, a *row.Arena) error {
 	v.reset()
-	v.deletion = p.Deletion()
+	v.deletion = update.Deletion()
+	if err := v.add(update, a); err != nil || len(joined) == 0 {
+		return err
+	}
+	for _, u := range joined {
+		if err := v.add(u, a); err != nil {
+			return err
+		}
+	}
+	slices.SortFunc(v.rows, func(a, b *row.Row) int { return bytes.Compare(a.Clustering.Order, b.Clustering.Order) })
+	return nil
+}
+
+// add appends copies of the rows and markers of an update.
+func (v *version) add(update *row.Update, a *row.Arena) error {
+	update.Rewind()
 	for {
-		u, err := p.Next()
+		u, err := update.Next()
 		if err != nil || u == nil {
 			return err
 		}
 		if u.Row != nil {
-			v.rows = append(v.rows, row.Row{})
-			a.Row(&v.rows[len(v.rows)-1], u.Row)
+			r := new(row.Row)
+			a.Row(r, u.Row)
+			v.rows = append(v.rows, r)
 			continue
 		}
 		v.markers = append(v.markers, row.Marker{})
@@ -197,19 +256,18 @@ func (v *version) order() (order []byte, ok bool) {
 	return v.rows[v.next].Clustering.Order, true
 }
 
-// at advances to the given Clustering.Order, which must not decrease between calls. It returns the row with that order,
-// or nil if there is none, and the newest partition or range deletion that covers the position.
-func (v *version) at(order []byte) (*row.Row, row.Deletion) {
+// at advances to the given Clustering.Order, which must not decrease between calls. It returns the writes to the row
+// with that order, and the newest partition or range deletion that covers the position.
+func (v *version) at(order []byte) ([]*row.Row, row.Deletion) {
 	for v.marker < len(v.markers) && bytes.Compare(v.markers[v.marker].Bound.Order, order) < 0 {
 		v.open = v.markers[v.marker].After
 		v.marker++
 	}
-	around := newerDeletion(v.deletion, v.open)
-	if v.next == len(v.rows) || !bytes.Equal(v.rows[v.next].Clustering.Order, order) {
-		return nil, around
+	first := v.next
+	for v.next < len(v.rows) && bytes.Equal(v.rows[v.next].Clustering.Order, order) {
+		v.next++
 	}
-	v.next++
-	return &v.rows[v.next-1], around
+	return v.rows[first:v.next], newerDeletion(v.deletion, v.open)
 }
 
 func newerDeletion(a, b row.Deletion) row.Deletion {
@@ -251,7 +309,9 @@ const (
 // finishPiece moves the updates in the builder to f.pieces as one mutation, and starts the next mutation.
 func (f *Feed) finishPiece() {
 	if f.builder.Len() > 0 {
-		f.pieces = append(f.pieces, f.builder.Finish(nil))
+		piece := f.builder.Finish(nil)
+		f.pieces = append(f.pieces, piece)
+		f.derivedBytes += len(piece)
 	}
 	f.builder.Reset()
 	f.builtBytes = 0
@@ -265,8 +325,7 @@ func (f *Feed) build(ps row.Partitions, limits Limits) error {
 	f.builtBytes = 0
 	f.limits = limits
 
-	f.update.Rewind()
-	if err := f.written.read(&f.update, &f.arena); err != nil {
+	if err := f.written.read(&f.update, f.joined, &f.arena); err != nil {
 		return err
 	}
 	f.builder.Reset()
@@ -319,6 +378,7 @@ func (f *Feed) newRows(end *row.Clustering, around row.Deletion) error {
 // change is the change to one row.
 type change struct {
 	existing, written, now *row.Row     // the row before the update, in the update, and after it; nil if absent
+	writes                 []*row.Row   // what written is merged from
 	partial                bool         // existing and now lack some cells; see neededCells
 	deletion               row.Deletion // the newest deletion that covers the row after the update
 }
@@ -327,9 +387,17 @@ type change struct {
 // the partition or range deletion that covered it then.
 func (f *Feed) row(order []byte, stored *row.Row, around row.Deletion) error {
 	var c change
-	c.written, c.deletion = f.written.at(order)
+	c.writes, c.deletion = f.written.at(order)
 	c.deletion = newerDeletion(around, c.deletion)
-	if c.written != nil && (stored != nil || !around.IsLive()) { // this replica may have sent an earlier version
+	switch {
+	case len(c.writes) == 1:
+		c.written = c.writes[0]
+	case len(c.writes) > 1:
+		c.written = f.writes.Merge(c.writes, row.Live())
+	}
+
+	hasEarlierVersion := stored != nil || !around.IsLive() || len(c.writes) > 1 // which the view may have got
+	if c.written != nil && hasEarlierVersion {
 		f.dateExpired(c.written)
 	}
 
@@ -339,6 +407,7 @@ func (f *Feed) row(order []byte, stored *row.Row, around row.Deletion) error {
 			return err
 		}
 		c.existing, c.partial = needed, partial
+		f.derivedBytes += needed.Size()
 	}
 
 	var both [2]*row.Row
@@ -620,13 +689,23 @@ func (f *Feed) updateAddedKey(v *schema.Table, c *change) (complete bool) {
 	if complete {
 		f.writeUnderKey(v, now, c.now, c.deletion)
 	}
-	for _, old := range []*row.Cell{was, f.keyCell(v, c.written)} {
-		if old != nil && !f.isSameViewRow(v, old, at) && f.begin(v, old.Value, false /* isLive */) {
-			f.builder.Liveness(row.Liveness{Timestamp: old.Timestamp, TTL: row.DeadTTL, LocalTime: f.now})
-			f.builder.EndRow()
-		}
+
+	// A value that has lost to a joined update needs its dead marker too. Another replica may have only that value, and
+	// have sent its row to the view.
+	f.markIfStale(v, was, at)
+	for _, r := range c.writes {
+		f.markIfStale(v, f.keyCell(v, r), at)
 	}
 	return complete
+}
+
+// markIfStale writes a dead marker for old, which is a result of keyCell, unless its row in v is the one under the key
+// value at.
+func (f *Feed) markIfStale(v *schema.Table, old *row.Cell, at []byte) {
+	if old != nil && !f.isSameViewRow(v, old, at) && f.begin(v, old.Value, false /* isLive */) {
+		f.builder.Liveness(row.Liveness{Timestamp: old.Timestamp, TTL: row.DeadTTL, LocalTime: f.now})
+		f.builder.EndRow()
+	}
 }
 
 // keyCell returns the cell of r in the added column of v, or nil if it has no value. r may be nil.

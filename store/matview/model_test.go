@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"math/bits"
 	"slices"
 	"strings"
 	"testing"
@@ -80,6 +81,8 @@ type rule struct {
 	// a new view row deletes data older than the repair, and rewrites its old values with later times
 	promote  bool
 	byWinner bool // a dead marker has the timestamp of the write that replaced the value
+	// the updates of a group are merged first, so a value that loses within the group gets no dead marker
+	mergeGroup bool
 }
 
 type search struct {
@@ -188,6 +191,24 @@ func (x *search) wrong(s *moment) bool {
 	return false
 }
 
+// unmarked reports whether a replica has taken a statement with a stale key, and left it to others to write the dead
+// marker. The view would show a row that the table has lost at QUORUM, and keep it if those others are destroyed.
+func (x *search) unmarked(s *moment) bool {
+	if x.together || x.deleteRow {
+		return false
+	}
+	for r, c := range s.replicas {
+		for i, u := range x.updates {
+			was := x.value(u.key)
+			isStale := s.sent[r]&(2<<i) != 0 && was >= 0 && was != x.row(c)
+			if isStale && s.view[was].marker < dead(x.timestamp(u.key)) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // purge drops the table's tombstones after a repair. Writes that they would have covered are not allowed afterwards,
 // because even the base table is nondeterministic then.
 func (x *search) purge(s moment, emit func(t moment, what string)) {
@@ -223,6 +244,36 @@ func (x *search) take(s *moment, r int, u cells, by uint8) bool {
 	}
 	tidy(records)
 	return true
+}
+
+// takeGroups emits the states in which a replica has applied several statements with one read.
+func (x *search) takeGroups(s moment, r int, emit func(t moment, what string)) {
+	if x.together {
+		return
+	}
+	for group := uint8(2); group < 2<<len(x.updates); group += 2 {
+		if group&s.sent[r] != 0 || bits.OnesCount8(group) < 2 {
+			continue
+		}
+
+		var told []record
+		var written cells
+		for i, u := range x.updates {
+			if group&(2<<i) != 0 {
+				told = append(told, record{met: s.replicas[r], update: u})
+				written = written.merge(u)
+			}
+		}
+		if x.mergeGroup {
+			told = []record{{met: s.replicas[r], update: written}}
+		}
+
+		t := s
+		t.replicas[r] = t.replicas[r].merge(written)
+		t.sent[r] |= group
+		x.tell(&t, told)
+		emit(t, fmt.Sprintf("%c takes the statements %03b as a group", 'A'+r, group>>1))
+	}
 }
 
 // tidy sorts records, so that equivalent states compare equal.
@@ -276,6 +327,7 @@ func (x *search) steps(s moment, emit func(t moment, what string)) {
 		x.succeed(s, by, emit)
 	}
 	for r := range s.replicas {
+		x.takeGroups(s, r, emit)
 		for i, rec := range s.records[r] {
 			if rec == (record{}) {
 				continue
@@ -337,7 +389,7 @@ func (x *search) run() (story []string) {
 	x.parent = []int32{-1}
 	x.how = []string{""}
 	for i := 0; i < len(x.list); i++ {
-		if x.wrong(&x.list[i]) {
+		if x.wrong(&x.list[i]) || x.unmarked(&x.list[i]) {
 			for at := int32(i); at > 0; at = x.parent[at] {
 				story = append(story, x.how[at])
 			}
@@ -395,6 +447,7 @@ func TestEveryRuleIsNeeded(t *testing.T) {
 		{plan: history, rule: rule{byCell: true, promote: true}},
 		{plan: tied, rule: rule{byWinner: true}},
 		{plan: returns, rule: rule{changed: true}},
+		{plan: twoValues, rule: rule{mergeGroup: true}},
 	} {
 		story := x.run()
 		if story == nil {

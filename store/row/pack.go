@@ -9,12 +9,24 @@ func PackMutations(mutations [][]byte, bytesMax int) (packed [][]byte, _ error) 
 			size += len(mutations[count])
 			count++
 		}
-		updates, err := Updates(mutations[:count]...)
+		joined, err := JoinMutations(mutations[:count])
 		if err != nil {
 			return nil, err
 		}
-		packed = append(packed, AppendMutation(nil, updates...))
+		packed = append(packed, joined)
 		mutations = mutations[count:]
 	}
 	return packed, nil
+}
+
+// JoinMutations returns one mutation with the updates of all mutations. It may be one of them.
+func JoinMutations(mutations [][]byte) ([]byte, error) {
+	if len(mutations) == 1 {
+		return mutations[0], nil
+	}
+	updates, err := Updates(mutations...)
+	if err != nil {
+		return nil, err
+	}
+	return AppendMutation(nil, updates...), nil
 }

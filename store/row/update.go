@@ -387,6 +387,12 @@ func (u *Unfiltered) Order() []byte {
 
 // AppendMutation appends a mutation that consists of the given encoded updates, which are applied atomically.
 func AppendMutation(dst []byte, updates ...[]byte) []byte {
+	size := types.UnsignedVIntMax
+	for _, u := range updates {
+		size += types.UnsignedVIntMax + len(u)
+	}
+	dst = slices.Grow(dst, size)
+
 	dst = types.AppendUnsignedVInt(dst, uint64(len(updates)))
 	for _, u := range updates {
 		dst = field.AppendBlock(dst, u)

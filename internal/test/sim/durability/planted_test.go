@@ -482,6 +482,12 @@ var plants = []plant{
 		wrongView,
 		[]edit{{"agent/replica/views.go", "v.viewsDifferIn(s) {", "false {"}},
 	},
+	{"a value that loses within a group gets no dead marker", "views", "agent/coord:^TestGroupMarksOverwrittenValues$",
+		`the view has`,
+		[]edit{{"store/matview/feed.go", "range c.writes {", "range []*row.Row{c.written} {"}}},
+	{"a view's only replica ignores a joining one", "views",
+		"internal/test/sim/replication:^TestViewsOfOnlyReplicaDuringJoin$",
+		wrongView, []edit{{"agent/replica/ownership.go", " && p.SecondWriteSet(tok) == nil", ""}}},
 	{"a new view gets rows that a movement discards", "views", "internal/test/sim/operations:^TestViewsOfFailedWrites$",
 		wrongView, []edit{
 			{"internal/meta/viewbuild.go", "b.Created > s.Movement.Began", "false"}}},

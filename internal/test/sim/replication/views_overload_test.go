@@ -17,13 +17,15 @@ import (
 	"helenus/internal/test/testenv"
 )
 
-// A replica applies the writes to one partition of a table with views one sync at a time. With this disk that makes
+// A replica takes one sync for each write to a partition with views that cannot join a group. With this disk that makes
 // about 6 per second.
 const hotDiskDelay = 100 * time.Millisecond
 
-// writeHotPartition sends many writes for one partition of ks.b at once, and returns how many have timed out.
+// writeHotPartition sends many writes for one partition of ks.b at once, and returns how many have timed out. Each
+// also deletes an empty range, which keeps it out of groups.
 func writeHotPartition(r *harness.Cluster, n *sim.Node, count int) int64 {
-	return flood(r, n, "UPDATE ks.b SET v = 1 WHERE k = 0 AND c = %d", count)
+	return flood(r, n, "BEGIN UNLOGGED BATCH DELETE FROM ks.b WHERE k = 0 AND c < 0; "+
+		"UPDATE ks.b SET v = 1 WHERE k = 0 AND c = %d; APPLY BATCH", count)
 }
 
 // flood is like writeHotPartition for any statement, which is formatted with the number of the write. It repeats the
@@ -116,6 +118,9 @@ func TestTruncateBesideHotViewPartition(t *testing.T) {
 				r.Define(harness.CreateBase, harness.CreateView)
 				for _, n := range r.Nodes {
 					n.SetDiskDelay(hotDiskDelay)
+				}
+				if nodes == 1 { // the updates of the view need no sync of their own
+					r.Nodes[0].SetDiskDelay(3 * hotDiskDelay)
 				}
 				if writeHotPartition(r, r.Nodes[0], 700) == 0 {
 					r.Errorf("no write has timed out")

@@ -39,7 +39,7 @@ func TestViewsUnderFaults(t *testing.T) {
 					a.Pause = 100 * time.Millisecond
 					for a.Turn(); r.Elapsed() < now+time.Minute; a.Turn() {
 						if _, err := r.QueryAs(a, r.Nodes[a.Rand.IntN(3)], helenus.Quorum,
-							rowChange(a)); err == nil {
+							rowChange(a, 8)); err == nil {
 							changes++
 						}
 					}
@@ -51,16 +51,7 @@ func TestViewsUnderFaults(t *testing.T) {
 			r.AddNode()
 			r.Inject(r.Nodes[:5], sim.PlanFaults(r.Rand(), 5, r.Elapsed(), now+time.Minute))
 			r.RunFor(80 * time.Second)
-			r.Heal(r.Nodes)
-			r.AwaitStable(5 * time.Minute)
-			r.RunFor(harness.ConvergenceMax)
-			clear(r.Conns) // their nodes may have crashed
-			for range 2 {  // read repair delivers writes without hints, and updates the views
-				r.SortedRows("SELECT * FROM ks.b")
-				r.RunFor(30 * time.Second)
-			}
-			r.WantSameRows("SELECT v, k, c, w FROM ks.b", "SELECT v, k, c, w FROM ks.byv")
-			r.WantSameRows("SELECT k, c, w FROM ks.b", "SELECT k, c, w FROM ks.byc")
+			wantViewsAfterFaults(r)
 			t.Logf("%d changes", changes)
 			if changes < 100 {
 				r.Errorf("only %d changes succeeded", changes)
@@ -69,15 +60,29 @@ func TestViewsUnderFaults(t *testing.T) {
 	})
 }
 
-// rowChange returns a random statement that changes some of forty rows.
-func rowChange(a *sim.Actor) string {
-	key := fmt.Sprintf("WHERE k = %d AND c = %d", a.Rand.IntN(8), a.Rand.IntN(5))
+// wantViewsAfterFaults ends all faults, and compares ks.byv and ks.byc with their table.
+func wantViewsAfterFaults(r *harness.Cluster) {
+	r.Heal(r.Nodes)
+	r.AwaitStable(5 * time.Minute)
+	r.RunFor(harness.ConvergenceMax)
+	clear(r.Conns) // their nodes may have crashed
+	for range 2 {  // read repair delivers writes without hints, and updates the views
+		r.SortedRows("SELECT * FROM ks.b")
+		r.RunFor(30 * time.Second)
+	}
+	r.WantSameRows("SELECT v, k, c, w FROM ks.b", "SELECT v, k, c, w FROM ks.byv")
+	r.WantSameRows("SELECT k, c, w FROM ks.b", "SELECT k, c, w FROM ks.byc")
+}
+
+// rowChange returns a random statement that changes some of the five rows of one of the partitions.
+func rowChange(a *sim.Actor, partitions int) string {
+	key := fmt.Sprintf("WHERE k = %d AND c = %d", a.Rand.IntN(partitions), a.Rand.IntN(5))
 	value := func() string { return fmt.Sprintf("'%c'", 'a'+rune(a.Rand.IntN(4))) }
 	switch a.Rand.IntN(8) {
 	case 0:
 		return "DELETE FROM ks.b " + key
 	case 1:
-		return fmt.Sprintf("DELETE FROM ks.b WHERE k = %d AND c > %d", a.Rand.IntN(8), a.Rand.IntN(5))
+		return fmt.Sprintf("DELETE FROM ks.b WHERE k = %d AND c > %d", a.Rand.IntN(partitions), a.Rand.IntN(5))
 	case 2:
 		return "DELETE v FROM ks.b " + key
 	case 3:
@@ -85,8 +90,8 @@ func rowChange(a *sim.Actor) string {
 	case 4:
 		return "UPDATE ks.b SET v = " + value() + " " + key + " IF EXISTS"
 	}
-	return fmt.Sprintf("INSERT INTO ks.b (k, c, v, w) VALUES (%d, %d, %s, %s)", a.Rand.IntN(8), a.Rand.IntN(5), value(),
-		value())
+	return fmt.Sprintf("INSERT INTO ks.b (k, c, v, w) VALUES (%d, %d, %s, %s)", a.Rand.IntN(partitions),
+		a.Rand.IntN(5), value(), value())
 }
 
 // TestViewsAfterReplicasMerge: each row is inserted on one replica and deleted or changed on the other. Lowering the
@@ -781,5 +786,65 @@ func TestViewFixKeepsRespelledRows(t *testing.T) {
 		}
 		r.RunJob(n, "/views/verify", `{"keyspace": "ks", "view": "byv", "fix": true}`, "")
 		r.Want(n, helenus.One, "SELECT v FROM ks.byv", "7")
+	})
+}
+
+// TestViewsOfOnlyReplicaDuringJoin: the only replica of a view's row stores it together with the base row. It must stop
+// doing that once the row also goes to a joining node, which has finished its copy.
+func TestViewsOfOnlyReplicaDuringJoin(t *testing.T) {
+	harness.Run(t, 1, sim.Layout{Nodes: 1, Replicas: 1}, func(r *harness.Cluster) {
+		n := r.Nodes[0]
+		r.Define(harness.CreateBase, harness.CreateView)
+		setValues := func(offset int) {
+			for k := range 40 {
+				r.Must(n, helenus.One, fmt.Sprintf("UPDATE ks.b SET v = %d WHERE k = %d AND c = 0", k+offset, k))
+			}
+		}
+		setValues(100)
+		joiners, _ := r.Expand(1)
+		r.RunFor(30 * time.Second)
+		setValues(200)
+		joiners[0].Hold()
+		r.AwaitStable(5 * time.Minute)
+		setValues(220)
+		r.AwaitSameView()
+	})
+}
+
+// TestViewGroupsUnderFaults: many clients change the rows of few partitions on slow disks, so that most writes are
+// applied in groups, while a view is created and a node joins.
+func TestViewGroupsUnderFaults(t *testing.T) {
+	testenv.Slow(t)
+	sim.EachSeed(t, testenv.SeedList(1), func(t *testing.T, seed uint64) {
+		harness.Run(t, seed, sim.Layout{Nodes: 3}, func(r *harness.Cluster) {
+			r.Define("CREATE TABLE ks.b (k int, c int, v text, w text, PRIMARY KEY (k, c))",
+				"CREATE MATERIALIZED VIEW ks.byc AS SELECT k, c, w FROM ks.b WHERE k IS NOT NULL AND c IS NOT NULL "+
+					"PRIMARY KEY (c, k)")
+			for _, n := range r.Nodes {
+				n.SetDiskDelay(hotDiskDelay)
+			}
+			end, changes := r.Elapsed()+20*time.Second, 0
+			for i := range 16 {
+				r.Go(fmt.Sprint("client", i+1), func(a *sim.Actor) {
+					a.Pause = 20 * time.Millisecond
+					for a.Turn(); r.Elapsed() < end; a.Turn() {
+						if _, err := r.QueryAs(a, r.Nodes[a.Rand.IntN(3)], helenus.One, rowChange(a, 2)); err == nil {
+							changes++
+						}
+					}
+				})
+			}
+			r.RunFor(3 * time.Second)
+			r.Define("CREATE MATERIALIZED VIEW ks.byv AS SELECT * FROM ks.b WHERE v IS NOT NULL AND k IS NOT NULL AND " +
+				"c IS NOT NULL PRIMARY KEY (v, k, c)")
+			r.RunFor(5 * time.Second)
+			r.AddNode()
+			r.Inject(r.Nodes[:3], sim.PlanFaults(r.Rand(), 3, r.Elapsed(), end))
+			r.RunFor(30 * time.Second)
+			wantViewsAfterFaults(r)
+			if changes < 100 {
+				r.Errorf("only %d changes succeeded", changes)
+			}
+		})
 	})
 }
