@@ -3,6 +3,8 @@ package memtable
 import (
 	"cmp"
 	"encoding/binary"
+	"fmt"
+	"math"
 	"math/rand/v2"
 	"testing"
 
@@ -11,19 +13,22 @@ import (
 	"helenus/store/row"
 )
 
-// inserts encodes n updates of one row with a value of 100 bytes each.
-func inserts(t testing.TB, n int) (us [][]byte) {
+// inserts encodes n updates of one row with a value of 100 bytes each. Each has a partition of its own.
+func inserts(t testing.TB, n int) [][]byte { return randomRows(t, n, math.MaxUint64, 1) }
+
+// randomRows is like inserts, but chooses among some partitions with some rows each.
+func randomRows(t testing.TB, n int, partitions uint64, rows uint32) (us [][]byte) {
 	table := makeTable(t, "k bigint | c int | v blob")
 	r := rand.New(rand.NewPCG(1, 1))
 	var b row.Builder
 	value := make([]byte, 100)
-	for range n {
+	for i := range n {
+		micros := 1_700_000_000_000_000 + int64(i)
 		b.Reset()
-		b.Begin(table, binary.BigEndian.AppendUint64(nil, r.Uint64()))
-		b.BeginRow([]byte{0, 0, 0, 1})
-		b.Liveness(row.Liveness{Timestamp: 1_700_000_000_000_000, LocalTime: row.NoDeletionTime})
-		b.Cell(table.Regulars[0],
-			row.Cell{Timestamp: 1_700_000_000_000_000, LocalTime: row.NoDeletionTime, Value: value})
+		b.Begin(table, binary.BigEndian.AppendUint64(nil, r.Uint64N(partitions)))
+		b.BeginRow(binary.BigEndian.AppendUint32(nil, r.Uint32N(rows)))
+		b.Liveness(row.Liveness{Timestamp: micros, LocalTime: row.NoDeletionTime})
+		b.Cell(table.Regulars[0], row.Cell{Timestamp: micros, LocalTime: row.NoDeletionTime, Value: value})
 		b.EndRow()
 		m := row.ReadMutation(b.Finish(nil))
 		u, _ := m.Next()
@@ -32,9 +37,19 @@ func inserts(t testing.TB, n int) (us [][]byte) {
 	return us
 }
 
-func BenchmarkInsert(b *testing.B) {
+func BenchmarkInsert(b *testing.B) { benchmarkApply(b, inserts(b, 1_000_000)) }
+
+// BenchmarkUpdate writes random rows of wide partitions, which are far larger than the processor's caches.
+func BenchmarkUpdate(b *testing.B) {
+	for _, rows := range []uint32{100, 10_000} {
+		us := randomRows(b, 1_000_000, uint64(400_000/rows), rows)
+		b.Run(fmt.Sprint("rows=", rows), func(b *testing.B) { benchmarkApply(b, us) })
+	}
+}
+
+// benchmarkApply applies the updates to one memtable after the other.
+func benchmarkApply(b *testing.B, us [][]byte) {
 	table := makeTable(b, "k bigint | c int | v blob")
-	us := inserts(b, 1_000_000)
 	m := New(Options{Partitioner: murmur, Shards: 16})
 	var u row.Update
 	b.ReportAllocs()

@@ -142,6 +142,7 @@ var rowSeed = maphash.MakeSeed()
 
 // findRow is like list.findForInsert, but sets w.preds only if the row is not found.
 func (w *largeWriter) findRow(order []byte) ref {
+	w.rows.arena.prefetch(w.rows.head) // while the map is searched
 	key := rowKey{w.rows.head, maphash.Bytes(rowSeed, order)}
 	known := w.shard.updated[key]
 	if known != 0 && bytes.Equal(w.rows.order(known), order) {

@@ -100,11 +100,19 @@ func (l list) prev(n ref) ref {
 // find returns the node whose Order equals order, or 0. If p is not nil, it receives the predecessors of that position.
 func (l list) find(order []byte, p *preds) ref {
 	at := l.head
-	var next ref
+	var next, stop ref // stop is the first node that is known not to precede order
 	for level := heightMax - 1; level >= 0; level-- {
 		for {
 			next = l.next(at, level)
+			if next == stop {
+				break
+			}
+			// If next turns out to be too far, the search continues with this node. The two cache misses then overlap.
+			if level > 0 {
+				l.arena.prefetch(l.next(at, level-1))
+			}
 			if next == 0 || bytes.Compare(l.order(next), order) >= 0 {
+				stop = next
 				break
 			}
 			at = next
