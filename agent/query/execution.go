@@ -10,7 +10,6 @@ import (
 	"helenus/agent/query/expr"
 	"helenus/internal/assert"
 	"helenus/internal/budget"
-	"helenus/internal/checked"
 	"helenus/internal/meta"
 	"helenus/store/row"
 )
@@ -201,7 +200,7 @@ func (ex *execution) finish() {
 		if ex.audit.logsQueries {
 			ex.logQueries(ex.req.Result.Err)
 		}
-		checked.Poison(ex.modifyRun.buf)
+		ex.modifyRun.releaseMutation()
 		ex.req.Owner.RequestDone(ex.req)
 	}
 }

@@ -11,6 +11,8 @@ import (
 	"helenus"
 	"helenus/agent/coord"
 	"helenus/agent/query/expr"
+	"helenus/internal/bufpool"
+	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/store/matview"
@@ -394,7 +396,7 @@ func (m *modifyRun) encode(x *execution) ([]byte, error) {
 	if m.hiddenErr != nil {
 		return nil, m.hiddenErr
 	}
-	m.buf = m.builder.Finish(m.buf[:0])
+	m.buf = m.builder.Finish(bufpool.Grow(m.buf[:0], m.builder.InputBytes()))
 	// A mutation that is late is not sent, because its client has probably given up, and may have written again.
 	if err := x.Step(len(m.buf)); err != nil {
 		return nil, err
@@ -412,6 +414,16 @@ func (m *modifyRun) encode(x *execution) ([]byte, error) {
 		return nil, err
 	}
 	return m.buf, nil
+}
+
+// releaseMutation is called when the request has ended. It recycles a buffer that is too large to keep.
+func (m *modifyRun) releaseMutation() {
+	if cap(m.buf) <= keptMax {
+		checked.Poison(m.buf)
+		return
+	}
+	bufpool.Put(m.buf)
+	m.buf = nil
 }
 
 // mayHaveBadViewKey reports whether checkViewKeys must decode the mutation.

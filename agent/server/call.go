@@ -9,6 +9,7 @@ import (
 	"helenus/agent/tracing"
 	"helenus/internal/assert"
 	"helenus/internal/budget"
+	"helenus/internal/bufpool"
 	"helenus/internal/checked"
 	"helenus/internal/cql/parse"
 	"helenus/internal/cql/proto"
@@ -64,7 +65,7 @@ func (c *conn) start(e proto.Envelope) {
 	k.conn = c
 	k.stream = e.Stream
 	k.cost = cost
-	k.body = append(k.body[:0], e.Body...)
+	k.body = append(bufpool.Grow(k.body[:0], len(e.Body)), e.Body...)
 	e.Body = k.body
 	k.warning = warning
 	k.request.Ticket = c.ticket()
@@ -278,13 +279,23 @@ func (ca *call) abandon(err *helenus.Error) {
 // shared goroutine such as the commit log's.
 func (ca *call) send(op proto.Opcode) {
 	c, large := ca.conn, ca.memory.Covers(pooledReadBytes)
-	c.deliver(ca, op, ca.response, &ca.extras)
+	response := ca.response
+	if isAdopted(response) {
+		ca.response = nil
+	}
+	c.deliver(ca, op, response, &ca.extras)
 	if !large {
 		ca.release(&c.server.calls)
 	}
 }
 
-// deliver queues a call's response and removes the call from the in-flight counts.
+// isAdopted reports whether deliver takes over the buffer of a response, instead of copying from it. A response that is
+// much smaller than its buffer is copied, because a slow client would hold memory for which it is not charged.
+func isAdopted(response []byte) bool {
+	return len(response) > bodyMax && cap(response) <= 2*len(response)
+}
+
+// deliver queues a call's response and removes the call from the in-flight counts. See isAdopted.
 func (c *conn) deliver(k *call, op proto.Opcode, answer []byte, x *proto.Extras) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -294,7 +305,12 @@ func (c *conn) deliver(k *call, op proto.Opcode, answer []byte, x *proto.Extras)
 	if c.closed {
 		c.queued.Release()
 	}
-	c.appendLocked(proto.Header{Version: c.version, Response: true, Stream: k.stream, Op: op}, answer, x)
+	h := proto.Header{Version: c.version, Response: true, Stream: k.stream, Op: op}
+	if isAdopted(answer) {
+		c.adoptLocked(h, answer, x)
+	} else {
+		c.appendLocked(h, answer, x)
+	}
 	c.wakeWriterLocked()
 	if c.closed {
 		c.cond.Signal() // no write will follow, and end is waiting for the last call
@@ -303,6 +319,7 @@ func (c *conn) deliver(k *call, op proto.Opcode, answer []byte, x *proto.Extras)
 
 func (ca *call) release(pool *checked.Pool) {
 	if cap(ca.body) > bodyMax || cap(ca.values) > valuesMax {
+		bufpool.Put(ca.body)
 		return // do not let one large request pin its buffers in the pool
 	}
 	if cap(ca.response) > bodyMax {

@@ -100,6 +100,10 @@ type conn struct {
 
 	wake chan struct{} // wakes the writer goroutine
 
+	// The parts of one socket write, and their storage. They belong to the goroutine that writes.
+	vector      net.Buffers
+	firstVector [8][]byte
+
 	// Owned by the watchdog.
 	seen  uint64 // value of moved at the last check
 	since time.Time

@@ -2,6 +2,7 @@ package server
 
 import (
 	"helenus"
+	"helenus/internal/bufpool"
 	"helenus/internal/cql/proto"
 )
 
@@ -12,6 +13,15 @@ type output struct {
 	// whenever the next ones make that buffer grow.
 	filled      [][]byte
 	filledBytes int
+	owned       [][]byte // the bodies that filled refers to
+}
+
+// outgoing is output that has been taken for writing.
+type outgoing struct {
+	parts     [][]byte // precede last
+	last      []byte
+	owned     [][]byte // recycled after the write
+	sizeBytes int
 }
 
 // Len returns the size of the pending responses, in bytes.
@@ -26,14 +36,28 @@ func (o *output) add(h proto.Header, body []byte, x *proto.Extras) {
 	o.End(append(o.Begin(h), body...), x)
 }
 
-// takeAll removes the pending responses, and continues with next as the buffer. last follows the filled buffers.
-func (o *output) takeAll(next []byte) (filled [][]byte, last []byte, bytes int) {
-	filled = o.filled
-	last = o.Take(next)
-	bytes = o.filledBytes + len(last)
-	o.filled = nil
-	o.filledBytes = 0
-	return filled, last, bytes
+// adopt is like add, but takes over the body's buffer, and avoids a copy if it can.
+func (o *output) adopt(h proto.Header, body []byte, x *proto.Extras) {
+	if o.Compresses(h.Version) {
+		o.add(h, body, x)
+		bufpool.Put(body)
+		return
+	}
+
+	before := len(o.filled)
+	o.filled = o.AppendByReference(o.filled, h, body, x)
+	for _, part := range o.filled[before:] {
+		o.filledBytes += len(part)
+	}
+	o.owned = append(o.owned, body)
+}
+
+// takeAll removes the pending responses, and continues with next as the buffer.
+func (o *output) takeAll(next []byte) outgoing {
+	out := outgoing{parts: o.filled, last: o.Take(next), owned: o.owned}
+	out.sizeBytes = o.filledBytes + len(out.last)
+	*o = output{Writer: o.Writer}
+	return out
 }
 
 // flush writes all pending responses at once, unless another goroutine is already writing. The reader calls it after it
@@ -59,18 +83,21 @@ func (c *conn) flush() {
 func (c *conn) writeLocked() {
 	c.writing = true
 	for !c.closed && c.out.Len() > 0 {
-		filled, last, bytes := c.out.takeAll(c.spare)
-		c.unwritten = bytes
+		out := c.out.takeAll(c.spare)
+		c.unwritten = out.sizeBytes
 		held := c.queued.Take()
 		c.mu.Unlock()
-		err := c.writeAll(filled, last)
+		err := c.writeAll(out)
+		for _, b := range out.owned {
+			bufpool.Put(b)
+		}
 		held.Release()
 		if err != nil {
 			c.logError(err)
 			c.close()
 		}
 		c.mu.Lock()
-		c.spare = keep(last)
+		c.spare = keep(out.last)
 		c.unwritten = 0
 		c.cond.Signal() // the reader may be waiting for capacity, or for writing to end
 	}
@@ -78,30 +105,54 @@ func (c *conn) writeLocked() {
 	c.settleLocked()
 }
 
-func (c *conn) writeAll(filled [][]byte, last []byte) error {
-	for _, b := range filled {
-		if err := c.write(b); err != nil {
-			return err
-		}
+func (c *conn) writeAll(out outgoing) error {
+	if len(out.parts) == 0 {
+		return c.write(out.last)
 	}
-	return c.write(last)
+	return c.write(append(out.parts, out.last)...)
 }
 
 // writeBytesMax limits a single socket write, so that the watchdog can see a slow client make progress.
 const writeBytesMax = 256 << 10
 
-func (c *conn) write(b []byte) error {
+// write writes the parts in order, and modifies their list. On a plain socket, several parts share a system call.
+func (c *conn) write(parts ...[]byte) error {
 	c.activity.Add(1)
-	for len(b) > 0 {
-		n, err := c.nc.Write(b[:min(len(b), writeBytesMax)])
+	for len(parts) > 0 {
+		c.vector, parts = cutParts(c.firstVector[:0], parts)
+		n, err := c.writeVector()
+		clear(c.firstVector[:]) // an idle connection must not keep a response alive
 		c.server.stats.Bytes.Add(uint64(n))
 		if err != nil {
 			return err
 		}
 		c.activity.Add(1)
-		b = b[n:]
 	}
 	return nil
+}
+
+func (c *conn) writeVector() (int64, error) {
+	if len(c.vector) == 1 {
+		n, err := c.nc.Write(c.vector[0])
+		return int64(n), err
+	}
+	return c.vector.WriteTo(c.nc)
+}
+
+// cutParts fills the capacity of vector with up to writeBytesMax from the start of parts.
+func cutParts(vector, parts [][]byte) (filled, rest [][]byte) {
+	for free := writeBytesMax; free > 0 && len(parts) > 0 && len(vector) < cap(vector); {
+		n := min(free, len(parts[0]))
+		if n > 0 {
+			vector = append(vector, parts[0][:n])
+		}
+		free -= n
+		parts[0] = parts[0][n:]
+		if len(parts[0]) == 0 {
+			parts = parts[1:]
+		}
+	}
+	return vector, parts
 }
 
 // spareMax is the largest buffer that a connection keeps between writes.
@@ -175,6 +226,19 @@ func (c *conn) appendLocked(h proto.Header, body []byte, x *proto.Extras) {
 		return
 	}
 	c.out.add(h, body, x)
+	c.chargeOutputLocked()
+}
+
+// adoptLocked is like appendLocked, but takes over the body's buffer.
+func (c *conn) adoptLocked(h proto.Header, body []byte, x *proto.Extras) {
+	if c.closed {
+		return
+	}
+	c.out.adopt(h, body, x)
+	c.chargeOutputLocked()
+}
+
+func (c *conn) chargeOutputLocked() {
 	if d := c.owedLocked() - c.charged; d > 0 {
 		c.force(d)
 		c.charged += d

@@ -40,6 +40,9 @@
 // This cannot deadlock, because a read that waits holds no memory and no disk reader. A coordinator does hold its claim
 // while it waits for replicas, so responses to clients and responses to other nodes have separate pools.
 //
+// The connection takes over the buffer of such a response, unless it has to compress it. That buffer is a copy of the
+// rows, so a slow client holds no block of the cache. Package bufpool recycles it after the write.
+//
 // A small statement can need much memory, for example by writing one value to every row of an IN. So the request's
 // claim also covers its mutations, the replicas' buffered responses, and all that an expr.Meter counts: computed
 // values, decoded JSON, the states of aggregates and the allocations of user-defined functions. A request whose claim

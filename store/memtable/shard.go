@@ -119,6 +119,9 @@ func (s *shard) add(m *Memtable, t *schema.Table, u *row.Update, at position) er
 
 // encode encodes an update as a small record in w.record and collects its statistics.
 func (s *shard) encode(m *Memtable, t *schema.Table, u *row.Update) (fits bool, err error) {
+	if u.Size() > m.smallMax {
+		return false, nil // without copying a large value first
+	}
 	w := s.writer
 	base, local := u.Bases()
 	w.counted.reset(u, &w.st)

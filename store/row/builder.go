@@ -8,7 +8,6 @@ import (
 	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
-	"helenus/internal/field"
 )
 
 // Builder builds a mutation from the writes of one or more statements. Writes may come in any order and may repeat a
@@ -41,7 +40,6 @@ type Builder struct {
 	group   []*Row
 	views   []Row
 	view    builtPartition
-	update  []byte
 	started bool
 }
 
@@ -76,6 +74,9 @@ type builtBound struct {
 
 // scanMax is the number of partitions up to which a linear search is faster than the map.
 const scanMax = 8
+
+// partitionBytes estimates what a small update takes in addition to its InputBytes.
+const partitionBytes = 64
 
 // Reset clears the builder and keeps its buffers.
 func (b *Builder) Reset() {
@@ -294,6 +295,9 @@ func (b *Builder) Partition(i int) (*schema.Table, []byte) { return b.parts[i].t
 func (b *Builder) Finish(dst []byte) []byte {
 	assert.That(!b.inRow && len(b.parts) > 0, "row: Finish called inside a row or before Begin")
 	b.sort()
+	if dst == nil {
+		dst = make([]byte, 0, b.InputBytes()+partitionBytes*len(b.parts))
+	}
 	dst = types.AppendUnsignedVInt(dst, uint64(len(b.parts)))
 	v := &b.view
 	v.builder = b
@@ -301,12 +305,23 @@ func (b *Builder) Finish(dst []byte) []byte {
 	v.rangeTo = 0
 	for i := range b.parts {
 		v.reset(int32(i))
-		var err error
-		b.update, err = AppendUpdate(b.update[:0], b.parts[i].table, v)
-		assert.That(err == nil, "row: %v", err)
-		dst = field.AppendBlock(dst, b.update)
+		dst = b.appendBlock(dst, b.parts[i].table, v)
 	}
 	return dst
+}
+
+// appendBlock appends an update after its length. It encodes the update in place, and guesses how many bytes the length
+// takes, so that large values are usually not moved.
+func (b *Builder) appendBlock(dst []byte, t *schema.Table, p Partition) []byte {
+	const headBytes = 32 // about the least that an update has besides its values
+	var length [types.UnsignedVIntMax]byte
+	guess := types.UnsignedVIntSize(uint64(headBytes + b.InputBytes()/len(b.parts)))
+	start := len(dst)
+	dst, err := AppendUpdate(append(dst, length[:guess]...), t, p)
+	assert.That(err == nil, "row: %v", err)
+
+	size := len(dst) - start - guess
+	return slices.Replace(dst, start, start+guess, types.AppendUnsignedVInt(length[:0], uint64(size))...)
 }
 
 func (b *Builder) sort() {

@@ -87,6 +87,16 @@ func (m *Meter) Spend(rows int) error {
 	return m.check(rows)
 }
 
+// Foresee returns ErrWouldBlock if Spend will return it for that much work. An inline read thus gives up before it copies
+// a large value, which its repetition would copy again.
+func (m *Meter) Foresee(rows int) error {
+	if m == nil || !m.inline || rows <= m.left {
+		return nil
+	}
+	m.long = true
+	return ErrWouldBlock
+}
+
 // Buffer is called before the read enlarges a buffer for a large row. Like Spend, it returns the error with which the
 // read must fail. A merge holds a piece of each SSTable besides the result, so it is their sum that must not be too
 // large.

@@ -8,6 +8,7 @@ import (
 	"math"
 
 	"helenus/internal/assert"
+	"helenus/internal/bufpool"
 	"helenus/internal/cql/types"
 	"helenus/store/row"
 )
@@ -335,6 +336,10 @@ func (l *largeRow) copy(from int, n uint64) (int, error) {
 		if err := l.window.file.checkValue(l.window.pos, int64(n)); err != nil {
 			return from, err
 		}
+		if err := l.window.meter.Foresee(row.Work(int(n))); err != nil {
+			return from, err
+		}
+
 		size := need + min(need, l.partition.filter.PieceBytes)
 		if more := size - 2*joinedKeepBytes - l.metered; more > 0 {
 			if err := l.window.meter.Buffer(more); err != nil {
@@ -342,7 +347,7 @@ func (l *largeRow) copy(from int, n uint64) (int, error) {
 			}
 			l.metered += more
 		}
-		l.copied = append(make([]byte, 0, size), l.copied[from:]...)
+		l.copied = append(bufpool.Get(size), l.copied[from:]...)
 		from = 0
 	}
 	for left := int(n); left > 0; {
@@ -392,11 +397,13 @@ func (l *largeRow) sizeBytes() int {
 	return cap(l.copied)
 }
 
-// close unpins the window's block. l may be nil.
+// close unpins the window's block, and invalidates the cells of the current piece. l may be nil.
 func (l *largeRow) close() {
 	if l != nil {
 		l.window.meter.Unbuffer(l.metered)
 		l.window.close()
+		bufpool.Put(l.copied)
+		l.copied = nil
 	}
 }
 

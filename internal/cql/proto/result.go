@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"helenus/internal/bufpool"
 	"helenus/internal/cql/types"
 )
 
@@ -132,7 +133,7 @@ func (w *RowsWriter) Begin(dst []byte, head RowsHead) {
 }
 
 // Cell appends one value of the current row; nil is null.
-func (w *RowsWriter) Cell(value []byte) { w.buf = appendBytes(w.buf, value) }
+func (w *RowsWriter) Cell(value []byte) { w.buf = appendBytes(bufpool.Grow(w.buf, len(value)), value) }
 
 // EndRow completes a row, which must have one cell per column.
 func (w *RowsWriter) EndRow() { w.rows++ }

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"hash/crc32"
 
+	"helenus/internal/assert"
 	"helenus/internal/compress"
 )
 
@@ -68,6 +69,44 @@ func (w *Writer) End(dst []byte, x *Extras) {
 
 // Append adds an envelope with an already encoded body.
 func (w *Writer) Append(h Header, body []byte) { w.End(append(w.Begin(h), body...), nil) }
+
+// Compresses reports whether envelopes of a version may be compressed, which rules out AppendByReference.
+func (w *Writer) Compresses(v Version) bool {
+	return w.framing == FramingLZ4 || (v < V5 && w.compression != CompressNone)
+}
+
+// AppendByReference adds an envelope without copying its body. It moves the buffered bytes to the end of parts, with
+// slices of body in between. The parts must be sent before the result of the next Take, which has the last checksum.
+func (w *Writer) AppendByReference(parts [][]byte, h Header, body []byte, x *Extras) [][]byte {
+	assert.That(!w.Compresses(h.Version), "proto: AppendByReference on a connection that compresses")
+
+	// head is what precedes the body in the envelope.
+	var extras []byte
+	if x != nil {
+		var flags HeaderFlags
+		extras, flags = x.append(nil, h.Version)
+		h.Flags |= flags
+	}
+	head := append(AppendHeader(nil, h), extras...)
+	binary.BigEndian.PutUint32(head[5:], uint32(len(extras)+len(body)))
+	if w.framing == FramingNone {
+		return append(parts, append(w.Take(nil), head...), body)
+	}
+
+	w.seal()
+	selfContained := len(head)+len(body) <= segmentMax
+	for len(head)+len(body) > 0 {
+		ofHead := head[:min(len(head), segmentMax)]
+		ofBody := body[:min(len(body), segmentMax-len(ofHead))]
+		head, body = head[len(ofHead):], body[len(ofBody):]
+
+		var header [segmentPlainHeader]byte
+		putSegmentHeader(header[:], w.framing, len(ofHead)+len(ofBody), 0, selfContained)
+		parts = append(parts, append(append(w.Take(nil), header[:]...), ofHead...), ofBody)
+		w.buf = binary.LittleEndian.AppendUint32(w.buf, crc32.Update(payloadCRC(ofHead), crc32.IEEETable, ofBody))
+	}
+	return parts
+}
 
 // Len returns the number of buffered bytes. The open segment is counted uncompressed.
 func (w *Writer) Len() int { return len(w.buf) }

@@ -1,0 +1,3 @@
+package memtable
+
+const mapPopulate = 0 // macOS has no such flag
