@@ -93,7 +93,7 @@ func (d *tableDirectory) startSequence(seed [8]byte) {
 // part prevents that. Like the first number, it is derived from the seed.
 func (t *table) idOf(sequence uint64) sstable.ID {
 	s := t.store
-	if s.opts.numbersFromOne || s.opts.Cluster.Level() < meta.Level5 {
+	if !s.opts.hasUniqueIDs() {
 		return sstable.SequenceID(sequence)
 	}
 
@@ -101,10 +101,18 @@ func (t *table) idOf(sequence uint64) sstable.ID {
 	return sstable.UniqueID(sequence, s.opts.Now(), binary.BigEndian.Uint64(hash[:]))
 }
 
+// hasUniqueIDs reports whether the IDs of new SSTables have a random part. Once they have, they always will.
+func (o *Options) hasUniqueIDs() bool { return !o.numbersFromOne && o.Cluster.Level() >= meta.Level5 }
+
 // handOverSequence stores the sequence in the manifests of the table's other generations, and must precede the removal
 // of its own. Only that manifest has the numbers of the flush for its automatic snapshot, which would otherwise be used
 // again after a restart.
 func (t *table) handOverSequence() error {
+	// A number that is used again then leads to another name, which is worth saving the syncs of a manifest.
+	if t.store.opts.hasUniqueIDs() {
+		return nil
+	}
+
 	own, _ := t.manifest.current()
 	d := t.directory
 	d.mu.Lock()

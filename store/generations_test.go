@@ -501,10 +501,12 @@ func TestSSTableNamesAreNotReused(t *testing.T) {
 	truncated := def.Emptied(schema.TableID{0xEE}, schema.TableID{})
 	truncatedTwice := truncated.Emptied(schema.TableID{0xEF}, schema.TableID{})
 	for name, tt := range map[string]struct {
-		steps       []*schema.Table // nil drops the table
-		replaceNode bool
+		steps        []*schema.Table // nil drops the table
+		replaceNode  bool
+		hasUniqueIDs bool
 	}{
 		"truncated":        {steps: []*schema.Table{truncated}},
+		"with unique IDs":  {steps: []*schema.Table{truncated}, hasUniqueIDs: true},
 		"truncated twice":  {steps: []*schema.Table{truncated, truncatedTwice}},
 		"created again":    {steps: []*schema.Table{nil}},
 		"on a replacement": {steps: []*schema.Table{nil}, replaceNode: true},
@@ -516,7 +518,9 @@ func TestSSTableNamesAreNotReused(t *testing.T) {
 				o := tiny(mem, commitlog.Group, rand.New(rand.NewPCG(seed, 0)))
 				withAutoSnapshot(&o)
 				o.numbersFromOne = false
-				o.Cluster = belowLevel5{} // a random part would hide a number that is used again
+				if !tt.hasUniqueIDs {
+					o.Cluster = belowLevel5{} // a random part would hide a number that is used again
+				}
 				s, err := Open(o, schemaOf(last), epoch)
 				must(t, err)
 				must(t, s.AwaitDrops(t.Context()))
@@ -558,7 +562,9 @@ func TestSSTableNamesAreNotReused(t *testing.T) {
 			if strings.Contains(before, d.String()) {
 				t.Errorf("the snapshot has an SSTable %s too", d)
 			}
-			if n, ok := d.ID.Sequence(); !ok || n > math.MaxInt32 || d.ID != sstable.SequenceID(n) {
+			n, ok := d.ID.Sequence()
+			isNumeric := ok && n <= math.MaxInt32 && d.ID == sstable.SequenceID(n)
+			if !isNumeric && !tt.hasUniqueIDs {
 				t.Errorf("Cassandra 4.0 cannot parse the name %s", d)
 			}
 		})

@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"bytes"
+	"errors"
 	"maps"
 	"slices"
 
@@ -49,12 +50,26 @@ func (c *Cluster) addTo(fsys vfs.FS, dir, previous string) error {
 		if from != "" && fsys.Link(from+"/"+name, dir+"/"+name) == nil {
 			continue
 		}
-		if err := vfs.WriteFile(fsys, dir+"/"+name, c.Files[name]); err != nil {
+		if err := writeNew(fsys, dir+"/"+name, c.Files[name]); err != nil {
 			return err
 		}
 	}
 	c.written = dir
 	return nil
+}
+
+// writeNew creates a file in an incomplete snapshot, where a torn file does no harm. The content must be durable at
+// once, because another table's snapshot may link the file and be complete first.
+func writeNew(fsys vfs.FS, name string, content []byte) error {
+	f, err := fsys.CreateNew(name)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(content)
+	if err == nil {
+		err = f.Sync()
+	}
+	return errors.Join(err, f.Close())
 }
 
 // hasContent reads the file, because an operator may have edited or removed it since it was written.

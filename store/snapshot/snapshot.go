@@ -408,7 +408,7 @@ func (c *Catalog) link(t Table, tag string, ttl time.Duration) (err error) {
 	if err == nil {
 		err = t.Cluster.addTo(c.opts.FS, dir, *c.described.Load())
 	}
-	if err == nil { // this also syncs the directory
+	if err == nil { // this also syncs the directory, without which a crash could leave a complete manifest and no links
 		err = vfs.WriteFile(c.opts.FS, dir+"/"+schemaName, []byte(t.Schema.SnapshotStatements(def)))
 	}
 
@@ -431,8 +431,8 @@ func (c *Catalog) link(t Table, tag string, ttl time.Duration) (err error) {
 	return nil
 }
 
-// linkFiles durably links all components of the table's SSTables into the snapshot. It returns the names of the Data.db
-// files.
+// linkFiles links all components of the table's SSTables into the snapshot, and syncs all its directories but the
+// first. It returns the names of the Data.db files.
 func (c *Catalog) linkFiles(t Table, dirs []string) (sets []string, err error) {
 	fsys := c.opts.FS
 	wanted := map[sstable.Descriptor]string{}
@@ -472,7 +472,7 @@ func (c *Catalog) linkFiles(t Table, dirs []string) (sets []string, err error) {
 			}
 		}
 
-		if linked > 0 {
+		if linked > 0 && i > 0 {
 			if err := fsys.SyncDir(dirs[i]); err != nil {
 				return nil, err
 			}
