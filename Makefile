@@ -116,12 +116,12 @@ bench-store:
 
 # Compare Helenus with a real Cassandra and write the ratios to bin/bench-peer.md; needs Maven and micromamba. It takes
 # about ten minutes, or 45 with SIZE=full. LOADS=insert,mixed selects loads, NODES=3 compares three nodes with
-# three, and SHAPES=1x64,256x1 sets the concurrency. WHAT=Indexes, Join, Replace, Repair, BulkLoad, Latency,
+# three, and SHAPES=1x64,256x1 sets the concurrency. WHAT=Shapes, Indexes, Join, Replace, Repair, BulkLoad, Latency,
 # Overload, Distant, ColdNeighbors, Cold, Space or Sustained (the last three with ROWS=) measures those instead.
 # FLAGS: see internal/test/e2e/bench_test.go.
 bench-peer:
 	@mkdir -p $(BIN)
-	HELENUS_WITH=cassandra go test ./internal/test/e2e -count=1 -timeout 3h -v -run '^TestBench$(or $(WHAT),Peer)$$' \
+	HELENUS_WITH=cassandra,clients go test ./internal/test/e2e -count=1 -timeout 3h -v -run '^TestBench$(or $(WHAT),Peer)$$' \
 		-measure -size=$(or $(SIZE),smoke) -loads=$(LOADS) -nodes=$(or $(NODES),1) \
 		$(SHAPES:%=-shapes=%) $(ROWS:%=-disk-rows=%) \
 		-out=$(abspath $(BIN)/bench-peer$(WHAT:%=-%)$(NODES:%=-%).md) $(FLAGS)

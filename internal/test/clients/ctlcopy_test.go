@@ -240,7 +240,8 @@ func TestShellImportsLongFileInOrder(t *testing.T) {
 	writeExactly(t, "in", file.String())
 
 	out, ok := n.script(t, "COPY f.t FROM 'in' WITH ERRFILE = 'failed';")
-	for _, want := range []string{"in:701:InvalidRequest", "in:702:column a", "in:3001:InvalidRequest", "4997 rows imported"} {
+	messages := []string{"in:701:InvalidRequest", "in:702:column a", "in:3001:InvalidRequest", "4997 rows imported"}
+	for _, want := range messages {
 		if ok || !strings.Contains(out, want) {
 			t.Errorf("success: %v; no %q in:\n%s", ok, want, out)
 		}

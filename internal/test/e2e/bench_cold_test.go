@@ -40,10 +40,10 @@ func TestBenchCold(t *testing.T) {
 	sizes := newFigure(t, "cold-bytes", "KiB read from the device per operation")
 	b := &bench{size: benchSize{heap: "2g"}, plan: nodePlan(benchSize{})}
 
-	const bti = "sstable: {selected_format: bti}\nstorage_compatibility_mode: NONE\n"
+	const big = "sstable: {selected_format: big}\nkey_cache_size: 100MiB\ncolumn_index_size: 64KiB\n" // its defaults
 	servers := [][2]string{{"Helenus", ""}, {rival(), ""}}
 	if *baselineFlag == "" {
-		servers = [][2]string{{"Helenus", ""}, {"Cassandra big", ""}, {"Cassandra bti", bti}}
+		servers = [][2]string{{"Helenus", ""}, {"Cassandra big", big}, {"Cassandra bti", ""}}
 	}
 
 	for _, one := range servers {
@@ -122,7 +122,7 @@ func (c *coldServer) measure(ratio int64, name string, w preset.Workload) {
 
 	s.kill()
 	if s.isHelenus() {
-		c.setBlockCache(pageCacheBytes / blockCacheShare)
+		s.setBlockCache(pageCacheBytes / blockCacheShare)
 		pageCacheBytes -= pageCacheBytes / blockCacheShare
 	}
 	s.restart()
@@ -142,16 +142,6 @@ func (c *coldServer) measure(ratio int64, name string, w preset.Workload) {
 	c.reads.add(label, s.name, float64(after.reads-before.reads)/done)
 	c.sizes.add(label, s.name, float64(after.readBytes-before.readBytes)/done/1024)
 	c.t.Logf("%s: %.3f device reads", label, float64(after.reads-before.reads)/done)
-}
-
-func (c *coldServer) setBlockCache(bytes int64) {
-	name := filepath.Join(c.server.nodes[0].dir, "helenus.yaml")
-	lines := slices.DeleteFunc(strings.Split(string(must(os.ReadFile(name))), "\n"),
-		func(line string) bool { return strings.HasPrefix(line, "file_cache_size:") })
-	text := fmt.Sprintf("%s\nfile_cache_size: %dKiB\n", strings.Join(lines, "\n"), bytes>>10)
-	if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
-		c.t.Fatal(err)
-	}
 }
 
 // limitPageCache moves the server into the cgroup, whose limit then follows the server's other memory until stop is

@@ -115,9 +115,6 @@ func (b *bench) figures() {
 				if ours == nil || theirs == nil {
 					continue
 				}
-				if l.readOnly { // the mode of the commit log does not matter
-					p.name = "defaults"
-				}
 				// The machine's speed drifts, so each ratio is that of two neighboring measurements.
 				for i := range ours.rounds {
 					ratios.add(row, p.name, perCPU(&ours.rounds[i])/perCPU(&theirs.rounds[i]))

@@ -125,7 +125,7 @@ func TestBenchLatency(t *testing.T) {
 		b.beside("compaction", func() {
 			for began := time.Now(); time.Since(began) < b.size.paced; {
 				b.s.flush()
-				b.s.compact()
+				b.s.compact("disk")
 			}
 			for b.s.holdsDeletedFiles() { // freeing the inputs is a part of the work
 				wait(100 * time.Millisecond)

@@ -228,8 +228,8 @@ func (b *bench) cell(l benchLoad, s *server, sh shape, rate uint64) cell {
 	return c
 }
 
-// compactionLead gives a compaction time to start, since nodetool must first start a JVM.
-const compactionLead = 3 * time.Second
+// compactionLead gives a compaction time to start.
+const compactionLead = time.Second
 
 // compact starts a major compaction of the on-disk table. The returned function waits for it, and adds a note if it
 // finished before the measurement did.
@@ -237,7 +237,7 @@ func (b *bench) compact(s *server) (end func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		s.compact()
+		s.compact("disk")
 	}()
 	wait(compactionLead)
 	return func() {
@@ -444,19 +444,25 @@ func (b *bench) preload(s *server, t preset.Table) int64 {
 	return int64(cfg.Operations) * int64(t.DataBytes())
 }
 
+// diskRatio is how many times larger than the block cache the keys and values of the on-disk table are.
+const diskRatio = 10
+
 // toDisk writes the on-disk table and restarts Helenus with a smaller cache. Cassandra reads through the page cache and
 // is not restarted, so it keeps its compiled code.
 func (b *bench) toDisk() {
 	for _, s := range b.servers[:2] {
 		s.resume()
 		s.flush() // data of earlier loads
+		var dataBytes int64
 		s.written("with the flush", func() int64 {
 			defer s.flush()
-			return b.preload(s, table("disk", b.size.diskRows, 1))
+			dataBytes = b.preload(s, table("disk", b.size.diskRows, 1))
+			return dataBytes
 		})
-		if s.setMemoryLimit != nil {
+		if s.isHelenus() {
 			s.kill()
-			s.setMemoryLimit(b.size.diskMemory)
+			s.configure("memory_limit", b.size.diskMemory)
+			s.setBlockCache(dataBytes / diskRatio)
 			s.restart()
 		}
 		s.pause()

@@ -113,13 +113,13 @@ func (s *server) rest() {
 	eventually(s.t, "idle nodes", func() bool { return s.awaitQuiet() <= behindMax })
 }
 
-// launchRings starts the three clusters to compare.
+// launchRings starts the three clusters to compare. The first two have their default commit logs.
 func launchRings(b *bench) []*server {
 	memory := "memory_limit: " + b.size.memory + "\n"
 	return []*server{
-		newCassandra(b.t, "Cassandra periodic", b.size.heap, cassandraPeriodic+"paxos_variant: v2\n", b.nodes),
-		newHelenusRing(b, "Helenus periodic", memory+helenusPeriodic, newBenchSecurity(b.t).agentYAML),
+		newCassandra(b.t, "Cassandra periodic", b.size.heap, cassandraPeriodic, b.nodes),
 		newHelenusRing(b, "Helenus group", memory, newBenchSecurity(b.t).agentYAML),
+		newHelenusRing(b, "Helenus periodic", memory+helenusPeriodic, newBenchSecurity(b.t).agentYAML),
 	}
 }
 

@@ -33,7 +33,7 @@ type server struct {
 	name    string
 	nodes   []serverNode
 	flush   func()
-	compact func() // compacts the on-disk table and waits; safe on any goroutine
+	compact func(table string) // compacts a table of the keyspace bench and waits; safe on any goroutine
 	kill    func()
 	restart func() time.Duration // after kill; returns the startup time
 	// compacting reports whether compactions are running or pending. Only for single nodes.
@@ -51,8 +51,6 @@ type server struct {
 	load func(data tableFiles)
 	// bulkLoad sends the SSTables in a directory KEYSPACE/TABLE to their replicas. Only for clusters of several nodes.
 	bulkLoad func(dir string)
-	// setMemoryLimit sets the limit for the next restart. It is nil for Cassandra.
-	setMemoryLimit func(limit string)
 	// warmDepth is the number of requests in flight per connection during JIT warm-up; 0 means no warm-up.
 	warmDepth int
 	notes     []string
@@ -146,7 +144,8 @@ func (s *server) dirSize(name string) int64 {
 	return s.sum(func(n serverNode) int64 { return dirBytes(s.t, filepath.Join(n.dir, name)) })
 }
 
-// newCassandra starts a Cassandra cluster with one rack per node.
+// newCassandra starts a Cassandra cluster with one rack per node, and with its fastest settings unless more overrides
+// them.
 func newCassandra(t *testing.T, name, heap, more string, nodes int) *server {
 	t.Helper()
 	began := time.Now()
@@ -154,7 +153,7 @@ func newCassandra(t *testing.T, name, heap, more string, nodes int) *server {
 	var all []*peer.Cassandra
 	security := newBenchSecurity(t)
 	for i := range nodes {
-		opt := peer.Options{Heap: heap, YAML: more, OwnYAML: security.yaml, Measured: true}
+		opt := peer.Options{Heap: heap, YAML: more, OwnYAML: security.yaml, Measured: true, Tuned: true}
 		if nodes > 1 {
 			opt.Rack = fmt.Sprintf("rack%d", i+1)
 			opt.YAML += "auto_bootstrap: false\n" // there is no data yet
@@ -180,7 +179,13 @@ func newCassandra(t *testing.T, name, heap, more string, nodes int) *server {
 			must(operation.Flush.Ask(t.Context(), n, report.TablesRequest{}))
 		})
 	}
-	s.compact = func() { each(func(c *peer.Cassandra) { c.Nodetool(t, "compact", "bench", "disk") }) }
+	s.compact = func(table string) {
+		each(func(c *peer.Cassandra) {
+			n := cli.JMX{Address: c.JMXAddress()}.Node()
+			defer n.Close()
+			compactTable(t, n, table)
+		})
+	}
 	s.compacting = func() bool {
 		output := all[0].Nodetool(t, "compactionstats")
 		pending := regexp.MustCompile(`pending tasks:?\s+(\d+)`).FindStringSubmatch(output) // includes running ones
@@ -215,7 +220,7 @@ func newCassandra(t *testing.T, name, heap, more string, nodes int) *server {
 	}
 	s.bulkLoad = func(dir string) { all[0].Tool(t, "BulkLoader", "-d", all[0].Address(), dir) }
 	add := func(rack int, replaces *peer.Cassandra) (serverNode, string) {
-		c := peer.Start(t, peer.Options{Heap: heap, YAML: more, Measured: true, Seed: all[0],
+		c := peer.Start(t, peer.Options{Heap: heap, YAML: more, Measured: true, Tuned: true, Seed: all[0],
 			Rack: fmt.Sprintf("rack%d", rack), Replaces: replaces})
 		log, err := os.ReadFile(filepath.Join(c.Dir(), "log"))
 		if err != nil {
@@ -250,7 +255,7 @@ func (p *process) server(name string, starts int) *server {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &server{t: t, name: name, nodes: []serverNode{p.node()}, flush: p.flush, compact: p.compactDisk, kill: p.kill,
+	s := &server{t: t, name: name, nodes: []serverNode{p.node()}, flush: p.flush, compact: p.compactTable, kill: p.kill,
 		restart: p.startTimed}
 	s.load = p.load
 	s.compacting = func() bool {
@@ -260,18 +265,6 @@ func (p *process) server(name string, starts int) *server {
 		}
 		return len(stats.Active) > 0 ||
 			slices.ContainsFunc(stats.Pending, func(p report.PendingCompactions) bool { return p.Tasks > 0 })
-	}
-	s.setMemoryLimit = func(limit string) {
-		text, err := os.ReadFile(p.config())
-		if err != nil {
-			t.Fatal(err)
-		}
-		lines := strings.Split(string(text), "\n")
-		lines = slices.DeleteFunc(lines, func(l string) bool { return strings.HasPrefix(l, "memory_limit:") })
-		if err := os.WriteFile(p.config(), []byte(strings.Join(lines, "\n")+"memory_limit: "+limit+"\n"),
-			0o600); err != nil {
-			t.Fatal(err)
-		}
 	}
 	var took []time.Duration
 	for range starts {
@@ -332,18 +325,37 @@ func (p *process) flush() {
 	p.post("/v1/flush", "{}")
 }
 
-// compactDisk runs a major compaction of the on-disk table.
-func (p *process) compactDisk() {
-	ctx := context.Background()
-	n := ctl.New(net.JoinHostPort("127.0.0.1", strconv.Itoa(p.admin)))
-	j, err := operation.Compact.Ask(ctx, n, report.CompactRequest{Keyspace: "bench", Tables: []string{"disk"}})
+// compactTable runs a major compaction of a table in the keyspace bench.
+func (p *process) compactTable(table string) {
+	compactTable(p.t, ctl.New(net.JoinHostPort("127.0.0.1", strconv.Itoa(p.admin))), table)
+}
+
+func compactTable(t *testing.T, n operation.Node, table string) {
+	const pollMin, pollMax = 5 * time.Millisecond, 100 * time.Millisecond
+	ctx, began := context.Background(), time.Now()
+	j, err := operation.Compact.Ask(ctx, n, report.CompactRequest{Keyspace: "bench", Tables: []string{table}})
 	for err == nil && j.Ended == nil {
-		wait(100 * time.Millisecond)
+		wait(min(pollMin+time.Since(began)/50, pollMax)) // so that the end is noticed within a few percent of the time
 		j, err = operation.Job.Ask(ctx, n, report.JobRequest{ID: j.ID})
 	}
 	if err != nil || j.Error != "" {
-		p.t.Errorf("compact: %v%s", err, j.Error)
+		t.Errorf("compact: %v%s", err, j.Error)
 	}
+}
+
+// configure changes a setting of a single Helenus node for its next start.
+func (s *server) configure(key, value string) {
+	name := filepath.Join(s.nodes[0].dir, "helenus.yaml")
+	lines := slices.DeleteFunc(strings.Split(string(must(os.ReadFile(name))), "\n"),
+		func(line string) bool { return strings.HasPrefix(line, key+":") })
+	text := fmt.Sprintf("%s\n%s: %s\n", strings.Join(lines, "\n"), key, value)
+	if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func (s *server) setBlockCache(bytes int64) {
+	s.configure("file_cache_size", fmt.Sprintf("%dKiB", bytes>>10))
 }
 
 // pause suspends the processes, and resume continues them.

@@ -3,10 +3,12 @@
 package e2e
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"slices"
 
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
@@ -27,9 +29,9 @@ func shapeList() []shapeData {
 			{name: "profile counters", mix: "insert=9,week=1"}}},
 		{name: "search", partitions: 100, shapes: []workloadShape{
 			{name: "profile search", mix: "insert=1,assigned=4,referenced=4"}}},
-		seriesShapes(), indexShapes(), partitionIndexShapes(), counterShapes(), largePartitionShapes(), blobShapes(),
-		vectorShapes(), schemaShapes(), workflowShapes(), journalShapes(), telemetryShapes(), queueShapes(),
-		viewShapes(),
+		rowShapes(), seriesShapes(), indexShapes(), partitionIndexShapes(), counterShapes(), largePartitionShapes(),
+		jsonShapes(), vectorShapes(), schemaShapes(), workflowShapes(), journalShapes(), telemetryShapes(),
+		queueShapes(), viewShapes(), maintenanceShapes(), copyShapes(), blobShapes(),
 	}
 }
 
@@ -61,6 +63,29 @@ func randomBytes(seed, size int) []byte {
 // textValue returns a text that compresses to about half.
 func textValue(seed, size int) proto.Value {
 	return client.Bytes(fmt.Appendf(nil, "%x", randomBytes(seed, size/2)))
+}
+
+// rowShapes read and write one row by its key. By default the rows have 40 MB, ten times the smaller cache.
+func rowShapes() shapeData {
+	const (
+		rowBytes = 200
+		insert   = "INSERT INTO bench.single_rows (k, v) VALUES (?, ?)"
+	)
+	rows := int(cmp.Or(*diskRowsFlag, 200_000))
+	value := textValue(0, rowBytes)
+	return shapeData{name: "keyed", load: func(c *shapeClient) {
+		c.createTable("single_rows", "k int PRIMARY KEY, v text")
+		c.write(insert, rows, 1, shapeInFlight,
+			func(i int) []proto.Value { return append(ints(i), textValue(i, rowBytes)) })
+		c.s.flush()
+	}, shapes: []workloadShape{
+		{name: "read by key", cql: "SELECT v FROM bench.single_rows WHERE k = ?",
+			values: func(r *rand.Rand) []proto.Value { return ints(r.IntN(rows)) }},
+		{name: "insert of a new row", cql: insert,
+			values: func(r *rand.Rand) []proto.Value { return append(ints(rows+r.IntN(1e9)), value) }},
+		{name: "update of a row", cql: "UPDATE bench.single_rows SET v = ? WHERE k = ?",
+			values: func(r *rand.Rand) []proto.Value { return []proto.Value{value, numberValue(r.IntN(rows))} }},
+	}}
 }
 
 // seriesShapes read a time series whose partitions span 60 SSTables of consecutive times.
@@ -196,9 +221,13 @@ func counterShapes() shapeData {
 	}}
 }
 
-// viewShapes change the view key of rows in one partition, whose updates a replica must apply one at a time.
+// viewShapes change the view key of rows. Within one partition, each update depends on the one before it.
 func viewShapes() shapeData {
-	const rows, values = 1000, 100
+	const (
+		rows       = 1000
+		values     = 100
+		partitions = 10_000
+	)
 	return shapeData{name: "viewed", load: func(c *shapeClient) {
 		c.alter(c.s, "CREATE TABLE bench.viewed (k int, c int, v int, PRIMARY KEY (k, c))",
 			"CREATE MATERIALIZED VIEW bench.by_value AS SELECT * FROM bench.viewed "+
@@ -206,6 +235,8 @@ func viewShapes() shapeData {
 	}, shapes: []workloadShape{
 		{name: "view of one partition", cql: "UPDATE bench.viewed SET v = ? WHERE k = 0 AND c = ?",
 			values: func(r *rand.Rand) []proto.Value { return ints(r.IntN(values), r.IntN(rows)) }},
+		{name: "view of many partitions", cql: "UPDATE bench.viewed SET v = ? WHERE k = ? AND c = 0",
+			values: func(r *rand.Rand) []proto.Value { return ints(r.IntN(values), 1+r.IntN(partitions)) }},
 	}}
 }
 
@@ -235,25 +266,69 @@ func largePartitionShapes() shapeData {
 	}}
 }
 
+// blobShapes read and write single values that do not compress. The stored values of each size have 64 MiB.
 func blobShapes() shapeData {
-	const count = 64
-	key := func(r *rand.Rand) []proto.Value { return ints(r.IntN(count)) }
+	const (
+		storedBytes = 64 << 20
+		writtenKeys = 64
+		read        = "SELECT v FROM bench.blobs WHERE size = ? AND k = ?"
+	)
+	sizes := []struct {
+		name  string
+		bytes int
+	}{{"20 KiB", 20 << 10}, {"100 KiB", 100 << 10}, {"1 MiB", 1 << 20}}
+	keyOf := func(size int) func(r *rand.Rand) []proto.Value {
+		return func(r *rand.Rand) []proto.Value { return ints(size, r.IntN(storedBytes/size)) }
+	}
+
+	var reads, writes []workloadShape
+	for _, size := range sizes {
+		value := client.Bytes(randomBytes(0, size.bytes))
+		reads = append(reads, workloadShape{name: "read of " + size.name, cql: read, values: keyOf(size.bytes)})
+		writes = append(writes, workloadShape{name: "write of " + size.name,
+			cql:    "INSERT INTO bench.uploads (k, v) VALUES (?, ?)",
+			values: func(r *rand.Rand) []proto.Value { return append(ints(r.IntN(writtenKeys)), value) }})
+	}
+	job := workloadShape{name: "1024 in flight, 100 KiB each", jobInFlight: 1024, quorum: true, cql: read,
+		values: keyOf(100 << 10)}
+
 	return shapeData{name: "blobs", load: func(c *shapeClient) {
-		c.createTable("blobs", "k int PRIMARY KEY, v blob")
-		c.createTable("documents", "k int PRIMARY KEY, name text, price double, tags list<text>, fields map<text, int>")
-		c.write("INSERT INTO bench.blobs (k, v) VALUES (?, ?)", 2*count, 1, 2, func(i int) []proto.Value {
-			return append(ints(i), client.Bytes(randomBytes(i, []int{1 << 20, 100 << 10}[i/count])))
-		})
+		c.createTable("blobs", "size int, k int, v blob, PRIMARY KEY ((size, k))")
+		c.createTable("uploads", "k int PRIMARY KEY, v blob")
+		for _, size := range sizes {
+			c.write("INSERT INTO bench.blobs (size, k, v) VALUES (?, ?, ?)", storedBytes/size.bytes, 1, 2,
+				func(i int) []proto.Value {
+					return append(ints(size.bytes, i), client.Bytes(randomBytes(i, size.bytes)))
+				})
+		}
+		c.s.flush()
+	}, shapes: slices.Concat(reads, []workloadShape{job}, writes)}
+}
+
+// jsonShapes write and read documents with collections and a user-defined type.
+func jsonShapes() shapeData {
+	const (
+		partitions = 500
+		rows       = 100
+		insert     = "INSERT INTO bench.documents JSON ?"
+	)
+	document := func(k, c int) []proto.Value {
+		return []proto.Value{client.Bytes(fmt.Appendf(nil, `{"k": %d, "c": %d, "name": "%x", "price": 19.5, `+
+			`"added": "2026-03-01 10:15:30.250Z", "tags": ["new", "sale", "blue"], `+
+			`"sizes": {"width": 10, "height": 20, "depth": 5}, "maker": {"city": "Leeds", "zip": 10115}}`,
+			k, c, randomBytes(k*rows+c, 20)))}
+	}
+	return shapeData{name: "documents", load: func(c *shapeClient) {
+		c.alter(c.s, "CREATE TYPE bench.place (city text, zip int)")
+		c.createTable("documents", "k int, c int, name text, price double, added timestamp, tags list<text>, "+
+			"sizes map<text, int>, maker frozen<place>, PRIMARY KEY (k, c)")
+		c.write(insert, partitions*rows, 10, 4, func(i int) []proto.Value { return document(i/rows, i%rows) })
 		c.s.flush()
 	}, shapes: []workloadShape{
-		{name: "read of 1 MiB", cql: "SELECT v FROM bench.blobs WHERE k = ?", values: key},
-		{name: "INSERT JSON", cql: "INSERT INTO bench.documents JSON ?", values: func(r *rand.Rand) []proto.Value {
-			return []proto.Value{client.Bytes(fmt.Appendf(nil, `{"k": %d, "name": "item %[1]d", "price": 19.5, `+
-				`"tags": ["new", "sale", "blue"], "fields": {"width": 10, "height": 20, "depth": 5}}`, r.IntN(1e6)))}
-		}},
-		{name: "1024 in flight, 100 KiB each", jobInFlight: 1024, quorum: true,
-			cql:    "SELECT v FROM bench.blobs WHERE k = ?",
-			values: func(r *rand.Rand) []proto.Value { return ints(count + r.IntN(count)) }},
+		{name: "SELECT JSON of 100 rows", cql: "SELECT JSON * FROM bench.documents WHERE k = ?",
+			values: func(r *rand.Rand) []proto.Value { return ints(r.IntN(partitions)) }},
+		{name: "INSERT JSON", cql: insert,
+			values: func(r *rand.Rand) []proto.Value { return document(partitions+r.IntN(1e6), 0) }},
 	}}
 }
 

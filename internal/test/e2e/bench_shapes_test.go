@@ -23,8 +23,9 @@ import (
 	"helenus/stress/profile"
 )
 
-// TestBenchShapes compares the CPU time of the workloads in bench_shapelist_test.go with Cassandra's. With -nodes=3 it
-// runs the main ones at QUORUM. -loads selects shapes by a word of their name, or by the name of their data.
+// TestBenchShapes compares the CPU time of the workloads in bench_shapelist_test.go with Cassandra's, both beyond and
+// within Helenus's block cache. With -nodes=3 it runs the main ones at QUORUM. -loads selects shapes by a word of their
+// name, or by the name of their data.
 func TestBenchShapes(t *testing.T) {
 	benchWanted(t)
 	b := &shapeBench{bench: newBench(t)}
@@ -62,16 +63,29 @@ func TestBenchShapes(t *testing.T) {
 			}
 		}
 	}
-	slices.SortStableFunc(results, func(a, b shapeResult) int { return cmp.Compare(b.median(), a.median()) })
-	for _, r := range results {
-		for _, ratio := range r.ratios {
-			ratios.add(r.name, "Helenus", ratio)
-		}
-	}
 	if len(results) > 0 {
-		summary := newFigure(t, name+"-summary", title+": CPU time over all shapes (Cassandra = 1)")
-		summary.add("worst", "Helenus", results[0].median())
-		summary.add("median", "Helenus", results[len(results)/2].median())
+		b.addRatios(results, ratios, newFigure(t, name+"-summary", title+": all shapes (Cassandra = 1)"))
+	}
+}
+
+// addRatios lists the shapes with the worst first, and summarizes them for each pair.
+func (b *shapeBench) addRatios(results []shapeResult, ratios, summary *figure) {
+	slices.SortStableFunc(results, func(x, y shapeResult) int {
+		return cmp.Compare(middle(y.pairs[0].cpu), middle(x.pairs[0].cpu))
+	})
+	for i, p := range b.pairs {
+		var cpu, rates []float64
+		for _, r := range results {
+			for _, ratio := range r.pairs[i].cpu {
+				ratios.add(r.name, p.ours.s.name, ratio)
+			}
+			cpu = append(cpu, middle(r.pairs[i].cpu))
+			rates = append(rates, middle(r.pairs[i].rate))
+		}
+		summary.add("worst", p.ours.s.name, slices.Max(cpu))
+		summary.add("median", p.ours.s.name, middle(cpu))
+		summary.add("lowest rate", p.ours.s.name, slices.Min(rates))
+		summary.add("median rate", p.ours.s.name, middle(rates))
 	}
 }
 
@@ -101,49 +115,81 @@ type workloadShape struct {
 	unpaged bool // ORDER BY with IN on the partition key cannot be paged
 	// jobInFlight makes this a batch job with so many requests in flight, whose failures are counted instead.
 	jobInFlight int
+
+	// command, if set, is one round of the shape, and returns its number of operations. setUp precedes each round, and
+	// is not measured.
+	command func(c *shapeClient) int64
+	setUp   func(c *shapeClient)
 }
 
 type shapeResult struct {
-	name   string
-	ratios []float64 // by round
+	name  string
+	pairs []shapeRatios // in the order of shapeBench.pairs
 }
 
-func (r shapeResult) median() float64 { return slices.Sorted(slices.Values(r.ratios))[len(r.ratios)/2] }
+// shapeRatios has the CPU time per operation and the rate of Helenus, divided by its rival's, for each round.
+type shapeRatios struct{ cpu, rate []float64 }
+
+// middle returns the median, or the higher of the two values in the middle.
+func middle(values []float64) float64 { return slices.Sorted(slices.Values(values))[len(values)/2] }
 
 type shapeBench struct {
 	*bench
 	level   helenus.Consistency
-	clients []*shapeClient // Helenus first
+	clients []*shapeClient
+	pairs   []shapePair
 	costs   *figure
 
 	rivalFailed bool // Cassandra has failed operations of the current shape, so its cost means nothing
 }
 
+// shapePair is Helenus with one size of its block cache, and what it is compared with.
+type shapePair struct{ ours, theirs *shapeClient }
+
 const (
 	shapeInFlight = 32
 	shapePageRows = 5000
-	// shapeCache is Helenus's block cache, which is smaller than each of the tables that are read from SSTables.
-	shapeCache = "file_cache_size: 4MiB\n"
 )
 
-// start starts both servers with periodic syncs, and with their default timeouts.
+// shapeCaches are the sizes of Helenus's block cache, with the ends of the servers' names. The first is smaller than
+// each of the tables that are read from SSTables. The second is the default, and holds any of them.
+var shapeCaches = []struct{ suffix, yaml string }{{"", "file_cache_size: 4MiB\n"}, {" cached", ""}}
+
+// start starts the servers with their default commit logs and timeouts. Only that of Helenus syncs each write.
 func (b *shapeBench) start() {
-	settings := "memory_limit: 3GiB\n" + shapeCache + helenusPeriodic
-	var ours *server
-	if b.nodes == 1 {
-		ours = newHelenus(b.t, "Helenus", settings, 1)
-	} else {
-		ours = newHelenusNodes(b.bench, "Helenus", settings, nil)
+	const (
+		unthrottled = "compaction_throughput: 0MiB/s\n"
+		cassandra   = cassandraPeriodic + unthrottled + "materialized_views_enabled: true\nauto_snapshot: true\n"
+	)
+	var theirs *shapeClient
+	for _, cache := range shapeCaches {
+		name, settings := "Helenus"+cache.suffix, "memory_limit: 3GiB\n"+unthrottled+cache.yaml
+		var ours *shapeClient
+		if b.nodes == 1 {
+			ours = b.connect(newHelenus(b.t, name, settings, 1))
+		} else {
+			ours = b.connect(newHelenusNodes(b.bench, name, settings, nil))
+		}
+
+		// Cassandra has no block cache, so one server does for both sizes.
+		if theirs == nil || theirs.s.isHelenus() {
+			theirs = b.connect(b.newRival(rival()+cache.suffix, cassandra, settings))
+		}
+		b.pairs = append(b.pairs, shapePair{ours, theirs})
 	}
-	theirs := b.newRival(rival(), cassandraPeriodic+"materialized_views_enabled: true\n", settings)
-	for _, s := range []*server{ours, theirs} {
-		b.alter(s, "CREATE KEYSPACE bench WITH replication = "+b.replication)
-		b.setup(s, awake())
-		conn := must(client.Connect(b.t.Context(), s.addresses()[0], client.Config{Dial: benchDial}))
-		b.t.Cleanup(func() { _ = conn.Close() })
-		b.clients = append(b.clients, &shapeClient{shapeBench: b, s: s, conn: conn})
-		s.pause()
-	}
+}
+
+// connect creates the keyspace on a server that has just started, and suspends the server.
+func (b *shapeBench) connect(s *server) *shapeClient {
+	b.alter(s, "CREATE KEYSPACE bench WITH replication = "+b.replication)
+	b.setup(s, awake())
+	conn := must(client.Connect(b.t.Context(), s.addresses()[0], client.Config{Dial: benchDial}))
+	b.t.Cleanup(func() { _ = conn.Close() })
+	s.pause()
+
+	c := &shapeClient{shapeBench: b, s: s, conn: conn}
+	b.clients = append(b.clients, c)
+	return c
 }
 
 func (b *shapeBench) wants(d shapeData, sh workloadShape) bool {
@@ -151,7 +197,7 @@ func (b *shapeBench) wants(d shapeData, sh workloadShape) bool {
 	return (b.nodes == 1 || sh.quorum) && (len(b.only) == 0 || slices.ContainsFunc(b.only, isNamed))
 }
 
-// each calls do for one server after the other, while the other one is suspended.
+// each calls do for one server after the other, while the others are suspended.
 func (b *shapeBench) each(do func(c *shapeClient)) {
 	for _, c := range b.clients {
 		c.s.resume()
@@ -167,39 +213,70 @@ func (b *shapeBench) each(do func(c *shapeClient)) {
 func (b *shapeBench) compare(d shapeData, sh workloadShape) shapeResult {
 	b.rivalFailed = false
 	runs := map[*shapeClient]shapeRun{}
-	var results [][][][]byte
+	samples := map[*shapeClient][][][]byte{}
 	b.each(func(c *shapeClient) {
-		if sh.mix != "" {
+		switch {
+		case sh.mix != "":
 			runs[c] = c.profileRun(d, sh)
-		} else {
+		case sh.command != nil:
+			runs[c] = func(time.Duration, int) int64 { return sh.command(c) }
+		default:
 			runs[c] = c.statementRun(sh)
-			results = append(results, c.sample(sh))
+			samples[c] = c.sample(sh)
 		}
-		c.warm(sh.name, runs[c])
+		c.warm(sh, runs[c])
 	})
-	if len(results) > 0 && !sh.differs && !reflect.DeepEqual(results[0], results[1]) {
-		b.t.Errorf("%s: the servers return different rows: %d and %d", sh.name, len(results[0]), len(results[1]))
+	for _, p := range b.pairs {
+		if ours, theirs := samples[p.ours], samples[p.theirs]; !sh.differs && !reflect.DeepEqual(ours, theirs) {
+			b.t.Errorf("%s: the servers return different rows: %d and %d", sh.name, len(ours), len(theirs))
+		}
 	}
-	result := shapeResult{name: sh.name}
+
+	result := shapeResult{name: sh.name, pairs: make([]shapeRatios, len(b.pairs))}
 	for range b.size.rounds {
-		var micros []float64
-		b.each(func(c *shapeClient) {
-			// The time of Cassandra's compiler is left out, because it ends sooner or later.
-			before, began := c.s.cpu()-c.s.compilerCPU(), time.Now()
-			operations := float64(runs[c](b.size.cell, shapeInFlight))
-			rate := operations / time.Since(began).Seconds()
-			c.s.settle()
-			each := float64((c.s.cpu() - c.s.compilerCPU() - before).Microseconds()) / operations
-			if c.s.isHelenus() || !b.rivalFailed {
-				b.costs.add(sh.name, c.s.name+", µs of CPU", each)
-				b.costs.add(sh.name, c.s.name+", per second", rate)
-			}
-			micros = append(micros, each)
-		})
-		result.ratios = append(result.ratios, micros[0]/micros[1])
+		costs := map[*shapeClient]shapeCost{}
+		b.each(func(c *shapeClient) { costs[c] = c.measure(sh, runs[c]) })
+		for i, p := range b.pairs {
+			r := &result.pairs[i]
+			r.cpu = append(r.cpu, costs[p.ours].micros/costs[p.theirs].micros)
+			r.rate = append(r.rate, costs[p.ours].rate/costs[p.theirs].rate)
+		}
 	}
-	b.t.Logf("%s: %s", sh.name, summarize(result.ratios))
+	for i, p := range b.pairs {
+		b.t.Logf("%s: %s: CPU time %s, rate %s", sh.name, p.ours.s.name, summarize(result.pairs[i].cpu),
+			summarize(result.pairs[i].rate))
+	}
 	return result
+}
+
+// shapeCost is the CPU time per operation, and the operations per second.
+type shapeCost struct{ micros, rate float64 }
+
+// measure runs one round of a shape.
+func (c *shapeClient) measure(sh workloadShape, run shapeRun) shapeCost {
+	c.setUp(sh)
+	before, began := c.chargedCPU(), time.Now()
+	operations := float64(run(c.size.cell, shapeInFlight))
+	cost := shapeCost{rate: operations / time.Since(began).Seconds()}
+	c.s.settle()
+	cost.micros = float64((c.chargedCPU() - before).Microseconds()) / operations
+
+	if c.s.isHelenus() || !c.rivalFailed {
+		c.costs.add(sh.name, c.s.name+", µs of CPU", cost.micros)
+		c.costs.add(sh.name, c.s.name+", per second", cost.rate)
+	}
+	return cost
+}
+
+// chargedCPU is the CPU time of the server and of the shells that have run COPY on it. The time of Cassandra's compiler
+// is left out, because it ends sooner or later.
+func (c *shapeClient) chargedCPU() time.Duration { return c.s.cpu() - c.s.compilerCPU() + c.shellCPU }
+
+func (c *shapeClient) setUp(sh workloadShape) {
+	if sh.setUp != nil {
+		sh.setUp(c)
+		c.s.awaitQuiet()
+	}
 }
 
 // shapeRun runs a shape for some time, and returns the number of operations.
@@ -212,6 +289,7 @@ type shapeClient struct {
 	conn *client.Conn
 	// pageRows is the page size of the current shape, or 0 for no paging.
 	pageRows int32
+	shellCPU time.Duration
 }
 
 func (c *shapeClient) prepare(d shapeData) {
@@ -229,8 +307,9 @@ func (c *shapeClient) prepare(d shapeData) {
 }
 
 // warm runs a shape until the JIT compiler is nearly idle, with few requests in flight so that it gets CPU time.
-func (c *shapeClient) warm(name string, run shapeRun) {
+func (c *shapeClient) warm(sh workloadShape, run shapeRun) {
 	for began := time.Now(); ; {
+		c.setUp(sh)
 		cpu, compiling := c.s.cpu(), c.s.compilerCPU()
 		run(c.size.cell, c.nodes+1)
 		isWarm := c.s.compilerCPU()-compiling < (c.s.cpu()-cpu)/10
@@ -238,7 +317,7 @@ func (c *shapeClient) warm(name string, run shapeRun) {
 			return
 		}
 		if time.Since(began) > c.size.warmFor {
-			c.t.Logf("%s: %s was still compiling at the end of its warm-up", name, c.s.name)
+			c.t.Logf("%s: %s was still compiling at the end of its warm-up", sh.name, c.s.name)
 			return
 		}
 	}
@@ -287,7 +366,7 @@ func (c *shapeClient) statementRun(sh workloadShape) shapeRun {
 // runJob runs a client that keeps a fixed number of requests in flight, and does not retry.
 func (c *shapeClient) runJob(sh workloadShape, failures *figure) {
 	p := c.statement(sh.cql)
-	c.warm(sh.name, c.statementRun(sh))
+	c.warm(sh, c.statementRun(sh))
 	began := time.Now()
 	done, failed, err := c.repeat(p, sh, c.size.paced, sh.jobInFlight)
 	c.t.Logf("%s: %s: %d succeeded, %d failed: %v", sh.name, c.s.name, done, failed, err)

@@ -276,7 +276,7 @@ func (b *bench) start() {
 	}
 }
 
-// launchNodes starts the single-node servers to compare.
+// launchNodes starts the single-node servers to compare. The first two have their default commit logs.
 func launchNodes(b *bench) []*server {
 	memory := "memory_limit: " + b.size.memory + "\n"
 	if !*tlsFlag {
@@ -285,8 +285,8 @@ func launchNodes(b *bench) []*server {
 	const views = "materialized_views_enabled: true\n"
 	return []*server{
 		b.newRival(rival()+" periodic", cassandraPeriodic+views, memory+helenusPeriodic),
-		newHelenus(b.t, "Helenus periodic", memory+helenusPeriodic, b.size.starts),
 		newHelenus(b.t, "Helenus group", memory, b.size.starts),
+		newHelenus(b.t, "Helenus periodic", memory+helenusPeriodic, b.size.starts),
 		b.newRival(rival()+" synced", cassandraSynced+views, memory),
 	}
 }

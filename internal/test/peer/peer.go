@@ -50,6 +50,8 @@ type Options struct {
 	// Measured enables the JVM's optimizing compiler, for benchmarks. Otherwise the JVM uses only its fast first-tier
 	// compiler, which halves the run time of functional tests.
 	Measured bool
+	// Tuned gives Cassandra 5.0 the settings of its cassandra_latest.yaml, and its options for the garbage collector.
+	Tuned bool
 	// UnsyncedSchema skips syncing schema changes to disk. They are lost if the node is killed.
 	UnsyncedSchema bool
 	// RingDelay is how long the node waits for the others to learn of its move or join. The default is short, so writes
@@ -79,7 +81,7 @@ type Cassandra struct {
 	release  func() // frees the address
 	stop     sync.Once
 
-	measured, unsyncedSchema bool
+	measured, tuned, unsyncedSchema bool
 }
 
 // Start runs a Cassandra on a loopback address of its own until the test ends.
@@ -131,6 +133,7 @@ func prepare(t testing.TB, opt Options) *Cassandra {
 		replaces:       opt.Replaces,
 		release:        func() {},
 		measured:       opt.Measured,
+		tuned:          opt.Tuned,
 		unsyncedSchema: opt.UnsyncedSchema,
 	}
 	if opt.Seed != nil {
@@ -271,6 +274,9 @@ auto_snapshot: false
 	if len(opt.Tokens) > 0 {
 		text += "initial_token: '" + strings.Join(opt.Tokens, ",") + "'\n"
 	}
+	if opt.Tuned {
+		text += latestProfile
+	}
 	place := "dc=" + cmp.Or(opt.Datacenter, "datacenter1") + "\nrack=" + cmp.Or(opt.Rack, "rack1") + "\n"
 	const logback = `<configuration><appender name="a" class="ch.qos.logback.core.ConsoleAppender"><target>System.%s</target>` +
 		`<encoder><pattern>%%-5level [%%thread] %%date{ISO8601} %%F:%%L - %%msg%%n</pattern></encoder></appender>` +
@@ -349,6 +355,9 @@ func (c *Cassandra) launch(t testing.TB) {
 		"-Dcassandra.batchlog.replay_timeout_in_ms=5000",
 		"-Dchronicle.analytics.disable=true"}
 	options = append(options, c.jmxOptions(t)...)
+	if c.tuned {
+		options = append(options, tunedCollector...)
+	}
 	if c.replaces != nil {
 		// A replacement at another address waits for two broadcasts of the load, by default two minutes.
 		options = append(options, "-Dcassandra.replace_address_first_boot="+c.replaces.address,

@@ -65,7 +65,12 @@ func (p Python) Run(t testing.TB, args ...string) string {
 // Cqlsh runs cqlsh, for example with "127.0.0.1", port, "-e", statements.
 func (p Python) Cqlsh(t testing.TB, args ...string) string {
 	t.Helper()
-	return output(t, exec.Command(p.program("cqlsh"), args...))
+	return output(t, p.CqlshCommand(args...))
+}
+
+// CqlshCommand returns the command that Cqlsh runs.
+func (p Python) CqlshCommand(args ...string) *exec.Cmd {
+	return exec.Command(p.program("cqlsh"), args...)
 }
 
 // PythonWith returns the bin directory of a Python environment with some packages, installing them on first use.
