@@ -94,6 +94,8 @@ func TestGroupMarksOverwrittenValues(t *testing.T) {
 	for newer, want := range map[string][]string{"v=b@3": {`v="b"`}, "del=3/1": nil, "v=~@3/1": nil} {
 		run(t, viewSpecOn("dc1/r1 dc1/r2", 2), func(c *nodes) {
 			c.applyAt(1, "ks", older)
+			// The first writes of an epoch wait for earlier ones, and then reach the lock in any order.
+			c.applyAt(0, "ks", "partition 2\nrow 1 w=x@1")
 			c.applyTogether(0, "partition 1\nrow 2 w=first@1", older, "partition 1\nrow 1 "+newer)
 			if got := c.show(helenus.All, "byv", "v", "v"); !slices.Equal(got, want) {
 				c.Errorf("after %s the view has %q, want %q", newer, got, want)
