@@ -33,7 +33,8 @@
 // so that row needs its dead marker although this replica never stores it.
 //
 // If a node is the only replica of all view updates of a write, it puts them into the base update's mutation. That
-// replaces rules 3 and 4, because there is nothing left to send after a crash.
+// replaces rules 3 and 4, because there is nothing left to send after a crash. Such updates do not count in the latency
+// of view writes.
 //
 // A write checks again which views exist as it enters the store. Otherwise it would write no dead marker for a view
 // that was created meanwhile.

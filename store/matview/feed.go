@@ -180,8 +180,9 @@ func (f *Feed) Join(others []*Feed) {
 	}
 
 	// Each slice is one row, so two of them are either equal or disjoint.
-	slices.SortFunc(filter.Slices, func(a, b row.Slice) int { return bytes.Compare(a.Start, b.Start) })
-	filter.Slices = slices.CompactFunc(filter.Slices, func(a, b row.Slice) bool { return bytes.Equal(a.Start, b.Start) })
+	byStart := func(a, b row.Slice) int { return bytes.Compare(a.Start, b.Start) }
+	slices.SortFunc(filter.Slices, byStart)
+	filter.Slices = slices.CompactFunc(filter.Slices, func(a, b row.Slice) bool { return byStart(a, b) == 0 })
 }
 
 // Command returns the read that fetches the existing base rows that the update affects, or nil if it affects none. The
