@@ -206,7 +206,7 @@ var plants = []plant{
 		`one of three new replicas was enough`, []edit{{"agent/coord/lwt/participants.go", " && v[1] >= need[1]", ""}}},
 	{"a new replica has no rounds", "5", "rounds are handed over",
 		`FROM ks\.r .* at SERIAL .*<nil>; want`,
-		[]edit{{"agent/paxos/handover.go", "m.Epoch, fetched)", "m.Epoch, nil)"}}},
+		[]edit{{"agent/paxos/handover.go", "m.Epoch, fetched, p)", "m.Epoch, nil, p)"}}},
 
 	{
 		"generated keys are evaluated twice",
