@@ -68,6 +68,9 @@ func (s *scan) Next() (row.Partition, error) {
 		i := s.next
 		s.next++
 		sh := &s.memtable.shards[s.shard]
+		if ahead := i + recordsAhead; ahead < s.n {
+			sh.arena.prefetch(s.refs[ahead])
+		}
 		k := row.Key{Prefix: s.prefixes[i], Bytes: recordKey(sh.arena.from(s.refs[i]))}
 
 		if !s.begun && !s.start.AfterStart(k, s.memtable.partitioner) {
@@ -93,6 +96,10 @@ func (s *scan) Next() (row.Partition, error) {
 		return p, nil
 	}
 }
+
+// recordsAhead is how far scan.Next prefetches. Records lie in the arena in the order of their writes, and not of their
+// keys, so each of them would otherwise wait for a cache miss.
+const recordsAhead = 4
 
 // fill fetches the next batch of records. It returns false if there are none.
 func (s *scan) fill() bool {
