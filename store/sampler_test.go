@@ -208,9 +208,24 @@ func TestRewriteReadsSequentially(t *testing.T) {
 	}
 }
 
-// TestSamplesOfOverwrittenTableTakeTurns checks the cost and the accuracy of sampling a table under overwrites.
+// TestSamplesOfOverwrittenTableTakeTurns checks the cost and the accuracy of sampling a table under overwrites. One
+// estimate has a standard error of 0.03, so it checks the mean of several tables.
 func TestSamplesOfOverwrittenTableTakeTurns(t *testing.T) {
-	const rows, rounds = 8000, 5
+	const tables = 12
+	var mean float64
+	for i := range tables {
+		mean += estimateAfterOverwrites(t, 8000+60*i) / tables
+	}
+
+	// Without the extrapolation, the estimate would lack the overwrites of one and a half rounds.
+	if want := 5. / 11; math.Abs(mean-want) > 0.045 {
+		t.Errorf("%.2f is garbage, want %.2f", mean, want)
+	}
+}
+
+// estimateAfterOverwrites overwrites five sixths of a table in five rounds, and returns its estimated share of garbage.
+func estimateAfterOverwrites(t *testing.T, rows int) (share float64) {
+	const rounds = 5
 	inGarbageLab(t, func(x *garbageLab) {
 		x.put(0, rows, math.MaxInt32, 0)
 		x.shard(64 << 10)
@@ -224,10 +239,9 @@ func TestSamplesOfOverwrittenTableTakeTurns(t *testing.T) {
 			}
 		}
 
-		// Without the extrapolation, the estimate would lack the overwrites of one and a half rounds.
 		g := x.Garbage(x.def.ID)
-		if got, want := float64(g.GarbageBytes)/float64(g.Bytes), 5./11; math.Abs(got-want) > 0.045 {
-			x.t.Errorf("%.2f is garbage, want %.2f", got, want)
-		}
+		share = float64(g.GarbageBytes) / float64(g.Bytes)
 	}, "enabled", "false")
+	t.Logf("%d rows: %.3f", rows, share)
+	return share
 }
