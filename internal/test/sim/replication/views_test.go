@@ -835,8 +835,10 @@ func TestViewGroupsUnderFaults(t *testing.T) {
 				})
 			}
 			r.RunFor(3 * time.Second)
-			r.Define("CREATE MATERIALIZED VIEW ks.byv AS SELECT * FROM ks.b WHERE v IS NOT NULL AND k IS NOT NULL AND " +
-				"c IS NOT NULL PRIMARY KEY (v, k, c)")
+			r.Define(
+				"CREATE MATERIALIZED VIEW ks.byv AS SELECT * FROM ks.b WHERE v IS NOT NULL AND k IS NOT NULL AND " +
+					"c IS NOT NULL PRIMARY KEY (v, k, c)",
+			)
 			r.RunFor(5 * time.Second)
 			r.AddNode()
 			r.Inject(r.Nodes[:3], sim.PlanFaults(r.Rand(), 3, r.Elapsed(), end))
