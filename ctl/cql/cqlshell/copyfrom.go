@@ -19,7 +19,7 @@ import (
 )
 
 // importer is the state of a running COPY FROM. A row that fails is reported and saved, and does not stop the others.
-// No row is sent twice, because a counter would count it twice.
+// A row that may have been applied is not retried, because a counter would count it twice.
 type importer struct {
 	*copyCommand
 	shell     *Shell

@@ -55,6 +55,9 @@ type rowSender struct {
 	file     string
 	window   int
 	inFlight []*rowChunk // the oldest first
+
+	// isResending is set from a row that had to be sent again until no chunk is in flight.
+	isResending bool
 }
 
 // run sends rows until the channel is closed, or there is a reason to stop. It returns once all rows that it has sent
@@ -89,8 +92,10 @@ func (s *rowSender) next(ctx context.Context, rows <-chan importRow) (_ importRo
 			}
 		}
 
+		s.finishOldest(ctx)
+
 		// If the node has lost the statement, the other chunks must be sent again too before a new one overtakes them.
-		if wasResent := s.finishOldest(ctx); wasResent {
+		if s.isResending {
 			s.finishAll(ctx)
 		}
 	}
@@ -136,9 +141,8 @@ func (s *rowSender) finishAll(ctx context.Context) {
 	}
 }
 
-// finishOldest waits for the oldest chunk, and counts or saves its rows. It reports whether it had to send any of them
-// again.
-func (s *rowSender) finishOldest(ctx context.Context) (wasResent bool) {
+// finishOldest waits for the oldest chunk, and counts or saves its rows.
+func (s *rowSender) finishOldest(ctx context.Context) {
 	chunk := s.inFlight[0]
 	s.inFlight = slices.Delete(s.inFlight, 0, 1)
 	errs := chunk.requests.Wait(chunk.ctx)
@@ -153,13 +157,21 @@ func (s *rowSender) finishOldest(ctx context.Context) (wasResent bool) {
 	for i, row := range chunk.rows {
 		err := errs[i]
 		// The node has not run such a request, so not even a counter is added twice.
-		if hasCode(err, helenus.CodeUnprepared) && s.timeout == nil {
+		isUnprepared := hasCode(err, helenus.CodeUnprepared)
+		// A later row succeeds if the statement has been prepared again meanwhile, as by another import. A resent row
+		// of the same key has a newer timestamp, and would win unless the later row is repeated too.
+		mayBeOverwritten := s.isResending && err == nil && !s.isCounter
+		mustResend := isUnprepared || mayBeOverwritten
+		if mustResend && s.timeout == nil {
 			err = s.resend(ctx, row)
-			wasResent = true
+			s.isResending = true
 		}
 		s.note(row, err)
 	}
-	return wasResent
+
+	if len(s.inFlight) == 0 {
+		s.isResending = false
+	}
 }
 
 // resend writes a row whose statement may have to be prepared again.

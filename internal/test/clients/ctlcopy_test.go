@@ -12,6 +12,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -296,6 +297,88 @@ func TestShellImportsFromPausingPipe(t *testing.T) {
 	defer sh.Close()
 	if ok, _ := sh.Run(t.Context()); !ok || stored() != "1 1000 null" {
 		t.Errorf("success: %v; the table has %s\n%s", ok, stored(), &out)
+	}
+}
+
+// lateUnpreparedConn delays the response that a statement is not prepared.
+type lateUnpreparedConn struct {
+	net.Conn
+	hold func()
+}
+
+// Read implements net.Conn.
+func (c lateUnpreparedConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if strings.Contains(string(p[:n]), "Prepared query with ID") {
+		c.hold()
+	}
+	return n, err
+}
+
+// TestShellImportKeepsOrderOfResentRows checks that the last row of a key wins if the node refuses an earlier row as
+// unprepared, but accepts the last one because another import has prepared the statement again.
+func TestShellImportKeepsOrderOfResentRows(t *testing.T) {
+	const before = 15 // more than the rows that COPY examines before it sends any
+	for _, c := range []struct{ kind, atPause, overtaken, want string }{
+		{"int", "1 15", "1 2 null", "1 2 null"},
+		{"counter", "1 120", "1 122 null", "1 222 null"},
+	} {
+		t.Run(c.kind, func(t *testing.T) {
+			n, conn := copyNode(t)
+			n.mustRun(t, fmt.Sprintf("CREATE TABLE f.t (k int PRIMARY KEY, a %s);", c.kind))
+			writeExactly(t, "other", "1,0\n")
+			stored := func() string { return sortedRows(t, conn, "f.t", (*types.Type).FormatLiteral) }
+			await := func(want string) {
+				testagent.Eventually(t, want, func() string { return strings.TrimPrefix(stored()+".", want+".") })
+			}
+
+			refused, released := make(chan struct{}), make(chan struct{})
+			hold := sync.OnceFunc(func() {
+				close(refused)
+				select {
+				case <-released:
+				case <-t.Context().Done():
+				}
+			})
+			dial := func(ctx context.Context, address string) (net.Conn, error) {
+				conn, err := new(anyPort).Dial(ctx, address)
+				return lateUnpreparedConn{Conn: conn, hold: hold}, err
+			}
+
+			line := 0
+			input := linesFunc(func() (string, error) {
+				line++
+				switch line {
+				case before + 1:
+					await(c.atPause)
+					n.mustRun(t, fmt.Sprintf("ALTER TABLE f.t ADD other %s;", c.kind))
+					return "1,100\n", nil
+				case before + 2:
+					<-refused
+					n.mustRun(t, "COPY f.t (k, a) FROM 'other';")
+					return "1,2\n", nil
+				case before + 3:
+					await(c.overtaken)
+					close(released)
+					return "", io.EOF
+				}
+				return fmt.Sprintf("1,%d\n", line), nil
+			})
+
+			var out strings.Builder
+			sh, err := cqlshell.New(t.Context(), cqlshell.Options{Out: &out, Err: &out, Rows: input,
+				In: cqlshell.Text([]byte("COPY f.t (k, a) FROM STDIN;")),
+				Connect: func(ctx context.Context, _ cqlshell.Login) (*client.Conn, error) {
+					return client.Connect(ctx, n.addr, client.Config{Consistency: helenus.One, Dial: dial})
+				}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer sh.Close()
+			if ok, _ := sh.Run(t.Context()); !ok || stored() != c.want {
+				t.Errorf("success: %v; the table has %s, want %s\n%s", ok, stored(), c.want, &out)
+			}
+		})
 	}
 }
 
