@@ -150,6 +150,26 @@ func TestFlushInParts(t *testing.T) {
 	})
 }
 
+// TestLargeFlushIsCutIntoShards also checks that a flush of less than a shard stays whole.
+func TestLargeFlushIsCutIntoShards(t *testing.T) {
+	for keys, want := range map[int]int{10: 1, 160: 4, 2000: 8} {
+		s, def := openTiny(t, vfstest.NewMem(), func(o *Options) {
+			o.ManualCompaction = true
+			o.MemtableBytes, o.LogBytesMax = 64<<20, 1<<30
+			o.ShardBytes, o.FlushPartBytes = 64<<10, 1
+		})
+		for key := range keys {
+			text := fmt.Sprintf("partition %d\nrow a,1 v=1@1 w=%s@1", key, strings.Repeat("w", 1000))
+			must(t, <-apply(s, mutate(t, []*schema.Table{def}, text)).done)
+		}
+		must(t, s.Flush(t.Context(), def.ID))
+		if got := s.Tables()[0].Files; got != want || len(values(t, s, def)) != keys {
+			t.Errorf("%d partitions are in %d SSTables, want %d", keys, got, want)
+		}
+		must(t, s.Close())
+	}
+}
+
 func TestTablesFlushSideBySide(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var flushes slowFlushes

@@ -249,7 +249,18 @@ func (t *table) adjustFlushParts(flushedBytes int64) {
 
 // partsFor returns the number of SSTables to which a memtable is written, each by its own goroutine.
 func (t *table) partsFor(g *tableMemtable) int {
-	return max(1, min(t.flushParts, t.fullParts(g)))
+	return max(1, min(max(t.flushParts, t.shardParts(g)), t.fullParts(g)))
+}
+
+// shardParts returns into how many parts a memtable must be cut for none to exceed a shard. On a mostly full disk,
+// larger SSTables do not fit into one step of a merge, which would first have to rewrite them only to split them.
+func (t *table) shardParts(g *tableMemtable) int {
+	// Halving keeps the parts of different flushes either disjoint or nested.
+	parts := 1
+	for 2*parts <= t.store.opts.memtableShards() && g.memtable.Stats().Used > int64(parts)*t.shardBytes() {
+		parts *= 2
+	}
+	return parts
 }
 
 // fullParts returns how many times a memtable holds flushPartBytes.
