@@ -344,17 +344,9 @@ func TestEntriesNeedFingerprint(t *testing.T) {
 		return o
 	}
 	o, other := flushed(1), flushed(2)
-	hasEntries := func(s *Store) bool {
-		table := s.table(def.ID)
-		set := table.indexes.Entries(table.version.Load().files[0], table.indexes.All()[0])
-		if set != nil {
-			must(t, set.Unref())
-		}
-		return set != nil
-	}
 	s, err := o.open(o.mem)
 	must(t, err)
-	if !hasEntries(s) {
+	if !hasEntries(t, s, def.ID) {
 		t.Fatal("a restart has discarded the entries of an unchanged SSTable")
 	}
 	must(t, s.Close())
@@ -370,15 +362,25 @@ func TestEntriesNeedFingerprint(t *testing.T) {
 	s, err = o.open(o.mem)
 	must(t, err)
 	defer s.Close()
-	if hasEntries(s) {
+	if hasEntries(t, s, def.ID) {
 		t.Error("the entries of the old SSTable are in use")
 	}
 	must(t, s.table(def.ID).buildIndexes(ctx, nil, nil))
 	c := everything(o.def)
 	c.Predicates = []row.Predicate{{Column: o.def.Column("v"), Values: [][]byte{number(2)}}}
-	if !hasEntries(s) || rowsOf(t, o.def, func() (row.Partitions, error) { return s.Read(c, Blocking) }, c) == "" {
+	if !hasEntries(t, s, def.ID) || rowsOf(t, o.def, func() (row.Partitions, error) { return s.Read(c, Blocking) }, c) == "" {
 		t.Error("the index does not find the row of the new SSTable")
 	}
+}
+
+// hasEntries reports whether the first SSTable of a table has entries for its first index.
+func hasEntries(t *testing.T, s *Store, id schema.TableID) bool {
+	table := s.table(id)
+	set := table.indexes.Entries(table.version.Load().files[0], table.indexes.All()[0])
+	if set != nil {
+		must(t, set.Unref())
+	}
+	return set != nil
 }
 
 // TestEntriesOfAnotherFile: a table that was emptied begins again with the names of its

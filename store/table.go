@@ -157,7 +157,7 @@ func newTable(s *Store, def *schema.Table) *table {
 	t.transactionIDs.init(t, 0)
 	t.compactionIDs.init(t, 1)
 	t.def.Store(def)
-	t.indexes = s.indexes.NewSet(def, t.dirs, t.newTxnID)
+	t.indexes = s.indexes.NewSet(def, t.dirs)
 	if s.Caches.rows != nil {
 		t.rowCacheID.Store(s.Caches.rows.cache.NextFile())
 	}

@@ -178,7 +178,7 @@ func inParallel(todo []missingEntries, workers int, build func(missingEntries) e
 func (se *Set) indexFile(ctx context.Context, m missingEntries, kind elastic.Kind) (err error) {
 	f, x := m.file, m.index
 	dir := entriesDir(f.Dir(), x)
-	if err := sstable.RemoveComponents(se.storage.opts.FS, dir, f.Descriptor()); err != nil {
+	if err := se.removeForRebuild(dir, f.Descriptor()); err != nil {
 		return err
 	}
 	se.storage.opts.Scheduler.Run(kind, func() {

@@ -43,14 +43,12 @@ func stampOf(base *sstable.Table) []sstable.Interval {
 }
 
 // writeEntrySet writes the SSTable of entries for base. terms must be at least the number of partitions in ps.
+//
+// It needs no transaction. Entries replace nothing, and those that a crash leaves without TOC.txt are built again.
 func (se *Set) writeEntrySet(x *Index, base *sstable.Table, terms int64, ps row.Partitions) error {
 	s, to := se.storage, entriesDir(base.Dir(), x)
 	d := base.Descriptor()
 	if err := s.opts.FS.MkdirAll(to); err != nil {
-		return errors.Join(err, ps.Close())
-	}
-	txn, err := sstable.Begin(s.opts.FS, to, sstable.OpFlush, se.newTxnID())
-	if err != nil {
 		return errors.Join(err, ps.Close())
 	}
 
@@ -58,13 +56,12 @@ func (se *Set) writeEntrySet(x *Index, base *sstable.Table, terms int64, ps row.
 		ps = &bucketWriter{storage: s, index: x, terms: ps, name: to + "/" + SortingPrefix + d.String() + ".runs",
 			hasBuckets: x.servesRanges() && terms > s.shape.fanout}
 	}
-	_, err = sstable.Write(sstable.WriterOptions{
+	_, err := sstable.Write(sstable.WriterOptions{
 		FS:               s.opts.FS,
 		Dir:              to,
 		Table:            x.Table,
 		Partitioner:      Partitioner{},
 		Descriptor:       d,
-		Txn:              txn,
 		Keys:             terms,
 		HostID:           s.opts.HostID,
 		Intervals:        stampOf(base),
@@ -73,13 +70,27 @@ func (se *Set) writeEntrySet(x *Index, base *sstable.Table, terms int64, ps row.
 		ColumnIndexBytes: seekBytes,
 	}, ps)
 	if err != nil {
-		return errors.Join(err, txn.Abort())
+		return errors.Join(err, se.removeForRebuild(to, d))
 	}
+	return nil
+}
 
-	if err := txn.Commit(); err != nil {
+// checkComplete returns an error that matches fs.ErrNotExist unless the entries in dir have been written to their end.
+func (se *Set) checkComplete(dir string, d sstable.Descriptor) error {
+	_, err := se.storage.opts.FS.Stat(dir + "/" + d.File(sstable.TOC))
+	return err
+}
+
+// removeForRebuild deletes incomplete, corrupt or foreign entries, so that new ones can take their name.
+func (se *Set) removeForRebuild(dir string, d sstable.Descriptor) error {
+	fsys := se.storage.opts.FS
+	isIncomplete := errors.Is(se.checkComplete(dir, d), fs.ErrNotExist)
+	if err := sstable.RemoveComponents(fsys, dir, d); err != nil || isIncomplete {
 		return err
 	}
-	return txn.Release()
+
+	// Otherwise a crash could bring the old TOC.txt back, which would mark half-written entries as complete.
+	return fsys.SyncDir(dir)
 }
 
 // Open opens the index entries that belong to f, one of the table's SSTables, as far as they exist. The caller must
@@ -100,8 +111,7 @@ func (se *Set) Published(files []*sstable.Table) {
 
 func (se *Set) openEntrySet(f *sstable.Table, x *Index) error {
 	s, dir := se.storage, entriesDir(f.Dir(), x)
-	_, err := s.opts.FS.Stat(dir + "/" + f.Descriptor().File(sstable.Data))
-	if errors.Is(err, fs.ErrNotExist) { // not built yet
+	if err := se.checkComplete(dir, f.Descriptor()); err != nil {
 		return err
 	}
 
@@ -244,8 +254,8 @@ func (se *Set) removeEntrySets(dir string, gone func(sstable.Descriptor) bool) e
 	return err
 }
 
-// Recover runs at startup, before any SSTable is opened. It deletes incomplete entries, and entries whose index or
-// SSTable no longer exists.
+// Recover runs at startup, before any SSTable is opened. It deletes the entries whose index or SSTable no longer
+// exists, and finishes the transactions with which 0.6.0 wrote entries.
 func (se *Set) Recover() error {
 	fsys := se.storage.opts.FS
 	for _, dir := range se.dirs {

@@ -73,11 +73,10 @@ func (s *Storage) Woken() <-chan struct{} { return s.wake }
 
 // A Set is the secondary indexes of one table, with the open entries of its SSTables. It is safe for concurrent use.
 type Set struct {
-	storage  *Storage
-	dirs     []string // the table's directory in each data directory
-	newTxnID func() [16]byte
-	def      atomic.Pointer[schema.Table]
-	indexes  atomic.Pointer[[]*Index] // the indexes in def that need entries
+	storage *Storage
+	dirs    []string // the table's directory in each data directory
+	def     atomic.Pointer[schema.Table]
+	indexes atomic.Pointer[[]*Index] // the indexes in def that need entries
 
 	buildMutex lock.Mutex // held during Build
 
@@ -92,9 +91,9 @@ type Set struct {
 	wasted  map[*sstable.Table]int64 // see AddWaste
 }
 
-// NewSet returns the indexes of a table that is stored in dirs. newTxnID returns unique ids for SSTable transactions.
-func (s *Storage) NewSet(def *schema.Table, dirs []string, newTxnID func() [16]byte) *Set {
-	t := &Set{storage: s, dirs: dirs, newTxnID: newTxnID, names: map[string]bool{}, users: map[string]int{}}
+// NewSet returns the indexes of a table that is stored in dirs.
+func (s *Storage) NewSet(def *schema.Table, dirs []string) *Set {
+	t := &Set{storage: s, dirs: dirs, names: map[string]bool{}, users: map[string]int{}}
 	t.wasted = map[*sstable.Table]int64{}
 	t.SetDefinition(def)
 	return t
