@@ -3,6 +3,7 @@ package store
 import (
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -13,6 +14,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/elastic"
 	"helenus/internal/vfs/vfstest"
+	"helenus/store/commitlog"
 )
 
 // chargedOwner charges virtual time for each completed write, in place of the CPU time of applying it.
@@ -152,7 +154,7 @@ func TestFlushInParts(t *testing.T) {
 
 // TestLargeFlushIsCutIntoShards also checks that a flush of less than a shard stays whole.
 func TestLargeFlushIsCutIntoShards(t *testing.T) {
-	for keys, want := range map[int]int{10: 1, 160: 4, 2000: 8} {
+	for keys, want := range map[int]int{10: 1, 100: 4, 2000: 8} {
 		s, def := openTiny(t, vfstest.NewMem(), func(o *Options) {
 			o.ManualCompaction = true
 			o.MemtableBytes, o.LogBytesMax = 64<<20, 1<<30
@@ -167,6 +169,50 @@ func TestLargeFlushIsCutIntoShards(t *testing.T) {
 			t.Errorf("%d partitions are in %d SSTables, want %d", keys, got, want)
 		}
 		must(t, s.Close())
+	}
+}
+
+// niceRecorder records the highest nice value with which work has run.
+type niceRecorder struct {
+	elastic.OS
+	mu      sync.Mutex
+	highest int
+}
+
+func (r *niceRecorder) Run(nice int, work func(elastic.ThreadID)) {
+	r.mu.Lock()
+	r.highest = max(r.highest, nice)
+	r.mu.Unlock()
+	work(0)
+}
+
+// TestUrgentCompactionHasNoSlowPart checks that a backlog raises the priority of everything that a compaction waits for.
+func TestUrgentCompactionHasNoSlowPart(t *testing.T) {
+	threads := &niceRecorder{}
+	o := tiny(vfstest.NewMem(), commitlog.Group, rand.New(rand.NewPCG(1, 1)))
+	o.ManualCompaction = true
+	o.manualIndexing = true
+	o.Scheduler = elastic.New(threads, 1, 1)
+	def := definition(t, 0, 864000)
+	def.Indexes = testIndexes[:1]
+	def = def.Finish()
+	s, err := Open(o, schemaOf(def), 1)
+	must(t, err)
+	defer s.Close()
+
+	for key := range 2 {
+		must(t, put(t, s, def, key, 1))
+		must(t, s.Flush(t.Context(), def.ID))
+	}
+
+	threads.highest = 0
+	o.Scheduler.SetBacklog(elastic.Compaction, backlogMax)
+	must(t, s.Compact(t.Context(), def.ID))
+	if !hasEntries(t, s, def.ID) {
+		t.Fatal("the output has no index entries")
+	}
+	if threads.highest > 0 {
+		t.Errorf("a part of the compaction ran with nice %d", threads.highest)
 	}
 }
 

@@ -121,10 +121,13 @@ func (se *Set) indexAndOpen(ctx context.Context, m missingEntries) error {
 
 // BuildFor builds the entries of a compaction's outputs before they become visible, on up to workers goroutines. An
 // error is only logged: Published then finds the entries missing and requests a Build.
+//
+// The work has the priority of compactions. With a lower one, a compaction that must free space on a busy node would
+// wait for a thread that gets a tenth of a core.
 func (se *Set) BuildFor(ctx context.Context, files []*sstable.Table, workers int) {
 	all, release := se.useIndexes()
 	defer release()
-	se.indexOutputs(ctx, files, all, workers, elastic.IndexBuild)
+	se.indexOutputs(ctx, files, all, workers, elastic.Compaction)
 }
 
 // BuildForStaged is BuildFor for streamed SSTables that are still in their staging directory; see MoveEntries. The
@@ -135,7 +138,9 @@ func (se *Set) BuildForStaged(ctx context.Context, files []*sstable.Table) error
 	}
 	defer se.storage.stagedMutex.Unlock()
 
-	se.BuildFor(ctx, files, se.storage.opts.Builders())
+	all, release := se.useIndexes()
+	defer release()
+	se.indexOutputs(ctx, files, all, se.storage.opts.Builders(), elastic.IndexBuild)
 	return nil
 }
 
