@@ -10,8 +10,8 @@ import (
 // Kind is a kind of elastic work.
 type Kind uint8
 
-// Compaction includes cleanup, scrub and verify. IndexBuild includes the builds of materialized views.
-// Streaming includes imports.
+// Compaction includes cleanup, scrub, verify and the index entries of the outputs. IndexBuild includes the builds of
+// materialized views. Streaming includes imports.
 const (
 	LongRead Kind = iota
 	Flush

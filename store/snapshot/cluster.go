@@ -65,10 +65,7 @@ func writeNew(fsys vfs.FS, name string, content []byte) error {
 	if err != nil {
 		return err
 	}
-	_, err = f.Write(content)
-	if err == nil {
-		err = f.Sync()
-	}
+	err = vfs.WriteDurablyAt(f, content, 0)
 	return errors.Join(err, f.Close())
 }
 
