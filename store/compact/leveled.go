@@ -120,13 +120,7 @@ func (l *levels) sizeTieredZero(s State, o Options) *Task {
 		return nil
 	}
 	o.MinThreshold, o.MaxThreshold = 4, levelZeroTasks
-	idle := idleOf(l[0])
-	slices.SortFunc(idle, func(a, b Info) int {
-		if less(&a, &b) {
-			return -1
-		}
-		return 1
-	})
+	idle := sortedBy(idleOf(l[0]), bySize)
 	if bucket := bestBucket(idle, s, o); len(bucket) > 0 {
 		return &Task{Reason: "level 0 backlog", Inputs: ids(bucket)}
 	}

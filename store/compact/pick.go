@@ -20,8 +20,7 @@ func Pick(tables []Info, s State, o Options) *Task {
 	if !o.Enabled {
 		return nil
 	}
-	tables = slices.Clone(tables)
-	sort.Slice(tables, func(i, j int) bool { return less(&tables[i], &tables[j]) })
+	tables = sortedBy(tables, bySize)
 	for _, group := range groups(tables, o) {
 		if t := pickIn(group, tables, s, o); t != nil {
 			t.cutAtGaps(group, s, o)
@@ -110,12 +109,27 @@ func (o Options) levelAfter(written int64) int32 {
 	return int32(level)
 }
 
-// less orders by size, then by name, so that equal input gives equal output.
-func less(a, b *Info) bool {
+// bySize orders by size, then by name, so that equal input gives equal output.
+func bySize(a, b *Info) int {
 	if a.Bytes != b.Bytes {
-		return a.Bytes < b.Bytes
+		return cmp.Compare(a.Bytes, b.Bytes)
 	}
-	return a.ID.String() < b.ID.String()
+	return cmp.Or(cmp.Compare(a.ID.Version, b.ID.Version), cmp.Compare(a.ID.ID, b.ID.ID))
+}
+
+// sortedBy returns a stably sorted copy. It sorts indexes, because an Info is too large to swap and to pass by value.
+func sortedBy[T any](items []T, compare func(a, b *T) int) []T {
+	order := make([]int, len(items))
+	for i := range order {
+		order[i] = i
+	}
+	slices.SortFunc(order, func(i, j int) int { return cmp.Or(compare(&items[i], &items[j]), i-j) })
+
+	out := make([]T, len(items))
+	for to, from := range order {
+		out[to] = items[from]
+	}
+	return out
 }
 
 // groups partitions SSTables by repair state, unrepaired first.
@@ -210,7 +224,7 @@ const (
 
 // sized is an SSTable with the size that decides its tier.
 type sized struct {
-	Info
+	*Info
 	tierBytes int64
 }
 
@@ -220,7 +234,7 @@ func byTier(tables []Info, s State, o Options) []sized {
 	out := make([]sized, len(tables))
 	var owned ownedRanges
 	for i, t := range tables {
-		out[i] = (sized{t, t.Bytes})
+		out[i] = sized{&tables[i], t.Bytes}
 		if o.isShard(t) && t.Keys >= densityKeysMin {
 			if owned == nil {
 				owned = ownedRangesOf(s)
@@ -248,11 +262,11 @@ next:
 			if isSimilar || bothAreSmall {
 				n := int64(len(b.tables))
 				b.average = (b.average*n + t.tierBytes) / (n + 1)
-				b.tables = append(b.tables, t.Info)
+				b.tables = append(b.tables, *t.Info)
 				continue next
 			}
 		}
-		all = append(all, &bucket{t.tierBytes, []Info{t.Info}})
+		all = append(all, &bucket{t.tierBytes, []Info{*t.Info}})
 	}
 	var out [][]Info
 	for _, b := range all {
@@ -286,6 +300,10 @@ func mergeable(tables []Info, threshold int, s State, o Options) []Info {
 	}
 	sets := connected(tables, func(t Info) span { return span{t.First.Prefix, t.Last.Prefix} })
 	for _, set := range sets {
+		if len(set) < min(threshold, o.MaxThreshold+1) {
+			continue
+		}
+
 		deepest := slices.MaxFunc(sections(set, s), func(a, b []Info) int { return len(a) - len(b) })
 		if len(deepest) > o.MaxThreshold {
 			return deepest[:o.MaxThreshold]
@@ -335,9 +353,12 @@ func overlap(a, b *Info, s State) bool {
 // or expired, and older than GCBefore. In addition, its tombstones shadow nothing: all data in the memtables and in
 // the overlapping SSTables that remain is newer, or dead by itself.
 func fullyExpired(candidates, all []Info, s State, o Options) []Info {
-	out := slices.DeleteFunc(slices.Clone(candidates), func(t Info) bool {
-		return !t.purgeable(o) || t.MaxTimestamp >= s.MemtableMinTimestamp
-	})
+	var out []Info
+	for i := range candidates {
+		if t := &candidates[i]; t.purgeable(o) && t.MaxTimestamp < s.MemtableMinTimestamp {
+			out = append(out, *t)
+		}
+	}
 	if o.IgnoreOverlaps || len(out) == 0 {
 		return out
 	}

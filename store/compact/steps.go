@@ -73,14 +73,14 @@ func halve(tables []*sstable.Table, s span, shardBytes int64) (borders []uint64,
 
 // connected returns the sets of SSTables that overlap directly or through others, in token order.
 func connected[T any](tables []T, spanOf func(T) span) (out [][]T) {
-	var last uint64
-	for _, t := range slices.SortedStableFunc(slices.Values(tables), func(a, b T) int {
-		return cmp.Compare(spanOf(a).first, spanOf(b).first)
-	}) {
-		if len(out) == 0 || spanOf(t).first > last {
-			out = append(out, nil)
+	tables = sortedBy(tables, func(a, b *T) int { return cmp.Compare(spanOf(*a).first, spanOf(*b).first) })
+	for len(tables) > 0 {
+		n := 1
+		for last := spanOf(tables[0]).last; n < len(tables) && spanOf(tables[n]).first <= last; n++ {
+			last = max(last, spanOf(tables[n]).last)
 		}
-		out[len(out)-1], last = append(out[len(out)-1], t), max(last, spanOf(t).last)
+		out = append(out, tables[:n:n])
+		tables = tables[n:]
 	}
 	return out
 }

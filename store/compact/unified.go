@@ -297,8 +297,7 @@ func (o *Options) unifiedLevels(tables []Info, owned ownedRanges, s State) (out 
 // sections returns the maximal sets of SSTables that all overlap each other, in token order. An SSTable that spans a
 // wide range can be in several sections.
 func sections(tables []Info, s State) (out [][]Info) {
-	tables = slices.Clone(tables)
-	slices.SortStableFunc(tables, func(a, b Info) int { return row.CompareKeys(a.First, b.First, s.Compare) })
+	tables = sortedBy(tables, func(a, b *Info) int { return row.CompareKeys(a.First, b.First, s.Compare) })
 	var active []Info
 	for _, t := range tables {
 		isOver := func(a Info) bool { return row.CompareKeys(a.Last, t.First, s.Compare) < 0 }

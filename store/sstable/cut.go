@@ -33,7 +33,7 @@ func Cut(tables []*Table, p token.Partitioner, ranges []token.Range, leastBytes,
 	var candidates []token.Token
 	var spans []wantedSpan
 	for _, t := range tables {
-		if s, ok := wantedSpanOf(t, p, ranges); ok {
+		if s, ok := wantedSpanOf(t, ranges); ok {
 			spans = append(spans, s)
 			if first != last && window.Contains(s.last) {
 				candidates = append(candidates, s.last)
@@ -61,11 +61,11 @@ type wantedSpan struct {
 }
 
 // wantedSpanOf reports false if an SSTable overlaps none of the normalized ranges.
-func wantedSpanOf(t *Table, p token.Partitioner, ranges []token.Range) (wantedSpan, bool) {
+func wantedSpanOf(t *Table, ranges []token.Range) (wantedSpan, bool) {
 	if t.openErr != nil {
 		return wantedSpan{}, false
 	}
-	s := wantedSpan{p.Token(t.FirstKey().Bytes), p.Token(t.LastKey().Bytes), t.Bytes()}
+	s := wantedSpan{t.summary.first.token, t.summary.last.token, t.Bytes()}
 	for _, r := range slices.Backward(ranges) {
 		if t.Overlaps(r) {
 			if !r.Contains(s.last) {

@@ -176,7 +176,7 @@ func (t *Table) spans(ranges []token.Range) (out []span, err error) {
 		return nil, t.openErr
 	}
 
-	first, last := t.opts.Partitioner.Token(t.FirstKey().Bytes), t.opts.Partitioner.Token(t.LastKey().Bytes)
+	first, last := t.summary.first.token, t.summary.last.token
 	for _, r := range ranges {
 		s := span{0, t.data.size}
 		if r.Contains(first) && r.Contains(last) {

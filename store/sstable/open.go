@@ -234,7 +234,7 @@ func (op opener) readCompression() error {
 func (op opener) readLookup() error {
 	op.files.countBytes()
 	if op.layout.trie {
-		op.summary = &summary{first: op.meta.FirstKey, last: op.meta.LastKey}
+		op.summary = &summary{first: op.newKeyBound(op.meta.FirstKey), last: op.newKeyBound(op.meta.LastKey)}
 		return nil
 	}
 	var missing []Component

@@ -22,8 +22,19 @@ type summary struct {
 	partitioner token.Partitioner
 	tableBytes  int64 // the size of the samples and of their offsets in the file
 	indexBytes  int64
-	first, last []byte // keys of the SSTable
+	first, last keyBound
 }
+
+// keyBound is the first or last key of an SSTable. Its token is kept, because reads, compactions and streams compare it
+// for every SSTable of a table.
+type keyBound struct {
+	key   []byte
+	token token.Token
+}
+
+func (op opener) newKeyBound(key []byte) keyBound { return keyBound{key, op.opts.Partitioner.Token(key)} }
+
+func (b *keyBound) rowKey() row.Key { return row.Key{Prefix: b.token.Prefix, Bytes: b.key} }
 
 // samples is an ascending list of token prefixes, each with the offset at which a segment of some file begins.
 //
@@ -85,10 +96,10 @@ func (op opener) openSummary(file *blockFile) (*summary, error) {
 	s.samples = op.newSamples(file, count, s.decodePage)
 
 	at := summaryHeadBytes + s.tableBytes
-	for _, key := range []*[]byte{&s.first, &s.last} {
+	for _, bound := range []*keyBound{&s.first, &s.last} {
 		size := min(int64(file.decoderAt(at, 4).u32()), math.MaxUint16)
 		d = file.decoderAt(at, 4+size)
-		*key = d.block32()
+		*bound = op.newKeyBound(d.block32())
 		if d.err != nil {
 			return nil, file.invalid(at, d.err)
 		}
@@ -218,7 +229,7 @@ func (s *summary) decodePage(page int, dst []byte) error {
 		}
 		prefix := s.partitioner.Prefix(key)
 		switch {
-		case first+i == 0 && (offset != 0 || !bytes.Equal(key, s.first)):
+		case first+i == 0 && (offset != 0 || !bytes.Equal(key, s.first.key)):
 			return s.file.corrupt(-1, errors.New("the first entry is not the first key"))
 		case i > 0 && (offset <= lastOffset || compareKeys(s.partitioner, lastPrefix, last, prefix, key) >= 0):
 			return s.file.corrupt(-1, fmt.Errorf("summary entry %d is out of order", first+i))

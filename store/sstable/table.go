@@ -277,7 +277,7 @@ func (t *Table) FirstKey() row.Key {
 	if t.openErr != nil {
 		return row.Key{Prefix: t.unreadableSpan.Left.Prefix}
 	}
-	return row.Key{Prefix: t.opts.Partitioner.Prefix(t.summary.first), Bytes: t.summary.first}
+	return t.summary.first.rowKey()
 }
 
 // LastKey returns the greatest key in token order. For a placeholder, it is an upper bound.
@@ -288,7 +288,7 @@ func (t *Table) LastKey() row.Key {
 		}
 		return greatestKey()
 	}
-	return row.Key{Prefix: t.opts.Partitioner.Prefix(t.summary.last), Bytes: t.summary.last}
+	return t.summary.last.rowKey()
 }
 
 // Covers reports whether a key is within the SSTable's key range.
@@ -447,6 +447,6 @@ func (t *Table) Overlaps(r token.Range) bool {
 		return t.unreadableSpan.Intersects(r)
 	}
 	// Compare whole tokens. With partitioners other than Murmur3, a range may end between two keys of the same prefix.
-	first, last := t.opts.Partitioner.Token(t.summary.first), t.opts.Partitioner.Token(t.summary.last)
+	first, last := t.summary.first.token, t.summary.last.token
 	return (r.Right.IsMin() || !r.Right.Less(first)) && (r.Left.IsMin() || r.Left.Less(last))
 }
