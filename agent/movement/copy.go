@@ -555,7 +555,7 @@ func (m *Mover) fetch(ctx context.Context, o copyParams, b *batch, onProgress fu
 // transfer copies the SSTables for c. The caller has fetched their Paxos state.
 func (m *Mover) transfer(ctx context.Context, c stream.Copy, total, done func(int64)) error {
 	if c.Ingest == nil {
-		c.Ingest = func(in *store.Incoming) error { return m.opts.Replica.Ingest(ctx, c.Table, in) }
+		c.Ingest = func(in *store.Incoming) error { return m.opts.Replica.Ingest(ctx, c.Table, in, c.Priority) }
 	}
 	return job.Tables{Metadata: m.opts.Metadata}.One(ctx, c.Table.ID, func() error {
 		return m.opts.Streams.Fetch(ctx, c, total, done)

@@ -82,7 +82,10 @@ const copyWaitMax = time.Minute
 // would merge them without that, and the source may be giving up the only other copy of its version. So the partitions
 // in which the SSTables differ from this node's data are written first. Writes that arrive after that comparison has
 // begun compare themselves with the SSTables.
-func (r *Replica) Ingest(ctx context.Context, t *schema.Table, in *store.Incoming) error {
+//
+// p is the priority of the stream. Those partitions need it too, or a replacement that may use its headroom for the
+// SSTables would wait for ever to write them.
+func (r *Replica) Ingest(ctx context.Context, t *schema.Table, in *store.Incoming, p store.WritePriority) error {
 	if added, err := r.ingestIfCompared(ctx, t, in, nil); added || err != nil {
 		return err
 	}
@@ -102,7 +105,7 @@ func (r *Replica) Ingest(ctx context.Context, t *schema.Table, in *store.Incomin
 		if err := r.barrier.drain(ctx); err != nil {
 			return err
 		}
-		if err := r.writeConflicts(ctx, files); err != nil {
+		if err := r.writeConflicts(ctx, files, p); err != nil {
 			return fmt.Errorf("update materialized views: %w", err)
 		}
 		if added, err := r.ingestIfCompared(ctx, t, in, views); added || err != nil {
@@ -137,14 +140,14 @@ func hasOtherView(views, known []*schema.Table) bool {
 	return false
 }
 
-func (r *Replica) writeConflicts(ctx context.Context, files *store.Received) error {
+func (r *Replica) writeConflicts(ctx context.Context, files *store.Received, p store.WritePriority) error {
 	epoch := r.opts.States.State().Epoch
 	writes, writing := errgroup.WithContext(ctx)
 	writes.SetLimit(conflictWritesMax)
 	err := files.EachConflict(writing, r.ViewLimits().PieceBytes, func(mutation []byte) error {
 		writes.Go(func() error {
 			done := make(WriteResult, 1)
-			r.Write(&LocalWrite{Epoch: epoch, Mutation: mutation, Owner: done, streamed: true,
+			r.Write(&LocalWrite{Epoch: epoch, Mutation: mutation, Owner: done, Priority: p, streamed: true,
 				Deadline: time.Now().Add(copyWaitMax)})
 			return <-done
 		})

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"regexp"
 	"slices"
+	"strings"
 	"strconv"
 	"testing"
 	"time"
@@ -161,6 +162,15 @@ func (c *fullCluster) awaitWritable() {
 	}
 }
 
+// divergeUsers leaves the first two nodes with different versions of a row whose table has a view. To update that view,
+// a replacement must apply a streamed row as a write, which it has to do with the space that it keeps for its copy.
+func (c *fullCluster) divergeUsers() {
+	c.MustCtl(c.Nodes[0], "pausehandoff")
+	c.StopAndWait(c.Nodes[1])
+	c.Must(c.Nodes[0], helenus.Quorum, "DELETE city FROM ks.users WHERE k = 1")
+	c.RestartAndWait(c.Nodes[1])
+}
+
 // inFullCluster runs a test on three full nodes, of which the last has died.
 func inFullCluster(t *testing.T, seed uint64, test func(c *fullCluster, dead *sim.Node)) {
 	layout := sim.Layout{Nodes: 3, Settings: sim.WithSettings(harness.RoomyLog, "commitlog_total_space", "512KiB",
@@ -171,8 +181,12 @@ func inFullCluster(t *testing.T, seed uint64, test func(c *fullCluster, dead *si
 
 	harness.Run(t, seed, layout, func(r *harness.Cluster) {
 		r.SetInstantReads(true)
-		r.Define(ballastTable("ks"))
+		r.Define(ballastTable("ks"), "CREATE TABLE ks.users (k int PRIMARY KEY, city int, age int)",
+			"CREATE MATERIALIZED VIEW ks.users_by_city AS SELECT * FROM ks.users "+
+				"WHERE k IS NOT NULL AND city IS NOT NULL PRIMARY KEY (city, k)")
+		r.Must(r.Nodes[0], helenus.All, "UPDATE ks.users SET city = 1, age = 1 WHERE k IN (1, 2)")
 		c := fillEqualDisks(r, "ks.ballast", r.Nodes, 30<<20)
+		c.divergeUsers()
 
 		dead := r.Nodes[2]
 		r.T.Logf("a disk has %s, and the dead node used %s", bytesize.Format(c.diskBytes),
@@ -216,12 +230,30 @@ func TestNodeDiesWhileAllAreFull(t *testing.T) {
 					c.awaitReplacement(fresh)
 					c.T.Logf("the replacement uses %s", bytesize.Format(fresh.UsedBytes()))
 
+					c.MustCtl(c.Nodes[0], "resumehandoff")
 					getOut(c)
 					c.awaitWritable()
+					if got := c.Count(c.coordinator(), helenus.All, "SELECT k FROM ks.users_by_city"); got != 1 {
+						c.Errorf("the view has %d rows, want 1", got)
+					}
 				})
 			})
 		}
 	}
+}
+
+// TestReplacementUpdatesViewsInHeadroom gives a replacement a disk on which its copy needs a part of the headroom, so
+// that it has no space for ordinary writes from its start.
+func TestReplacementUpdatesViewsInHeadroom(t *testing.T) {
+	testenv.NeedLong(t)
+	inFullCluster(t, 0, func(c *fullCluster, dead *sim.Node) {
+		fresh := c.NewReplacement(dead, false)
+		c.start(fresh, c.diskBytes-512<<10)
+		c.awaitReplacement(fresh)
+		if strings.Contains(fresh.Log(), "waiting for disk space") {
+			c.Errorf("a copy that fits has waited:\n%s", harness.QuietLog(fresh.Log()))
+		}
+	})
 }
 
 var (
