@@ -21,6 +21,9 @@ const (
 
 	// sparedMax is how many blocks one eviction may spare for their credit. It bounds the time under the lock.
 	sparedMax = 1024
+	// pinnedRunMax is after how many pinned blocks in a row an eviction gives up. Scans of many SSTables can pin all of a
+	// small cache, and every miss would then search the whole shard in vain.
+	pinnedRunMax = 32
 )
 
 func (s *slot) addHits(n int) { s.credit = uint8(min(int(s.credit)+n*hitCredit, creditMax)) }
@@ -61,14 +64,24 @@ func (s *shard) dequeueLocked(i int32) {
 	s.remove(byState, i)
 }
 
-// evictLocked evicts one block. It reports false if all are pinned.
+// evictLocked evicts one block. It reports false if it finds only pinned ones.
 func (s *shard) evictLocked() bool {
+	pinnedRun := 0
+
 	// No block has credit for more than creditMax rounds.
 	for spared := range (creditMax + 1) * len(s.entries) {
 		i := s.candidateLocked(spared)
 		at := &s.slots[i]
 		if at.linked {
 			s.collectHitsLocked(i)
+		}
+
+		pinnedRun++
+		if at.pins == 0 {
+			pinnedRun = 0
+		}
+		if pinnedRun > pinnedRunMax {
+			return false
 		}
 
 		hasCredit := at.credit > 0

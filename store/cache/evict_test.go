@@ -132,3 +132,21 @@ func BenchmarkWorkloadChange(b *testing.B) {
 		})
 	}
 }
+
+func TestMissInPinnedCacheVisitsFewBlocks(t *testing.T) {
+	const cacheBytes, blockBytes = 1 << 20, 1 << 10
+	c := New(budget.New("cache", cacheBytes))
+	defer c.Close()
+	for block := range uint64(cacheBytes / blockBytes) {
+		k := Key{File: 1, Block: block}
+		h := c.Insert(k, c.Reserve(k, blockBytes))
+		defer h.Release()
+	}
+
+	// A block that an eviction spares leaves probation.
+	h := c.Reserve(Key{File: 2}, blockBytes)
+	defer h.Release()
+	if visited := (cacheBytes - c.shards[0].probationBytes) / blockBytes; visited != pinnedRunMax {
+		t.Errorf("the eviction has visited %d blocks, want %d", visited, pinnedRunMax)
+	}
+}
