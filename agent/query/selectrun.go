@@ -320,6 +320,11 @@ func (r *selectRun) limits(x *execution) error {
 	if r.plan.distinct {
 		r.perPartition = 1
 	}
+
+	// Each partition is read in the order by which the rows are sorted, so only its first rows can be within the LIMIT.
+	if r.plan.sortBy > 0 && r.plan.group == nil {
+		r.perPartition = min(r.perPartition, r.rowsMax)
+	}
 	return nil
 }
 
