@@ -58,17 +58,17 @@ type Values struct {
 
 // ReadValues returns an iterator over the block of size components at the start of b.
 func ReadValues(ts []*types.Type, size int, b []byte) Values {
-	v := Values{ts: ts, size: size, cur: field.Read(b)}
-	if size > len(ts) {
-		v.cur.Failf("clustering has %d components, but the table has %d", size, len(ts))
-	}
-	return v
+	return Values{ts: ts, size: size, cur: field.Read(b)}
 }
 
 // Next returns the next component, which is nil only if it is null. ok is false after the last component and if the
 // block is malformed (see Err).
 func (v *Values) Next() (value []byte, ok bool) {
 	if v.next >= v.size || !v.cur.OK() {
+		return nil, false
+	}
+	if v.size > len(v.ts) { // checked here, so that ReadValues is inlined
+		v.cur.Failf("clustering has %d components, but the table has %d", v.size, len(v.ts))
 		return nil, false
 	}
 

@@ -33,7 +33,7 @@ type tableSource struct {
 // schema, which must not cost as much as describing all of them.
 func (s tableSource) selected(cmd *row.Command, state *meta.State) (out []Record) {
 	var buf []byte
-	for _, ks := range state.Schema.Sorted() {
+	for _, ks := range state.Schema.Keyspaces { // render sorts the records
 		key := row.Key{Prefix: state.Partitioner.Prefix([]byte(ks.Name)), Bytes: []byte(ks.Name)}
 		if ks.Virtual != s.virtual || !wanted(cmd, key, state.Partitioner) {
 			continue
@@ -52,7 +52,6 @@ func (s tableSource) selected(cmd *row.Command, state *meta.State) (out []Record
 				tables = append(tables, table)
 			}
 		}
-		slices.SortFunc(tables, func(a, b *schema.Table) int { return strings.Compare(a.Name, b.Name) })
 		for _, table := range tables {
 			out = append(out, s.records(table)...)
 		}
