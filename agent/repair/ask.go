@@ -34,17 +34,27 @@ func ask[T any](
 // call sends a request and returns the response. It retries with backoff, unless the replica reports stale metadata, a
 // missing table, or that it cannot be a source.
 func (r *Repairs) call(ctx context.Context, to wire.Target, v wire.VerbID, request wire.Message) (wire.Message, error) {
+	return r.callUnless(ctx, to, v, request, isPermanent)
+}
+
+func isPermanent(err error) bool {
+	reason := replica.ReasonOf(err)
+	return reason == replica.ReasonOutdated || reason == replica.ReasonSchema || stream.IsCorrupt(err)
+}
+
+// callUnless is like call, but isFinal says which errors are not retried.
+func (r *Repairs) callUnless(
+	ctx context.Context, to wire.Target, v wire.VerbID, request wire.Message, isFinal func(error) bool,
+) (wire.Message, error) {
 	backoff := pause.Backoff{Min: retryAfter, Max: time.Second}
 	for try := 1; ; try++ {
 		response, err := wire.Do(ctx, r.opts.Wire, to, wire.Call{Verb: v, Request: request})
-		reason := replica.ReasonOf(err)
 		limit := triesMax
 		mayBeBusy := v == verbRows || request.(anyRequest).of().comparesSources()
 		if mayBeBusy && wire.KindOf(err) == wire.Overloaded {
 			limit = busyTriesMax
 		}
-		isPermanent := reason == replica.ReasonOutdated || reason == replica.ReasonSchema || stream.IsCorrupt(err)
-		final := isPermanent || try >= limit
+		final := isFinal(err) || try >= limit
 		if err == nil || final || !pause.For(ctx, backoff.Delay(try-1)) {
 			return response, err
 		}

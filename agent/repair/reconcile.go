@@ -212,7 +212,13 @@ func (se *session) write(ctx context.Context, t *schema.Table, to int, mutation 
 		return se.keep(mutation)
 	}
 
-	_, err := se.repairs.call(ctx, se.to[to], verbWrite, &writeRequest{about: se.of(t.ID), Mutation: mutation})
+	// Once the session is bound to fail, it no longer waits for space. A backoff for each mutation would keep its ranges
+	// from other repairs for hours, and delay the deletes as long.
+	isFinal := func(err error) bool {
+		return isPermanent(err) || (replica.ReasonOf(err) == replica.ReasonDiskFull && se.refused.Load() != nil)
+	}
+	request := &writeRequest{about: se.of(t.ID), Mutation: mutation}
+	_, err := se.repairs.callUnless(ctx, se.to[to], verbWrite, request, isFinal)
 	if replica.ReasonOf(err) != replica.ReasonDiskFull {
 		return se.failed(to, err)
 	}

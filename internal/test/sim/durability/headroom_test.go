@@ -163,6 +163,7 @@ func TestRepairFreesAFullReplica(t *testing.T) {
 	testenv.Slow(t)
 	layout := headroomLayout()
 	layout.Thresholds.Store.ShardBytes = 4 * shardBytes
+	layout.Thresholds.RepairPageBytes = 64 // so that the replica refuses many mutations
 	harness.Run(t, 1, layout, func(r *harness.Cluster) {
 		const rows = 300
 		first, full := r.Nodes[0], r.Nodes[2]
@@ -178,7 +179,11 @@ func TestRepairFreesAFullReplica(t *testing.T) {
 		enterHeadroom(r, deleteShareBytes/8, full)
 
 		before := repairTime(first.State(), "ballast")
+		began := r.Elapsed()
 		r.WantAdvice(r.FailingCtl(first, "repair ks ballast"), "is full")
+		if took := r.Elapsed() - began; took > 10*time.Second {
+			r.Errorf("the repair has failed only after %v", took)
+		}
 		r.RunFor(time.Minute)
 		if findings := fullDiskFindings(r); len(findings) > 0 || !repairTime(first.State(), "ballast").Equal(before) {
 			r.Errorf("repaired at %v: %+v", repairTime(first.State(), "ballast"), findings)
