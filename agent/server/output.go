@@ -13,7 +13,7 @@ type output struct {
 	// whenever the next ones make that buffer grow.
 	filled      [][]byte
 	filledBytes int
-	owned       [][]byte // the bodies that filled refers to
+	owned       [][]byte // the buffers that only filled refers to
 }
 
 // outgoing is output that has been taken for writing.
@@ -28,9 +28,11 @@ type outgoing struct {
 func (o *output) Len() int { return o.filledBytes + o.Writer.Len() }
 
 func (o *output) add(h proto.Header, body []byte, x *proto.Extras) {
-	if o.Writer.Len() > spareMax {
-		b := o.Take(nil)
+	const framingBytes = 1 << 10
+	if n := o.Writer.Len(); n > flushBytes && n+len(body)+framingBytes > spareMax {
+		b := o.Take(bufpool.Get(spareMax))
 		o.filled = append(o.filled, b)
+		o.owned = append(o.owned, b)
 		o.filledBytes += len(b)
 	}
 	o.End(append(o.Begin(h), body...), x)

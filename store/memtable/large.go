@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"hash/maphash"
 
+	"helenus/internal/bufpool"
 	"helenus/store/row"
 )
 
@@ -221,10 +222,11 @@ func (w *largeWriter) mergeInPieces(n, base ref) error {
 		rows[i] = u.Row
 	}
 	merged := new(row.RowMerger).Merge(rows, row.Live())
-	data, err := w.encoding.AppendPieces(make([]byte, 0, size+size/8), merged)
+	data, err := w.encoding.AppendPieces(bufpool.Get(size+size/8), merged)
 	if err == nil {
 		w.rows.push(n, w.sequence, base, data)
 	}
+	bufpool.Put(data)
 	return err
 }
 

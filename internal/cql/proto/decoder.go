@@ -2,6 +2,7 @@ package proto
 
 import (
 	"helenus"
+	"helenus/internal/bufpool"
 	"helenus/internal/compress"
 )
 
@@ -105,7 +106,7 @@ func (d *Decoder) Buffer() []byte {
 		}
 	}
 	if !d.inLarge && cap(d.large) > readIdle {
-		d.large = nil // the reassembled envelope is no longer valid
+		d.replaceLarge(nil) // the reassembled envelope is no longer valid
 	}
 
 	if len(d.segment) > 0 {
@@ -376,7 +377,7 @@ func (d *Decoder) nextSegment() (more bool, err *helenus.Error) {
 		d.inLarge = true
 		d.large = d.large[:0]
 		if cap(d.large) > readIdle {
-			d.large = nil
+			d.replaceLarge(nil)
 		}
 	}
 
@@ -397,10 +398,16 @@ func (d *Decoder) nextSegment() (more bool, err *helenus.Error) {
 		if !d.reserve(d.large, grown) {
 			return false, errNoMemory(need)
 		}
-		d.large = append(make([]byte, 0, grown), d.large...)
+		d.replaceLarge(append(bufpool.Get(grown), d.large...))
 	}
 	d.large = append(d.large, payload...)
 	return true, nil
+}
+
+// replaceLarge recycles the reassembly buffer, to which no valid envelope may refer.
+func (d *Decoder) replaceLarge(next []byte) {
+	bufpool.Put(d.large)
+	d.large = next
 }
 
 func errNoMemory(size int) *helenus.Error {
