@@ -37,7 +37,8 @@
 //   - Healing and ctl recover, which replace old data slice by slice, may use the part for compaction, while the share
 //     of reads lasts.
 //   - The copy of a replacement may use the part for deletes and half of the part for compaction. The other half is
-//     enough for one step at a time. So may any movement that gives a node at most 0.5% of its data; see IsSliver.
+//     enough for one step at a time. So may any movement that gives a node at most 0.5% of its data; see IsSliver. The
+//     rows that such a copy applies as writes, for the sake of views, have the same right.
 //   - Deletes may use as much, and the part for the commit log except for three segments.
 //   - Flushes, compaction, cleanup, outgoing streams, metadata changes, DROP and TRUNCATE may use all free space.
 //
