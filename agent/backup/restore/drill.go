@@ -266,10 +266,14 @@ func (r *Restorer) scheduleDrill(ctx context.Context, s *meta.State) error {
 // drillMustEnd returns how and why a drill ends early, or "" if it goes on. Unlike a restore it does not wait forever,
 // because nobody may be watching.
 func (r *Restorer) drillMustEnd(s *meta.State, j *run) (_ report.JobState, why string) {
+	isLate := r.now().Sub(j.Result.Started) > drillTimeout
 	switch {
 	case load(s, restoreKind).isRunning():
 		return report.Cancelled, "a restore has started"
-	case r.now().Sub(j.Result.Started) > drillTimeout:
+	case isLate && s.Movement != nil && j.phase() == report.RestorePrepare:
+		// That says nothing about the backup. A failure would be reported until the next drill, long after the movement.
+		return report.Cancelled, errMovement.Error()
+	case isLate:
 		return report.Failed, strings.Join(append([]string{"it did not finish within " + drillTimeout.String()},
 			r.status(s, j).Waiting...), "; ")
 	}

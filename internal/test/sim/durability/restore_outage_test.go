@@ -101,6 +101,26 @@ func TestRestoreIgnoresReplicasOfEarlierRestores(t *testing.T) {
 	})
 }
 
+func TestDrillThatWaitsForMovementIsCancelled(t *testing.T) {
+	inRestoring(t, sim.Layout{Nodes: 4}, "", func(r restoring) {
+		first := r.Nodes[0]
+		r.point()
+		r.Operate(first, "/move", `{"to": ["100"]}`)
+		r.RunUntil(10*time.Second, func() bool { return first.State().Movement != nil })
+		r.KillAndWait(r.Nodes[3])
+		r.Operate(first, "/backup/drill", "{}")
+		r.RunFor(10 * time.Second)
+		if first.State().Movement == nil {
+			t.Fatal("the movement has ended")
+		}
+
+		r.JumpTo(13 * time.Hour)
+		r.ends("/restore?drill=true", report.Cancelled, "data is moving")
+		r.RestartAndWait(r.Nodes[3])
+		r.AwaitStable(time.Minute)
+	})
+}
+
 // With a replication factor of 3, the dead node is the first replica of some ranges in every sample.
 func TestDrillBesideDeadNode(t *testing.T) {
 	inRestoring(t, sim.Layout{Nodes: 3}, `, "drill_seconds": 120`, func(r restoring) {

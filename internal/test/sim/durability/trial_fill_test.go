@@ -130,6 +130,12 @@ func (o *operator) loseNodeWhileAllAreFull() {
 		return nil
 	})
 
+	// A node that joins may take over the share of the fullest node, even if the dead one had a small share.
+	var largestBytes int64
+	for _, n := range full {
+		largestBytes = max(largestBytes, n.UsedBytes())
+	}
+
 	dead := o.anyOf(full)
 	usage, _ := dead.Disk().DiskUsage("/") // the root exists
 	c.diskBytes = int64(usage.Total)
@@ -147,7 +153,7 @@ func (o *operator) loseNodeWhileAllAreFull() {
 	if o.draw("a join ends the shortage", 2) == 0 {
 		o.T.Log("a node joins each rack")
 		for range o.layout.Racks { // new nodes take the racks in turn
-			o.addNode("dc1").Disk().SetCapacity(2 * c.diskBytes)
+			o.addNode("dc1").Disk().SetCapacity(2 * largestBytes)
 		}
 		o.AwaitStable(10 * time.Minute)
 		o.balanceByBytes() // their tokens may be random
