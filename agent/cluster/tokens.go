@@ -122,6 +122,16 @@ type reservation struct {
 	at      time.Time
 }
 
+// isSupersededIn reports whether another member has one of the reserved tokens, as the node's replacement does.
+func (r reservation) isSupersededIn(s *meta.State) bool {
+	if s.Node(r.node.HostID) != nil {
+		return false
+	}
+
+	isReserved := func(t token.Token) bool { return slices.Contains(r.node.Tokens, t) }
+	return slices.ContainsFunc(s.Nodes, func(n *meta.Node) bool { return slices.ContainsFunc(n.Tokens, isReserved) })
+}
+
 func newAllocator(c *Cluster) *allocator {
 	return &allocator{cluster: c, requests: make(chan *wire.Request, allocationsMax)}
 }
@@ -200,6 +210,10 @@ func (a *allocator) allocate(ctx context.Context, host helenus.HostID, r *tokenR
 	load := a.load
 	load.Nodes = slices.Clone(load.Nodes)
 	for _, earlier := range a.reserved {
+		// The planner rejects a ring that has a token twice, and the new node would get random ones.
+		if earlier.isSupersededIn(current) {
+			continue
+		}
 		if current.Node(earlier.node.HostID) == nil {
 			s.Nodes = append(s.Nodes, earlier.node)
 		}

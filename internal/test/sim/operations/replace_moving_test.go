@@ -64,6 +64,26 @@ func TestReplacementJoinsExpansion(t *testing.T) {
 	})
 }
 
+// The tokens of a new node stay reserved for a minute, even if it is replaced meanwhile. harness.Run checks that the next
+// node gets planned tokens all the same.
+func TestJoinSoonAfterNewNodeIsReplaced(t *testing.T) {
+	testenv.Slow(t)
+	harness.Run(t, 1, sim.Layout{Nodes: 3}, func(r *harness.Cluster) {
+		began := r.Elapsed()
+		dead := r.AddNode()
+		r.AwaitStable(time.Minute)
+		r.LoseAll(dead)
+		r.Replace(dead, false)
+		r.AwaitStable(time.Minute)
+
+		r.AddNode()
+		r.AwaitStable(time.Minute)
+		if took := r.Elapsed() - began; took > time.Minute {
+			t.Errorf("the reservation may have expired in %v", took)
+		}
+	})
+}
+
 // A joining node dies, and so does its replacement. The third machine has the address of the first.
 func TestJoinerIsReplacedTwice(t *testing.T) {
 	testenv.Slow(t)
