@@ -356,7 +356,7 @@ func (a *Acceptor) fetchRange(ctx context.Context, from wire.Target, m *Range, p
 		if err := a.storeFetched(ctx, m.Epoch, fetched, p); err != nil {
 			return err
 		}
-		if err := a.reapply(ctx, m, page.Last.Key, fetched); err != nil {
+		if err := a.reapply(ctx, m, page.Last.Key, fetched, p); err != nil {
 			return err
 		}
 		m.After = page.Last

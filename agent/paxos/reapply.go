@@ -29,7 +29,9 @@ type recordKey struct {
 //
 // A round that was committed here without its proposal has no update, and one from before the purge horizon must not be
 // written. Both are recorded as not applied instead.
-func (a *Acceptor) reapply(ctx context.Context, m *Range, until []byte, fetched []fetchedRecord) error {
+func (a *Acceptor) reapply(
+	ctx context.Context, m *Range, until []byte, fetched []fetchedRecord, p store.WritePriority,
+) error {
 	source := make(map[recordKey]Ballot, len(fetched))
 	for _, f := range fetched {
 		source[recordKey{f.table, string(f.key)}] = f.applied
@@ -37,7 +39,7 @@ func (a *Acceptor) reapply(ctx context.Context, m *Range, until []byte, fetched 
 
 	after := m.After.Key
 	for {
-		last, err := a.reapplyPage(ctx, m, after, until, source)
+		last, err := a.reapplyPage(ctx, m, after, until, source, p)
 		if err != nil {
 			return fmt.Errorf("apply decided rounds again: %w", err)
 		}
@@ -50,7 +52,7 @@ func (a *Acceptor) reapply(ctx context.Context, m *Range, until []byte, fetched 
 
 // reapplyPage writes the updates of one call of appliedUpdates. last is the key at which to continue, or nil.
 func (a *Acceptor) reapplyPage(
-	ctx context.Context, m *Range, after, until []byte, source map[recordKey]Ballot,
+	ctx context.Context, m *Range, after, until []byte, source map[recordKey]Ballot, p store.WritePriority,
 ) (last []byte, err error) {
 	updates, last, err := a.appliedUpdates(m, after, until, source)
 	if err != nil {
@@ -60,7 +62,7 @@ func (a *Acceptor) reapplyPage(
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		if err := a.applyToStore(update); err != nil {
+		if err := a.applyToStore(update, p); err != nil {
 			return nil, err
 		}
 	}
@@ -121,9 +123,9 @@ func (a *Acceptor) appliedUpdates(
 }
 
 // applyToStore writes an update past the replica, because the table's views had it when it was first applied.
-func (a *Acceptor) applyToStore(update []byte) error {
+func (a *Acceptor) applyToStore(update []byte, p store.WritePriority) error {
 	done := make(storeResult, 1)
-	a.opts.Store.Apply(&store.PendingWrite{Mutation: row.AppendMutation(nil, update), Owner: done})
+	a.opts.Store.Apply(&store.PendingWrite{Mutation: row.AppendMutation(nil, update), Priority: p, Owner: done})
 	if err := <-done; !store.IsDropped(err) {
 		return err
 	}

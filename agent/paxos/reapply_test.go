@@ -16,6 +16,7 @@ import (
 	"helenus/internal/meta/ddl"
 	"helenus/internal/ring"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
 	"helenus/store"
 	"helenus/store/row"
@@ -90,25 +91,43 @@ func newAcceptor(t *testing.T, more ...meta.Change) (*Acceptor, *schema.Table) {
 	return New(o), s.Schema.Table(id)
 }
 
+// applyRound makes an Acceptor accept and commit a round.
+func applyRound(t *testing.T, a *Acceptor, def *schema.Table) {
+	var b row.Builder
+	b.Reset()
+	must(t, rowtest.ParseInto(&b, def, "partition a\nrow v=1@1"))
+	o, now := a.opts, time.Now().UnixMicro()
+	round := &Proposal{Epoch: o.States.State().Epoch, Ballot: NewBallot(now, helenus.HostID{}), Table: def.ID,
+		Key: []byte("a"), Newest: now, Update: only(b.Finish(nil))}
+	mustApply(t, a, o.Ledger.accept(round))
+	mustApply(t, a, o.Ledger.Commit(def.ID, round.Key, NewDecision(round.Ballot, now, round.Update)))
+}
+
+func TestReapplyMayUseSpaceOfReplacement(t *testing.T) {
+	a, def := newAcceptor(t)
+	applyRound(t, a, def)
+	reapply := func(p store.WritePriority) error {
+		return a.reapply(t.Context(), &Range{Tables: []schema.TableID{def.ID}}, nil, nil, p)
+	}
+
+	a.opts.Store.PromiseToReplacement(1 << 60)
+	for deadline := time.Now().Add(time.Minute); !vfs.DiskFull(reapply(store.AddsData)); time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatal("the store keeps accepting ordinary writes")
+		}
+	}
+	must(t, reapply(store.Replaces))
+}
+
 // A meta.Truncation keeps the ID of its table, and with it the rounds from before.
 func TestReapplyDoesNotUndoTruncation(t *testing.T) {
 	a, def := newAcceptor(t)
 	ctx, o := t.Context(), a.opts
 	whole := []token.Range{token.Whole()}
 	s := o.States.State()
-	var b row.Builder
-	b.Reset()
-	must(t, rowtest.ParseInto(&b, def, "partition a\nrow v=1@1"))
-	now := time.Now().UnixMicro()
-	round := &Proposal{Epoch: s.Epoch, Ballot: NewBallot(now, helenus.HostID{}), Table: def.ID, Key: []byte("a"),
-		Newest: now, Update: only(b.Finish(nil))}
-	for _, mutation := range [][]byte{
-		o.Ledger.accept(round), o.Ledger.Commit(def.ID, round.Key, NewDecision(round.Ballot, now, round.Update)),
-	} {
-		mustApply(t, a, mutation)
-	}
+	applyRound(t, a, def)
 	reapplies := func() bool {
-		must(t, a.reapply(ctx, &Range{Tables: []schema.TableID{def.ID}}, nil, nil))
+		must(t, a.reapply(ctx, &Range{Tables: []schema.TableID{def.ID}}, nil, nil, store.AddsData))
 		ps, err := o.Store.ReadRanges(def, whole, nil, 0)
 		must(t, err)
 		p, err := ps.Next()

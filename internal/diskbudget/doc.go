@@ -38,7 +38,7 @@
 //     of reads lasts.
 //   - The copy of a replacement may use the part for deletes and half of the part for compaction. The other half is
 //     enough for one step at a time. So may any movement that gives a node at most 0.5% of its data; see IsSliver. The
-//     rows that such a copy applies as writes, for the sake of views, have the same right.
+//     rows that such a copy applies as writes, for views or for Paxos, have the same right.
 //   - Deletes may use as much, and the part for the commit log except for three segments.
 //   - Flushes, compaction, cleanup, outgoing streams, metadata changes, DROP and TRUNCATE may use all free space.
 //

@@ -162,13 +162,17 @@ func (c *fullCluster) awaitWritable() {
 	}
 }
 
-// divergeUsers leaves the first two nodes with different versions of a row whose table has a view. To update that view,
-// a replacement must apply a streamed row as a write, which it has to do with the space that it keeps for its copy.
-func (c *fullCluster) divergeUsers() {
-	c.MustCtl(c.Nodes[0], "pausehandoff")
-	c.StopAndWait(c.Nodes[1])
-	c.Must(c.Nodes[0], helenus.Quorum, "DELETE city FROM ks.users WHERE k = 1")
-	c.RestartAndWait(c.Nodes[1])
+// diverge leaves the first two nodes with different versions of a row whose table has a view, and each with a Paxos round
+// that the other has missed. A replacement must apply such rows as writes, with the space that it keeps for its copy.
+func (c *fullCluster) diverge() {
+	for k, down := range []*sim.Node{c.Nodes[0], c.Nodes[1]} {
+		up := c.Nodes[1-k]
+		c.MustCtl(up, "pausehandoff")
+		c.StopAndWait(down)
+		c.Must(up, helenus.Quorum, fmt.Sprintf("DELETE FROM ks.locks WHERE k = %d IF EXISTS", k),
+			fmt.Sprintf("DELETE city FROM ks.users WHERE k = %d", k))
+		c.RestartAndWait(down)
+	}
 }
 
 // inFullCluster runs a test on three full nodes, of which the last has died.
@@ -181,12 +185,14 @@ func inFullCluster(t *testing.T, seed uint64, test func(c *fullCluster, dead *si
 
 	harness.Run(t, seed, layout, func(r *harness.Cluster) {
 		r.SetInstantReads(true)
-		r.Define(ballastTable("ks"), "CREATE TABLE ks.users (k int PRIMARY KEY, city int, age int)",
+		r.Define(ballastTable("ks"), "CREATE TABLE ks.locks (k int PRIMARY KEY, v int)",
+			"CREATE TABLE ks.users (k int PRIMARY KEY, city int, age int)",
 			"CREATE MATERIALIZED VIEW ks.users_by_city AS SELECT * FROM ks.users "+
 				"WHERE k IS NOT NULL AND city IS NOT NULL PRIMARY KEY (city, k)")
-		r.Must(r.Nodes[0], helenus.All, "UPDATE ks.users SET city = 1, age = 1 WHERE k IN (1, 2)")
+		r.Must(r.Nodes[0], helenus.All, "UPDATE ks.users SET city = 1, age = 1 WHERE k IN (0, 1, 2)",
+			"UPDATE ks.locks SET v = 1 WHERE k IN (0, 1)")
 		c := fillEqualDisks(r, "ks.ballast", r.Nodes, 30<<20)
-		c.divergeUsers()
+		c.diverge()
 
 		dead := r.Nodes[2]
 		r.T.Logf("a disk has %s, and the dead node used %s", bytesize.Format(c.diskBytes),
@@ -242,16 +248,18 @@ func TestNodeDiesWhileAllAreFull(t *testing.T) {
 	}
 }
 
-// TestReplacementUpdatesViewsInHeadroom gives a replacement a disk on which its copy needs a part of the headroom, so
+// TestReplacementWritesInHeadroom gives a replacement a disk on which its copy needs a part of the headroom, so
 // that it has no space for ordinary writes from its start.
-func TestReplacementUpdatesViewsInHeadroom(t *testing.T) {
+func TestReplacementWritesInHeadroom(t *testing.T) {
 	testenv.NeedLong(t)
 	inFullCluster(t, 0, func(c *fullCluster, dead *sim.Node) {
 		fresh := c.NewReplacement(dead, false)
 		c.start(fresh, c.diskBytes-512<<10)
 		c.awaitReplacement(fresh)
-		if strings.Contains(fresh.Log(), "waiting for disk space") {
-			c.Errorf("a copy that fits has waited:\n%s", harness.QuietLog(fresh.Log()))
+
+		log := fresh.Log()
+		if strings.Contains(log, "waiting for disk space") || strings.Contains(log, "streaming for movement failed") {
+			c.Errorf("a copy that fits has waited:\n%s", harness.QuietLog(log))
 		}
 	})
 }

@@ -570,7 +570,7 @@ var plants = []plant{
 		[]edit{{"internal/meta/refetch.go", "TableRefetch{re.Table, s.Epoch + 1}", "TableRefetch{}"}}},
 	{"a refetch drops decided rounds", "recovery", "internal/test/sim/operations:^TestRecoveryKeepsDecidedRound$",
 		`FROM ks\.r .* at ONE .*<nil>; want`, []edit{
-			{"agent/paxos/handover.go", "a.reapply(ctx, m, page.Last.Key, fetched)", "ctx.Err()"}}},
+			{"agent/paxos/handover.go", "a.reapply(ctx, m, page.Last.Key, fetched, p)", "ctx.Err()"}}},
 	{"a stale replica counts for a quorum", "recovery",
 		"internal/test/sim/operations:^TestLostCommitLogEndsWithRepair$",
 		`a read at QUORUM returns ""`, []edit{{"store/loss/loss.go", " || ReadsAny(c, l.Stale)", ""}}},
