@@ -368,7 +368,8 @@ func TestEntriesNeedFingerprint(t *testing.T) {
 	must(t, s.table(def.ID).buildIndexes(ctx, nil, nil))
 	c := everything(o.def)
 	c.Predicates = []row.Predicate{{Column: o.def.Column("v"), Values: [][]byte{number(2)}}}
-	if !hasEntries(t, s, def.ID) || rowsOf(t, o.def, func() (row.Partitions, error) { return s.Read(c, Blocking) }, c) == "" {
+	rows := rowsOf(t, o.def, func() (row.Partitions, error) { return s.Read(c, Blocking) }, c)
+	if !hasEntries(t, s, def.ID) || rows == "" {
 		t.Error("the index does not find the row of the new SSTable")
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"log/slog"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"helenus"
@@ -104,19 +105,20 @@ func applyRound(t *testing.T, a *Acceptor, def *schema.Table) {
 }
 
 func TestReapplyMayUseSpaceOfReplacement(t *testing.T) {
-	a, def := newAcceptor(t)
-	applyRound(t, a, def)
-	reapply := func(p store.WritePriority) error {
-		return a.reapply(t.Context(), &Range{Tables: []schema.TableID{def.ID}}, nil, nil, p)
-	}
-
-	a.opts.Store.PromiseToReplacement(1 << 60)
-	for deadline := time.Now().Add(time.Minute); !vfs.DiskFull(reapply(store.AddsData)); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("the store keeps accepting ordinary writes")
+	synctest.Test(t, func(t *testing.T) {
+		a, def := newAcceptor(t)
+		applyRound(t, a, def)
+		reapply := func(p store.WritePriority) error {
+			return a.reapply(t.Context(), &Range{Tables: []schema.TableID{def.ID}}, nil, nil, p)
 		}
-	}
-	must(t, reapply(store.Replaces))
+
+		a.opts.Store.PromiseToReplacement(1 << 60)
+		synctest.Wait() // until the store has measured its disk
+		if err := reapply(store.AddsData); !vfs.DiskFull(err) {
+			t.Fatalf("an ordinary write has returned %v", err)
+		}
+		must(t, reapply(store.Replaces))
+	})
 }
 
 // A meta.Truncation keeps the ID of its table, and with it the rounds from before.

@@ -32,7 +32,9 @@ type keyBound struct {
 	token token.Token
 }
 
-func (op opener) newKeyBound(key []byte) keyBound { return keyBound{key, op.opts.Partitioner.Token(key)} }
+func (op opener) newKeyBound(key []byte) keyBound {
+	return keyBound{key, op.opts.Partitioner.Token(key)}
+}
 
 func (b *keyBound) rowKey() row.Key { return row.Key{Prefix: b.token.Prefix, Bytes: b.key} }
 

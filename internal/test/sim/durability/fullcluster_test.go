@@ -5,8 +5,8 @@ import (
 	"math/rand/v2"
 	"regexp"
 	"slices"
-	"strings"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
