@@ -31,7 +31,7 @@ func shapeList() []shapeData {
 			{name: "profile search", mix: "insert=1,assigned=4,referenced=4"}}},
 		rowShapes(), seriesShapes(), indexShapes(), partitionIndexShapes(), counterShapes(), largePartitionShapes(),
 		jsonShapes(), vectorShapes(), schemaShapes(), workflowShapes(), journalShapes(), telemetryShapes(),
-		queueShapes(), viewShapes(), maintenanceShapes(), copyShapes(), blobShapes(),
+		queueShapes(), viewShapes(), scaledShapes(), maintenanceShapes(), copyShapes(), blobShapes(),
 	}
 }
 

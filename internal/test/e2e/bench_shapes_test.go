@@ -352,15 +352,20 @@ func (c *shapeClient) statementRun(sh workloadShape) shapeRun {
 	return func(lasts time.Duration, inFlight int) int64 {
 		done, failed, err := c.repeat(p, sh, lasts, inFlight)
 		if failed > 0 {
-			report := c.t.Errorf
-			if !c.s.isHelenus() {
-				report = c.t.Logf
-				c.rivalFailed = true
-			}
-			report("%s: %s: %d operations failed: %v", c.s.name, sh.name, failed, err)
+			c.noteFailure(sh.name, failed, err)
 		}
 		return max(done, 1)
 	}
+}
+
+// noteFailure fails the test for Helenus. For Cassandra, it only leaves the shape without a ratio.
+func (c *shapeClient) noteFailure(shape string, failed int64, err error) {
+	report := c.t.Errorf
+	if !c.s.isHelenus() {
+		report = c.t.Logf
+		c.rivalFailed = true
+	}
+	report("%s: %s: %d operations failed: %v", c.s.name, shape, failed, err)
 }
 
 // runJob runs a client that keeps a fixed number of requests in flight, and does not retry.
