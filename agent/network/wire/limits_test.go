@@ -115,6 +115,38 @@ func TestSlowReader(t *testing.T) {
 	})
 }
 
+// TestStalledPeersLeaveMemory stalls several peers, each of which may have more in flight than the node has memory for.
+func TestStalledPeersLeaveMemory(t *testing.T) {
+	uncompressed := func(o *Options) { o.Uncompressed = func(helenus.HostID) bool { return true } }
+	two(t, uncompressed, func(a, healthy *node) {
+		defer leaveFree(a, 4<<20)()
+		var stalled []*node
+		for i := range 3 {
+			n := start(t, a.net, 3+i, uncompressed)
+			defer n.end(t)
+			a.ask(n.self, verbEcho, nil, 0)
+			stalled = append(stalled, n)
+		}
+		time.Sleep(10 * time.Millisecond)
+
+		body := make([]byte, 8<<10)
+		for _, n := range stalled {
+			a.net.Stall(a.self.Addr.Addr(), n.self.Addr.Addr(), true)
+		}
+		for i := range 1500 {
+			a.ask(stalled[i%len(stalled)].self, verbEcho, body, 0)
+			synctest.Wait()
+		}
+		if facts(a, "ECHO").Overloaded == 0 {
+			t.Fatal("the stalled peers have not reached a limit")
+		}
+
+		w := a.ask(healthy.self, verbEcho, body, 0)
+		time.Sleep(100 * time.Millisecond)
+		w.want(t, 0)
+	})
+}
+
 // leaveFree takes a node's memory but for some bytes, until end is called.
 func leaveFree(n *node, bytes int64) (end func()) {
 	taken := n.budget.Limit() - bytes

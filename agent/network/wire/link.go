@@ -284,11 +284,22 @@ func micros(d time.Duration) uint32 {
 // owedLocked returns the memory that this link's calls use. It is recomputed each time, so it cannot drift.
 func (l *link) owedLocked() int { return len(l.out) + l.unwritten + l.calls.used()*callBytes }
 
+// peerShare is how many times the free memory for messages one peer may hold. One peer that has stopped reading then
+// leaves a third of that memory, and n that stall together leave 1/(2n+1). Switches share their packet buffers by the
+// same rule, which is called a dynamic threshold.
+const peerShare = 2
+
 func (l *link) chargeLocked(n int) bool {
+	// With only a fixed limit per peer, stalled peers could take all memory, and the writes to healthy ones would fail.
+	all := l.wire.opts.Budget
+	if l.peer.budget.Used() > peerShare*(all.Limit()-all.Used()) {
+		return false
+	}
+
 	if !l.peer.budget.Charge(int64(n)) {
 		return false
 	}
-	if !l.wire.opts.Budget.Charge(int64(n)) {
+	if !all.Charge(int64(n)) {
 		l.peer.budget.Release(int64(n))
 		return false
 	}
