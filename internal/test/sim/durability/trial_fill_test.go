@@ -120,6 +120,13 @@ func (o *operator) loseNodeWhileAllAreFull() {
 	// The nodes own unequal shares, so only disks that fit those shares are full together. A node
 	// that owns next to nothing has no headroom, and cannot be full.
 	full := slices.DeleteFunc(o.nodesIn("dc1"), func(n *sim.Node) bool { return n.UsedBytes() < diskBytes/6 })
+
+	// The slowest replica may have missed a tenth of the ballast. Its replacement would get those rows too, and would
+	// rightly ask for a larger disk; see TestReplacementNamesDiskThatFits.
+	dead := o.anyOf(full)
+	o.MustCtl(dead, "repair near ballast")
+	o.FlushAll()
+
 	o.retry("filling the disks", func() error {
 		enterHeadroom(o.Cluster, 16<<10, full...)
 		o.RunFor(5 * time.Second)
@@ -136,7 +143,6 @@ func (o *operator) loseNodeWhileAllAreFull() {
 		largestBytes = max(largestBytes, n.UsedBytes())
 	}
 
-	dead := o.anyOf(full)
 	usage, _ := dead.Disk().DiskUsage("/") // the root exists
 	c.diskBytes = int64(usage.Total)
 	o.T.Logf("%s dies, and had used %d of %d bytes", dead.Name(), dead.UsedBytes(), c.diskBytes)
