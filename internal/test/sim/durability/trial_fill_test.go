@@ -103,7 +103,7 @@ func (o *operator) fillAndGetOut() {
 }
 
 // loseNodeWhileAllAreFull fills the disks of the first datacenter, and replaces one of its nodes on a disk of the same
-// size. A join or a DELETE must then make the cluster writable.
+// size, apart from overheadAllowance. A join or a DELETE must then make the cluster writable.
 func (o *operator) loseNodeWhileAllAreFull() {
 	o.T.Logf("at %v: all disks fill up, and a node dies", o.Elapsed().Round(time.Millisecond))
 	leaveHeadroom(o.Cluster, o.Nodes...)
@@ -144,8 +144,10 @@ func (o *operator) loseNodeWhileAllAreFull() {
 	}
 
 	usage, _ := dead.Disk().DiskUsage("/") // the root exists
-	c.diskBytes = int64(usage.Total)
-	o.T.Logf("%s dies, and had used %d of %d bytes", dead.Name(), dead.UsedBytes(), c.diskBytes)
+	allowance := o.overheadAllowance(dead, full)
+	c.diskBytes = int64(usage.Total) + allowance
+	o.T.Logf("%s dies, and had used %d of %d bytes; its replacement gets %d more", dead.Name(), dead.UsedBytes(),
+		usage.Total, allowance)
 	o.lostDisks = true
 	o.timeline.LoseDisk(o.now())
 	o.LoseAll(dead)
@@ -172,6 +174,43 @@ func (o *operator) loseNodeWhileAllAreFull() {
 	leaveHeadroom(o.Cluster, o.Nodes...)
 	o.Define("DROP TABLE near.ballast")
 	o.AwaitStable(5 * time.Minute)
+}
+
+// overheadAllowance returns how much more the ballast of a node would take in the SSTables of others. The components
+// besides Data.db take 10 KiB, which is a fifth or more of a shard here, and nothing at real size. A replacement copies
+// whole SSTables, so it would not fit on an equal disk if those of its sources happen to be emptier.
+func (o *operator) overheadAllowance(dead *sim.Node, sources []*sim.Node) int64 {
+	deadAll, deadRows := o.ballastBytes(dead)
+	var allowance int64
+	for _, n := range sources {
+		if all, rows := o.ballastBytes(n); rows > 0 {
+			allowance = max(allowance, deadRows*all/rows-deadAll)
+		}
+	}
+	return allowance
+}
+
+// ballastBytes returns the size of a node's SSTables of near.ballast, and that of their Data.db.
+func (o *operator) ballastBytes(n *sim.Node) (all, rows int64) {
+	tables, _ := n.Disk().List("/data/near") // without the directory, both sizes are 0
+	for _, table := range tables {
+		if !strings.HasPrefix(table, "ballast-") {
+			continue
+		}
+
+		names, _ := n.Disk().List("/data/near/" + table)
+		for _, name := range names {
+			info, err := n.Disk().Stat("/data/near/" + table + "/" + name)
+			if err != nil {
+				o.T.Fatal(err)
+			}
+			all += info.Size
+			if strings.HasSuffix(name, "-Data.db") {
+				rows += info.Size
+			}
+		}
+	}
+	return all, rows
 }
 
 func findingOf(findings []report.Finding, n *sim.Node) *report.Finding {
