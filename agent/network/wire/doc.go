@@ -8,8 +8,8 @@
 //
 // A node opens its own connections for its requests, and responses return on the same connection. The goroutine that
 // reads responses never writes, so two nodes cannot deadlock by each waiting for the other to read. Memory for requests
-// and responses is limited per peer and per node; a call over the limit fails immediately with Overloaded. Peers
-// that have stopped reading always leave a share of that memory to the others (peerShare).
+// and responses is limited per peer and per node; a call over the limit fails immediately with Overloaded. A peer
+// that holds much more than is still free gets no more (peerShare), so that a stalled one leaves memory to the others.
 //
 // One timer serves all deadlines, heartbeats and idle timeouts. Each link keeps its deadlines in a heap and gives the
 // timer the earliest.

@@ -72,7 +72,7 @@ func scaledShapes() shapeData {
 	}}
 }
 
-// scanOnce runs a query that reads so many rows to return one, and returns that number.
+// scanOnce runs a query that scans a whole table, and returns rows, the size of that table, as its number of operations.
 func (c *shapeClient) scanOnce(text string, rows int) int64 {
 	if _, err := c.execute(c.statement(text)); err != nil {
 		c.noteFailure(text, 1, err)

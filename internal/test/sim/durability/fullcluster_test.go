@@ -163,7 +163,8 @@ func (c *fullCluster) awaitWritable() {
 }
 
 // diverge leaves the first two nodes with different versions of a row whose table has a view, and each with a Paxos round
-// that the other has missed. A replacement must apply such rows as writes, with the space that it keeps for its copy.
+// that the other has missed. A replacement must apply those rows as writes, with the space that it keeps for its copy.
+// The rounds are only fetched; TestReapplyMayUseSpaceOfReplacement in agent/paxos covers applying one again.
 func (c *fullCluster) diverge() {
 	for k, down := range []*sim.Node{c.Nodes[0], c.Nodes[1]} {
 		up := c.Nodes[1-k]
