@@ -144,6 +144,13 @@ func TestStalledPeersLeaveMemory(t *testing.T) {
 		w := a.ask(healthy.self, verbEcho, body, 0)
 		time.Sleep(100 * time.Millisecond)
 		w.want(t, 0)
+
+		for _, n := range stalled {
+			a.ask(n.self, verbGossip, nil, 0)
+		}
+		if refused := facts(a, "GOSSIP").Overloaded; refused > 0 {
+			t.Errorf("%d gossip messages were refused because of the queued writes", refused)
+		}
 	})
 }
 

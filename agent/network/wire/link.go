@@ -291,8 +291,10 @@ const peerShare = 2
 
 func (l *link) chargeLocked(n int) bool {
 	// With only a fixed limit per peer, stalled peers could take all memory, and the writes to healthy ones would fail.
+	// Gossip and metadata are exempt, or a peer that is only behind with its writes would seem to be down.
 	all := l.wire.opts.Budget
-	if l.peer.budget.Used() > peerShare*(all.Limit()-all.Used()) {
+	exceedsShare := l.peer.budget.Used() > peerShare*(all.Limit()-all.Used())
+	if exceedsShare && l.lane != Urgent {
 		return false
 	}
 
