@@ -39,21 +39,15 @@ func (s tableSource) selected(cmd *row.Command, state *meta.State) (out []Record
 			continue
 		}
 		filter := cmd.FilterFor(key, nil)
-		var tables []*schema.Table
 		for _, table := range ks.Tables {
 			name := [][]byte{[]byte(table.Name)}
 			var start, end row.Clustering
 			buf, start = row.AppendBound(buf[:0], cmd.Table, name, false)
 			buf, end = row.AppendBound(buf, cmd.Table, name, true)
-			if slices.ContainsFunc(
-				filter.Slices,
-				func(s row.Slice) bool { return s.Overlaps(start.Order, end.Order) },
-			) {
-				tables = append(tables, table)
+			overlaps := func(s row.Slice) bool { return s.Overlaps(start.Order, end.Order) }
+			if slices.ContainsFunc(filter.Slices, overlaps) {
+				out = append(out, s.records(table)...)
 			}
-		}
-		for _, table := range tables {
-			out = append(out, s.records(table)...)
 		}
 	}
 	return out
