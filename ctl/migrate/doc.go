@@ -25,7 +25,8 @@
 //   - A snapshot must be complete: it needs its manifest, every SSTable in the manifest, and every component in each
 //     TOC.txt.
 //   - The final snapshot waits until no node of the source has hints, which may have the only copy of a write. On
-//     Cassandra, there must have been no hint file and no task of the pool HintsDispatcher for 30 seconds.
+//     Cassandra, there must have been no hint file and no task of the pool HintsDispatcher for 30 seconds. Where
+//     the files cannot be listed, delivery is resumed first.
 //   - A lightweight transaction may be acknowledged while it is only in system.paxos. Before the final snapshot, a
 //     SERIAL read finishes each round that some node has accepted but not committed.
 //

@@ -3,6 +3,7 @@ package migrate
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"path"
@@ -37,7 +38,7 @@ type nodeHints struct {
 	isCassandra bool
 	dispatches  int64 // the completed tasks of that pool
 	dispatching bool
-	listErr     error // why the files could not be listed
+	listErr     error // why the list of files may be incomplete
 }
 
 // awaitHints returns when no node of the source has hints, if this is the final load.
@@ -48,19 +49,27 @@ func (l *loader) awaitHints(ctx context.Context) error {
 
 	began := time.Now()
 	quietSince := began
+	resumed := make([]bool, len(l.ring.members))
 	var earlier []nodeHints
 	for {
 		nodes, err := l.readHints(ctx)
 		if err != nil {
 			return err
 		}
+		resumedAny, err := l.resumeUnlisted(ctx, nodes, resumed)
+		if err != nil {
+			return err
+		}
+		if resumedAny {
+			quietSince = time.Now()
+		}
+
 		pending := l.describeHints(nodes, earlier)
 		mayHideHints := slices.ContainsFunc(nodes, func(n nodeHints) bool { return n.isCassandra }) &&
 			time.Since(quietSince) < hiddenHintsAgeMax
 
 		switch {
 		case len(pending) == 0 && !mayHideHints:
-			l.warnOfUnlisted(nodes)
 			return nil
 		case len(pending) > 0 && time.Since(began) >= hintsWaitMax:
 			return l.refuseHints(pending)
@@ -78,13 +87,26 @@ func (l *loader) awaitHints(ctx context.Context) error {
 	}
 }
 
-func (l *loader) warnOfUnlisted(nodes []nodeHints) {
+// resumeUnlisted resumes the delivery of hints on the nodes whose hint files cannot be listed, once for each, and
+// reports whether there was a new one. Cassandra does not say whether delivery is paused, and paused hints would show
+// in no other way, so the target would miss their writes.
+func (l *loader) resumeUnlisted(ctx context.Context, nodes []nodeHints, resumed []bool) (resumedAny bool, err error) {
 	for i, n := range nodes {
-		if n.listErr != nil {
-			l.warnf("cannot list the hints of source node %s, so any whose delivery is paused are not noticed: %v",
-				l.ring.members[i].Address, n.listErr)
+		if n.listErr == nil || resumed[i] {
+			continue
 		}
+
+		member := l.ring.members[i]
+		_, err := operation.ChangeHints.Ask(ctx, l.Source.Member(member.HostID), report.HintChange{Paused: new(false)})
+		if err != nil {
+			return false, fmt.Errorf("resume the delivery of hints on source node %s: %w", member.Address, err)
+		}
+		l.logf("Cannot list the hints of source node %s (%v). Resumed their delivery, in case it was paused.",
+			member.Address, n.listErr)
+		resumed[i] = true
+		resumedAny = true
 	}
+	return resumedAny, nil
 }
 
 // refuseHints returns the error for hints that have stayed, unless the operator accepts their loss.
@@ -144,12 +166,17 @@ func (l *loader) readCassandraHints(ctx context.Context, member report.Member, s
 		}
 	}
 
-	dir, err := l.hintsDirectory(ctx, member, s)
+	dir, err := l.hintsDirectory(ctx, s)
 	if err != nil {
 		return out, err
 	}
-	var files map[string]int64
-	files, out.listErr = l.Files.List(ctx, member.Address, dir)
+	if dir == "" {
+		dir = path.Join(cmp.Or(l.directories(member, l.tables[0])...), "../../../hints") // the default
+		out.listErr = errors.New("it does not report its hints_directory")
+	}
+
+	files, err := l.Files.List(ctx, member.Address, dir)
+	out.listErr = cmp.Or(out.listErr, err)
 	names := slices.Collect(maps.Keys(files))
 	for _, target := range l.ring.members { // hints for a node that has left are never delivered
 		isForTarget := func(name string) bool {
@@ -162,19 +189,16 @@ func (l *loader) readCassandraHints(ctx context.Context, member report.Member, s
 	return out, nil
 }
 
-// hintsDirectory returns a Cassandra node's hints_directory. Cassandra 3 does not report it, so this returns the
-// default, which is beside the data directory.
-func (l *loader) hintsDirectory(ctx context.Context, member report.Member, s *session) (string, error) {
-	if l.from.release >= 4 {
-		rows, err := s.rows(ctx, helenus.One, "SELECT value FROM system_views.settings WHERE name = 'hints_directory'")
-		if err != nil {
-			return "", err
-		}
-		if len(rows) > 0 && path.IsAbs(rows[0].Text("value")) {
-			return rows[0].Text("value"), nil
-		}
+// hintsDirectory returns a Cassandra node's hints_directory, or "" if it is unknown. Cassandra 3 does not report it.
+func (l *loader) hintsDirectory(ctx context.Context, s *session) (string, error) {
+	if l.from.release < 4 {
+		return "", nil
 	}
-	return path.Join(cmp.Or(l.directories(member, l.tables[0])...), "../../../hints"), nil
+	rows, err := s.rows(ctx, helenus.One, "SELECT value FROM system_views.settings WHERE name = 'hints_directory'")
+	if err != nil || len(rows) == 0 || !path.IsAbs(rows[0].Text("value")) {
+		return "", err
+	}
+	return rows[0].Text("value"), nil
 }
 
 func orZero(n *int64) int64 { return *cmp.Or(n, new(int64)) }

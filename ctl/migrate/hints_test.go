@@ -130,11 +130,12 @@ func hintsOnCassandra(t *testing.T, release string) {
 	other.Restart(t)
 	awaitOther(report.Up)
 
-	r.ctl("load --final", 1, holder.Address()+" has hints for "+other.Address())
+	if r.release >= 4 {
+		r.ctl("load --final", 1, holder.Address()+" has hints for "+other.Address())
+		r.rewire(func(m *command) { m.files = withoutHintFiles{m.files} })
+	}
 
-	// Without the hint files, only the dispatch shows.
-	r.rewire(func(m *command) { m.files = withoutHintFiles{m.files} })
-	nodetool(t, holder, "resumehandoff")
-	r.ctl("load --final", 0, "cannot list the hints")
+	// Without a reliable list of the hint files, only the dispatch shows, which is still paused.
+	r.ctl("load --final", 0, "Resumed their delivery")
 	r.want(r.target, "SELECT count(*) FROM shop.a_plain", "20")
 }

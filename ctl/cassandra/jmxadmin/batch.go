@@ -23,6 +23,7 @@ const (
 	snitchBean     = "org.apache.cassandra.db:type=EndpointSnitchInfo"
 	compactionBean = "org.apache.cassandra.db:type=CompactionManager"
 	messagingBean  = "org.apache.cassandra.net:type=MessagingService"
+	hintsBean      = "org.apache.cassandra.hints:type=HintsService"
 	metricsOfType  = "org.apache.cassandra.metrics:type="
 )
 

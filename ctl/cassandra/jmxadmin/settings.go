@@ -25,7 +25,33 @@ func (n *Node) settingHandlers() operation.Handlers {
 		operation.Settings.By(n.settings), operation.ChangeSetting.By(n.changeSetting),
 		operation.StatusBinary.By(service("NativeTransportRunning")),
 		operation.StatusGossip.By(service("GossipRunning")),
+		operation.ChangeHints.By(n.pauseHints),
 	}
+}
+
+// pauseHints pauses or resumes the delivery of hints, and refuses other changes of their settings.
+func (n *Node) pauseHints(ctx context.Context, r report.HintChange) (report.HintSettings, error) {
+	if err := n.accept(r, "paused"); err != nil {
+		return report.HintSettings{}, err
+	}
+	if r.Paused == nil {
+		return report.HintSettings{}, n.lacks("reading whether the delivery of hints is paused")
+	}
+
+	change := "resumeDispatch"
+	if *r.Paused {
+		change = "pauseDispatch"
+	}
+
+	out := report.HintSettings{Paused: *r.Paused, Unmeasured: report.Unmeasured{"throttle_kib_per_sec"}}
+	b := n.batch()
+	b.invoke(nil, hintsBean, change)
+	b.get(&out.Enabled, proxyBean, "HintedHandoffEnabled")
+	b.get(&out.DisabledDatacenters, proxyBean, "HintedHandoffDisabledDCs")
+	b.get(&out.WindowMillis, proxyBean, "MaxHintWindow")
+	err := b.run(ctx)
+	slices.Sort(out.DisabledDatacenters)
+	return out, err
 }
 
 // The units of a setting's value.

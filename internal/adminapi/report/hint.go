@@ -9,6 +9,8 @@ type HintSettings struct {
 	DisabledDatacenters []string `json:"disabled_datacenters"` // no hints are stored for nodes there; sorted
 	WindowMillis        int64    `json:"window_millis"`        // how long hints are stored for a node that is down
 	ThrottleKiBPerSec   int64    `json:"throttle_kib_per_sec"` // total delivery rate; 0: no limit
+
+	Unmeasured Unmeasured `json:"unmeasured,omitempty"`
 }
 
 // HintChange changes hint settings until the next restart. Null fields are left unchanged.

@@ -138,7 +138,7 @@ type Ring struct {
 	Feeds []FeedHealth `json:"feeds,omitempty"`
 }
 
-// Unmeasured names the figures of a response that an older release of Cassandra does not have. Their fields are zero.
+// Unmeasured names the figures of a response that a release of Cassandra does not report. Their fields are zero.
 type Unmeasured []string
 
 // Has reports whether a figure is missing.
