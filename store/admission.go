@@ -117,8 +117,9 @@ func (s *Store) PromiseToReplacement(bytes int64) {
 type fullError struct{ volume *VolumeSpace }
 
 func (e *fullError) Error() string {
-	return fmt.Sprintf("the disk of %s is full: its last %s are kept for flushes, compaction and deletes; "+
-		"ctl doctor lists the ways to free space", e.volume.Dirs[0], bytesize.Format(e.volume.Headroom.Bytes()))
+	// The text has no semicolon, which separates a node's problems in gossip. ctl doctor would report a second one.
+	return fmt.Sprintf("the disk of %s is full: its last %s are kept for flushes, compaction and deletes "+
+		"(ctl doctor lists the ways to free space)", e.volume.Dirs[0], bytesize.Format(e.volume.Headroom.Bytes()))
 }
 
 func (e *fullError) Unwrap() error { return syscall.ENOSPC }

@@ -87,7 +87,8 @@ func diskHung(n *Node) []report.Finding {
 }
 
 func nodeTrouble(n *Node) []report.Finding {
-	isExplained := n.Trouble == "" || n.isOnlyFull()
+	// Gossip keeps the last trouble of a node that is down, which node-unavailable reports.
+	isExplained := n.Trouble == "" || n.isOnlyFull() || n.Liveness == report.Down
 	if n.diskHung() || (isExplained && n.Host.Mode != report.Stopped) {
 		return nil
 	}

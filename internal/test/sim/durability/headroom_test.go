@@ -91,6 +91,16 @@ func TestFullDisksAcceptOnlyDeletes(t *testing.T) {
 		r.Want(n, helenus.All, "SELECT count(*) FROM ks.t WHERE w = 1", "3")
 		r.Want(n, helenus.All, "SELECT count(k), count(w), count(m) FROM ks.by_v WHERE v = 1", "3 2 2")
 		r.Want(n, helenus.All, "SELECT v FROM ks.hits", "")
+
+		// Neither a full node nor one that has died while it was full gets a second finding for that.
+		dead := r.Nodes[3]
+		r.KillAndWait(dead)
+		findings := harness.Admin[report.Diagnosis](r, n, "/doctor", "").Findings
+		isTrouble := func(f report.Finding) bool { return f.Rule == "node-trouble" }
+		if len(fullDiskFindings(r)) != 1 || slices.ContainsFunc(findings, isTrouble) {
+			r.Errorf("want disk-full and no node-trouble, got %+v", findings)
+		}
+		r.RestartAndWait(dead)
 		leaveHeadroom(r, r.Nodes...)
 	})
 }
