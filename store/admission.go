@@ -40,8 +40,9 @@ type admission struct {
 	store         *Store
 	current       atomic.Pointer[allowance] // never nil
 	woken         chan struct{}
-	hasRefused    atomic.Bool  // since the last measurement, although the disk was not full then
-	promisedBytes atomic.Int64 // see Store.PromiseToReplacement
+	hasRefused    atomic.Bool            // since the last measurement, although the disk was not full then
+	promisedBytes atomic.Int64           // see Store.PromiseToReplacement
+	demand        atomic.Pointer[demand] // nil until work has waited for space
 
 	flushedAt time.Time // when update last asked for a flush
 }
@@ -195,7 +196,7 @@ func (a *admission) update() {
 
 	// The log exceeds its limit while writes outrun flushes. It frees files only as it starts a segment, which a full
 	// node would never do.
-	if slices.ContainsFunc(volumes, func(v VolumeSpace) bool { return v.hasLog && v.IsTight() }) {
+	if slices.ContainsFunc(volumes, func(v VolumeSpace) bool { return v.hasLog && v.ShrinksLog() }) {
 		s.log.Shrink(min(s.opts.LogBytesMax, s.LoadBytes()+needs.flushBytes))
 	}
 }

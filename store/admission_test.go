@@ -215,6 +215,34 @@ func TestWaitingStreamStartsReclaiming(t *testing.T) {
 	})
 }
 
+// TestWaitingStreamFlushesMemtable has an idle store, whose rows take space both in the commit log and for their flush.
+func TestWaitingStreamFlushesMemtable(t *testing.T) {
+	inGarbageLab(t, func(x *garbageLab) {
+		x.setFreeSpace(64 << 20)
+		for n := range labRows {
+			x.offer(n, AddsData)
+		}
+		time.Sleep(time.Minute)
+
+		free, headroom, err := x.Space()
+		must(x.t, err)
+		if x.CheckSpaceFor(2*free) == nil {
+			x.t.Fatal("a stream of twice the free space fits")
+		}
+		time.Sleep(time.Minute)
+		if x.fileCount() > 0 {
+			x.t.Fatal("the memtable was flushed, although that could not help")
+		}
+
+		bytes := (free-headroom)*20/21 + 64<<10 // the headroom grows by a twentieth of the stream
+		if x.CheckSpaceFor(bytes) == nil {
+			x.t.Fatal("the stream fits at once")
+		}
+		time.Sleep(time.Minute)
+		must(x.t, x.CheckSpaceFor(bytes))
+	})
+}
+
 // TestDeletesKeepTheirShareBesideSlowCompactions deletes half of the rows while all workers are busy with steps that
 // began before the disk was full, or that reclaim the first deleted rows.
 func TestDeletesKeepTheirShareBesideSlowCompactions(t *testing.T) {

@@ -20,7 +20,7 @@ func (s *Store) Export(ctx context.Context, id schema.TableID, ranges []token.Ra
 }
 
 // ExportUnit is like Export, but does not flush. If unitBytes is not 0, it exports only one unit from the start of the
-// ranges, and Export.Through says how far it got. A unit has about unitBytes, or up to unitStretch times as much if it
+// ranges, and Export.Through says how far it got. A unit has about unitBytes, or up to UnitStretch times as much if it
 // can then end between SSTables. It is smaller if the disk is nearly full. later are further ranges that only count
 // towards Export.RestBytes.
 //
@@ -93,13 +93,13 @@ func (s *Store) shareOfRing(ranges []token.Range) (share float64) {
 	return share
 }
 
-// unitStretch is the ratio between the largest and the usual size of a unit.
-const unitStretch = 4
+// UnitStretch is the ratio between the largest and the usual size of a unit.
+const UnitStretch = 4
 
 // pinnableBytes returns the largest size of a unit. A compaction cannot free the SSTables of a unit while it is being
 // sent, so a unit takes at most half of the free space. Even a full disk allows an eighth of unitBytes, because
 // smaller units would consist of fragments of SSTables.
 func (s *Store) pinnableBytes(unitBytes int64) int64 {
 	free, reserve, _ := s.Space() // a disk that cannot be examined counts as full
-	return min(unitStretch*unitBytes, max((free-reserve)/2, unitBytes/8))
+	return min(UnitStretch*unitBytes, max((free-reserve)/2, unitBytes/8))
 }

@@ -16,17 +16,6 @@ type reclaimer struct {
 	overBudget atomic.Pointer[[]Volume]
 	// isRunning is set while steps run for garbage that is over a budget, including the moment between two of them.
 	isRunning atomic.Bool
-	// demandEnds is the Store.now until which work is assumed to wait for disk space.
-	demandEnds atomic.Int64
-}
-
-// demandLasts covers the pauses between the attempts of streams and restores, and the compactor's own interval.
-const demandLasts = 2 * compactionInterval
-
-// noteDemand puts all garbage over budget for a while. Half of the unneeded space is not enough for every stream.
-func (r *reclaimer) noteDemand() {
-	r.demandEnds.Store(int64(r.store.now() + demandLasts))
-	r.store.Compactor.wake()
 }
 
 // survey finds the volumes that are over their budget.
@@ -36,7 +25,8 @@ func (r *reclaimer) survey() {
 		volumes, _ = r.store.Volumes() // writes and compactions report the error
 	}
 
-	hasDemand := int64(r.store.now()) < r.demandEnds.Load()
+	// While work waits for space, all garbage is too much. Half of the unneeded space is not enough for every stream.
+	hasDemand := r.store.missingBytes() > 0
 	volumes = slices.DeleteFunc(volumes, func(v Volume) bool {
 		return v.GarbageBytes == 0 || (!hasDemand && !v.OverBudget())
 	})

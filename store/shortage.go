@@ -1,6 +1,7 @@
 package store
 
 import (
+	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 	"helenus/store/compact"
 	"helenus/store/sstable"
@@ -69,6 +70,26 @@ func (s *Store) ReclaimableBytes() (bytes int64) {
 		if s.Compactor.Enabled(t.id) {
 			bytes += t.reclaimableBytes()
 		}
+	}
+	return bytes
+}
+
+// DuplicateBytes estimates how much of a stream of some ranges would become garbage, because the table already has those
+// rows. The receiver of a movement gets all writes to its new ranges from the start, and its source has them too.
+func (s *Store) DuplicateBytes(id schema.TableID, ranges []token.Range) (bytes int64) {
+	t := s.table(id)
+	if t == nil || !s.Compactor.Enabled(id) {
+		return 0
+	}
+	files, err := t.acquireFiles(anyFile)
+	if err != nil {
+		return 0 // the table has just been dropped
+	}
+	defer t.releaseFiles(files)
+
+	for i, f := range files {
+		neededShare := 1 - t.garbage.Of(f.Descriptor()).Garbage // ReclaimableBytes has the rest
+		bytes += int64(neededShare * float64(sstable.ExcerptBytes(files[i:i+1], ranges)))
 	}
 	return bytes
 }

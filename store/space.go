@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"path"
 	"slices"
+	"time"
 
 	"helenus/internal/bytesize"
 	"helenus/internal/diskbudget"
@@ -119,6 +120,7 @@ func (s *Store) measureSpace(needs spaceNeeds) ([]VolumeSpace, error) {
 
 	dataBytes := s.LoadBytes() + needs.flushBytes
 	for i := range volumes {
+		volumes[i].MissingBytes = s.missingBytes()
 		h := &volumes[i].Headroom
 		h.FlushBytes = max(0, needs.flushBytes-s.opts.Reserve.ExtraBytes())
 		h.CompactionBytes = needs.compactionBytes
@@ -181,7 +183,7 @@ func roomiest(volumes []VolumeSpace) *VolumeSpace {
 }
 
 // CheckSpaceFor returns a NoSpaceError if that many bytes of streamed or imported SSTables would not fit outside the
-// headroom, which grows with them. The store then reclaims garbage whatever its budget, so a later call may succeed.
+// headroom, which grows with them. The store then frees what it can, so a later call may succeed.
 func (s *Store) CheckSpaceFor(bytes int64) error { return s.CheckSpaceWith(AddsData, bytes) }
 
 // CheckSpaceWith is like CheckSpaceFor, for SSTables that may use the headroom as far as their priority allows.
@@ -196,7 +198,7 @@ func (s *Store) CheckSpaceWith(p WritePriority, bytes int64) error {
 		return nil
 	}
 
-	s.Compactor.reclaimer.noteDemand()
+	s.noteDemand(needed - free)
 	out := &NoSpaceError{Needed: needed, Free: free}
 	if p == Replaces {
 		// The other tables of the copy have to fit too.
@@ -205,6 +207,30 @@ func (s *Store) CheckSpaceWith(p WritePriority, bytes int64) error {
 		out.DiskBytes = diskbudget.AdvisedBytes(capacity-free+rest+kept, s.LoadBytes()+rest)
 	}
 	return out
+}
+
+// demand is work that waits for disk space.
+type demand struct {
+	missingBytes int64
+	ends         time.Duration // by Store.now
+}
+
+// demandLasts covers the pauses between the attempts of streams and restores, and the compactor's own interval.
+const demandLasts = 2 * compactionInterval
+
+// noteDemand makes the store free space for a while: it reclaims garbage whatever its budget, and releases what its
+// memtables, commit log and disk reserve hold.
+func (s *Store) noteDemand(missingBytes int64) {
+	s.admission.demand.Store(&demand{missingBytes: missingBytes, ends: s.now() + demandLasts})
+	s.Compactor.wake()
+}
+
+// missingBytes returns how much the work that last had to wait for space lacked, or 0 if none has waited recently.
+func (s *Store) missingBytes() int64 {
+	if d := s.admission.demand.Load(); d != nil && s.now() < d.ends {
+		return d.missingBytes
+	}
+	return 0
 }
 
 // RefetchCredit returns how much of the headroom the next slice of a refetch may use.
@@ -269,7 +295,7 @@ func (s *Store) sharesVolumeWithLog() bool {
 	return slices.ContainsFunc(s.admission.current.Load().volumes, func(v VolumeSpace) bool { return v.hasLog })
 }
 
-const spaceRemedy = "delete snapshots (ctl listsnapshots, ctl clearsnapshot) or add disk space"
+const spaceRemedy = "free some (ctl diskusage shows what takes it) or add disk space"
 
 // NoSpaceError reports that the disk is too full for more SSTables.
 type NoSpaceError struct {

@@ -61,6 +61,10 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 		return err
 	}
 
+	// Just after startup, all peers appear to be down, and the estimate of the copy would be 0. A replacement would then
+	// keep no space for it, and any other copy would be taken for a sliver and fill the headroom.
+	m.opts.Members.AwaitPeers(ctx)
+
 	m.opts.Log.Info("streaming for movement started", "movement", began)
 	left := m.remaining(&m.cursor, began, m.pieces(s))
 	resumed := !m.cursor.empty()
@@ -77,7 +81,7 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 
 	if s.IsReplacing(m.opts.Self) {
 		// What the node has stored before a restart needs no space again.
-		bytes := m.space.ReceivedBytes(ctx, s, m.opts.Self) - m.opts.Store.LoadBytes()
+		bytes := max(0, m.space.ReceivedBytes(ctx, s, m.opts.Self)-m.opts.Store.LoadBytes())
 		m.opts.Log.Info("keeping disk space for the copy of a replacement", "bytes", bytes)
 		o.promise = &promise{store: m.opts.Store}
 		o.promise.leftBytes.Store(bytes)

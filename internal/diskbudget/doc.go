@@ -84,6 +84,11 @@
 // whole blocks at both ends of each range. Only a movement that an operator can postpone needs a margin; a join, a
 // replacement and the removal of a dead node do not.
 //
+// A stream that does not fit yet makes the node free what it can: all garbage, the spare files of the commit log, the
+// part of the reserve that is for flushes, and the memtables if they are large enough to matter. If it fits once the
+// garbage is gone, it goes on meanwhile in units of at most half the spare space. The rows that the node already has in
+// the stream's ranges count as garbage for this, because the stream brings them again.
+//
 // Suppose that A, B and C are full, and that C dies. No node can join until C is replaced, and its replacement on an
 // equal disk ends up with a little more than C had: the rows that only A or only B has accepted. So it may use most of
 // its headroom, and comes up full. Meanwhile it refuses the writes that would take the space for the rest of its copy.

@@ -66,7 +66,9 @@ type Space struct {
 	TemporaryBytes int64
 	// ReplacedBytes are the inputs of finished steps that only wait for running reads and steps to end.
 	ReplacedBytes int64
-	Headroom      Headroom
+	// MissingBytes is what a stream or a restore that waits for space lacks, or 0 if none waits.
+	MissingBytes int64
+	Headroom     Headroom
 }
 
 // SpareBytes returns the space outside the headroom. It is negative inside.
@@ -108,9 +110,17 @@ func (s Space) NeedsFlush(level Level, activeBytes int64, elapsed time.Duration)
 	// Rows take more space in a memtable than in an SSTable. Flushing early keeps that error below the hysteresis, so
 	// that writes are neither refused too soon, nor resumed by the next flush.
 	isLarge := activeBytes > max(s.SpareBytes(), s.ResumeBytes())/2
-	isOld := level == Full && activeBytes > 0 && elapsed >= fullFlushInterval
-	return isLarge || isOld
+
+	// A row takes space for its flush and in the commit log. On an idle node, nothing else would free that for work that
+	// waits. If much more is missing, a flush would only write small SSTables for as long as the wait lasts.
+	isInTheWay := s.MissingBytes > 0 && 2*activeBytes >= s.MissingBytes
+	holdsDeletes := level == Full && activeBytes > 0
+	isDue := (isInTheWay || holdsDeletes) && elapsed >= fullFlushInterval
+	return isLarge || isDue
 }
+
+// ShrinksLog reports whether the commit log on the volume should delete the files that it does not need.
+func (s Space) ShrinksLog() bool { return s.IsTight() || s.MissingBytes > 0 }
 
 // ReserveBytes returns how much the disk reserve should hold beyond its baseBytes, if it now holds heldBytes more. It
 // keeps the flushBytes that flushing the memtables takes from other programs, until the volume runs short.
@@ -121,7 +131,7 @@ func (s Space) ReserveBytes(baseBytes, heldBytes, flushBytes int64) int64 {
 	canGrow := heldBytes < flushBytes && s.SpareBytes() > 3*wanted
 
 	switch {
-	case heldBytes > max(s.SpareBytes(), 0):
+	case heldBytes > max(s.SpareBytes(), 0), s.MissingBytes > 0:
 		return 0
 	case isTooLarge || canGrow:
 		return wanted

@@ -107,6 +107,27 @@ func TestReserveBytes(t *testing.T) {
 	}
 }
 
+func TestWaitingWorkGetsWhatTheNodeHolds(t *testing.T) {
+	s := spaceWith(1000)
+	for _, missing := range []int64{0, 20 * unit} {
+		s.MissingBytes = missing
+		want := missing > 0
+		if got := s.NeedsFlush(Roomy, 10*unit, fullFlushInterval); got != want {
+			t.Errorf("%d bytes are missing: flush is %t", missing, got)
+		}
+		if got := s.ShrinksLog(); got != want {
+			t.Errorf("%d bytes are missing: shrinking the log is %t", missing, got)
+		}
+		if held := s.ReserveBytes(40, 20, 20); (held == 0) != want {
+			t.Errorf("%d bytes are missing: the reserve holds %d", missing, held)
+		}
+	}
+
+	if s.NeedsFlush(Roomy, 9*unit, time.Hour) || s.NeedsFlush(Roomy, 10*unit, fullFlushInterval-1) {
+		t.Error("a flush that is too small to help, or that follows another too soon, is needed")
+	}
+}
+
 func TestGarbageBudget(t *testing.T) {
 	for _, tt := range []struct {
 		free, garbage int64

@@ -68,7 +68,10 @@ type fetch struct {
 	number              uint64
 	began               time.Time
 	from                wire.Target
+	table               schema.TableID
 	name                string // the table's qualified name
+	unitBytes           int64  // about how large the next unit should be
+	mayReclaimMeanwhile bool   // the copy may start although it fits only once garbage has been reclaimed
 	operation           Operation
 	creditBytes         int64 // see Copy
 	priority            store.WritePriority
@@ -102,7 +105,9 @@ func (s *Stream) Fetch(ctx context.Context, c Copy, begin, progress func(bytes i
 		stream:      s,
 		began:       time.Now(),
 		from:        c.From,
+		table:       c.Table.ID,
 		name:        c.Table.QualifiedName(),
+		unitBytes:   s.opts.UnitBytes,
 		operation:   c.Operation,
 		creditBytes: c.CreditBytes,
 		priority:    c.Priority,
@@ -111,6 +116,9 @@ func (s *Stream) Fetch(ctx context.Context, c Copy, begin, progress func(bytes i
 		stored:      c.Stored,
 		left:        token.Normalize(c.Ranges),
 	}
+	// The other copies cannot be divided, cannot wait for reclaiming, or have no garbage to count on.
+	f.mayReclaimMeanwhile = c.Session == 0 && !c.FailIfFull && c.Priority == store.AddsData
+
 	// The source flushes only for the first unit, so a later unit may have a row whose tombstone is still in the
 	// source's memtable. This Incoming stays empty; it keeps this node from purging such tombstones between units.
 	hold, err := s.opts.Store.NewIncoming(c.Table.ID, c.Ranges)
@@ -145,6 +153,7 @@ func (s *Stream) Fetch(ctx context.Context, c Copy, begin, progress func(bytes i
 		switch {
 		case IsCorrupt(err) && errors.As(err, &e):
 			return &corruptError{c.Table, e}
+		case errors.Is(err, errSmallerUnit):
 		case isFull(err) && !c.FailIfFull:
 			f.setWaiting(err)
 			pause.For(ctx, spaceCheckInterval)
@@ -210,7 +219,7 @@ func (f *fetch) awaitReady(ctx context.Context, c Copy) error {
 
 	// NextReady may write to this node's disk. If that is full, the copy waits as it would during a unit.
 	if f.waits.Load() != nil {
-		if err := f.admit(ctx, 0); err != nil {
+		if err := f.admit(ctx, 0, 0); err != nil {
 			return err
 		}
 	}
@@ -288,7 +297,7 @@ func (f *fetch) ingest(ctx context.Context, in *store.Incoming, c Copy) error {
 // fill fetches the files of one unit into in, and returns the ready ranges that the source has left for later units.
 func (f *fetch) fill(ctx context.Context, in *store.Incoming, c Copy) (rest []token.Range, err error) {
 	response, err := f.ask(ctx, verbOpen, &openRequest{Epoch: c.Epoch, Table: c.Table.ID, Ranges: f.ready,
-		Later: token.Subtract(f.left, f.ready), Operation: c.Operation, UnitBytes: f.stream.opts.UnitBytes,
+		Later: token.Subtract(f.left, f.ready), Operation: c.Operation, UnitBytes: f.unitBytes,
 		Flushed: f.flushed, DoneBytes: f.kept, Elapsed: time.Since(f.began), Session: c.Session})
 	if err != nil {
 		return nil, err
@@ -326,7 +335,7 @@ func (f *fetch) receive(ctx context.Context, in *store.Incoming, opened *openRes
 	if len(opened.Files) == 0 {
 		return nil
 	}
-	if err := f.admit(ctx, storedBytes+opened.RestBytes); err != nil {
+	if err := f.admit(ctx, storedBytes, opened.RestBytes); err != nil {
 		return err
 	}
 	defer f.expect(0)

@@ -7,12 +7,17 @@ import (
 	"syscall"
 	"time"
 
+	"helenus/internal/diskbudget"
 	"helenus/store"
 )
 
 // A copy starts only when all of it fits on the disk. If the disk fills up meanwhile, the current unit is aborted,
 // which frees its space, and restarts when the rest of the copy fits: client writes take priority. A copy that
 // waits keeps no session open. That would pin the source's SSTables, and hide that they have shrunk.
+//
+// Like the check before a movement, a copy counts garbage as free. It must not wait until all of that is gone: under
+// overwrites some always remains, and the writes to the new ranges take more space the longer it waits. So a copy that
+// fits only in that sense goes on in smaller units, between which the node reclaims.
 
 const (
 	spaceCheckInterval = 10 * time.Second // between checks of a full disk
@@ -28,16 +33,50 @@ func (f *fetch) checkSpace(bytes int64) error {
 	return f.stream.opts.Store.CheckSpaceWith(f.priority, bytes-f.creditBytes)
 }
 
-// admit reserves bytes, if they fit on the disk in addition to what other copies will still write.
-func (f *fetch) admit(ctx context.Context, bytes int64) error {
+// errSmallerUnit means that the unit does not fit on the disk, and that the copy should ask for a smaller one.
+var errSmallerUnit = errors.New("the unit is too large for the free space")
+
+// admit reserves the space for a unit and for the rest of the copy, in addition to what other copies will still write.
+func (f *fetch) admit(ctx context.Context, unitBytes, restBytes int64) error {
 	if err := f.stream.admitting.LockContext(ctx); err != nil {
 		return err
 	}
 	defer f.stream.admitting.Unlock()
-	err := f.checkSpace(f.stream.expected.Load() + bytes)
-	if err == nil {
-		f.expect(bytes)
-		f.setWaiting(nil)
+
+	others, bytes := f.stream.expected.Load(), unitBytes+restBytes
+	err := f.checkSpace(others + bytes)
+	if isFull(err) && f.fitsAfterReclaiming(others+bytes) {
+		bytes = unitBytes
+		err = f.checkUnit(others, unitBytes)
+	}
+	if err != nil {
+		return err
+	}
+
+	f.expect(bytes)
+	f.setWaiting(nil)
+	return nil
+}
+
+// fitsAfterReclaiming reports whether some bytes would fit once the garbage and the duplicates of the copy are gone.
+func (f *fetch) fitsAfterReclaiming(bytes int64) bool {
+	if !f.mayReclaimMeanwhile {
+		return false
+	}
+	s := f.stream.opts.Store
+	return f.checkSpace(max(0, bytes-s.ReclaimableBytes()-s.DuplicateBytes(f.table, f.left))) == nil
+}
+
+// checkUnit is for a copy of which only a part fits now. It halves the units until one fits, down to about a shard.
+func (f *fetch) checkUnit(othersBytes, unitBytes int64) error {
+	// A unit leaves some space, or clients' writes would be refused until reclaiming has caught up. That is less than the
+	// margin of the check before the movement, because a copy that has passed it must not wait for ever.
+	leftBytes := max(unitBytes, diskbudget.MarginBytes(f.total.Load())/2)
+	err := f.checkSpace(othersBytes + unitBytes + leftBytes)
+	half := min(f.unitBytes, unitBytes) / 2
+	if isFull(err) && store.UnitStretch*half >= f.stream.opts.Store.ShardBytes() {
+		f.unitBytes = half
+		return errSmallerUnit
 	}
 	return err
 }

@@ -3,7 +3,9 @@ package durability
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -136,5 +138,92 @@ func TestMovementCountsGarbageAsFree(t *testing.T) {
 		r.MustCtl(leaving, "decommission")
 		r.Forget(leaving)
 		leaveHeadroom(r, r.Nodes...)
+	})
+}
+
+// TestMovementCountsDuplicatesAsFree overwrites all rows while the streams of a decommission make no progress. The
+// receivers then have space for all that they will own, but not for the streams beside the rows that they have got.
+func TestMovementCountsDuplicatesAsFree(t *testing.T) {
+	testenv.Slow(t)
+	const rows = ballastRows
+	layout := sim.Layout{Nodes: 4, Racks: 1, Settings: sim.WithSettings(harness.RoomyLog, "commitlog_total_space",
+		"256KiB", "num_tokens", "8", "allocate_tokens_for_local_replication_factor", "3")}
+	layout.Thresholds.Store.ShardBytes = shardBytes
+	layout.Thresholds.StreamUnitBytes = wholeUnitBytes
+
+	harness.Run(t, 1, layout, func(r *harness.Cluster) {
+		r.SetInstantReads(true)
+		r.Define(ballastTable("ks"))
+		writeBallast(r, "ks", 0, rows)
+
+		leaving := r.Nodes[3]
+		receivers := r.Others(leaving)
+		r.Operate(leaving, "/settings", `{"name": "stream_throughput_outbound", "value": "1KiB/s"}`)
+		r.Operate(leaving, "/decommission", "{}")
+		r.RunFor(10 * time.Second)
+		writeBallast(r, "ks", 0, rows)
+		for _, n := range r.Nodes { // garbage would leave space for the streams
+			r.MustCtl(n, "compact ks")
+		}
+		r.KillAndWait(leaving)
+
+		const streamBytes = rows * ballastRowBytes / 4
+		for range 2 { // the first round makes the nodes release the spare files of their logs and their reserves
+			for _, n := range receivers {
+				v := harness.Admin[report.Volumes](r, n, "/volumes", "").Volumes[0]
+				n.SetFreeSpace(v.HeadroomBytes + streamBytes/2)
+			}
+			r.RunFor(30 * time.Second)
+		}
+		r.Restart(leaving)
+
+		hasEnded := func() bool { return receivers[0].State().Movement == nil }
+		if !r.RunUntil(10*time.Minute, hasEnded) {
+			t.Fatalf("the decommission does not end:\n%s", r.MustCtl(receivers[0], "movement"))
+		}
+		r.Forget(leaving)
+		for _, n := range receivers {
+			r.WantOwnRows(n, "ks.ballast", rows)
+			if strings.Contains(n.Log(), "the disk is full") {
+				r.Errorf("the streams have made %s refuse writes:\n%s", n.Name(), harness.QuietLog(n.Log()))
+			}
+		}
+		leaveHeadroom(r, r.Nodes...)
+	})
+}
+
+var keptForCopy = regexp.MustCompile(`keeping disk space for the copy of a replacement" bytes=(-?\d+)`)
+
+// TestReplacementKeepsSpaceAfterRestart kills a replacement during its copy. When it starts again, it has not yet heard
+// from the sources whose sizes it needs.
+func TestReplacementKeepsSpaceAfterRestart(t *testing.T) {
+	layout := sim.Layout{Nodes: 3, Settings: sim.WithSettings(harness.RoomyLog, "stream_throughput_outbound", "16KiB/s")}
+	layout.Thresholds.StreamUnitBytes = wholeUnitBytes
+
+	harness.Run(t, 1, layout, func(r *harness.Cluster) {
+		const rows = 100
+		r.SetInstantReads(true)
+		r.Define(ballastTable("ks"))
+		writeBallast(r, "ks", 0, rows)
+
+		dead := r.Nodes[2]
+		r.LoseAll(dead)
+		fresh := r.NewReplacement(dead, false)
+		r.Restart(fresh)
+		r.Nodes = append(slices.Clone(r.Nodes), fresh)
+		r.RunUntil(2*time.Minute, func() bool { return keptForCopy.MatchString(fresh.Log()) })
+		r.KillAndWait(fresh)
+		r.Restart(fresh)
+		r.AwaitStable(5 * time.Minute)
+
+		kept := keptForCopy.FindAllStringSubmatch(fresh.Log(), -1)
+		if len(kept) < 2 {
+			t.Fatalf("the copy has not started twice:\n%s", harness.QuietLog(fresh.Log()))
+		}
+		for _, match := range kept {
+			if bytes, _ := strconv.Atoi(match[1]); bytes < rows*ballastRowBytes*9/10 { // the expression has matched a number
+				r.Errorf("the replacement keeps %d bytes for %d rows", bytes, rows)
+			}
+		}
 	})
 }
