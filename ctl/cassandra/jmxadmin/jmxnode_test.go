@@ -243,15 +243,14 @@ func TestHistory(t *testing.T) {
 }
 
 func TestPauseHints(t *testing.T) {
-	f := &fake{values: object{"HintedHandoffEnabled": true, "HintedHandoffDisabledDCs": list{"west", "east"},
-		"MaxHintWindow": int64(60_000)}}
+	f := &fake{values: object{"HintedHandoffEnabled": true, "MaxHintWindow": int64(60_000)}}
 	n := f.node(t, "3.11.19")
 	for _, paused := range []bool{true, false} {
 		settings, err := operation.ChangeHints.Ask(t.Context(), n, report.HintChange{Paused: &paused})
 		if err != nil {
 			t.Fatal(err)
 		}
-		expect(t, settings, fmt.Sprintf("Enabled:true Paused:%t DisabledDatacenters:[east west] WindowMillis:60000", paused))
+		expect(t, settings, fmt.Sprintf("Enabled:true Paused:%t DisabledDatacenters:[] WindowMillis:60000", paused))
 	}
 
 	_, err := operation.ChangeHints.Ask(t.Context(), n, report.HintChange{Enabled: new(false), Paused: new(true)})

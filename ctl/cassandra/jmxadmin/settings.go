@@ -43,14 +43,13 @@ func (n *Node) pauseHints(ctx context.Context, r report.HintChange) (report.Hint
 		change = "pauseDispatch"
 	}
 
-	out := report.HintSettings{Paused: *r.Paused, Unmeasured: report.Unmeasured{"throttle_kib_per_sec"}}
+	out := report.HintSettings{Paused: *r.Paused, DisabledDatacenters: []string{},
+		Unmeasured: report.Unmeasured{"disabled_datacenters", "throttle_kib_per_sec"}}
 	b := n.batch()
 	b.invoke(nil, hintsBean, change)
 	b.get(&out.Enabled, proxyBean, "HintedHandoffEnabled")
-	b.get(&out.DisabledDatacenters, proxyBean, "HintedHandoffDisabledDCs")
 	b.get(&out.WindowMillis, proxyBean, "MaxHintWindow")
 	err := b.run(ctx)
-	slices.Sort(out.DisabledDatacenters)
 	return out, err
 }
 
