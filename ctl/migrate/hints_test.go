@@ -128,6 +128,7 @@ func hintsOnCassandra(t *testing.T, release string) {
 		r.at(r.source, helenus.Any, fmt.Sprintf("INSERT INTO shop.a_plain (k) VALUES (%d)", k))
 	}
 	other.Restart(t)
+	defer other.Kill() // a node is stopped only once, so its cleanup would leave this process running
 	awaitOther(report.Up)
 
 	if r.release >= 4 {
