@@ -197,7 +197,8 @@ var keptForCopy = regexp.MustCompile(`keeping disk space for the copy of a repla
 // TestReplacementKeepsSpaceAfterRestart kills a replacement during its copy. When it starts again, it has not yet heard
 // from the sources whose sizes it needs.
 func TestReplacementKeepsSpaceAfterRestart(t *testing.T) {
-	layout := sim.Layout{Nodes: 3, Settings: sim.WithSettings(harness.RoomyLog, "stream_throughput_outbound", "16KiB/s")}
+	settings := sim.WithSettings(harness.RoomyLog, "stream_throughput_outbound", "16KiB/s")
+	layout := sim.Layout{Nodes: 3, Settings: settings}
 	layout.Thresholds.StreamUnitBytes = wholeUnitBytes
 
 	harness.Run(t, 1, layout, func(r *harness.Cluster) {
