@@ -139,7 +139,7 @@ func TestCompactionLeavesSpace(t *testing.T) {
 	// An operator's compaction may use all that the flushes do not need.
 	mem.SetCapacity(int64(u.Total-u.Free) + s.LoadBytes() - 1)
 	if err := s.Compact(ctx, def.ID); err == nil || !strings.Contains(err.Error(), "are free in data/ks/") ||
-		!strings.Contains(err.Error(), " KiB") || !strings.Contains(err.Error(), "ctl clearsnapshot") {
+		!strings.Contains(err.Error(), " KiB") || !strings.Contains(err.Error(), "ctl diskusage") {
 		t.Errorf("a requested one: %v", err)
 	}
 	mem.SetCapacity(int64(u.Total-u.Free) + 2*s.LoadBytes()) // far less than two flushes may take
