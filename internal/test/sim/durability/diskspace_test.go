@@ -222,7 +222,8 @@ func TestReplacementKeepsSpaceAfterRestart(t *testing.T) {
 			t.Fatalf("the copy has not started twice:\n%s", harness.QuietLog(fresh.Log()))
 		}
 		for _, match := range kept {
-			if bytes, _ := strconv.Atoi(match[1]); bytes < rows*ballastRowBytes*9/10 { // the expression has matched a number
+			bytes, _ := strconv.Atoi(match[1]) // the expression has matched a number
+			if bytes < rows*ballastRowBytes*9/10 {
 				r.Errorf("the replacement keeps %d bytes for %d rows", bytes, rows)
 			}
 		}
