@@ -89,8 +89,12 @@ func (l *loader) awaitHints(ctx context.Context) error {
 
 // resumeUnlisted resumes the delivery of hints on the nodes whose hint files cannot be listed, once for each, and
 // reports whether there was a new one. Cassandra does not say whether delivery is paused, and paused hints would show
-// in no other way, so the target would miss their writes.
+// in no other way, so the target would miss their writes. An operator who accepts that loss keeps the source as it is.
 func (l *loader) resumeUnlisted(ctx context.Context, nodes []nodeHints, resumed []bool) (resumedAny bool, err error) {
+	if l.LoseWrites {
+		return false, nil
+	}
+
 	for i, n := range nodes {
 		if n.listErr == nil || resumed[i] {
 			continue
