@@ -72,8 +72,8 @@ func unlessFull(check func(*Node) []report.Finding) func(*Node) []report.Finding
 
 // isOnlyFull reports whether the only trouble of a node is that it rejects writes while its disk is full.
 func (n *Node) isOnlyFull() bool {
-	hasSeveral := strings.Contains(n.Trouble, "; ")
-	return n.Host.Shortage != nil && strings.HasPrefix(n.Trouble, "rejects writes: ") && !hasSeveral
+	hasSeveral := strings.Contains(n.Trouble, report.TroubleSeparator)
+	return n.Host.Shortage != nil && strings.HasPrefix(n.Trouble, report.RejectsWrites) && !hasSeveral
 }
 
 // remedyCost orders the remedies by what they take.

@@ -83,11 +83,11 @@ func (d diskTrouble) String() string {
 		all = append(all, d.hungErr.Error())
 	}
 	if d.writesErr != nil {
-		text := "rejects writes"
+		text := report.RejectsWrites
 		if !d.transient { // the error does not show that: a full disk can cause either kind
-			text += " until a restart"
+			text = "rejects writes until a restart: "
 		}
-		all = append(all, text+": "+d.writesErr.Error())
+		all = append(all, text+d.writesErr.Error())
 	}
 
 	if n := len(d.corrupt); n > 0 {
@@ -122,7 +122,10 @@ func (d diskTrouble) String() string {
 		all = append(all, "streaming is stalled: "+d.streamsErr.Error())
 	}
 
-	text := strings.Join(all, "; ")
+	for i, problem := range all {
+		all[i] = strings.ReplaceAll(problem, report.TroubleSeparator, ", ")
+	}
+	text := strings.Join(all, report.TroubleSeparator)
 	return text[:min(len(text), troubleBytesMax)]
 }
 

@@ -508,3 +508,9 @@ func CompareAddresses(a, b string) int {
 
 // DiskHung begins the Trouble of a Member while one of its disks does not complete a write.
 const DiskHung = "a disk is hung"
+
+// RejectsWrites begins the problem in the Trouble of a Member that rejects writes until their cause has passed.
+const RejectsWrites = "rejects writes: "
+
+// TroubleSeparator separates the problems in the Trouble of a Member. No problem contains it.
+const TroubleSeparator = "; "
