@@ -89,6 +89,45 @@ func TestVerifyAndFixViews(t *testing.T) {
 	r.wants("SELECT v, k, w FROM ks.moved WHERE v IN (10, 20, 30, 77)", "10 1 'a'\n20 2 'b'\n30 3 'c'\n")
 }
 
+// More rows differ than one batch holds. A row with a wrong value, which both scans yield, counts once.
+func TestViewFixOfManyRows(t *testing.T) {
+	const extraRows, wrongRows = 9000, 10
+	r := start(t, vfstest.NewMem())
+	r.cql(keyspaceKS, "CREATE TABLE ks.t (a int, b int, c int, v int, w int, PRIMARY KEY ((a, b), c))",
+		"CREATE MATERIALIZED VIEW ks.m AS SELECT * FROM ks.t WHERE a IS NOT NULL AND b IS NOT NULL AND "+
+			"c IS NOT NULL AND v IS NOT NULL PRIMARY KEY ((v, b), c, a) WITH CLUSTERING ORDER BY (c DESC, a ASC)")
+	for c := range 2 * wrongRows {
+		r.cql(fmt.Sprintf("INSERT INTO ks.t (a, b, c, v, w) VALUES (1, 2, %d, 3, 4) USING TIMESTAMP 1", c))
+	}
+	r.viewsBuilt()
+
+	view := r.State().Schema.Find("ks", "m")
+	number := func(n int) []byte { return types.AppendInt(nil, int32(n)) }
+	var b row.Builder
+	b.Reset()
+	b.Begin(view, types.AppendKey(nil, [][]byte{number(3), number(2)}))
+	for i := range wrongRows + extraRows {
+		c := i
+		if i >= wrongRows {
+			c += wrongRows
+		}
+		b.BeginRow(number(c), number(1))
+		b.Liveness(row.Liveness{Timestamp: 2, LocalTime: row.NoDeletionTime}) // the newer marker hides w
+		b.EndRow()
+	}
+	if err := r.data.coord.Fill(t.Context(), b.Finish(nil)); err != nil {
+		t.Fatal(err)
+	}
+
+	o := r.data.viewOptions()
+	o.Pause = time.Millisecond
+	_, err := views.New(o).Verify(t.Context(), view, false, func(int64) {})
+	wantText(t, err, fmt.Sprintf("%d of %d rows differ", extraRows+wrongRows, 2*wrongRows))
+	_, err = views.New(o).Verify(t.Context(), view, true, func(int64) {})
+	wantText(t, err, fmt.Sprintf("%d of %d rows still differ", wrongRows, 2*wrongRows))
+	r.wants("SELECT count(*), count(w) FROM ks.m WHERE v = 3 AND b = 2", fmt.Sprintln(2*wrongRows, wrongRows))
+}
+
 // movedView starts a node whose table has one row, and a view by v. The options do not pause.
 func movedView(t *testing.T) (*running, *schema.Table, views.Options) {
 	r := start(t, vfstest.NewMem())

@@ -26,9 +26,16 @@
 // This compares the view with its table at QUORUM. The flag --fix writes missing rows and removes stale ones. It
 // confirms each difference at ALL, because a write that has reached only one base replica looks like a stale row.
 //
+// One scan of both sums the hashes of their rows in groups. If some sums differ, a second scan looks up each row of
+// those groups in the table and in the view. Concurrent writes make groups differ too, which costs only time.
+//
 // A view can diverge, for example if a write at ONE reaches the view and its only base replica is then lost. The
 // metadata leader therefore runs the comparison after each round of repairs. It fixes what it finds, as --fix does. If
 // a replica is down or a row cannot be fixed, ctl jobs shows a failed "verifyview" job, and the next round tries again.
+//
+// One node reads all the data, so this routine comparison skips tables above 64 MiB. That limit does not apply after a
+// replica has lost its data: when a dead node was replaced or removed, or a node has refetched ranges of the table. The
+// metadata then lists the view (meta.UnverifiedView) until a comparison has covered all its rows.
 //
 // # Limitations
 //
@@ -38,6 +45,6 @@
 //     replicas have different markers for it.
 //   - The comparison cannot fix a row whose timestamp is newer in the view than in the table, or that has a dead marker
 //     with the same timestamp. Write the row again in the table instead.
-//   - The automatic comparison runs only for tables of up to 64 MiB, because one node reads all the data. For larger
-//     tables, run ctl verifyview, which needs about 100 bytes of memory per row if the table is being written.
+//   - Views are compared one at a time. If the leader restarts, its comparison starts over after the next round of
+//     repairs.
 package views

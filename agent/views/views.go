@@ -13,6 +13,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/elastic"
 	"helenus/internal/meta"
+	"helenus/internal/pause"
 	"helenus/store"
 	"helenus/store/matview"
 	"helenus/store/row"
@@ -35,7 +36,7 @@ type Options struct {
 	Jobs      *job.Runner
 	Store     *store.Store       // a build syncs it, and estimates its own size from it
 	Scheduler *elastic.Scheduler // may be nil
-	Pause     time.Duration      // between passes over rows that differ
+	Pause     time.Duration      // between lookups of a row that differs
 	Now       func() time.Time
 	Log       *slog.Logger
 }
@@ -50,6 +51,8 @@ type Builder struct {
 	opts Options
 	// scanBytesMax makes a larger scan fail with errLarge. 0 means no limit.
 	scanBytesMax int
+	// retriesMax is how often a verification repeats a request that has failed.
+	retriesMax int
 }
 
 // New returns a Builder.
@@ -84,21 +87,51 @@ func (b *Builder) unfitRowError(view *schema.Table, update []byte) error {
 		view.QualifiedName(), partitioner.Format(partitioner.Token(key)), row.KeySizeMax)
 }
 
-// scan reads a whole table, page by page. For every partition in a page, it passes that partition's rows to
-// the callback, encoded as an update.
+// retryBackoff is the wait before a verification repeats a request.
+var retryBackoff = pause.Backoff{Min: time.Second, Max: time.Minute}
+
+// retry calls request until it succeeds, at most retriesMax more times. Otherwise one timeout, or the restart of one
+// replica, would discard hours of a verification's work.
+func (b *Builder) retry(ctx context.Context, request func() error) error {
+	for failures := 0; ; failures++ {
+		err := request()
+		isFinal := err == nil || errors.Is(err, errDropped) || failures == b.retriesMax
+		if isFinal || !pause.For(ctx, retryBackoff.Delay(failures)) {
+			return err
+		}
+	}
+}
+
+// primaryKey identifies a row of a table or a view.
+type primaryKey struct {
+	partition  row.Key
+	clustering [][]byte
+}
+
+// scan reads a whole table page by page, or only one row if only is not nil. For every partition in a page, it passes
+// that partition's rows to the callback, encoded as an update.
 func (b *Builder) scan(
 	ctx context.Context,
 	level helenus.Consistency,
 	id schema.TableID,
+	only *primaryKey,
 	each func([]byte, *page) error,
 ) error {
 	read := func(command *row.Command, c replica.ReadOwner) { b.opts.Read(level, command, c) }
 	p := newPage(nil)
+	p.only = only
 	size := 0
-	for more := true; more; more = p.more {
-		if err := b.readPage(ctx, p, id, read); err != nil {
+	for more := true; more; more = p.more && only == nil {
+		next, after := p.next, p.after
+		err := b.retry(ctx, func() error {
+			// A read can fail after it has advanced the page, and the next attempt would then skip its rows.
+			p.next, p.after = next, after
+			return b.readPage(ctx, p, id, read)
+		})
+		if err != nil {
 			return err
 		}
+
 		for _, update := range p.updates {
 			size += len(update)
 			if b.scanBytesMax > 0 && size > b.scanBytesMax {
@@ -144,6 +177,7 @@ type page struct {
 	next    row.Bound
 	after   []byte // the last row read of the partition at next; nil: none
 	done    chan error
+	only    *primaryKey // if not nil, the page has at most this row
 
 	updates [][]byte // one for each partition
 	rows    int
@@ -167,6 +201,11 @@ func (p *page) begin(t *schema.Table, now int64) {
 		After:  p.after,
 		Filter: row.Filter{Slices: row.AllRows()},
 		Limits: row.Limits{Rows: pageRows},
+	}
+	if p.only != nil {
+		_, clustering := row.AppendClustering(nil, t, p.only.clustering)
+		p.command.Keys = []row.Key{p.only.partition}
+		p.command.Filter.Slices = []row.Slice{row.RowSlice(t, clustering)}
 	}
 	if t.View == nil {
 		f := &p.command.Filter

@@ -16,16 +16,20 @@ import (
 	"helenus/internal/token"
 )
 
-// watchedBytesMax is the size of the largest base table whose views are verified automatically. One node reads all of
-// it, up to four times unless rows differ.
-const watchedBytesMax = 64 << 20
+const (
+	// watchedBytesMax is the size of the largest base table whose views are verified after every round of repairs. One
+	// node reads all of it, twice if rows differ or are being written.
+	watchedBytesMax = 64 << 20
+	// lossRetriesMax lets a verification after a loss, which can take days, outlast about an hour of failures.
+	lossRetriesMax = 65
+)
 
 var errLarge = errors.New("views: the table is too large")
 
 // Verifier returns the cluster job that compares a view with its base table each time both have been fully repaired.
 // It fixes the rows that differ. If it cannot, the view shows up as a failed local job on the leader.
 func (b *Builder) Verifier() job.Controller {
-	var proved map[schema.TableID]int64
+	var watched map[schema.TableID]watch
 	var due []*schema.Table
 	var up availability
 	return job.Controller{
@@ -33,46 +37,58 @@ func (b *Builder) Verifier() job.Controller {
 		// Every node tracks repairs, so that a new leader knows which ones are new.
 		OnNode: func(_ context.Context, s *meta.State) error {
 			up = up.next(s, b.opts.Members)
-			due, proved = repaired(s, up, proved, b.opts.Now().Unix())
+			due, watched = repaired(s, up, watched, b.opts.Now().Unix())
 			return nil
 		},
-		OnLeader: func(ctx context.Context, _ *meta.State) error {
+		OnLeader: func(ctx context.Context, s *meta.State) error {
 			for _, v := range due {
-				b.verifyAsJob(ctx, v)
+				b.verifyAsJob(ctx, v, s.UnverifiedLoss(v.ID))
 			}
 			return nil
 		},
 	}
 }
 
-// repaired returns the views that are due for verification. The argument proved maps each view to the Unix time of its
-// last verification, and a view is due once repairedSince is later.
-// The result next is the updated map, which the caller passes to the following call.
+// watch is what a node remembers of a view between verifications.
+type watch struct {
+	after int64      // Unix time; the view is due once repairedSince is later
+	lost  meta.Epoch // the last result of meta.State.UnverifiedLoss
+}
+
+// repaired returns the views that are due for verification. The result next is the updated map of watched views, which
+// the caller passes to the following call.
 func repaired(
-	s *meta.State, up availability, proved map[schema.TableID]int64, now int64,
-) (due []*schema.Table, next map[schema.TableID]int64) {
+	s *meta.State, up availability, watched map[schema.TableID]watch, now int64,
+) (due []*schema.Table, next map[schema.TableID]watch) {
 	if s.Schema == nil || !s.Schema.HasViews() {
 		return nil, nil
 	}
-	next = map[schema.TableID]int64{}
+	next = map[schema.TableID]watch{}
 	for _, ks := range s.Schema.Sorted() {
 		for _, v := range ks.Tables {
 			if v.View == nil || slices.ContainsFunc(s.ViewBuilds,
 				func(b meta.ViewBuild) bool { return b.View == v.ID }) {
 				continue
 			}
+
 			since := repairedSince(s, up, v)
-			switch last, known := proved[v.ID]; {
+			w := watch{lost: s.UnverifiedLoss(v.ID)}
+			switch last, known := watched[v.ID]; {
+			case w.lost > last.lost:
+				// Only repairs from after the loss count; see repairedSince.
+				w.after = max(now, since)
 			case !known:
 				// This is the first time that this process sees the view. Only record the time, so that a restart does
 				// not trigger a verification.
-				next[v.ID] = since
-			case since > last:
-				next[v.ID], due = max(now, since), append(due, v)
+				w.after = since
+			case since > last.after:
+				w.after = max(now, since)
+				due = append(due, v)
 			default:
 				// The recorded time may come from a clock that was ahead. Do not let it delay the next verification.
-				next[v.ID] = min(last, now)
+				w.after = min(last.after, now)
 			}
+			next[v.ID] = w
 		}
 	}
 	return due, next
@@ -88,9 +104,18 @@ func repairedSince(s *meta.State, up availability, v *schema.Table) int64 {
 	if len(ranges) == 0 {
 		return 0
 	}
+
+	// A hint may still bring a write of a lost replica to the table, and the view would hide that write for good if a
+	// fix had removed its row before. The released times do not pass such a hint.
+	released := s.ReleasedTimes(v.View.Base)
+	hasLoss := s.UnverifiedLoss(v.ID) != 0
+
 	since := int64(meta.Never)
 	for _, r := range ranges {
 		since = min(since, s.RepairedSince(v.ID, r), s.RepairedSince(v.View.Base, r))
+		if hasLoss {
+			since = min(since, released.Least(r))
+		}
 	}
 	return since
 }
@@ -141,25 +166,21 @@ func rangesWithout(p *ring.Placement, nodes map[helenus.HostID]bool) []token.Ran
 	return token.Normalize(out)
 }
 
-// verifyAsJob verifies and fixes a view as a local job, unless it is too large, and waits for the job.
-func (b *Builder) verifyAsJob(ctx context.Context, v *schema.Table) {
-	limited := Builder{opts: b.opts, scanBytesMax: watchedBytesMax}
+// verifyAsJob verifies and fixes a view as a local job, and waits for the job. lost is the view's UnverifiedLoss.
+func (b *Builder) verifyAsJob(ctx context.Context, v *schema.Table, lost meta.Epoch) {
 	j, err := b.opts.Jobs.Start(operation.VerifyView.Spec.Name, v.QualifiedName(),
 		func(ctx context.Context, p *job.Progress) error {
 			p.Begin(0, "rows")
-			summary, err := limited.Verify(ctx, v, true, p.Add)
-			if errors.Is(err, errLarge) {
-				summary = fmt.Sprintf("not verified, because the base table is larger than %d MiB: use "+
-					"ctl verifyview",
-					watchedBytesMax>>20)
-				err = nil
-			}
-			if failure, ok := errors.AsType[*helenus.Error](err); ok && failure.Code == helenus.CodeUnavailable {
-				summary = "not verified, because a quorum of some range is down: start or replace those nodes"
-				err = nil
-			}
-			p.SetSummary(summary)
-			return err
+			return job.Tables{Metadata: b.opts.Metadata}.One(ctx, v.ID, func() (err error) {
+				var summary string
+				if lost == 0 {
+					summary, err = b.verifyIfSmall(ctx, v, p.Add)
+				} else {
+					summary, err = b.verifyAfterLoss(ctx, v, lost, p.Add)
+				}
+				p.SetSummary(summary)
+				return err
+			})
 		})
 	if err != nil {
 		b.opts.Log.Warn("cannot start verification of materialized view after repair", "view", v.QualifiedName(),
@@ -167,4 +188,37 @@ func (b *Builder) verifyAsJob(ctx context.Context, v *schema.Table) {
 		return
 	}
 	b.opts.Jobs.Wait(ctx, j.ID)
+}
+
+// verifyIfSmall is Verify for the routine case, in which a large table or a lack of replicas is no failure.
+func (b *Builder) verifyIfSmall(ctx context.Context, v *schema.Table, progress func(int64)) (summary string, _ error) {
+	limited := Builder{opts: b.opts, scanBytesMax: watchedBytesMax}
+	summary, err := limited.Verify(ctx, v, true, progress)
+	if errors.Is(err, errLarge) {
+		return fmt.Sprintf("not verified, because the base table is larger than %d MiB: use ctl verifyview",
+			watchedBytesMax>>20), nil
+	}
+	if failure, ok := errors.AsType[*helenus.Error](err); ok && failure.Code == helenus.CodeUnavailable {
+		return "not verified, because a quorum of some range is down: start or replace those nodes", nil
+	}
+	return summary, err
+}
+
+// verifyAfterLoss verifies and fixes a view of any size. The view stays due until all its rows have been compared.
+func (b *Builder) verifyAfterLoss(
+	ctx context.Context, v *schema.Table, lost meta.Epoch, progress func(int64),
+) (summary string, _ error) {
+	x := verification{Builder: &Builder{opts: b.opts, retriesMax: lossRetriesMax}, view: v, fix: true}
+	if err := x.run(ctx, progress); err != nil {
+		return "", err
+	}
+
+	err := x.retry(ctx, func() error {
+		_, err := b.opts.Metadata.Commit(ctx, meta.ViewVerified{View: v.ID, Lost: lost})
+		return err
+	})
+	if err != nil {
+		return "", err
+	}
+	return x.verdict()
 }

@@ -27,7 +27,7 @@ var changeTypes = func() map[string]reflect.Type {
 	byKind := map[string]reflect.Type{}
 	for _, c := range []Change{
 		Found{}, Install{}, Register{}, Renew{}, Withdraw{}, SetVoters{}, Recover{}, SetJob{}, Truncate{}, ViewBuilt{},
-		SetSecurity{}, SetSetting{}, Depart{}, Stage{}, Publish{}, ConfirmDrops{},
+		SetSecurity{}, SetSetting{}, Depart{}, Stage{}, Publish{}, ConfirmDrops{}, ViewVerified{},
 		Join{}, BeginMovement{}, Copied{}, EndMovement{}, AbortMovement{}, AcceptLoss{}, Cleaning{}, Cleaned{},
 		BeginReplication{}, ChangeReplicas{}, ReleaseDonors{}, AdmitReplacement{}, ResumeJoins{}, Refetch{},
 		BeginRepair{}, LowerRepair{}, ShortenRepair{}, EndRepair{}, RepairSteps{}, DiscardRepairTimes{},

@@ -159,6 +159,7 @@ func level5Changes() []Change {
 	return []Change{
 		ConfirmDrops{Epoch: 80},
 		LowerRepair{ID: RepairID{1}, Before: Never, Epoch: 1, Silent: helenus.HostID{2}},
+		ViewVerified{View: schema.TableID{9}, Lost: 80},
 	}
 }
 

@@ -585,6 +585,9 @@ func (s *State) finishMovement() *State {
 	if len(s.ViewBuilds) > 0 {
 		n.addBuilders(s.receivers())
 	}
+	if s.Movement.losesData() {
+		n.noteLostMember()
+	}
 	return n
 }
 

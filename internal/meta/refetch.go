@@ -65,6 +65,7 @@ func (re Refetch) apply(s *State) (*State, error) {
 	n.Repairs = slices.DeleteFunc(slices.Clone(s.Repairs), func(r Repair) bool {
 		return slices.Contains(r.Tables, re.Table) && len(token.Intersection(r.Ranges, re.Ranges)) > 0
 	})
+	n.noteLostReplica(s.Schema.Table(re.Table))
 	return n, nil
 }
 

@@ -129,6 +129,8 @@ type State struct {
 	DropsComplete bool `cbor:",omitzero"`
 	// ViewBuilds are the materialized views whose initial build has not finished on all members.
 	ViewBuilds []ViewBuild
+	// UnverifiedViews is sorted by the epoch of the loss. It may list views that have been dropped since.
+	UnverifiedViews []UnverifiedView `cbor:",omitzero"`
 	// Staging is nil unless Schema has staged tables.
 	Staging *Staging `cbor:",omitzero"`
 	// ReadersEpoch is the last epoch in which the replicas that serve reads changed for any token. WritersEpoch is the
