@@ -31,11 +31,12 @@
 //
 // A view can diverge, for example if a write at ONE reaches the view and its only base replica is then lost. The
 // metadata leader therefore runs the comparison after each round of repairs. It fixes what it finds, as --fix does. If
-// a replica is down or a row cannot be fixed, ctl jobs shows a failed "verifyview" job, and the next round tries again.
+// a replica is down or a row cannot be fixed, ctl doctor reports the view, and the next round tries again.
 //
 // One node reads all the data, so this routine comparison skips tables above 64 MiB. That limit does not apply after a
 // replica has lost its data: when a dead node was replaced or removed, or a node has refetched ranges of the table. The
-// metadata then lists the view (meta.UnverifiedView) until a comparison has covered all its rows.
+// metadata then lists the view (meta.UnverifiedView) until a comparison has covered all its rows. That comparison starts
+// when the view and its table have been repaired with every member up, and their repairs are due after about an hour.
 //
 // # Limitations
 //
@@ -45,6 +46,5 @@
 //     replicas have different markers for it.
 //   - The comparison cannot fix a row whose timestamp is newer in the view than in the table, or that has a dead marker
 //     with the same timestamp. Write the row again in the table instead.
-//   - Views are compared one at a time. If the leader restarts, its comparison starts over after the next round of
-//     repairs.
+//   - Views are compared one at a time. If the leader restarts, its comparison starts over.
 package views

@@ -27,6 +27,8 @@ const (
 	// confirmations is the number of lookups in which a row must show the same difference. This filters out concurrent
 	// writes: a row that differs only because of one is either equal in the next lookup, or has other timestamps.
 	confirmations = 3
+	// tokensMax is how many partitions with wrong rows an error names.
+	tokensMax = 100
 )
 
 // suspect is a row of a view that may differ from its table.
@@ -86,10 +88,30 @@ func (x *verification) settle(ctx context.Context) error {
 		return err
 	}
 
-	if x.wrong == 0 && len(wrong) > 0 {
-		x.example = wrong[0].key
-	}
 	x.wrong += len(wrong)
+	for _, s := range wrong {
+		if err := x.noteToken(s); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// noteToken adds the token of a suspect's partition in the table to the examples, unless there are enough. They have no
+// keys, because the access level view can read the errors of jobs.
+func (x *verification) noteToken(s suspect) error {
+	if len(x.tokens) == tokensMax {
+		return nil
+	}
+	inBase, err := x.baseKey(s.at)
+	if err != nil {
+		return err
+	}
+
+	partitioner := x.opts.Metadata.State().Partitioner
+	if at := partitioner.Format(partitioner.Token(inBase.partition.Bytes)); !slices.Contains(x.tokens, at) {
+		x.tokens = append(x.tokens, at)
+	}
 	return nil
 }
 
@@ -160,6 +182,9 @@ func (x *verification) lookUpAll(
 			s.seen = d
 			if !fix {
 				return nil
+			}
+			if x.isAutomatic && awaitsRepair(x.opts.Metadata.State(), x.view) {
+				return errNewLoss
 			}
 			return x.retry(ctx, func() error { return x.opts.Fill(ctx, mutation) })
 		})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"helenus"
 	"helenus/agent/job"
@@ -69,10 +70,10 @@ type verification struct {
 	unread    []suspect // have not been looked up yet
 	differing []suspect // have differed in one lookup
 
-	rows    int // that the view should have
-	fixed   int
-	wrong   int    // rows that still differ
-	example string // the key of the first of them
+	rows   int // that the view should have
+	fixed  int
+	wrong  int      // rows that still differ
+	tokens []string // of the first of their partitions in the table
 }
 
 // Verify compares a view with its base table at QUORUM. If fix is set, it confirms the differences at ALL and fixes
@@ -139,16 +140,22 @@ func (x *verification) sumGroups(ctx context.Context, progress func(int64)) ([]u
 
 // verdict returns the summary of a verification that has compared all rows, or a Conflict error if some still differ.
 func (x *verification) verdict() (summary string, err error) {
+	tokens := strings.Join(x.tokens, ", ")
+	if len(x.tokens) == tokensMax {
+		tokens += ", and perhaps more"
+	}
+
 	switch {
 	case x.wrong > 0 && x.fix:
 		return "", report.Errorf(report.Conflict,
-			"%d of %d rows still differ, because the view has newer timestamps than its base "+
-				"table; the first has key %s: rewrite them in the base table",
-			x.wrong, x.rows, x.example)
+			"%d of %d rows still differ, because the view has newer timestamps than its base table: write them again "+
+				"in the table, whose partitions with these tokens have them: %s",
+			x.wrong, x.rows, tokens)
 	case x.wrong > 0:
 		return "", report.Errorf(report.Conflict,
-			"%d of %d rows differ from the table, the first has key %s: run it with --fix", x.wrong, x.rows,
-			x.example)
+			"%d of %d rows differ from the table: run it with --fix; their partitions in the table have these "+
+				"tokens: %s",
+			x.wrong, x.rows, tokens)
 	case x.fixed > 0:
 		return fmt.Sprintf("%d rows, %d fixed", x.rows, x.fixed), nil
 	}

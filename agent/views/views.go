@@ -53,6 +53,8 @@ type Builder struct {
 	scanBytesMax int
 	// retriesMax is how often a verification repeats a request that has failed.
 	retriesMax int
+	// isAutomatic makes a verification stop with errNewLoss instead of fixing a view that awaits a repair.
+	isAutomatic bool
 }
 
 // New returns a Builder.

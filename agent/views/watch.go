@@ -6,10 +6,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"helenus"
 	"helenus/agent/job"
-	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
@@ -22,73 +23,89 @@ const (
 	watchedBytesMax = 64 << 20
 	// lossRetriesMax lets a verification after a loss, which can take days, outlast about an hour of failures.
 	lossRetriesMax = 65
+	// leaderPollInterval is how often a node looks whether it has become the leader, while views are unverified.
+	leaderPollInterval = 10 * time.Second
 )
 
-var errLarge = errors.New("views: the table is too large")
+var (
+	errLarge   = errors.New("views: the table is too large")
+	errNewLoss = errors.New("views: another replica was lost")
+)
 
 // Verifier returns the cluster job that compares a view with its base table each time both have been fully repaired.
 // It fixes the rows that differ. If it cannot, the view shows up as a failed local job on the leader.
 func (b *Builder) Verifier() job.Controller {
-	var watched map[schema.TableID]watch
+	var proved map[schema.TableID]int64
 	var due []*schema.Table
 	var up availability
+	attempted := map[schema.TableID]meta.Epoch{} // the loss for which this node has last verified each view
 	return job.Controller{
 		Kind: "view_verify",
 		// Every node tracks repairs, so that a new leader knows which ones are new.
 		OnNode: func(_ context.Context, s *meta.State) error {
 			up = up.next(s, b.opts.Members)
-			due, watched = repaired(s, up, watched, b.opts.Now().Unix())
+			due, proved = repaired(s, up, proved, b.opts.Now().Unix())
 			return nil
 		},
 		OnLeader: func(ctx context.Context, s *meta.State) error {
-			for _, v := range due {
-				b.verifyAsJob(ctx, v, s.UnverifiedLoss(v.ID))
+			// A new leader takes over at once. After a failure of its own, it waits for the next round of repairs.
+			for _, u := range s.UnverifiedViews {
+				v := s.Schema.Table(u.View)
+				isNew := v != nil && attempted[u.View] != u.Lost && len(s.ViewBuild(u.View).Hosts) == 0
+				if isNew && !slices.Contains(due, v) {
+					due = append(due, v)
+				}
 			}
+
+			for _, v := range due {
+				if s := b.opts.Metadata.State(); !awaitsRepair(s, v) {
+					lost := s.UnverifiedLoss(v.ID)
+					attempted[v.ID] = lost
+					b.verifyAsJob(ctx, v, lost)
+				}
+			}
+			maps.DeleteFunc(attempted, func(id schema.TableID, _ meta.Epoch) bool { return s.Schema.Table(id) == nil })
 			return nil
 		},
+		Interval: leaderPollInterval,
+		Idle:     func(s *meta.State) bool { return len(s.UnverifiedViews) == 0 },
 	}
 }
 
-// watch is what a node remembers of a view between verifications.
-type watch struct {
-	after int64      // Unix time; the view is due once repairedSince is later
-	lost  meta.Epoch // the last result of meta.State.UnverifiedLoss
+// awaitsRepair reports whether a view must not be fixed yet; see meta.State.AwaitsRepairAfterLoss.
+func awaitsRepair(s *meta.State, v *schema.Table) bool {
+	base := s.Schema.Table(v.View.Base)
+	return base != nil && (s.AwaitsRepairAfterLoss(v) || s.AwaitsRepairAfterLoss(base))
 }
 
-// repaired returns the views that are due for verification. The result next is the updated map of watched views, which
-// the caller passes to the following call.
+// repaired returns the views that are due for verification. The argument proved maps each view to the Unix time of its
+// last verification, and a view is due once repairedSince is later.
+// The result next is the updated map, which the caller passes to the following call.
 func repaired(
-	s *meta.State, up availability, watched map[schema.TableID]watch, now int64,
-) (due []*schema.Table, next map[schema.TableID]watch) {
+	s *meta.State, up availability, proved map[schema.TableID]int64, now int64,
+) (due []*schema.Table, next map[schema.TableID]int64) {
 	if s.Schema == nil || !s.Schema.HasViews() {
 		return nil, nil
 	}
-	next = map[schema.TableID]watch{}
+	next = map[schema.TableID]int64{}
 	for _, ks := range s.Schema.Sorted() {
 		for _, v := range ks.Tables {
 			if v.View == nil || slices.ContainsFunc(s.ViewBuilds,
 				func(b meta.ViewBuild) bool { return b.View == v.ID }) {
 				continue
 			}
-
 			since := repairedSince(s, up, v)
-			w := watch{lost: s.UnverifiedLoss(v.ID)}
-			switch last, known := watched[v.ID]; {
-			case w.lost > last.lost:
-				// Only repairs from after the loss count; see repairedSince.
-				w.after = max(now, since)
+			switch last, known := proved[v.ID]; {
 			case !known:
 				// This is the first time that this process sees the view. Only record the time, so that a restart does
 				// not trigger a verification.
-				w.after = since
-			case since > last.after:
-				w.after = max(now, since)
-				due = append(due, v)
+				next[v.ID] = since
+			case since > last:
+				next[v.ID], due = max(now, since), append(due, v)
 			default:
 				// The recorded time may come from a clock that was ahead. Do not let it delay the next verification.
-				w.after = min(last.after, now)
+				next[v.ID] = min(last, now)
 			}
-			next[v.ID] = w
 		}
 	}
 	return due, next
@@ -104,18 +121,9 @@ func repairedSince(s *meta.State, up availability, v *schema.Table) int64 {
 	if len(ranges) == 0 {
 		return 0
 	}
-
-	// A hint may still bring a write of a lost replica to the table, and the view would hide that write for good if a
-	// fix had removed its row before. The released times do not pass such a hint.
-	released := s.ReleasedTimes(v.View.Base)
-	hasLoss := s.UnverifiedLoss(v.ID) != 0
-
 	since := int64(meta.Never)
 	for _, r := range ranges {
 		since = min(since, s.RepairedSince(v.ID, r), s.RepairedSince(v.View.Base, r))
-		if hasLoss {
-			since = min(since, released.Least(r))
-		}
 	}
 	return since
 }
@@ -168,7 +176,7 @@ func rangesWithout(p *ring.Placement, nodes map[helenus.HostID]bool) []token.Ran
 
 // verifyAsJob verifies and fixes a view as a local job, and waits for the job. lost is the view's UnverifiedLoss.
 func (b *Builder) verifyAsJob(ctx context.Context, v *schema.Table, lost meta.Epoch) {
-	j, err := b.opts.Jobs.Start(operation.VerifyView.Spec.Name, v.QualifiedName(),
+	j, err := b.opts.Jobs.Start(report.VerifyViewJob, v.QualifiedName(),
 		func(ctx context.Context, p *job.Progress) error {
 			p.Begin(0, "rows")
 			return job.Tables{Metadata: b.opts.Metadata}.One(ctx, v.ID, func() (err error) {
@@ -177,6 +185,9 @@ func (b *Builder) verifyAsJob(ctx context.Context, v *schema.Table, lost meta.Ep
 					summary, err = b.verifyIfSmall(ctx, v, p.Add)
 				} else {
 					summary, err = b.verifyAfterLoss(ctx, v, lost, p.Add)
+				}
+				if errors.Is(err, errNewLoss) {
+					summary, err = report.NotVerified+"a replica was lost: the next repair starts it again", nil
 				}
 				p.SetSummary(summary)
 				return err
@@ -192,14 +203,14 @@ func (b *Builder) verifyAsJob(ctx context.Context, v *schema.Table, lost meta.Ep
 
 // verifyIfSmall is Verify for the routine case, in which a large table or a lack of replicas is no failure.
 func (b *Builder) verifyIfSmall(ctx context.Context, v *schema.Table, progress func(int64)) (summary string, _ error) {
-	limited := Builder{opts: b.opts, scanBytesMax: watchedBytesMax}
+	limited := Builder{opts: b.opts, scanBytesMax: watchedBytesMax, isAutomatic: true}
 	summary, err := limited.Verify(ctx, v, true, progress)
 	if errors.Is(err, errLarge) {
-		return fmt.Sprintf("not verified, because the base table is larger than %d MiB: use ctl verifyview",
+		return fmt.Sprintf("%sthe base table is larger than %d MiB: use ctl verifyview", report.NotVerified,
 			watchedBytesMax>>20), nil
 	}
 	if failure, ok := errors.AsType[*helenus.Error](err); ok && failure.Code == helenus.CodeUnavailable {
-		return "not verified, because a quorum of some range is down: start or replace those nodes", nil
+		return report.NotVerified + "a quorum of some range is down: start or replace those nodes", nil
 	}
 	return summary, err
 }
@@ -208,7 +219,10 @@ func (b *Builder) verifyIfSmall(ctx context.Context, v *schema.Table, progress f
 func (b *Builder) verifyAfterLoss(
 	ctx context.Context, v *schema.Table, lost meta.Epoch, progress func(int64),
 ) (summary string, _ error) {
-	x := verification{Builder: &Builder{opts: b.opts, retriesMax: lossRetriesMax}, view: v, fix: true}
+	b.opts.Log.Info("comparing a materialized view with its table after the loss of a replica",
+		"view", v.QualifiedName())
+	patient := &Builder{opts: b.opts, retriesMax: lossRetriesMax, isAutomatic: true}
+	x := verification{Builder: patient, view: v, fix: true}
 	if err := x.run(ctx, progress); err != nil {
 		return "", err
 	}

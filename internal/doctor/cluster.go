@@ -287,24 +287,6 @@ func waitingJobs(c *Cluster) (out []report.Finding) {
 	return out
 }
 
-func stoppedViewBuilds(n *Node) (out []report.Finding) {
-	for _, j := range n.Jobs {
-		if !j.IsStoppedViewBuild() {
-			continue
-		}
-
-		out = append(out, report.Finding{
-			Severity: report.Critical,
-			Problem:  fmt.Sprintf("A build has stopped, because %s.", j.Error),
-			Why:      "Until the build has finished, queries on the view miss rows.",
-			Fix: "At consistency ALL, which also repairs a replica that has missed a delete: SELECT * FROM table WHERE " +
-				"token(key) = that token. An unusual key can print like the usual one, so select it as a blob, as in " +
-				"varintAsBlob(key), and delete it as blobAsVarint(0x0001). The build then continues by itself",
-		})
-	}
-	return out
-}
-
 // A certificate is reported when it expires within these times.
 const expiryWarn, expiryCritical = 30 * day, 7 * day
 

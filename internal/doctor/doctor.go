@@ -153,6 +153,7 @@ func rules() []rule {
 		{name: "repair-overdue", check: repairOverdue},
 		{name: "job-waiting", check: waitingJobs},
 		{name: "view-build", check: eachNode(stoppedViewBuilds)},
+		{name: "view-differs", check: differingViews},
 		{name: "backup", check: backupCurrent},
 		{name: "backup-diverged", check: backupDiverged},
 		{name: "backup-upload", check: eachNode(backupUpload)},

@@ -364,6 +364,17 @@ func TestRules(t *testing.T) {
 			stopped.ErrorKind, stopped.Error = report.Invalid, "of a row"
 			n.Jobs = []report.Job{stopped, interrupted}
 		}, "critical view-build [10.0.0.2]", "A build has stopped, because of a row"},
+		{func(c *Cluster, n *Node) {
+			c.Repairs.Tables = []report.RepairTable{{Keyspace: "ks", Table: "wrong"}, {Keyspace: "ks", Table: "fixed"}}
+			compared := func(view string, second int64, state report.JobState, summary string) report.Job {
+				return report.Job{Kind: report.VerifyViewJob, Target: "ks." + view, State: state,
+					Started: time.Unix(second, 0), Summary: summary, ErrorKind: report.Conflict, Error: "2 rows"}
+			}
+			n.Jobs = []report.Job{compared("wrong", 1, report.Failed, ""), compared("fixed", 1, report.Failed, ""),
+				compared("dropped", 1, report.Failed, "")}
+			c.Nodes[0].Jobs = []report.Job{compared("fixed", 2, report.Done, "9 rows"),
+				compared("wrong", 2, report.Done, report.NotVerified+"it is large")}
+		}, "warning view-differs []", ".wrong differs from its table: 2 rows"},
 		{func(_ *Cluster, n *Node) {
 			n.Tables = []report.TableTrouble{{Keyspace: "shop", Table: "events", Unpurged: &report.Unpurged{Bytes: gib,
 				NodeBytes: 2 * gib, FreeBytes: 4 * gib, Hold: report.Hold{Why: "a node is down"}}}}

@@ -4,6 +4,8 @@ import (
 	"slices"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/ring"
+	"helenus/internal/token"
 )
 
 // UnverifiedView is a materialized view whose table has lost a replica's data. A write that only that replica had may
@@ -39,6 +41,26 @@ func (s *State) UnverifiedLoss(view schema.TableID) Epoch {
 		return s.UnverifiedViews[i].Lost
 	}
 	return 0
+}
+
+// AwaitsRepairAfterLoss reports whether the comparison of an unverified view waits for repairs of t, which is that view
+// or its table.
+//
+// A hint may still bring a write of the lost replica to the table, and the view would hide that write for good if the
+// comparison had removed its row before. So the cutoffs must have passed the loss: no earlier write can arrive then.
+func (s *State) AwaitsRepairAfterLoss(t *schema.Table) bool {
+	if len(s.UnverifiedViews) == 0 {
+		return false
+	}
+	lost := s.UnverifiedLoss(t.ID)
+	for _, view := range s.Schema.ViewsOf(t) {
+		lost = max(lost, s.UnverifiedLoss(view.ID))
+	}
+
+	// A table with one replica is not repaired. The writes that this replica has stored have no hints.
+	hasSeveral := func(r ring.RangeReplicas) bool { return len(r.Replicas) > 1 }
+	return Epoch(s.repairRecord(t.ID).Cutoffs.Least(token.Whole())) < lost &&
+		slices.ContainsFunc(s.Placement(t.Keyspace).Ranges(), hasSeveral)
 }
 
 // noteLostReplica adds the views of a table to UnverifiedViews. It modifies s, which must be unpublished.

@@ -18,17 +18,17 @@ type cohort []int
 
 func (c *Cluster) cohorts() (out []cohort) {
 	type key struct {
-		ring          *Ring
-		repairedAt    token.TimesID
-		releasedAt    token.TimesID
-		interval      time.Duration
-		underPressure bool
-		damaged       [16]byte // the table's ID if it has damaged ranges, which divide its pieces
+		ring       *Ring
+		repairedAt token.TimesID
+		releasedAt token.TimesID
+		interval   time.Duration
+		isAwaited  bool
+		damaged    [16]byte // the table's ID if it has damaged ranges, which divide its pieces
 	}
 	index := map[key]int{}
 	for i := range c.Tables {
 		t := &c.Tables[i]
-		k := key{t.Ring, t.RepairedAt.ID(), t.ReleasedAt.ID(), t.Interval, t.TombstonePressure, [16]byte{}}
+		k := key{t.Ring, t.RepairedAt.ID(), t.ReleasedAt.ID(), t.Interval, t.IsAwaited, [16]byte{}}
 		if len(t.Damaged) > 0 {
 			k.damaged = t.ID
 		}

@@ -11,7 +11,7 @@
 //
 //   - Each piece must be repaired again before its Deadline. It is due after half of that interval, so a replica may be
 //     down for the other half.
-//   - The pieces of a table under tombstone pressure are due after about an hour. Their deadlines do not change, so
+//   - The pieces of a table whose repair is awaited are due after about an hour. Their deadlines do not change, so
 //     they cannot delay other tables.
 //   - The piece with the earliest deadline goes first. If it keeps failing, the ranges around it are tried too.
 //   - A node takes part in one repair at a time, and then rests. It skips the rest for a piece near its deadline.
@@ -45,21 +45,21 @@ type Table struct {
 	Created    time.Time     // zero if unknown
 	// FirstSeen is set if Created is not. It is when this process first saw the table.
 	FirstSeen time.Time
-	// TombstonePressure is set if tombstones, expired SSTables or Paxos rounds that wait for a repair are causing
-	// trouble on some node.
-	TombstonePressure bool
+	// IsAwaited is set if tombstones, expired SSTables or Paxos rounds that wait for a repair are causing trouble on
+	// some node, or if the comparison of a view waits for one.
+	IsAwaited bool
 	// Damaged are normalized ranges that cannot be repaired, because a replica misses data there.
 	Damaged []token.Range
 }
 
-// pressurePeriod is how often a table under tombstone pressure is repaired. A repair releases the tombstones that are
+// pressurePeriod is how often a table is repaired while that is awaited. A repair releases the tombstones that are
 // an hour older than itself, and the second repair of a table releases any only if it starts an hour after the first.
 // More frequent repairs would therefore achieve little.
 const pressurePeriod = 65 * time.Minute
 
 // period returns how long after its last repair a piece of the table is due.
 func (t *Table) period() time.Duration {
-	if t.TombstonePressure {
+	if t.IsAwaited {
 		return min(t.Interval/2, pressurePeriod)
 	}
 	return t.Interval / 2

@@ -76,7 +76,7 @@ type Host interface {
 	// CheckLoad returns the reason why this node is too busy for a repair right now, or nil if it is not.
 	CheckLoad() error
 	// TombstonePressure returns the tables whose tombstones or Paxos rounds trouble this node; see
-	// plan.Table.TombstonePressure.
+	// plan.Table.IsAwaited.
 	TombstonePressure(ctx context.Context) []*schema.Table
 	// Missing returns the ranges in which this node misses data, by table; see store.Loss.
 	Missing() map[*schema.Table][]token.Range
@@ -371,7 +371,7 @@ func replicasOf(state *meta.State, r *meta.Repair) (out []helenus.HostID) {
 func (s *Scheduler) addLeaderState(c *plan.Cluster) {
 	c.Tables = slices.Clone(c.Tables) // they belong to the version
 	for i := range c.Tables {
-		c.Tables[i].TombstonePressure = s.underPressure[c.Tables[i].ID]
+		c.Tables[i].IsAwaited = c.Tables[i].IsAwaited || s.underPressure[c.Tables[i].ID]
 		c.Tables[i].Damaged = s.damaged[c.Tables[i].ID]
 	}
 	c.AllUpSince = s.allUpSince

@@ -81,7 +81,7 @@ func newVersion(s *meta.State, previous *version, now time.Time) *version {
 
 			v.tables = append(v.tables, t)
 			table := plan.Table{ID: t.ID, Ring: v.rings[p], RepairedAt: s.RepairedTimes(t.ID), Interval: interval,
-				Created: createdAt(s, t)}
+				Created: createdAt(s, t), IsAwaited: s.AwaitsRepairAfterLoss(t)}
 			table.ReleasedAt = table.RepairedAt
 			if s.PurgePolicy(t).WaitsForRepair() {
 				table.ReleasedAt = s.ReleasedTimes(t.ID)

@@ -11,6 +11,13 @@ func (j Job) IsStoppedViewBuild() bool {
 	return j.Kind == ViewBuildJob && j.State == Interrupted && j.ErrorKind == Invalid
 }
 
+// VerifyViewJob is the kind of the jobs that compare a materialized view with its table. They fail with a Conflict if
+// rows differ.
+const VerifyViewJob = "verifyview"
+
+// NotVerified begins the Summary of an automatic VerifyViewJob that has ended without a result.
+const NotVerified = "not verified, because "
+
 // ViewRequest names a materialized view.
 type ViewRequest struct {
 	Keyspace string `json:"keyspace"`

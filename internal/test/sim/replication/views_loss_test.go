@@ -27,7 +27,7 @@ func repairAndCompare(r *harness.Cluster) bool {
 // TestLargeViewLosesRowsOfLostReplica: writes have reached the view, but only one replica of a table that is too large
 // for the routine comparison. That replica is then lost.
 func TestLargeViewLosesRowsOfLostReplica(t *testing.T) {
-	testenv.Slow(t)
+	testenv.NeedLong(t)
 	settings := map[string]string{"hinted_handoff_enabled": "false", "commitlog_segment_size": "4MiB",
 		"commitlog_total_space": "64MiB", "memtable_heap_space": "32MiB", "memory_limit": "512MiB"}
 	harness.Run(t, 1, sim.Layout{Nodes: 3, Replicas: 3, Settings: settings}, func(r *harness.Cluster) {
@@ -40,6 +40,8 @@ func TestLargeViewLosesRowsOfLostReplica(t *testing.T) {
 		}
 		r.Must(r.Nodes[0], helenus.All, "INSERT INTO ks.b (k, c, v) VALUES (100, 0, 1)")
 
+		repairAndCompare(r) // so that no repair would be due for days
+
 		dead := r.Nodes[2]
 		r.WriteOnlyTo(dead, harness.SetValues(1, 1))
 		r.RunFor(time.Minute)
@@ -50,7 +52,16 @@ func TestLargeViewLosesRowsOfLostReplica(t *testing.T) {
 			r.T.Fatalf("the view has %d rows before the comparison, want 10", got)
 		}
 
-		if !repairAndCompare(r) {
+		// No operator takes part. The first leader that begins the comparison is killed.
+		isComparing := func(n *sim.Node) bool { return strings.Contains(n.Log(), "comparing a materialized view") }
+		if !r.RunUntil(2*time.Hour, func() bool { return slices.ContainsFunc(r.Nodes, isComparing) }) {
+			r.T.Fatal("no comparison has begun")
+		}
+		leader := r.Nodes[slices.IndexFunc(r.Nodes, isComparing)]
+		r.KillAndWait(leader)
+		r.RestartAndWait(leader)
+		clear(r.Conns)
+		if !r.RunUntil(5*time.Minute, func() bool { return len(leader.State().UnverifiedViews) == 0 }) {
 			r.Errorf("the view was not verified")
 		}
 		r.WantSameRows("SELECT v, k, c FROM ks.b WHERE c = 0 ALLOW FILTERING", "SELECT v, k, c FROM ks.byv")
