@@ -35,8 +35,8 @@
 //
 // One node reads all the data, so this routine comparison skips tables above 64 MiB. That limit does not apply after a
 // replica has lost its data: when a dead node was replaced or removed, or a node has refetched ranges of the table. The
-// metadata then lists the view (meta.UnverifiedView) until a comparison has covered all its rows. That comparison starts
-// when the view and its table have been repaired with every member up, and their repairs are due after about an hour.
+// metadata then lists the view (meta.UnverifiedView) until a comparison has covered all its rows. It starts when the
+// view and its table have been repaired with every member up, and those repairs are due within about an hour.
 //
 // # Limitations
 //

@@ -50,8 +50,8 @@ func differingViews(c *Cluster) (out []report.Finding) {
 				Severity: report.Warning,
 				Problem:  fmt.Sprintf("The view %s differs from its table: %s.", view, j.Error),
 				Why:      "Queries on the view miss those rows, or return other values than the table has.",
-				Fix: "Find the rows with SELECT * FROM table WHERE token(key) = each token. Afterwards: ctl verifyview " +
-					"--fix " + escape.Shell(view),
+				Fix: "Find the rows with SELECT * FROM table WHERE token(key) = each token. Afterwards: " +
+					"ctl verifyview --fix " + escape.Shell(view),
 			})
 		}
 	}
