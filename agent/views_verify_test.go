@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -163,7 +164,10 @@ func (r *running) writeMarker(view *schema.Table, v int32, marker row.Liveness) 
 func TestViewVerificationIgnoresConcurrentWrites(t *testing.T) {
 	r, view, o := movedView(t)
 	read, n := o.Read, 0
+	var mu sync.Mutex
 	o.Read = func(level helenus.Consistency, command *row.Command, c replica.ReadOwner) {
+		mu.Lock()
+		defer mu.Unlock()
 		n++
 		r.cql(fmt.Sprintf("UPDATE ks.t SET w = %d WHERE k = 1", n))
 		r.viewsBuilt()

@@ -31,7 +31,7 @@ type Options struct {
 	Confirm func(context.Context, *meta.State) error
 	// Fill writes a mutation to all replicas of a view. Calls may be concurrent.
 	Fill func(ctx context.Context, mutation []byte) error
-	// Read reads from the cluster.
+	// Read reads from the cluster. Calls may be concurrent.
 	Read      func(level helenus.Consistency, command *row.Command, c replica.ReadOwner)
 	Jobs      *job.Runner
 	Store     *store.Store       // a build syncs it, and estimates its own size from it
