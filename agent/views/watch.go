@@ -89,7 +89,7 @@ func repaired(
 	}
 	next = map[schema.TableID]int64{}
 	for _, ks := range s.Schema.Sorted() {
-		for _, v := range ks.Tables {
+		for _, v := range ks.SortedTables() {
 			if v.View == nil || slices.ContainsFunc(s.ViewBuilds,
 				func(b meta.ViewBuild) bool { return b.View == v.ID }) {
 				continue

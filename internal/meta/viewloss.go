@@ -78,7 +78,7 @@ func (s *State) noteLostReplica(base *schema.Table) {
 // noteLostMember is noteLostReplica for all tables.
 func (s *State) noteLostMember() {
 	for _, ks := range s.Schema.Sorted() {
-		for _, t := range ks.Tables {
+		for _, t := range ks.SortedTables() { // all members must get the same list
 			s.noteLostReplica(t)
 		}
 	}

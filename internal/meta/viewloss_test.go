@@ -1,10 +1,14 @@
 package meta
 
 import (
+	"fmt"
+	"slices"
 	"testing"
 
 	"helenus"
 	"helenus/internal/cql/schema"
+	"helenus/internal/cql/types"
+	"helenus/internal/meta/ddl"
 )
 
 func TestLostReplicaLeavesViewsUnverified(t *testing.T) {
@@ -39,5 +43,26 @@ func TestLostReplicaLeavesViewsUnverified(t *testing.T) {
 
 	if s = must(t, s, ViewVerified{View: view, Lost: refetched}); len(s.UnverifiedViews) > 0 {
 		t.Errorf("the view is still unverified: %v", s.UnverifiedViews)
+	}
+}
+
+// The order of a map of tables must not reach the metadata, or the members would diverge.
+func TestUnverifiedViewsAreDeterministic(t *testing.T) {
+	s := threeNodes(t, "2")
+	for i := range byte(8) {
+		view := viewOfT(schema.TableID{20, i})
+		view.Name = fmt.Sprint("view", i)
+		view.Base = fmt.Sprint("table", i)
+		s = must(t, s, ddl.CreateTable{ID: schema.TableID{21, i}, Keyspace: "ks", Name: view.Base, KeyClauses: 1,
+			PartitionKey: []string{"k"}, Columns: []ddl.ColumnDef{{Name: "k", Type: types.Native(types.Int)}}})
+		s = must(t, s, view)
+	}
+	s = must(t, s, BeginMovement{Leaving: []helenus.HostID{{2}}})
+
+	want := s.AfterMovement().UnverifiedViews
+	for range 10 {
+		if got := s.AfterMovement().UnverifiedViews; len(got) != 8 || !slices.Equal(got, want) {
+			t.Fatalf("got %v, and before %v", got, want)
+		}
 	}
 }

@@ -293,7 +293,7 @@ var (
 var (
 	ViewBuildStatus = query[report.ViewRequest, report.ViewBuild](View, "viewbuildstatus", "/views",
 		"Show whether a materialized view has been built on each node.", aboutCluster)
-	VerifyView = job[report.VerifyViewRequest](Administer, Heavy, report.VerifyViewJob, "/views/verify",
+	VerifyView = job[report.VerifyViewRequest](Administer, Heavy, "verifyview", "/views/verify",
 		"Verify a materialized view against its base table, and optionally fix it.")
 )
 
